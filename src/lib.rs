@@ -16,57 +16,62 @@
 //!       ▼                                               publish/   View (one Arc swap a batch) + wake-ups
 //!   socket bytes  ◄────────── dns/ and api/ read ───────────┘   → blocking queries
 //! ```
-//! Only [`catalog::apply::apply`] changes the catalog, only [`publish::Reader::load`] shows it to others, and only
-//! [`dns::respond`] makes DNS answers.
+//! Only [`lictor_state::catalog::apply::apply`] changes the catalog, only [`lictor_state::publish::Reader::load`] shows
+//! it to others, and only [`lictor_names::dns::respond`] makes DNS answers.
 //!
 //! A path without `.rs` is a folder, which begins with its `mod.rs`.
 //!
 //! | to see how | read |
 //! |---|---|
 //! | the program starts and stops | `server/start.rs`, `server/running` |
-//! | a DNS question finds instances in the catalog | `dns/resolve` looks the name up, `dns/instances` picks the instances that the answer names, by the rule of `dns/verdict.rs` |
-//! | a key is written | `api/endpoint/kv.rs` takes the request, `catalog/apply/kv.rs` changes the catalog |
-//! | a blocking query waits for a change | `api/read/blocking.rs`, `publish/wait` |
-//! | a health check runs | `agent/schedule`, `agent/probe` |
-//! | the result of a check reaches the catalog | `agent/sync` finds what differs, `agent/sync/task.rs` sends it |
-//! | an agent that is no server comes to know a service | `dns/held.rs`, `remote/held.rs`, `remote/follow.rs` |
-//! | an agent that was cut off counts as alive again | `gossip/membership/reconnect.rs` |
-//! | a program runs on many nodes | `model/remote_job`, `cli/exec`, `agent/remote_job` |
-//! | a session expires | `leader/sessions`, `server/leading.rs` |
+//! | a DNS question finds instances in the catalog | `names/dns/resolve` looks the name up, `names/dns/instances` picks the instances that the answer names, by the rule of `names/dns/verdict.rs` |
+//! | a key is written | `control/api/endpoint/kv.rs` takes the request, `state/catalog/apply/kv.rs` changes the catalog |
+//! | a blocking query waits for a change | `control/api/read/blocking.rs`, `state/publish/wait` |
+//! | a health check runs | `control/agent/schedule`, `control/agent/probe` |
+//! | the result of a check reaches the catalog | `control/agent/sync` finds what differs, `control/agent/sync/task.rs` sends it |
+//! | an agent that is no server comes to know a service | `names/dns/held.rs`, `consensus/remote/held.rs`, `consensus/remote/follow.rs` |
+//! | an agent that was cut off counts as alive again | `consensus/gossip/membership/reconnect.rs` |
+//! | a program runs on many nodes | `base/model/remote_job`, `cli/exec`, `control/agent/remote_job` |
+//! | a session expires | `consensus/leader/sessions`, `server/leading.rs` |
 //!
-//! # The rooms
-//! A file imports from its own room, and from those rooms above it in this list that `tests/it/tidy.rs` allows it.
+//! # Floors and rooms
+//! A floor is a crate in a folder of `src`, and a room is one of its modules: `dns` is `src/names/dns`. The rooms of the
+//! last floor, this crate, are in `src` itself. A floor imports only from floors before it in this list, which the compiler
+//! ensures; `tests/it/tidy.rs` has the finer rules for rooms.
 //!
-//! | room | what it does |
-//! |---|---|
-//! | [`model`] | defines the vocabulary: names, numbers, time, limits, nodes, services, checks |
-//! | [`supervise`] | catches panics, and restarts the parts of the program that they end |
-//! | [`accept`] | takes connections from listeners, and bounds how many each client has |
-//! | [`durable`] | replaces small files so that a crash leaves the old one or the new one |
-//! | [`acl`] | decides what a token may see and do: `Policy → Authorizer` |
-//! | [`zone`] | reads zone files, and looks names up in them |
-//! | [`catalog`] | holds the replicated state, and changes it: `Command × Catalog → Reply + Changes`, pure |
-//! | [`publish`] | shows each new state to readers as an immutable View, and wakes those that wait for a change |
-//! | [`cluster`] | is how the rest of the program uses the servers: agreed writes, fresh reads, who leads |
-//! | [`tls`] | encrypts connections, and finds out who is at their other end: rustls |
-//! | [`rpc`] | carries calls between agents over the network |
-//! | [`gossip`] | knows the agents of the datacenter, and which of them are alive: foca |
-//! | [`dns`] | turns a DNS query into its answer, without sockets or a clock |
-//! | [`forward`] | asks recursors about names that are not ours |
-//! | [`raft`] | has the servers agree on Commands, and stores them: openraft, fjall |
-//! | [`remote`] | lets an agent that is no server use the servers, and hold what it is asked for |
-//! | [`leader`] | decides what the leader does by itself: `View × Members × Now → Commands` |
-//! | [`intake`] | reads configuration, service definitions and zone files; errors name file, line and column |
-//! | [`agent`] | runs the health checks of this machine, and keeps its services and their checks in the catalog |
-//! | [`login`] | finds out who shows a bearer token of another system: JWT, Kubernetes |
-//! | [`api`] | answers Consul's HTTP API |
-//! | [`server`] | is the running program: sockets, start and stop, log, metrics |
-//! | `sim` | runs simulated servers and agents with faults, and checks what their clients saw; only tests have it |
-//! | [`cli`] | is the command line: commands, tables, errors with a hint |
+//! | floor | room | what it does |
+//! |---|---|---|
+//! | [base](lictor_base) | `model` | defines the vocabulary: names, numbers, time, limits, nodes, services, checks |
+//! | | `supervise` | catches panics, and restarts the parts of the program that they end |
+//! | | `accept` | takes connections from listeners, and bounds how many each client has |
+//! | | `durable` | replaces small files so that a crash leaves the old one or the new one |
+//! | | `tls` | encrypts connections, and finds out who is at their other end: rustls |
+//! | [state](lictor_state) | `acl` | decides what a token may see and do: `Policy → Authorizer` |
+//! | | `catalog` | holds the replicated state, and changes it: `Command × Catalog → Reply + Changes`, pure |
+//! | | `publish` | shows each new state to readers as an immutable View, and wakes those that wait for a change |
+//! | | `cluster` | is how the rest of the program uses the servers: agreed writes, fresh reads, who leads |
+//! | [names](lictor_names) | `zone` | reads zone files, and looks names up in them |
+//! | | `dns` | turns a DNS query into its answer, without sockets or a clock |
+//! | | `forward` | asks recursors about names that are not ours |
+//! | [consensus](lictor_consensus) | `rpc` | carries calls between agents over the network |
+//! | | `gossip` | knows the agents of the datacenter, and which of them are alive: foca |
+//! | | `raft` | has the servers agree on Commands, and stores them: openraft, fjall |
+//! | | `remote` | lets an agent that is no server use the servers, and hold what it is asked for |
+//! | | `leader` | decides what the leader does by itself: `View × Members × Now → Commands` |
+//! | [intake](lictor_intake) | `intake` | reads configuration, service definitions and zone files; errors name file, line and column |
+//! | [control](lictor_control) | `agent` | runs the health checks of this machine, and keeps its services and their checks in the catalog |
+//! | | `login` | finds out who shows a bearer token of another system: JWT, Kubernetes |
+//! | | `api` | answers Consul's HTTP API |
+//! | lictor | `server` | is the running program: sockets, start and stop, log, metrics |
+//! | | `sim` | runs simulated servers and agents with faults, and checks what their clients saw; only tests have it |
+//! | | `cli` | is the command line: commands, tables, errors with a hint |
+//!
+//! A public module `fixture` has what the tests of other floors need. It is built with the program, so that `cargo test`
+//! uses the crates that `cargo run` has built; the linker leaves it out.
 //!
 //! # One word, one thing
 //! Words that a newcomer may take for something else. Each type in this table has a name of its own within the
-//! crate; `tests/it/tidy.rs` checks it. The other words of a room stand in its `mod.rs`.
+//! workspace; `tests/it/tidy.rs` checks it. The other words of a room stand in its `mod.rs`.
 //!
 //! | word in code | means | not to be confused with |
 //! |---|---|---|
@@ -81,7 +86,7 @@
 //! | `Archive` | what a snapshot file holds | `View` · Raft's own snapshots, which never leave the data dir |
 //! | `Question → Target → Outcome → Answer → bytes` | the steps of a DNS query: what was asked, what it means in our name grammar, what the catalog knows, rcode and sections, the message | "request" and "response" are words for HTTP and RPC |
 //! | `Command → Reply` and `Changes` | the steps of a write: what to do, the result for the caller, the topics that wake blocking queries | `Reject`: a Reply that refuses, by a rule |
-//! | `Propose` | the only way to write: has the servers agree on a Command | [`catalog::apply::apply`]: changes the catalog, once they have |
+//! | `Propose` | the only way to write: has the servers agree on a Command | [`lictor_state::catalog::apply::apply`]: changes the catalog, once they have |
 //! | `Principal` | who asks: a client by its token, or this agent | `Authorizer`: what a principal may do · `Identity`: name, id and address of this machine |
 //! | `Cluster` | the servers, their leader, and how far the log is | `LeaderContact`: when this machine last heard the leader · `ServerHealth`: which servers work |
 //! | `PreparedQuery` | a stored search for instances of a service, run by its name | `Question`: what a DNS client asks |
@@ -92,48 +97,6 @@
 //! | `ChangeLog`, `CatalogLog` | what the program's log says of this agent's definitions, and of the rest of the catalog | `LogContent`: Raft's log |
 //! | `RemoteJob` | a program that `exec` has agents run | `Probe`: may run a program too, for a check |
 //! | `Mesh` | what a service states for Consul's service mesh: stored and shown, without effect | |
-
-pub mod model;
-
-pub mod supervise;
-
-pub mod accept;
-
-pub mod durable;
-
-pub mod acl;
-
-pub mod zone;
-
-pub mod catalog;
-
-pub mod publish;
-
-pub mod cluster;
-
-pub mod tls;
-
-pub mod rpc;
-
-pub mod gossip;
-
-pub mod dns;
-
-pub mod forward;
-
-pub mod raft;
-
-pub mod remote;
-
-pub mod leader;
-
-pub mod intake;
-
-pub mod agent;
-
-pub mod login;
-
-pub mod api;
 
 pub mod server;
 

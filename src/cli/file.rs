@@ -3,9 +3,10 @@
 use std::ffi::OsStr;
 use std::io::Read;
 
+use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
+use lictor_base::model::text;
+
 use crate::cli::fault::Fault;
-use crate::model::limits::CLIENT_BODY_BYTES_MAX;
-use crate::model::text;
 
 /// Its bytes, as they are.
 pub(in crate::cli) fn bytes(file: &OsStr) -> Result<Vec<u8>, Fault> {

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 use serde::{Deserialize, Serialize};
 
 use crate::cli::arguments::pass_over;
 use crate::cli::client::{AgentClient, ClientFlags, Request, endpoint};
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;
-use crate::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 
 /// `lictor maint`; without flags it shows what is out
 #[derive(Args)]

@@ -7,13 +7,13 @@
 use std::borrow::Cow;
 use std::io::{IsTerminal, Write};
 
+use lictor_base::model::terminal::escaped;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::ser::PrettyFormatter;
 
 use crate::cli::fault::Fault;
 use crate::cli::screen::escaped_each;
-use crate::model::terminal::escaped;
 
 /// Where a command writes.
 pub(super) struct Output {

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use lictor_base::model::coordinate::{COORDINATE_DIMENSIONS, Coordinate, CoordinateNumbers};
 use serde::Deserialize;
 
 use crate::cli::client::{AgentClient, ClientFlags, Request};
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;
-use crate::model::coordinate::{COORDINATE_DIMENSIONS, Coordinate, CoordinateNumbers};
 
 /// `lictor rtt`
 #[derive(Args)]

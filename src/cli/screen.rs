@@ -1,8 +1,7 @@
 //! What is known of the terminal, and documents for it.
 
+use lictor_base::model::terminal::escaped;
 use serde_json::Value;
-
-use crate::model::terminal::escaped;
 
 /// Columns of the terminal that stdout is, or that COLUMNS says; `None` where lines may be of any length.
 pub(super) fn width() -> Option<usize> {

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use lictor_base::model::session::Behavior;
 use serde::Deserialize;
 use serde_json::json;
 
 use crate::cli::client::{AgentClient, Request, decode};
 use crate::cli::fault::Fault;
-use crate::model::session::Behavior;
 
 /// A session that is ours.
 pub(super) struct OwnSession<'a> {

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use fs_err::os::unix::fs::OpenOptionsExt as _;
+use lictor_state::catalog::archive::{self, Archive, KindCount};
 use serde_json::json;
 
-use crate::catalog::archive::{self, Archive, KindCount};
 use crate::cli::arguments::too_many;
 use crate::cli::client::{AgentClient, ClientFlags, Request};
 use crate::cli::fault::Fault;

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use lictor_intake::{Judged, Language, LoadFault, Sources};
 
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;
 use crate::cli::tls;
-use crate::intake::{self, Judged, Language, LoadFault, Sources};
 
 /// `lictor validate`
 #[derive(Args)]
@@ -43,7 +43,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     let mut remarks = Vec::new();
     let mut zones_dir = flags.zones_dir.clone();
     if !sources.paths.is_empty() {
-        match intake::judge(&sources) {
+        match lictor_intake::judge(&sources) {
             Ok(Judged { loaded, notes }) => {
                 let warnings = loaded.warnings.iter().chain(&loaded.exposed);
                 remarks.extend(warnings.map(|text| format!("warning: {text}")));
@@ -66,7 +66,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
         ));
     }
     if let Some(folder) = zones_dir {
-        let loaded = intake::load_zones(&folder);
+        let loaded = lictor_intake::load_zones(&folder);
         faults.extend(loaded.faults().cloned());
         remarks.extend(loaded.warnings.iter().map(|warning| format!("warning: {warning}")));
     }

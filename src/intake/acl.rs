@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use crate::acl::DefaultPolicy;
-use crate::intake::build::{note, set};
-use crate::intake::keys::ACCEPTS;
-use crate::intake::read::{self, Notes};
-use crate::intake::value::Value;
-use crate::model::name::Datacenter;
-use crate::model::principal::TokenSecret;
+use lictor_base::model::name::Datacenter;
+use lictor_base::model::principal::TokenSecret;
+use lictor_state::acl::DefaultPolicy;
+
+use crate::build::{note, set};
+use crate::keys::ACCEPTS;
+use crate::read::{self, Notes};
+use crate::value::Value;
 
 /// How access is controlled.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,10 +4,11 @@
 
 use std::sync::Arc;
 
-use crate::acl::{Access, AclRule, Named, RuleSubject, Whole};
-use crate::intake::hcl;
-use crate::intake::unicode::mend;
-use crate::intake::value::{Field, Kind, Value};
+use lictor_state::acl::{Access, AclRule, Named, RuleSubject, Whole};
+
+use crate::hcl;
+use crate::unicode::mend;
+use crate::value::{Field, Kind, Value};
 
 /// Reads the rules of a policy.
 ///

@@ -5,11 +5,12 @@ use std::iter::Peekable;
 use std::sync::Arc;
 use std::vec::IntoIter;
 
-use crate::acl::Named;
-use crate::intake::acl_rules::{acl_rules, fields, named, own_text, parse, settings};
-use crate::intake::fault::Place;
-use crate::intake::lexer::{Comment, comments};
-use crate::intake::unicode::mend;
+use lictor_state::acl::Named;
+
+use crate::acl_rules::{acl_rules, fields, named, own_text, parse, settings};
+use crate::fault::Place;
+use crate::lexer::{Comment, comments};
+use crate::unicode::mend;
 
 /// Rules of before Consul 1.4 → the same in today's language.
 ///
@@ -113,7 +114,7 @@ mod tests {
     use expect_test::expect;
 
     use super::*;
-    use crate::intake::legacy_acl_rules;
+    use crate::legacy_acl_rules;
 
     #[test]
     fn old_rules_are_about_prefixes() {

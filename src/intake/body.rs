@@ -6,17 +6,18 @@
 
 use std::sync::Arc;
 
-use crate::intake::check::{self, CheckContext};
-use crate::intake::definition_keys::{CHECK, SERVICE};
-use crate::intake::json;
-use crate::intake::read::Notes;
-use crate::intake::schema::{self, Author, Misfit, SchemaFlaw, Table};
-use crate::intake::service;
-use crate::intake::unicode::mend;
-use crate::intake::value::{Kind, Value};
-use crate::model::definition::{CheckDefinition, ServiceDefinition};
-use crate::model::limits::KEY_SHOWN_CHARS_MAX;
-use crate::model::time::DurationFault;
+use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
+use lictor_base::model::limits::KEY_SHOWN_CHARS_MAX;
+use lictor_base::model::time::DurationFault;
+
+use crate::check::{self, CheckContext};
+use crate::definition_keys::{CHECK, SERVICE};
+use crate::json;
+use crate::read::Notes;
+use crate::schema::{self, Author, Misfit, SchemaFlaw, Table};
+use crate::service;
+use crate::unicode::mend;
+use crate::value::{Kind, Value};
 
 /// Why a body is no definition; Display is the text that Consul's clients see after status 400.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use crate::intake::fault::Fault;
-use crate::intake::probe::probe;
-use crate::intake::read::{self, Notes};
-use crate::intake::schema::Author;
-use crate::intake::value::{Kind, Value};
-use crate::model::definition::CheckDefinition;
-use crate::model::health::Status;
-use crate::model::limits::{CHECK_TEXT_BYTES_MAX, DEREGISTER_AFTER_MIN_MS};
-use crate::model::name::{CheckId, ServiceId, ServiceName};
-use crate::model::time::GoDuration;
+use lictor_base::model::definition::CheckDefinition;
+use lictor_base::model::health::Status;
+use lictor_base::model::limits::{CHECK_TEXT_BYTES_MAX, DEREGISTER_AFTER_MIN_MS};
+use lictor_base::model::name::{CheckId, ServiceId, ServiceName};
+use lictor_base::model::time::GoDuration;
+
+use crate::fault::Fault;
+use crate::probe::probe;
+use crate::read::{self, Notes};
+use crate::schema::Author;
+use crate::value::{Kind, Value};
 
 /// What a check stands beside.
 pub(crate) enum CheckContext<'a> {

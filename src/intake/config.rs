@@ -5,23 +5,24 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::intake::acl::AclConfig;
-use crate::intake::encryption::GossipEncryption;
-use crate::intake::http::{HttpAddress, HttpConfig, UnixSockets};
-use crate::intake::join::JoinSettings;
-use crate::intake::log::{LogLevel, LogSettings};
-use crate::model::autopilot::Autopilot;
-use crate::model::definition::{CheckDefinition, ServiceDefinition};
-use crate::model::dns_config::{Access, DnsConfig, DnsSettings};
-use crate::model::forward_config::ForwardConfig;
-use crate::model::limits::{
+use lictor_base::model::autopilot::Autopilot;
+use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
+use lictor_base::model::dns_config::{Access, DnsConfig, DnsSettings};
+use lictor_base::model::forward_config::ForwardConfig;
+use lictor_base::model::limits::{
     BLOCKING_WAIT_DEFAULT_MS, BLOCKING_WAIT_MAX_MS, CHECK_OUTPUT_BYTES_MAX, KV_VALUE_BYTES_MAX,
     RPC_CONNECTIONS_PER_CLIENT_MAX, SESSION_TTL_MIN,
 };
-use crate::model::metric_names::MetricNames;
-use crate::model::name::{Datacenter, NodeName};
-use crate::model::node::Meta;
-use crate::model::tls_config::TlsConfig;
+use lictor_base::model::metric_names::MetricNames;
+use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::model::node::Meta;
+use lictor_base::model::tls_config::TlsConfig;
+
+use crate::acl::AclConfig;
+use crate::encryption::GossipEncryption;
+use crate::http::{HttpAddress, HttpConfig, UnixSockets};
+use crate::join::JoinSettings;
+use crate::log::{LogLevel, LogSettings};
 
 /// Everything that was configured, defaults filled in, typed and checked.
 #[derive(Clone, Debug, PartialEq, Eq)]

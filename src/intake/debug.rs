@@ -5,15 +5,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use lictor_base::model::dns_config::Truncation;
+use lictor_base::model::name::NodeName;
+use lictor_base::model::time::GoDuration;
+use lictor_base::model::tls_config::TlsConfig;
+use lictor_state::acl::DefaultPolicy;
 use serde_json::{Map, Value, json};
 
-use crate::acl::DefaultPolicy;
-use crate::intake::config::Config;
-use crate::intake::http::HttpAddress;
-use crate::model::dns_config::Truncation;
-use crate::model::name::NodeName;
-use crate::model::time::GoDuration;
-use crate::model::tls_config::TlsConfig;
+use crate::config::Config;
+use crate::http::HttpAddress;
 
 impl Config {
     /// The effective configuration: `DebugConfig` of `/v1/agent/self`. Definitions are only counted, for

@@ -1,7 +1,7 @@
 //! The keys of services and checks, in files and in HTTP bodies.
 
-use crate::intake::keys::{idle, ignored, works};
-use crate::intake::schema::{Naming, Table, Type};
+use crate::keys::{idle, ignored, works};
+use crate::schema::{Naming, Table, Type};
 
 /// A service: in files and in HTTP bodies.
 pub(crate) static SERVICE: Table = Table {

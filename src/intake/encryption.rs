@@ -1,10 +1,11 @@
 //! Canonical Value → how agents encrypt what they tell each other (`encrypt…`).
 
-use crate::intake::build::{note, set};
-use crate::intake::keys::ACCEPTS;
-use crate::intake::read::{self, Notes};
-use crate::intake::value::Value;
-use crate::model::gossip_key::GossipKey;
+use lictor_base::model::gossip_key::GossipKey;
+
+use crate::build::{note, set};
+use crate::keys::ACCEPTS;
+use crate::read::{self, Notes};
+use crate::value::Value;
 
 /// How gossip is encrypted. Without one of the flags, agents that have no key yet can still take part.
 #[derive(Clone, Debug, PartialEq, Eq)]

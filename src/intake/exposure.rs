@@ -7,12 +7,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use fs_err as fs;
+use lictor_state::acl::DefaultPolicy;
 
-use crate::acl::DefaultPolicy;
-use crate::intake::config::Config;
-use crate::intake::http::HttpAddress;
-use crate::intake::read::text;
-use crate::intake::value::{Kind, Value};
+use crate::config::Config;
+use crate::http::HttpAddress;
+use crate::read::text;
+use crate::value::{Kind, Value};
 
 impl Config {
     /// What an agent with this configuration leaves open to others, in a line each.

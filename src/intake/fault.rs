@@ -2,9 +2,8 @@
 
 use std::fmt;
 
-use crate::model::limits::FAULTS_SHOWN_MAX;
-
-pub use crate::model::fault::{Fault, Place};
+pub use lictor_base::model::fault::{Fault, Place};
+use lictor_base::model::limits::FAULTS_SHOWN_MAX;
 
 /// What is wrong with a configuration: every fault that was found, never none. Display prints a line
 /// each, at most [`FAULTS_SHOWN_MAX`].

@@ -7,11 +7,12 @@
 
 use std::sync::Arc;
 
-use crate::intake::fault::{Fault, Place};
-use crate::intake::json;
-use crate::intake::lexer::{HclToken, tokens};
-use crate::intake::value::{Field, Kind, Value};
-use crate::model::limits::DOCUMENT_DEPTH_MAX;
+use lictor_base::model::limits::DOCUMENT_DEPTH_MAX;
+
+use crate::fault::{Fault, Place};
+use crate::json;
+use crate::lexer::{HclToken, tokens};
+use crate::value::{Field, Kind, Value};
 
 /// Reads a document. An object holds a key as often as it is stated.
 pub(crate) fn parse(source: &Arc<str>, text: &str) -> Result<Value, Fault> {

@@ -6,18 +6,18 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use ipnet::IpNet;
-use nix::unistd::{Group, User};
-
-use crate::intake::build::{note, set};
-use crate::intake::config::Config;
-use crate::intake::fault::Fault;
-use crate::intake::network;
-use crate::intake::read::{self, Notes};
-use crate::intake::value::Value;
-use crate::model::limits::{
+use lictor_base::model::limits::{
     HTTP_BLOCKED_MAX, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_SETTING_MAX, HTTP_HEAD_SETTING_MIN,
     HTTP_WRITERS_MAX, SOCKET_PATH_BYTES_MAX,
 };
+use nix::unistd::{Group, User};
+
+use crate::build::{note, set};
+use crate::config::Config;
+use crate::fault::Fault;
+use crate::network;
+use crate::read::{self, Notes};
+use crate::value::Value;
 
 /// What HTTP is bound to.
 #[derive(Clone, Debug, PartialEq, Eq)]

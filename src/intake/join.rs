@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use crate::intake::build::set;
-use crate::intake::fault::Fault;
-use crate::intake::network::filled;
-use crate::intake::read::{self, Notes};
-use crate::intake::template;
-use crate::intake::value::Value;
+use crate::build::set;
+use crate::fault::Fault;
+use crate::network::filled;
+use crate::read::{self, Notes};
+use crate::template;
+use crate::value::Value;
 
 /// How an agent finds the others.
 #[derive(Clone, Debug, PartialEq, Eq)]

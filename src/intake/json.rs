@@ -10,9 +10,9 @@ use jsonc_parser::ast::{Object, ObjectProp, Value as Node};
 use jsonc_parser::common::Ranged;
 use jsonc_parser::{CollectOptions, CommentCollectionStrategy, ParseOptions};
 
-use crate::intake::fault::{Fault, Place};
-use crate::intake::unicode::hint_about;
-use crate::intake::value::{Field, Kind, Value};
+use crate::fault::{Fault, Place};
+use crate::unicode::hint_about;
+use crate::value::{Field, Kind, Value};
 
 /// Reads a document. An object holds a key as often as it is stated.
 pub(crate) fn parse(source: &Arc<str>, text: &str) -> Result<Value, Fault> {

@@ -4,13 +4,13 @@
 //! the objects in it stand in `stanza_keys`, `telemetry` and `definition_keys`; `tests/config/versions` lists which
 //! version documents which, and what becomes of it here.
 
-use crate::intake::definition_keys::{CHECK, SERVICE};
-use crate::intake::schema::{Effect, KnownKey, Naming, Table, Type};
-use crate::intake::stanza_keys::{
+use crate::definition_keys::{CHECK, SERVICE};
+use crate::schema::{Effect, KnownKey, Naming, Table, Type};
+use crate::stanza_keys::{
     ACL, ADDRESSES, ADVERTISE_ADDRS, AUTOPILOT, CACHE, DNS_CONFIG, GOSSIP, HTTP_CONFIG, LIMITS,
     PERFORMANCE, PORTS, RAFT_LOGSTORE, RPC, TLS, UI_CONFIG, UNIX_SOCKETS, WATCH,
 };
-use crate::intake::telemetry::TELEMETRY;
+use crate::telemetry::TELEMETRY;
 
 /// A key that does what it says.
 pub(crate) const fn works(name: &'static str, holds: Type) -> KnownKey {
@@ -29,8 +29,8 @@ pub(crate) const fn ignored(name: &'static str) -> KnownKey {
 }
 
 /// Whether a key of the configuration, such as `ports.dns`, does what it says.
-#[cfg(test)]
-pub(crate) fn takes_effect(path: &str) -> bool {
+#[must_use]
+pub fn takes_effect(path: &str) -> bool {
     let mut table = &CONFIG;
     for name in path.split('.') {
         match table.find(name) {

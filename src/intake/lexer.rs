@@ -7,9 +7,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::intake::fault::{Fault, Place};
-use crate::intake::json::LineIndex;
-use crate::intake::unicode::hint_about;
+use crate::fault::{Fault, Place};
+use crate::json::LineIndex;
+use crate::unicode::hint_about;
 
 /// A word of the language.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::intake::build::set;
-use crate::intake::fault::Fault;
-use crate::intake::read::{self, Notes};
-use crate::intake::value::Value;
+use crate::build::set;
+use crate::fault::Fault;
+use crate::read::{self, Notes};
+use crate::value::Value;
 
 /// What is logged, how and where to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -102,7 +102,8 @@ impl LogLevel {
     }
 
     /// The level that a word names, in Consul's spellings.
-    pub(crate) fn from_word(word: &str) -> Option<Self> {
+    #[must_use]
+    pub fn from_word(word: &str) -> Option<Self> {
         match word.to_ascii_lowercase().as_str() {
             "trace" => Some(Self::Trace),
             "debug" => Some(Self::Debug),

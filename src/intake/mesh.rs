@@ -2,11 +2,11 @@
 //!
 //! Its keys are written as Consul shows them, whatever their spelling was; those below `Config` are the proxy's own.
 
+use lictor_base::model::limits::MESH_BYTES_MAX;
+use lictor_base::model::mesh::Mesh;
 use serde_json::{Map, Value as Json, json};
 
-use crate::intake::value::{Kind, Value};
-use crate::model::limits::MESH_BYTES_MAX;
-use crate::model::mesh::Mesh;
+use crate::value::{Kind, Value};
 
 /// Why settings are not kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -4,16 +4,17 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use crate::intake::build::note;
-use crate::intake::config::Config;
-use crate::intake::fault::{Fault, Place};
-use crate::intake::http;
-use crate::intake::read::{self, Notes};
-use crate::intake::template::{self, Interfaces};
-use crate::intake::value::{Kind, Value};
-use crate::model::address::Address;
-use crate::model::limits::ADDRESSES_MAX;
-use crate::model::number::parse_port;
+use lictor_base::model::address::Address;
+use lictor_base::model::limits::ADDRESSES_MAX;
+use lictor_base::model::number::parse_port;
+
+use crate::build::note;
+use crate::config::Config;
+use crate::fault::{Fault, Place};
+use crate::http;
+use crate::read::{self, Notes};
+use crate::template::{self, Interfaces};
+use crate::value::{Kind, Value};
 
 /// Reads addresses and ports.
 pub(crate) fn read(notes: &mut Notes, root: &Value, config: &mut Config) {

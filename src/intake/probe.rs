@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::intake::fault::Fault;
-use crate::intake::read::{self, Notes};
-use crate::intake::schema::Author;
-use crate::intake::value::{Kind, Value};
-use crate::model::definition::{Probe, Timing, Tls};
-use crate::model::limits::{CHECK_INTERVAL_MIN_MS, KEY_SHOWN_CHARS_MAX, UNIT_NAME_BYTES_MAX};
-use crate::model::name::{NodeName, ServiceId};
-use crate::model::time::GoDuration;
+use lictor_base::model::definition::{Probe, Timing, Tls};
+use lictor_base::model::limits::{CHECK_INTERVAL_MIN_MS, KEY_SHOWN_CHARS_MAX, UNIT_NAME_BYTES_MAX};
+use lictor_base::model::name::{NodeName, ServiceId};
+use lictor_base::model::time::GoDuration;
+
+use crate::fault::Fault;
+use crate::read::{self, Notes};
+use crate::schema::Author;
+use crate::value::{Kind, Value};
 
 /// Reads what a check does. What is wrong is noted; `None` where it does nothing.
 pub(crate) fn probe(notes: &mut Notes, value: &Value) -> Option<Probe> {

@@ -5,11 +5,12 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::intake::fault::{Fault, Place};
-use crate::intake::schema::Author;
-use crate::intake::template::Interfaces;
-use crate::intake::value::{Kind, Value};
-use crate::model::time::parse_duration;
+use lictor_base::model::time::parse_duration;
+
+use crate::fault::{Fault, Place};
+use crate::schema::Author;
+use crate::template::Interfaces;
+use crate::value::{Kind, Value};
 
 /// A value that has the right type and is still impossible.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::intake::fault::Place;
-use crate::intake::sources::Language;
-use crate::intake::value::{Field, Kind, Value};
-use crate::model::limits::{FAULTS_KEPT_MAX, KEY_SHOWN_CHARS_MAX};
+use lictor_base::model::limits::{FAULTS_KEPT_MAX, KEY_SHOWN_CHARS_MAX};
+
+use crate::fault::Place;
+use crate::sources::Language;
+use crate::value::{Field, Kind, Value};
 
 /// A key that an object states twice; Display is what the operator reads.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,12 +3,15 @@
 //! A canonical tree holds only keys of the table, in the table's spelling; lists of objects are lists even
 //! where one block was written; nothing is null; what the table ignores is gone.
 
-use crate::intake::fault::Place;
-use crate::intake::repeats::{Repeated, once_each};
-use crate::intake::sources::Language;
-use crate::intake::value::{Field, Kind, Value};
-use crate::model::limits::{BLOCKS_MAX, FAULTS_KEPT_MAX, KEY_COMPARED_CHARS_MAX, MAP_ENTRIES_MAX};
-use crate::model::time::{DurationFault, parse_duration};
+use lictor_base::model::limits::{
+    BLOCKS_MAX, FAULTS_KEPT_MAX, KEY_COMPARED_CHARS_MAX, MAP_ENTRIES_MAX,
+};
+use lictor_base::model::time::{DurationFault, parse_duration};
+
+use crate::fault::Place;
+use crate::repeats::{Repeated, once_each};
+use crate::sources::Language;
+use crate::value::{Field, Kind, Value};
 
 /// What a key may hold.
 #[derive(Clone, Copy, Debug)]

@@ -3,22 +3,23 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::intake::check::{self, CheckContext};
-use crate::intake::fault::Fault;
-use crate::intake::mesh::to_json;
-use crate::intake::network;
-use crate::intake::read::{self, Notes};
-use crate::intake::schema::Author;
-use crate::intake::value::{Kind, Value};
-use crate::model::address::{Address, AddressFault};
-use crate::model::definition::{CheckDefinition, ServiceDefinition};
-use crate::model::limits::{ADDRESS_BYTES_MAX, CHECKS_MAX, SERVICE_TAGS_MAX};
-use crate::model::mesh::Mesh;
-use crate::model::meta;
-use crate::model::name::{ServiceId, ServiceName, Tag};
-use crate::model::node::Meta;
-use crate::model::number::{Weights, parse_port};
-use crate::model::service::{TaggedAddress, TagsFault, parse_tags};
+use lictor_base::model::address::{Address, AddressFault};
+use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
+use lictor_base::model::limits::{ADDRESS_BYTES_MAX, CHECKS_MAX, SERVICE_TAGS_MAX};
+use lictor_base::model::mesh::Mesh;
+use lictor_base::model::meta;
+use lictor_base::model::name::{ServiceId, ServiceName, Tag};
+use lictor_base::model::node::Meta;
+use lictor_base::model::number::{Weights, parse_port};
+use lictor_base::model::service::{TaggedAddress, TagsFault, parse_tags};
+
+use crate::check::{self, CheckContext};
+use crate::fault::Fault;
+use crate::mesh::to_json;
+use crate::network;
+use crate::read::{self, Notes};
+use crate::schema::Author;
+use crate::value::{Kind, Value};
 
 /// Reads a service. What is wrong is noted; `None` where no definition can be made of it.
 pub(crate) fn service(notes: &mut Notes, value: &Value) -> Option<ServiceDefinition> {
@@ -213,12 +214,13 @@ fn meta(notes: &mut Notes, value: &Value, name: &ServiceName) -> Meta {
 
 fn mesh(notes: &mut Notes, value: &Value, name: &ServiceName) -> Option<Box<Mesh>> {
     let part = |key| value.entry(key).map(to_json);
-    crate::intake::mesh::mesh(read::text(value, "kind"), part("proxy"), part("connect"))
-        .unwrap_or_else(|fault| {
+    crate::mesh::mesh(read::text(value, "kind"), part("proxy"), part("connect")).unwrap_or_else(
+        |fault| {
             let text = format!("service `{name}`: {fault}");
             notes.problem(Fault::at(&value.place, text), format!("Invalid Proxy: {fault}"));
             None
-        })
+        },
+    )
 }
 
 fn weights(notes: &mut Notes, value: &Value, name: &ServiceName) -> Weights {

@@ -11,17 +11,18 @@ use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::intake::exposure::readable_secrets;
-use crate::intake::fault::{Fault, Place};
-use crate::intake::keys::CONFIG;
-use crate::intake::repeats::{self, Repeated};
-use crate::intake::schema::{self, Author, Misfit, SchemaFlaw, Type};
-use crate::intake::value::{Field, Kind, Value};
-use crate::intake::{hcl, json};
-use crate::model::limits::{
+use lictor_base::model::limits::{
     CONFIG_FILE_BYTES_MAX, CONFIG_FILES_MAX, KEY_SHOWN_CHARS_MAX, MAP_ENTRIES_MAX,
 };
-use crate::model::text;
+use lictor_base::model::text;
+
+use crate::exposure::readable_secrets;
+use crate::fault::{Fault, Place};
+use crate::keys::CONFIG;
+use crate::repeats::{self, Repeated};
+use crate::schema::{self, Author, Misfit, SchemaFlaw, Type};
+use crate::value::{Field, Kind, Value};
+use crate::{hcl, json};
 
 /// In which language a file is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -312,7 +313,7 @@ fn flag_document(flag: &FlagSetting) -> Value {
 
 /// What the key of a flag holds.
 fn type_of(keys: &[&str]) -> Option<Type> {
-    let mut table = &CONFIG;
+    let mut table = &*CONFIG;
     let (last, above) = keys.split_last()?;
     for key in above {
         match table.find(key)?.holds {

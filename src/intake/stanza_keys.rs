@@ -1,7 +1,7 @@
 //! The keys of the objects that a configuration holds, each object a table.
 
-use crate::intake::keys::{idle, ignored, works};
-use crate::intake::schema::{Naming, Table, Type};
+use crate::keys::{idle, ignored, works};
+use crate::schema::{Naming, Table, Type};
 
 pub(crate) static ADDRESSES: Table = Table {
     naming: Naming::AnyCase,

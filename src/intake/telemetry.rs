@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use crate::intake::build::{note, set};
-use crate::intake::keys::{idle, ignored, works};
-use crate::intake::read::{self, Notes};
-use crate::intake::schema::{Naming, Table, Type};
-use crate::intake::value::Value;
-use crate::model::metric_names::MetricNames;
-use crate::model::time::parse_duration;
+use lictor_base::model::metric_names::MetricNames;
+use lictor_base::model::time::parse_duration;
+
+use crate::build::{note, set};
+use crate::keys::{idle, ignored, works};
+use crate::read::{self, Notes};
+use crate::schema::{Naming, Table, Type};
+use crate::value::Value;
 
 /// For how long Prometheus is to find what is not counted any more; zero where it is to find nothing, and nothing
 /// where nobody said.

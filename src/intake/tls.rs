@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
-use crate::intake::fault::Fault;
-use crate::intake::keys::ACCEPTS;
-use crate::intake::read::{self, Notes};
-use crate::intake::value::Value;
-use crate::model::tls_config::{CIPHER_SUITES, TlsConfig, TlsFiles};
+use lictor_base::model::tls_config::{CIPHER_SUITES, TlsConfig, TlsFiles};
+
+use crate::fault::Fault;
+use crate::keys::ACCEPTS;
+use crate::read::{self, Notes};
+use crate::value::Value;
 
 /// The settings for one purpose: what is stated for it counts before `tls.defaults`, and that before the whole file.
 struct Layers<'a> {

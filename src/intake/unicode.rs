@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use crate::model::text::decode_lossy;
+use lictor_base::model::text::decode_lossy;
 
 /// Reads a body as text: each byte that is no UTF-8, and each half of a surrogate pair that is escaped alone, is a
 /// replacement character.

@@ -1,6 +1,6 @@
 //! Documents as trees with places, the same for JSON and HCL, and how two of them merge.
 
-use crate::intake::fault::Place;
+use crate::fault::Place;
 
 /// A piece of a document.
 #[derive(Clone, Debug, PartialEq)]

@@ -7,10 +7,11 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::intake::fault::Fault;
-use crate::intake::sources::{io_fault, read_bytes, whole};
-use crate::model::limits::{CONFIG_FILES_MAX, ZONE_BYTES_MAX};
-use crate::zone::{self, File, Files, OddRecords, Parsed, Refused, StaticZone};
+use lictor_base::model::limits::{CONFIG_FILES_MAX, ZONE_BYTES_MAX};
+use lictor_names::zone::{self, File, Files, OddRecords, Parsed, Refused, StaticZone};
+
+use crate::fault::Fault;
+use crate::sources::{io_fault, read_bytes, whole};
 
 /// What a folder of zone files holds.
 #[derive(Clone, Debug, Default)]

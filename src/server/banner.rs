@@ -4,8 +4,9 @@ use std::fmt::{Display, Write as _};
 use std::io::{IsTerminal as _, Write as _};
 use std::net::{IpAddr, SocketAddr};
 
-use crate::model::name::{Datacenter, NodeName};
-use crate::model::terminal::escaped;
+use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::model::terminal::escaped;
+
 use crate::server::notify;
 
 pub(in crate::server) struct Banner<'a> {

@@ -6,21 +6,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use lictor_base::model::name::NodeName;
+use lictor_base::tls::Tls;
+use lictor_consensus::leader::servers_to_call;
+use lictor_consensus::raft::{self, DataDir, RaftNode};
+use lictor_consensus::remote::{HeldCatalog, HeldOptions, RemoteServers, ServerRoute};
+use lictor_consensus::rpc::Tcp;
+use lictor_control::api::relay::Relay;
+use lictor_intake::Config;
+use lictor_state::acl::{AclsDisabled, Tokens};
+use lictor_state::catalog::ExcerptKey;
+use lictor_state::cluster::{Method, Propose, RaftPeer};
+use lictor_state::publish::{self, Reader};
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use crate::acl::{AclsDisabled, Tokens};
-use crate::api::relay::Relay;
-use crate::catalog::ExcerptKey;
-use crate::cluster::{Method, Propose, RaftPeer};
-use crate::intake::Config;
-use crate::leader::servers_to_call;
-use crate::model::name::NodeName;
-use crate::publish::{self, Reader};
-use crate::raft::{self, DataDir, RaftNode};
-use crate::remote::{HeldCatalog, HeldOptions, RemoteServers, ServerRoute};
-use crate::rpc::Tcp;
 use crate::server::cluster::ServerCalls;
 use crate::server::cluster::datacenters::KnownDatacenters;
 use crate::server::cluster::members::Members;
@@ -30,7 +31,6 @@ use crate::server::settings::{self, Identity};
 use crate::server::start::spawn_restarting;
 use crate::server::tokens::{KnownTokens, OwnTokens, TwoDatacenters};
 use crate::server::{ServerFault, clock};
-use crate::tls::Tls;
 
 /// The catalog, as the other parts of this agent use it. Clones are the same one.
 #[derive(Clone)]

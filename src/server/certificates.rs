@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use lictor_base::tls::Tls;
 use tokio::time::{Instant, interval};
 use tokio_util::sync::CancellationToken;
 
 use crate::server::clock;
-use crate::tls::Tls;
 
 /// Looks at the certificates until the stop.
 pub(in crate::server) async fn watch(tls: Tls, stop: CancellationToken) {

@@ -5,18 +5,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use lictor_base::model::coordinate::Coordinate;
+use lictor_base::model::name::NodeName;
+use lictor_base::model::principal::Principal;
+use lictor_base::model::time::Now;
+use lictor_state::catalog::Command;
+use lictor_state::catalog::command::CoordinateUpdate;
+use lictor_state::catalog::reply::Topic;
+use lictor_state::cluster::Propose;
+use lictor_state::publish::Reader;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::catalog::Command;
-use crate::catalog::command::CoordinateUpdate;
-use crate::catalog::reply::Topic;
-use crate::cluster::Propose;
-use crate::model::coordinate::Coordinate;
-use crate::model::name::NodeName;
-use crate::model::principal::Principal;
-use crate::model::time::Now;
-use crate::publish::Reader;
 use crate::server::clock;
 use crate::server::cluster::members::Members;
 
@@ -130,8 +130,9 @@ const SHIFT_MIN: f64 = 1e-5;
 
 #[cfg(test)]
 mod tests {
+    use lictor_base::model::coordinate::CoordinateNumbers;
+
     use super::*;
-    use crate::model::coordinate::CoordinateNumbers;
 
     #[test]
     fn a_node_has_moved_that_others_reach_sooner_or_later() {

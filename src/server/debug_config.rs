@@ -5,14 +5,14 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
+use lictor_base::model::dns_config::STALE_AGE_MIN;
+use lictor_base::model::name::{ServiceId, Tag};
+use lictor_base::model::time::GoDuration;
+use lictor_base::model::version::{CONSUL_VERSION, REVISION};
+use lictor_intake::Config;
 use serde_json::{Value, json};
 
-use crate::intake::Config;
-use crate::model::definition::{CheckDefinition, ServiceDefinition};
-use crate::model::dns_config::STALE_AGE_MIN;
-use crate::model::name::{ServiceId, Tag};
-use crate::model::time::GoDuration;
-use crate::model::version::{CONSUL_VERSION, REVISION};
 use crate::server::settings::{Identity, advertised_wan, founds_alone, machine};
 
 /// The configuration in effect, for the API: what was stated, and what this machine found out by itself.

@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use fs_err as fs;
+use lictor_base::model::limits::CONFIG_FILES_MAX;
+use lictor_intake::Sources;
 use tokio::time::{Interval, MissedTickBehavior, interval};
-
-use crate::intake::Sources;
-use crate::model::limits::CONFIG_FILES_MAX;
 
 /// Looks at the files of a configuration again and again.
 pub(in crate::server) struct FileWatch {

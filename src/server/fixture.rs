@@ -4,21 +4,23 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
+use lictor_base::model::lock::lock;
+use lictor_base::model::member::Member;
+use lictor_base::supervise::in_process;
+use lictor_base::tls::Tls;
+use lictor_consensus::raft::RaftNode;
+use lictor_consensus::raft::fixture::{SimDisk, start_on};
+use lictor_consensus::remote::{HeldCatalog, ServerRoute};
+use lictor_consensus::rpc::serve_streams;
+use lictor_intake::Config;
+use lictor_names::dns::query::QueryOptions;
+use lictor_names::dns::{self, Incoming, Outgoing, Transport};
+use lictor_state::cluster::Propose;
+use lictor_state::publish::{self, Reader};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::Propose;
-use crate::dns::query::QueryOptions;
-use crate::dns::{self, Incoming, Outgoing, Transport};
-use crate::intake::Config;
-use crate::model::lock::lock;
-use crate::model::member::Member;
-use crate::publish::{self, Reader};
-use crate::raft::RaftNode;
-use crate::raft::fixture::{SimDisk, start_on};
-use crate::remote::{HeldCatalog, ServerRoute};
-use crate::rpc::serve_streams;
 use crate::server::catalog_access::{CatalogAccess, CatalogKeeper, RemoteCatalog};
 use crate::server::cluster::members::Members;
 use crate::server::cluster::sockets::ClusterSockets;
@@ -30,8 +32,6 @@ use crate::server::settings::{self, Identity};
 use crate::server::start::spawn_catalog_tasks;
 use crate::server::{ServerFault, identity};
 use crate::sim::Host;
-use crate::supervise::in_process;
-use crate::tls::Tls;
 
 /// What an agent runs on.
 pub(crate) struct FixtureMachine {

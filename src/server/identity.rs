@@ -5,12 +5,11 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use fs_err as fs;
+use lictor_base::durable;
+use lictor_base::model::name::NodeName;
+use lictor_base::model::text;
 use uuid::Uuid;
 
-use crate::durable;
-use crate::intake;
-use crate::model::name::NodeName;
-use crate::model::text;
 use crate::server::ServerFault;
 
 /// The configured name, else the host's.
@@ -75,7 +74,8 @@ pub(in crate::server) fn advertised(
     if !bound.is_unspecified() {
         return Ok(bound);
     }
-    let private: Vec<IpAddr> = intake::private_ips().into_iter().filter(IpAddr::is_ipv4).collect();
+    let private: Vec<IpAddr> =
+        lictor_intake::private_ips().into_iter().filter(IpAddr::is_ipv4).collect();
     match private.as_slice() {
         [only] => Ok(*only),
         [] => Err(ServerFault::NoPrivateAddress),

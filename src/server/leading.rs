@@ -5,22 +5,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, StreamExt as _};
+use lictor_base::model::autopilot::Autopilot;
+use lictor_base::model::check::SERF_HEALTH;
+use lictor_base::model::health::Status;
+use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_base::model::time::Now;
+use lictor_base::model::uuid_text::UuidText;
+use lictor_consensus::leader::{self, SessionTimers, StagingClock, TombstoneClock};
+use lictor_state::catalog::reply::Topic;
+use lictor_state::catalog::{Command, View};
+use lictor_state::cluster::{Propose, Renewals};
+use lictor_state::publish::{Reader, Waiter};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::catalog::reply::Topic;
-use crate::catalog::{Command, View};
-use crate::cluster::{Propose, Renewals};
-use crate::leader::{self, SessionTimers, StagingClock, TombstoneClock};
-use crate::model::autopilot::Autopilot;
-use crate::model::check::SERF_HEALTH;
-use crate::model::health::Status;
-use crate::model::name::{Datacenter, NodeName};
-use crate::model::principal::{Principal, TokenSecret};
-use crate::model::time::Now;
-use crate::model::uuid_text::UuidText;
-use crate::publish::{Reader, Waiter};
 use crate::server::clock;
 use crate::server::cluster::members::Members;
 

@@ -79,12 +79,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use crate::agent::AgentFault;
-use crate::forward;
-use crate::gossip::GossipFault;
-use crate::intake::{self, LoadFault, Sources};
-use crate::raft::RaftFault;
-pub(crate) use crate::raft::{LostEntry, StoppedServer};
+use lictor_base::tls::TlsFault;
+use lictor_consensus::gossip::GossipFault;
+use lictor_consensus::raft::RaftFault;
+pub(crate) use lictor_consensus::raft::{LostEntry, StoppedServer};
+use lictor_control::agent::AgentFault;
+use lictor_intake::{LoadFault, Sources};
+use lictor_names::forward;
+
 #[doc(hidden)]
 pub use crate::server::dns::serve_alone;
 use crate::server::file_watch::FileWatch;
@@ -92,7 +94,6 @@ use crate::server::file_watch::FileWatch;
 pub(crate) use crate::server::open_files::OpenFiles;
 use crate::server::running::AgentSignals;
 pub use crate::server::telemetry::panics::log_panics;
-use crate::tls::TlsFault;
 
 /// Runs an agent until it is told to stop.
 ///
@@ -103,7 +104,7 @@ use crate::tls::TlsFault;
 /// # Errors
 /// [`ServerFault`], where it cannot start. Nothing was printed about it yet.
 pub fn run(sources: &Sources) -> Result<ExitCode, ServerFault> {
-    let loaded = intake::load(sources)?.for_agent()?;
+    let loaded = lictor_intake::load(sources)?.for_agent()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("lictor")

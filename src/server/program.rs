@@ -4,27 +4,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use lictor_base::model::event::UserEvent;
+use lictor_base::model::explanation::Enquiry;
+use lictor_base::model::gossip_key::{KeyAnswer, KeyOrder};
+use lictor_base::model::member::Member;
+use lictor_base::model::name::NodeName;
+use lictor_base::model::time::Now;
+use lictor_control::agent::Agent;
+use lictor_control::api::relay::{Datacenters, Relay};
+use lictor_control::api::{
+    Explained, KeyAnswers, LogLines, MetricsSnapshot, MetricsSpan, Program, ProgramAnswer, Rules,
+    Services,
+};
+use lictor_intake::{LogLevel, Seed};
+use lictor_state::acl::{Authorizer, Tokens};
+use lictor_state::cluster::Propose;
+use lictor_state::publish::Reader;
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tracing_appender::non_blocking::ErrorCounter;
 
-use crate::acl::{Authorizer, Tokens};
-use crate::agent::Agent;
-use crate::api::relay::{Datacenters, Relay};
-use crate::api::{
-    Explained, KeyAnswers, LogLines, MetricsSnapshot, MetricsSpan, Program, ProgramAnswer, Rules,
-    Services,
-};
-use crate::cluster::Propose;
-use crate::intake::{LogLevel, Seed};
-use crate::model::event::UserEvent;
-use crate::model::explanation::Enquiry;
-use crate::model::gossip_key::{KeyAnswer, KeyOrder};
-use crate::model::member::Member;
-use crate::model::name::NodeName;
-use crate::model::time::Now;
-use crate::publish::Reader;
 use crate::server::clock;
 use crate::server::cluster::datacenters::KnownDatacenters;
 use crate::server::cluster::members::Members;

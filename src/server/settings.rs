@@ -6,21 +6,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderName, HeaderValue};
+use lictor_base::model::address::Address;
+use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::name::NodeName;
+use lictor_base::model::version::{CONSUL_VERSION, REVISION};
+use lictor_base::tls::ServerNames;
+use lictor_consensus::leader::RAFT_ID_TAG;
+use lictor_consensus::raft::{DataDir, RaftOptions};
+use lictor_control::agent::{AgentOptions, ChecksRunning, FileDefinitions, ScriptPolicy};
+use lictor_control::api::{ApiOptions, Rules};
+use lictor_intake::Config;
+use lictor_state::catalog::command::RegisteredMachine;
 
-use crate::agent::{AgentOptions, ChecksRunning, FileDefinitions, ScriptPolicy};
-use crate::api::{ApiOptions, Rules};
-use crate::catalog::command::RegisteredMachine;
-use crate::intake::Config;
-use crate::leader::RAFT_ID_TAG;
-use crate::model::address::Address;
-use crate::model::member::{Member, MemberStatus};
-use crate::model::name::NodeName;
-use crate::model::version::{CONSUL_VERSION, REVISION};
-use crate::raft::{DataDir, RaftOptions};
 use crate::server::clock;
 use crate::server::cluster::ServerCalls;
 use crate::server::cluster::sockets::ClusterSockets;
-use crate::tls::ServerNames;
 
 /// Who this machine is.
 pub(in crate::server) struct Identity {

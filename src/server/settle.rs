@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use crate::acl::stored::SecretHash;
-use crate::agent::Agent;
-use crate::catalog::ExcerptKey;
-use crate::catalog::reply::Topic;
-use crate::intake::Config;
-use crate::leader::servers_to_call;
-use crate::model::check::SERF_HEALTH;
-use crate::model::name::NodeName;
-use crate::model::number::Revision;
+use lictor_base::model::check::SERF_HEALTH;
+use lictor_base::model::name::NodeName;
+use lictor_base::model::number::Revision;
+use lictor_consensus::leader::servers_to_call;
+use lictor_control::agent::Agent;
+use lictor_intake::Config;
+use lictor_state::acl::stored::SecretHash;
+use lictor_state::catalog::ExcerptKey;
+use lictor_state::catalog::reply::Topic;
+
 use crate::server::catalog_access::{CatalogAccess, CatalogKeeper};
 use crate::server::cluster::members::Members;
 

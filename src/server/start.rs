@@ -4,20 +4,22 @@ use std::error::Error as _;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use lictor_base::accept::Clients;
+use lictor_base::model::name::NodeName;
+use lictor_base::supervise::{Part, in_process};
+use lictor_base::tls::Tls;
+use lictor_consensus::raft::{DataDir, RaftNode};
+use lictor_control::agent::{Agent, AgentOptions};
+use lictor_control::api::router::Respond;
+use lictor_control::api::{self, Services};
+use lictor_intake::{Config, Loaded, Sources};
+use lictor_state::acl::Tokens;
+use lictor_state::cluster::Propose;
+use lictor_state::publish::Reader;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::accept::Clients;
-use crate::acl::Tokens;
-use crate::agent::{Agent, AgentOptions};
-use crate::api::router::Respond;
-use crate::api::{self, Services};
-use crate::cluster::Propose;
-use crate::intake::{Config, Loaded, Sources};
-use crate::model::name::NodeName;
-use crate::publish::Reader;
-use crate::raft::{DataDir, RaftNode};
 use crate::server::banner::{self, Banner};
 use crate::server::catalog_access::CatalogAccess;
 use crate::server::cluster::members::Members;
@@ -39,8 +41,6 @@ use crate::server::telemetry::catalog_log::CatalogLog;
 use crate::server::telemetry::log::{self, LogHandle};
 use crate::server::telemetry::metrics::Metrics;
 use crate::server::{ServerFault, certificates, debug_config, identity, memory};
-use crate::supervise::{Part, in_process};
-use crate::tls::Tls;
 
 /// Starts an agent and says that it is ready.
 pub(in crate::server) async fn start(

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::catalog::{ExcerptKey, View};
-use crate::model::health::Status;
-use crate::model::limits::FIRST_EXCERPT_TIMEOUT;
-use crate::model::name::{NodeName, ServiceId};
-use crate::model::number::Revision;
-use crate::model::time::GoDuration;
+use lictor_base::model::health::Status;
+use lictor_base::model::limits::FIRST_EXCERPT_TIMEOUT;
+use lictor_base::model::name::{NodeName, ServiceId};
+use lictor_base::model::number::Revision;
+use lictor_base::model::time::GoDuration;
+use lictor_state::catalog::{ExcerptKey, View};
+
 use crate::sim::history::{HistoryMoment, OperationResult};
 use crate::sim::servers::LEADER_HOLD;
 

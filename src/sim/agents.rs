@@ -5,18 +5,18 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
 use fastrand::Rng;
+use lictor_base::model::lock::lock;
+use lictor_base::model::name::NodeName;
+use lictor_base::supervise::process::Process;
+use lictor_consensus::remote::{HeldCatalog, ServerRoute};
+use lictor_state::cluster::Propose;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::Propose;
-use crate::model::lock::lock;
-use crate::model::name::NodeName;
-use crate::remote::{HeldCatalog, ServerRoute};
 use crate::server::fixture::{self, FixtureMachine, RunningAgent};
 use crate::sim::network::Host;
 use crate::sim::servers::{Servers, agent_config, make_folder};
-use crate::supervise::process::Process;
 
 /// Agents `a1`, `a2`, …; clones are the same ones.
 #[derive(Clone)]

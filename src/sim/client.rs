@@ -6,16 +6,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fastrand::Rng;
+use lictor_base::model::lock::lock;
+use lictor_base::model::name::Key;
+use lictor_base::model::number::Revision;
+use lictor_base::model::principal::Principal;
+use lictor_state::catalog::command::KvSet;
+use lictor_state::catalog::{Command, Reply, View};
+use lictor_state::cluster::{Consistency, Propose as _, ProposeFault};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::catalog::command::KvSet;
-use crate::catalog::{Command, Reply, View};
-use crate::cluster::{Consistency, Propose as _, ProposeFault};
-use crate::model::lock::lock;
-use crate::model::name::Key;
-use crate::model::number::Revision;
-use crate::model::principal::Principal;
 use crate::sim::history::{ClientOperation, HistoryMoment, OperationResult};
 use crate::sim::servers::{Server, Servers};
 

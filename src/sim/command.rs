@@ -9,19 +9,22 @@ use std::thread::{available_parallelism, scope};
 use std::time::Duration;
 
 use fs_err as fs;
+use lictor_base::model::lock::lock;
+use lictor_base::model::time::GoDuration;
+use lictor_base::supervise::catch;
+use lictor_base::supervise::process::{Process, START};
 use tokio::time::Instant;
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
 
-use crate::model::lock::lock;
-use crate::model::time::GoDuration;
 use crate::sim::generate::generate;
 use crate::sim::history::OperationResult;
 use crate::sim::script::Script;
 use crate::sim::shrink::shrink;
 use crate::sim::world::{RunFindings, run};
-use crate::supervise::catch;
-use crate::supervise::process::{Process, START};
 
 /// What is printed for `--help`.
 const HELP: &str = "\
@@ -55,8 +58,9 @@ pub(super) fn run_command(arguments: &[&str]) -> Result<String, String> {
         }
         ["--help"] => Ok(HELP.to_owned()),
         [file, "--log"] => {
-            let log = tracing_subscriber::fmt().with_env_filter("lictor=debug").with_ansi(false);
-            log.with_timer(ProcessClock).init();
+            let log = tracing_subscriber::fmt::layer().with_ansi(false).with_timer(ProcessClock);
+            let ours = Targets::new().with_target("lictor", tracing::Level::DEBUG);
+            tracing_subscriber::registry().with(log).with(ours).init();
             run_command(&[file])
         }
         [file] if !file.starts_with('-') => {

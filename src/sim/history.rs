@@ -3,8 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::model::number::Revision;
-use crate::model::time::GoDuration;
+use lictor_base::model::number::Revision;
+use lictor_base::model::time::GoDuration;
+
 use crate::sim::client::RequestKind;
 
 /// Something that a client did through a server, from its beginning to its end.

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use lictor_base::model::principal::Principal;
+use lictor_state::cluster::{PeerChange, Propose as _, ProposeFault};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::sleep;
 
-use crate::cluster::{PeerChange, Propose as _, ProposeFault};
-use crate::model::principal::Principal;
 use crate::sim::script::Change;
 use crate::sim::servers::Servers;
 use crate::sim::world::leader;

@@ -44,5 +44,5 @@ mod command;
 
 mod tests;
 
-pub(crate) use self::network::{Host, Network};
+pub(crate) use self::network::Host;
 pub(crate) use self::servers::Servers;

@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::model::number::Revision;
+use lictor_base::model::number::Revision;
+
 use crate::sim::client::RequestKind;
 use crate::sim::history::{ClientOperation, OperationResult};
 use crate::sim::servers::LEADER_HOLD;

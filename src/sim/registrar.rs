@@ -7,19 +7,19 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fastrand::Rng;
+use lictor_base::model::health::Status;
+use lictor_base::model::lock::lock;
+use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
+use lictor_base::model::principal::Principal;
+use lictor_consensus::remote::Followed;
+use lictor_state::catalog::state::Instance;
+use lictor_state::catalog::{Command, ExcerptKey, Reply};
+use lictor_state::cluster::{Propose as _, ProposeFault};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::catalog::state::Instance;
-use crate::catalog::{Command, ExcerptKey, Reply};
-use crate::cluster::{Propose as _, ProposeFault};
-use crate::model::health::Status;
-use crate::model::lock::lock;
-use crate::model::name::{NodeName, ServiceId, ServiceName};
-use crate::model::principal::Principal;
-use crate::remote::Followed;
 use crate::sim::agent_history::{
     AgentAnswer, AgentHistory, InstanceState, InstanceWrite, STEADY, state_in,
 };

@@ -21,7 +21,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::model::time::{GoDuration, parse_duration};
+use lictor_base::model::time::{GoDuration, parse_duration};
+
 use crate::sim::client::RequestKind;
 
 /// A run of the simulation.

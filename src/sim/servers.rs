@@ -8,23 +8,23 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fastrand::Rng;
+use lictor_base::model::lock::lock;
+use lictor_base::model::name::{Key, NodeName};
+use lictor_base::model::principal::Principal;
+use lictor_base::supervise::process::Process;
+use lictor_consensus::raft::RaftNode;
+use lictor_consensus::raft::fixture::SimDisk;
+use lictor_intake::{Config, Seed};
+use lictor_state::catalog::command::KvSet;
+use lictor_state::catalog::{Command, Reply};
+use lictor_state::cluster::{Propose as _, ProposeFault, RaftPeer};
+use lictor_state::publish::Reader;
 use tempfile::TempDir;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::catalog::command::KvSet;
-use crate::catalog::{Command, Reply};
-use crate::cluster::{Propose as _, ProposeFault, RaftPeer};
-use crate::intake::{Config, Seed};
-use crate::model::lock::lock;
-use crate::model::name::{Key, NodeName};
-use crate::model::principal::Principal;
-use crate::publish::Reader;
-use crate::raft::RaftNode;
-use crate::raft::fixture::SimDisk;
 use crate::server::fixture::{self, FixtureMachine, RunningAgent};
 use crate::sim::network::{Host, Network};
-use crate::supervise::process::Process;
 
 /// Servers `n1`, `n2`, … and the network between them; clones are the same ones.
 #[derive(Clone)]

@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::RData;
+use lictor_base::model::health::Status;
+use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::name::Key;
+use lictor_base::model::principal::Principal;
+use lictor_base::model::time::GoDuration;
+use lictor_base::supervise::process::Process;
+use lictor_state::catalog::command::KvSet;
+use lictor_state::catalog::{Command, View};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::catalog::command::KvSet;
-use crate::catalog::{Command, View};
-use crate::model::health::Status;
-use crate::model::member::{Member, MemberStatus};
-use crate::model::name::Key;
-use crate::model::principal::Principal;
-use crate::model::time::GoDuration;
 use crate::server::fixture::RunningAgent;
 use crate::sim::client::{CHECKER, RequestKind};
 use crate::sim::world::{World, leader};
-use crate::supervise::process::Process;
 
 impl World {
     /// Waits until every agent sees every other one alive, and a write through each works. All of them run.

@@ -6,16 +6,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fastrand::Rng;
+use lictor_base::model::lock::lock;
+use lictor_base::model::time::GoDuration;
+use lictor_state::catalog::View;
+use lictor_state::cluster::Propose as _;
 use tokio::runtime::Builder;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::catalog::View;
-use crate::cluster::Propose as _;
-use crate::model::lock::lock;
-use crate::model::time::GoDuration;
 use crate::sim::agent_history::{AgentHistory, STEADY, find_differences};
 use crate::sim::agents::Agents;
 use crate::sim::client::{CHECKER, REQUEST_KINDS, Recorder, RequestKind, SimClient};

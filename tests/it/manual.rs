@@ -122,7 +122,7 @@ fn the_page_of_the_api_has_every_path() {
     let page = fs::read_to_string(repository().join("src/cli/manual/http-api.md")).unwrap();
     let shown: BTreeSet<&str> = page.split('`').filter(|word| word.starts_with("/v1/")).collect();
     let mut source = String::new();
-    read_all(&repository().join("src/api"), &mut source);
+    read_all(&repository().join("src/control/api"), &mut source);
     let is_path = |text: &&str| {
         let letters = |byte: u8| byte.is_ascii_lowercase() || matches!(byte, b'/' | b'-' | b'1');
         text.starts_with("/v1/") && 4 < text.len() && text.bytes().all(letters)

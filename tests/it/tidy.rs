@@ -6,7 +6,10 @@ use std::path::{Path, PathBuf};
 
 use fs_err as fs;
 
-/// Each room, and the rooms that it may import from, besides itself.
+/// The crates below `src` that have several rooms. The compiler keeps each from importing the floors above it.
+const FLOORS: &[&str] = &["base", "state", "names", "consensus", "control"];
+
+/// Each room, and the rooms that it may import from, besides itself: the borders that are finer than the floors.
 const ROOMS: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("supervise", &["model"]),
@@ -135,35 +138,36 @@ fn rooms_import_only_what_they_may_know() {
 #[test]
 fn an_import_from_a_room_below_is_found() {
     let source = Source {
-        path: "src/catalog/x.rs".to_owned(),
-        text: "use crate::dns::text;\nuse tokio::net;\n    crate::raft::start();\n".to_owned(),
+        path: "src/state/catalog/x.rs".to_owned(),
+        text: "use crate::dns::text;\nuse tokio::net;\n    lictor_consensus::raft::start();\n"
+            .to_owned(),
     };
     let found = imports(&source);
     assert_eq!(
         found,
         [
-            "src/catalog/x.rs:1: `catalog` may not know `dns`",
-            "src/catalog/x.rs:2: `catalog` may not use `tokio`",
-            "src/catalog/x.rs:3: `catalog` may not know `raft`",
+            "src/state/catalog/x.rs:1: `catalog` may not know `dns`",
+            "src/state/catalog/x.rs:2: `catalog` may not use `tokio`",
+            "src/state/catalog/x.rs:3: `catalog` may not know `raft`",
         ]
     );
     let source = Source {
-        path: "src/catalog/x.rs".to_owned(),
+        path: "src/state/catalog/x.rs".to_owned(),
         text: "use crate::{\n    catalog::{Command, View},\n    dns::{text, fit}, model::name,\n    raft,\n};\n"
             .to_owned(),
     };
     assert_eq!(
         imports(&source),
         [
-            "src/catalog/x.rs:3: `catalog` may not know `dns`",
-            "src/catalog/x.rs:4: `catalog` may not know `raft`"
+            "src/state/catalog/x.rs:3: `catalog` may not know `dns`",
+            "src/state/catalog/x.rs:4: `catalog` may not know `raft`"
         ]
     );
     let source = Source {
-        path: "src/forward/x.rs".to_owned(),
+        path: "src/names/forward/x.rs".to_owned(),
         text: "use crate::dns::outside::Ask;\nuse crate::dns::text;\n".to_owned(),
     };
-    assert_eq!(imports(&source), ["src/forward/x.rs:2: `forward` knows only `dns::outside`"]);
+    assert_eq!(imports(&source), ["src/names/forward/x.rs:2: `forward` knows only `dns::outside`"]);
 }
 
 #[test]
@@ -171,16 +175,13 @@ fn every_room_is_on_the_map() {
     let map = fs::read_to_string(root().join("src/lib.rs")).expect("src/lib.rs is there");
     let mut wrong = Vec::new();
     for (room, _) in ROOMS {
-        // rustdoc does not know a room that only tests have.
-        if !map.contains(&format!("| [`{room}`] |")) && !map.contains(&format!("| `{room}` |")) {
+        if !map.contains(&format!("| `{room}` |")) {
             wrong.push(format!("src/lib.rs: the map lacks `{room}`"));
         }
     }
-    for entry in fs::read_dir(root().join("src")).expect("src is there") {
-        let path = entry.expect("src can be read").path();
-        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
-        if path.is_dir() && !ROOMS.iter().any(|(room, _)| *room == name) {
-            wrong.push(format!("src/{name}: a room without a rule in tests/it/tidy.rs"));
+    for Source { path, .. } in sources("src") {
+        if room_of(&path).is_some_and(|name| !ROOMS.iter().any(|(room, _)| *room == name)) {
+            wrong.push(format!("{path}: its room has no rule in tests/it/tidy.rs"));
         }
     }
     wrong.extend(missing_paths(&map));
@@ -189,7 +190,7 @@ fn every_room_is_on_the_map() {
 
 #[test]
 fn a_path_that_is_not_there_is_found() {
-    let map = "//! | a `word` | `dns/resolve`, `dns/gone.rs` |\n//! `no/table`\n";
+    let map = "//! | a `word` | `names/dns/resolve`, `dns/gone.rs` |\n//! `no/table`\n";
     assert_eq!(missing_paths(map), ["src/lib.rs: `dns/gone.rs` is not there"]);
 }
 
@@ -268,17 +269,13 @@ fn every_dependency_says_what_for() {
 
 #[test]
 fn a_dependency_without_a_reason_is_found() {
-    let manifest =
-        "[dependencies]\n# Why.\na = \"1\"\na-b = \"1\"\nc = \"1\"\n[profile.dev]\nd = 1\n";
+    let manifest = "[workspace.dependencies]\n# Why.\na = \"1\"\na-b = \"1\"\nc = \"1\"\n[profile.dev]\nd = 1\n";
     assert_eq!(unexplained(manifest), ["Cargo.toml:5: `c` has no reason above it"]);
 }
 
 /// Every import of something that the file's room may not know.
 fn imports(source: &Source) -> Vec<String> {
-    let Some(room) = source.path.strip_prefix("src/").and_then(|rest| rest.split_once('/')) else {
-        return Vec::new();
-    };
-    let room = room.0;
+    let Some(room) = room_of(&source.path) else { return Vec::new() };
     let known = ROOMS.iter().find(|(name, _)| *name == room).map_or(&[][..], |(_, known)| known);
     let absent =
         ABSENT.iter().find(|(name, _)| *name == room).map_or(&[][..], |(_, absent)| absent);
@@ -286,7 +283,7 @@ fn imports(source: &Source) -> Vec<String> {
     if is_test(source) {
         return Vec::new();
     }
-    for (number, path) in own_paths(&source.text) {
+    for (number, path) in own_paths(&as_one_crate(room, &source.text)) {
         let word = identifier(path);
         let is_room = ROOMS.iter().any(|(name, _)| *name == word);
         if is_room && word != room && !known.contains(&word) {
@@ -306,6 +303,21 @@ fn imports(source: &Source) -> Vec<String> {
     }
     wrong.sort();
     wrong.into_iter().map(|(number, text)| format!("{}:{number}: {text}", source.path)).collect()
+}
+
+/// The room that a file is in; nothing for the root of a floor.
+fn room_of(path: &str) -> Option<&str> {
+    let mut parts = path.strip_prefix("src/")?.split('/').skip_while(|part| FLOORS.contains(part));
+    let room = parts.next()?.trim_end_matches(".rs");
+    (!["lib", "main"].contains(&room)).then_some(room)
+}
+
+/// The text of a room's file, with `crate::ROOM` as the path of every room.
+fn as_one_crate(room: &str, text: &str) -> String {
+    // `intake` is a crate by itself.
+    let intake = if room == "intake" { "crate::" } else { "lictor_intake::" };
+    let text = text.replace(intake, "crate::intake::");
+    FLOORS.iter().fold(text, |text, floor| text.replace(&format!("lictor_{floor}::"), "crate::"))
 }
 
 /// The paths that code names below `crate::`, with their lines; each item of `crate::{…}` is one.
@@ -359,7 +371,7 @@ fn missing_paths(map: &str) -> Vec<String> {
     missing.map(|path| format!("src/lib.rs: `{path}` is not there")).collect()
 }
 
-/// The types in a table of words that are not exactly one within the crate.
+/// The types in a table of words that are not exactly one within the workspace.
 fn ambiguous(map: &str, sources: &[Source]) -> Vec<String> {
     let mut types: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for source in sources.iter().filter(|source| !is_test(source)) {
@@ -392,6 +404,8 @@ fn quoted(line: &str) -> impl Iterator<Item = &str> {
 
 /// The type that a line defines, if it does. What is indented belongs to a trait or a function.
 fn defined_type(line: &str) -> Option<&str> {
+    // A macro may define a public one.
+    let line = Some(line.trim_start()).filter(|line| line.starts_with("pub ")).unwrap_or(line);
     let line = if line.starts_with("pub(") {
         line.split_once(") ")?.1
     } else {
@@ -476,7 +490,7 @@ fn unexplained(manifest: &str) -> Vec<String> {
     let mut family = "";
     for (number, line) in numbered(manifest) {
         if line.starts_with('[') {
-            is_inside = line.contains("dependencies");
+            is_inside = line == "[workspace.dependencies]";
             is_explained = false;
         } else if line.starts_with('#') {
             is_explained = true;

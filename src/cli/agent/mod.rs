@@ -5,11 +5,11 @@ use std::process::ExitCode;
 
 use clap::builder::OsStringValueParser;
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use lictor_intake::{FlagSetting, Sources};
 
 use crate::cli::arguments::too_many;
 use crate::cli::fault::Fault;
 use crate::cli::validate::format_of;
-use crate::intake::{FlagSetting, Sources};
 use crate::server;
 
 mod flag;

@@ -4,12 +4,12 @@ use std::ffi::OsString;
 
 use clap::{CommandFactory, FromArgMatches};
 use expect_test::{Expect, expect};
+use lictor_intake::takes_effect;
 
 use crate::cli::agent::Flags;
 use crate::cli::agent::flag::{FLAGS, FlagUse};
 use crate::cli::arguments::{CommandLine, rewrite};
 use crate::cli::{Lictor, Noun, command_tree};
-use crate::intake::takes_effect;
 
 #[test]
 fn a_flag_is_a_setting_of_its_key() {

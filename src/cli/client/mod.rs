@@ -4,11 +4,11 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use clap::Args;
+use lictor_base::model::limits;
 use reqwest::Method;
 
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;
-use crate::model::limits;
 
 pub(super) mod endpoint;
 

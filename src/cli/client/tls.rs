@@ -3,11 +3,11 @@
 use std::net::ToSocketAddrs;
 use std::path::Path;
 
+use lictor_base::tls::{TlsFault, Trusted, client_config, read_authorities, read_identity};
 use reqwest::ClientBuilder;
 
 use crate::cli::client::endpoint::{Endpoint, Tls};
 use crate::cli::fault::{Fault, chain};
-use crate::tls::{TlsFault, Trusted, client_config, read_authorities, read_identity};
 
 /// Finishes a client for an endpoint.
 pub(super) fn connector(

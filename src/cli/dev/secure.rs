@@ -7,6 +7,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use fs_err as fs;
+use lictor_base::tls::create::{self, Authority, CertificateSubject};
 use uuid::Uuid;
 
 use crate::cli::dev::folder::Folder;
@@ -14,7 +15,6 @@ use crate::cli::dev::place::{ListenAddresses, USUAL_HTTP};
 use crate::cli::fault::Fault;
 use crate::cli::keygen;
 use crate::cli::tls::{refused, term, write};
-use crate::tls::create::{self, Authority, CertificateSubject};
 
 /// What protects a cluster.
 pub(super) struct Protection {

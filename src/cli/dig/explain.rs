@@ -1,5 +1,8 @@
 //! A name → why the agent's DNS answers as it does, from its HTTP API.
 
+use lictor_base::model::explanation::Explanation;
+use lictor_base::model::transport::Transport;
+use lictor_names::dns::explain::show;
 use serde_json::Value;
 
 use crate::cli::client::{AgentClient, Request, decode};
@@ -7,9 +10,6 @@ use crate::cli::dig::Flags;
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;
 use crate::cli::table::Layout;
-use crate::dns::explain::show;
-use crate::model::explanation::Explanation;
-use crate::model::transport::Transport;
 
 pub(super) fn run(
     flags: &Flags,

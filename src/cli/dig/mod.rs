@@ -5,13 +5,13 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use clap::Args;
+use lictor_names::dns::query::{self, EdnsOptions, QueryOptions};
+use lictor_names::dns::text;
 
 use crate::cli::client::ClientFlags;
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;
 use crate::cli::table::Layout;
-use crate::dns::query::{self, EdnsOptions, QueryOptions};
-use crate::dns::text;
 
 mod explain;
 
@@ -33,7 +33,7 @@ pub(super) struct Flags {
     #[arg(long)]
     noedns: bool,
     /// UDP size to offer, also written `+bufsize=N`
-    #[arg(long, value_name = "BYTES", default_value_t = crate::model::limits::UDP_SIZE_OFFERED)]
+    #[arg(long, value_name = "BYTES", default_value_t = lictor_base::model::limits::UDP_SIZE_OFFERED)]
     bufsize: u16,
     /// Asks for signatures, also written `+dnssec`
     #[arg(long)]

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use lictor_base::model::remote_job::{RemoteJobKeys, RemoteJobNews};
 use tokio::time::{Instant, timeout_at};
 
 use crate::cli::client::{AgentClient, Request, decode};
 use crate::cli::fault::Fault;
 use crate::cli::kv::path_of;
 use crate::cli::output::Output;
-use crate::model::remote_job::{RemoteJobKeys, RemoteJobNews};
 
 /// Shows what becomes of a job.
 pub(super) struct Follower<'a> {

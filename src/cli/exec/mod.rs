@@ -9,6 +9,10 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use lictor_base::model::event::Audience;
+use lictor_base::model::remote_job::{REMOTE_JOB_EVENT, RemoteJob, RemoteJobCall, RemoteJobKeys};
+use lictor_base::model::session::{Behavior, SessionId};
+use lictor_base::model::time::parse_duration;
 use serde::Deserialize;
 
 use crate::cli::child::StartFlags;
@@ -19,10 +23,6 @@ use crate::cli::kv::path_of;
 use crate::cli::output::Output;
 use crate::cli::session::OwnSession;
 use crate::cli::signals::Signals;
-use crate::model::event::Audience;
-use crate::model::remote_job::{REMOTE_JOB_EVENT, RemoteJob, RemoteJobCall, RemoteJobKeys};
-use crate::model::session::{Behavior, SessionId};
-use crate::model::time::parse_duration;
 
 mod follow;
 

@@ -5,11 +5,11 @@ use std::io;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
+use lictor_base::model::terminal::escaped;
+use lictor_intake::LoadFault;
 
 use crate::cli::arguments::ArgumentFault;
 use crate::cli::output::Output;
-use crate::intake::LoadFault;
-use crate::model::terminal::escaped;
 use crate::server::ServerFault;
 
 /// Why a command did not do what was asked.

@@ -5,11 +5,11 @@ use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 
 use expect_test::{Expect, expect};
+use lictor_base::model::fault::Place;
+use lictor_intake::LoadFault;
 
 use crate::cli::fault::{Fault, report};
 use crate::cli::output::Output;
-use crate::intake::LoadFault;
-use crate::model::fault::Place;
 
 #[test]
 fn a_closed_pipe_is_not_talked_about() {
@@ -37,7 +37,7 @@ fn nobody_matched_is_two_and_silence() {
 fn a_terminal_shows_names_of_files_in_one_line() {
     let source = "a\nFORGED \u{1b}[31m.json".into();
     let place = Some(Place { source, line: 1, column: 2 });
-    let wrong = crate::model::fault::Fault { place, text: "wrong".to_owned(), hint: None };
+    let wrong = lictor_base::model::fault::Fault { place, text: "wrong".to_owned(), hint: None };
     let stderr = Kept::default();
     let mut output = Output::of(io::sink(), stderr.clone(), true);
     report(&Fault::Load(LoadFault { faults: vec![wrong] }), &mut output);

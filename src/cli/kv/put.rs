@@ -6,6 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use lictor_base::model::text;
 
 use crate::cli::arguments::FLAGS_FIRST;
 use crate::cli::client::{AgentClient, ClientFlags, Request, decode};
@@ -13,7 +14,6 @@ use crate::cli::fault::Fault;
 use crate::cli::file;
 use crate::cli::kv::{missing_key, path_of};
 use crate::cli::output::Output;
-use crate::model::text;
 
 /// `lictor kv put`
 #[derive(Args)]

@@ -10,6 +10,9 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use clap::Args;
+use lictor_base::model::name::clean_path;
+use lictor_base::model::session::Behavior;
+use lictor_base::model::time::parse_duration;
 use nix::sys::signal::Signal;
 
 use crate::cli::child::{self, ChildProgram, StartFlags};
@@ -19,9 +22,6 @@ use crate::cli::lock::claim::Claim;
 use crate::cli::output::Output;
 use crate::cli::session::OwnSession;
 use crate::cli::signals::Signals;
-use crate::model::name::clean_path;
-use crate::model::session::Behavior;
-use crate::model::time::parse_duration;
 
 mod claim;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 
 use clap::{Args, Subcommand};
+use lictor_base::model::time::parse_duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -12,7 +13,6 @@ use crate::cli::client::{AgentClient, ClientFlags, Request, decode};
 use crate::cli::fault::Fault;
 use crate::cli::listing::ListingFlags;
 use crate::cli::output::Output;
-use crate::model::time::parse_duration;
 
 /// What to do.
 #[derive(Subcommand)]

@@ -2,9 +2,8 @@
 
 use std::collections::HashMap;
 
+use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 use serde::{Deserialize, Serialize};
-
-use crate::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 
 /// What an agent answered.
 pub(super) struct AgentAnswers {

@@ -10,13 +10,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::{Args, Subcommand};
 use fs_err::OpenOptions;
 use fs_err::os::unix::fs::OpenOptionsExt as _;
+use lictor_base::model::time::Now;
+use lictor_base::tls::create::{self, Authority, CertificateSubject, Created, Term};
+use lictor_base::tls::{ServerNames, Tls, TlsFault};
+use lictor_intake::Config;
 
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;
-use crate::intake::Config;
-use crate::model::time::Now;
-use crate::tls::create::{self, Authority, CertificateSubject, Created, Term};
-use crate::tls::{ServerNames, Tls, TlsFault};
 
 /// What to do.
 #[derive(Subcommand)]

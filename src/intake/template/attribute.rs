@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::IpNet;
 
-use crate::intake::template::interfaces::InterfaceAddress;
+use crate::template::interfaces::InterfaceAddress;
 
 /// An attribute of every address, joined.
 pub(super) fn joined(

@@ -3,12 +3,12 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use lictor_base::model::limits::TEMPLATE_REGEXP_COMPILED_BYTES_MAX;
 use nix::net::if_::InterfaceFlags;
 use regex::{Regex, RegexBuilder};
 
-use crate::intake::template::interfaces::InterfaceAddress;
-use crate::intake::template::reserved::{NOT_FORWARDED, SPECIAL_PURPOSE, networks_of};
-use crate::model::limits::TEMPLATE_REGEXP_COMPILED_BYTES_MAX;
+use crate::template::interfaces::InterfaceAddress;
+use crate::template::reserved::{NOT_FORWARDED, SPECIAL_PURPOSE, networks_of};
 
 /// What `include` and `exclude` make of a list. With several values between `|`, an address can be in both,
 /// and more than once, as go-sockaddr has it.

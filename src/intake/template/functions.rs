@@ -1,11 +1,11 @@
 //! Names and arguments → results: the functions that templates can call.
 
-use crate::intake::template::attribute::{attribute, joined};
-use crate::intake::template::choose::{choose, is_forwardable, is_private};
-use crate::intake::template::interfaces::{InterfaceAddress, Interfaces};
-use crate::intake::template::math::calculate;
-use crate::intake::template::order::sort;
-use crate::intake::template::run::{Item, TemplateBudget};
+use crate::template::attribute::{attribute, joined};
+use crate::template::choose::{choose, is_forwardable, is_private};
+use crate::template::interfaces::{InterfaceAddress, Interfaces};
+use crate::template::math::calculate;
+use crate::template::order::sort;
+use crate::template::run::{Item, TemplateBudget};
 
 /// Each function with the way to use it. The names are go-sockaddr's, then Go's.
 const FUNCTIONS: &[(&str, &str)] = &[

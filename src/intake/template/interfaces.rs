@@ -6,11 +6,10 @@ use std::sync::Arc;
 
 use fs_err as fs;
 use ipnet::IpNet;
+use lictor_base::model::limits::{INTERFACE_ADDRESSES_MAX, INTERFACE_ADDRESSES_SHOWN_MAX};
 use nix::ifaddrs::{InterfaceAddress as Entry, getifaddrs};
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::SockaddrStorage;
-
-use crate::model::limits::{INTERFACE_ADDRESSES_MAX, INTERFACE_ADDRESSES_SHOWN_MAX};
 
 /// The interfaces of a machine that have addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

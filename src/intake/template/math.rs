@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 
-use crate::intake::template::interfaces::InterfaceAddress;
+use crate::template::interfaces::InterfaceAddress;
 
 /// Does a sum with an address.
 pub(super) fn calculate(

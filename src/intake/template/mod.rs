@@ -14,9 +14,9 @@
 //! Deliberately absent: Go's `define`, `template` and `block`, its functions `call`, `html`, `js`, `slice` and
 //! `urlquery`, and numbers with a point. Each is refused by its name.
 //!
-//! [`TEMPLATE_BYTES_MAX`]: crate::model::limits::TEMPLATE_BYTES_MAX
-//! [`TEMPLATE_DEPTH_MAX`]: crate::model::limits::TEMPLATE_DEPTH_MAX
-//! [`TEMPLATE_STEPS_MAX`]: crate::model::limits::TEMPLATE_STEPS_MAX
+//! [`TEMPLATE_BYTES_MAX`]: lictor_base::model::limits::TEMPLATE_BYTES_MAX
+//! [`TEMPLATE_DEPTH_MAX`]: lictor_base::model::limits::TEMPLATE_DEPTH_MAX
+//! [`TEMPLATE_STEPS_MAX`]: lictor_base::model::limits::TEMPLATE_STEPS_MAX
 
 mod interfaces;
 
@@ -38,7 +38,7 @@ mod attribute;
 
 mod math;
 
-use crate::model::limits::TEMPLATE_BYTES_MAX;
+use lictor_base::model::limits::TEMPLATE_BYTES_MAX;
 
 pub(crate) use self::interfaces::Interfaces;
 
@@ -63,4 +63,4 @@ pub(crate) fn fill(text: &str, interfaces: &Interfaces) -> Result<String, String
 }
 
 #[cfg(test)]
-pub(in crate::intake) mod tests;
+pub(crate) mod tests;

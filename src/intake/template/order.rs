@@ -4,9 +4,9 @@ use std::cmp::Ordering;
 
 use ipnet::IpNet;
 
-use crate::intake::template::choose::is_private;
-use crate::intake::template::interfaces::{InterfaceAddress, Interfaces};
-use crate::intake::template::run::TemplateBudget;
+use crate::template::choose::is_private;
+use crate::template::interfaces::{InterfaceAddress, Interfaces};
+use crate::template::run::TemplateBudget;
 
 /// Sorts by one key after the other.
 ///

@@ -2,9 +2,10 @@
 
 use std::collections::VecDeque;
 
-use crate::intake::template::functions;
-use crate::intake::template::lexer::{Piece, Token};
-use crate::model::limits::TEMPLATE_DEPTH_MAX;
+use lictor_base::model::limits::TEMPLATE_DEPTH_MAX;
+
+use crate::template::functions;
+use crate::template::lexer::{Piece, Token};
 
 /// A part of a template.
 #[derive(Clone, Debug)]

@@ -1,9 +1,10 @@
 //! Nodes × Interfaces → the text that a template gives.
 
-use crate::intake::template::functions;
-use crate::intake::template::interfaces::{InterfaceAddress, Interfaces};
-use crate::intake::template::parser::{BlockKind, Operand, Pipeline, TemplateNode};
-use crate::model::limits::{TEMPLATE_BYTES_MAX, TEMPLATE_STEPS_MAX};
+use lictor_base::model::limits::{TEMPLATE_BYTES_MAX, TEMPLATE_STEPS_MAX};
+
+use crate::template::functions;
+use crate::template::interfaces::{InterfaceAddress, Interfaces};
+use crate::template::parser::{BlockKind, Operand, Pipeline, TemplateNode};
 
 /// What a pipeline can give.
 #[derive(Clone, Debug, PartialEq)]

@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use expect_test::expect_file;
 use fs_err as fs;
+use lictor_base::model::limits::{TEMPLATE_BYTES_MAX, TEMPLATE_DEPTH_MAX};
 use nix::net::if_::InterfaceFlags;
 
-use crate::intake::template::interfaces::{FLAGS, InterfaceAddress, default_interface};
-use crate::intake::template::{Interfaces, fill};
-use crate::model::limits::{TEMPLATE_BYTES_MAX, TEMPLATE_DEPTH_MAX};
+use crate::template::interfaces::{FLAGS, InterfaceAddress, default_interface};
+use crate::template::{Interfaces, fill};
 
 /// The interfaces that lines describe: `interface eth0 up|broadcast 10.0.0.5/24 …` and `default eth0`.
-pub(in crate::intake) fn interfaces(text: &str) -> Interfaces {
+pub(crate) fn interfaces(text: &str) -> Interfaces {
     let mut interfaces = Interfaces::default();
     for line in text.lines() {
         let words: Vec<&str> = line.split(' ').collect();
@@ -47,7 +47,7 @@ fn show(template: &str, interfaces: &Interfaces) -> String {
 
 #[test]
 fn templates_give_what_consul_gives() {
-    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/templates");
+    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/templates");
     let mut count = 0;
     for entry in fs::read_dir(folder).unwrap() {
         let file = entry.unwrap().path();
@@ -68,7 +68,7 @@ fn templates_give_what_consul_gives() {
 /// Any text is either filled in or refused.
 #[test]
 fn cut_templates_do_no_harm() {
-    let file = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/templates/busy.txt");
+    let file = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/templates/busy.txt");
     let text = fs::read_to_string(file).unwrap();
     let interfaces = interfaces("interface eth0 up 10.0.0.5/24 fd00::5/64\ndefault eth0");
     let mut refused = 0;

@@ -1,10 +1,10 @@
 //! Bodies of the HTTP API.
 
 use expect_test::{expect, expect_file};
+use lictor_base::model::definition::ServiceDefinition;
 
-use crate::intake::tests::brief;
-use crate::intake::{DecodeFault, check_from_json, service_from_json};
-use crate::model::definition::ServiceDefinition;
+use crate::tests::brief;
+use crate::{DecodeFault, check_from_json, service_from_json};
 
 fn show_service(result: Result<ServiceDefinition, DecodeFault>) -> String {
     match result {
@@ -16,7 +16,7 @@ fn show_service(result: Result<ServiceDefinition, DecodeFault>) -> String {
 /// Each body, and what is said of it, against a file.
 fn check(file: &str, bodies: &[&str], decode: impl Fn(&[u8]) -> String) {
     let shown = bodies.iter().map(|body| format!("{body}\n    {}\n", decode(body.as_bytes())));
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/config/");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/config/");
     expect_file![format!("{path}{file}")].assert_eq(&shown.collect::<String>());
 }
 

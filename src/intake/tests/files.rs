@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 
 use expect_test::{expect, expect_file};
 use fs_err as fs;
+use lictor_base::model::limits::CONFIG_FILE_BYTES_MAX;
+use lictor_base::model::name::NodeName;
 
-use crate::intake::tests::show;
-use crate::intake::{FlagSetting, Language, Sources, load};
-use crate::model::limits::CONFIG_FILE_BYTES_MAX;
-use crate::model::name::NodeName;
+use crate::tests::show;
+use crate::{FlagSetting, Language, Sources, load};
 
 fn repository() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+    PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
 }
 
 #[test]

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use expect_test::{Expect, expect};
 
-use crate::intake::tests::show;
-use crate::intake::{Sources, load};
+use crate::tests::show;
+use crate::{Sources, load};
 
 fn check_hcl(fragment: &str, expected: &Expect) {
     let fragments = vec![fragment.to_owned()];

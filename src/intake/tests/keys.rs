@@ -6,12 +6,12 @@ use std::path::Path;
 use expect_test::expect_file;
 use fs_err as fs;
 
-use crate::intake::keys::CONFIG;
-use crate::intake::schema::{Effect, Table, Type};
+use crate::keys::CONFIG;
+use crate::schema::{Effect, Table, Type};
 
 #[test]
 fn every_key_of_every_version_is_known() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/config/versions");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/config/versions");
     let mut keys = 0;
     for version in ["0.7", "1.8", "1.22"] {
         let file = folder.join(format!("{version}.txt"));

@@ -5,11 +5,11 @@ use std::path::Path;
 
 use fs_err as fs;
 
-use crate::intake::definition_keys::{CHECK, SERVICE};
-use crate::intake::keys::CONFIG;
-use crate::intake::schema::{Effect, Table, Type};
-use crate::intake::tests::show;
-use crate::intake::{FlagSetting, Sources};
+use crate::definition_keys::{CHECK, SERVICE};
+use crate::keys::CONFIG;
+use crate::schema::{Effect, Table, Type};
+use crate::tests::show;
+use crate::{FlagSetting, Sources};
 
 #[test]
 fn the_page_of_the_configuration_has_every_key() {
@@ -114,7 +114,7 @@ fn word(holds: Type) -> &'static str {
 }
 
 fn page(name: &str) -> String {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/cli/manual");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../src/cli/manual");
     fs::read_to_string(folder.join(format!("{name}.md"))).unwrap()
 }
 

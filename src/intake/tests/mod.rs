@@ -6,10 +6,10 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::intake::read::Notes;
-use crate::intake::schema::Author;
-use crate::intake::template::tests::interfaces;
-use crate::intake::{Config, Loaded, Sources, load_with};
+use crate::read::Notes;
+use crate::schema::Author;
+use crate::template::tests::interfaces;
+use crate::{Config, Loaded, Sources, load_with};
 
 mod files;
 
@@ -24,6 +24,8 @@ mod hcl;
 mod bodies;
 
 mod zones;
+
+mod zone_files;
 
 /// What differs from the defaults, the definitions, and the warnings; or the faults.
 pub(super) fn show(sources: &Sources, hide: &Path) -> String {

@@ -5,11 +5,11 @@ use std::process::Command;
 
 use fs_err as fs;
 
-use crate::intake::{Sources, judge};
+use crate::{Sources, judge};
 
 #[test]
 fn verdicts_are_those_of_consul_but_for_a_reason() {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/config/verdicts.txt");
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/config/verdicts.txt");
     let text = fs::read_to_string(file).unwrap();
     let folder = tempfile::tempdir().unwrap();
     let consul = std::env::var_os("CONSUL_PROGRAM");

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use expect_test::{Expect, expect};
+use lictor_names::zone::{StaticZone, spell_name};
 
-use crate::intake::{LoadedZones, load_zones};
-use crate::zone::{StaticZone, spell_name};
+use crate::{LoadedZones, load_zones};
 
 /// A zone with so many hosts.
 fn text(hosts: usize) -> String {

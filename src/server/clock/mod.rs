@@ -2,9 +2,9 @@
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use crate::model::time::Now;
+use lictor_base::model::time::Now;
 #[cfg(test)]
-use crate::supervise::process::Process;
+use lictor_base::supervise::process::Process;
 
 /// The moment of the call.
 #[expect(clippy::disallowed_methods, reason = "this is where moments come from")]

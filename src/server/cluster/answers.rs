@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use lictor_base::model::principal::Principal;
+use lictor_consensus::raft::RaftNode;
+use lictor_consensus::remote::{self, Audience};
+use lictor_control::api;
+use lictor_state::catalog::Command;
+use lictor_state::cluster::{Answered, CallFault, CallHandler, Method, Propose as _};
+use lictor_state::publish::Reader;
 use tokio_util::sync::CancellationToken;
 
-use crate::api;
-use crate::catalog::Command;
-use crate::cluster::{Answered, CallFault, CallHandler, Method, Propose as _};
-use crate::model::principal::Principal;
-use crate::publish::Reader;
-use crate::raft::RaftNode;
-use crate::remote::{self, Audience};
 use crate::server::catalog_access::CatalogAccess;
 use crate::server::cluster::datacenters::KnownDatacenters;
 use crate::server::dns::Dns;

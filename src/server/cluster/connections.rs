@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use lictor_base::model::member::Member;
+pub(super) use lictor_consensus::rpc::Lost;
+use lictor_state::cluster::Propose as _;
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::Propose as _;
-use crate::model::member::Member;
-pub(super) use crate::rpc::Lost;
 use crate::server::catalog_access::CatalogKeeper;
 use crate::server::cluster::members::Members;
 

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use lictor_base::model::member::{Member, MemberStatus};
+use lictor_intake::{JoinSettings, Seed};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::intake::{JoinSettings, Seed};
-use crate::model::member::{Member, MemberStatus};
 use crate::server::cluster::members::Members;
 use crate::server::program::ProgramRequest;
 
@@ -211,8 +211,9 @@ mod tests {
 
     use std::sync::Arc;
 
+    use lictor_base::model::name::NodeName;
+
     use super::*;
-    use crate::model::name::NodeName;
 
     fn member(name: &str, role: &str, last: u8) -> Member {
         let tags = [("role", role), ("dc", "dc1"), ("wan_join_port", "8302")];

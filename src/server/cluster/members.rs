@@ -6,19 +6,21 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use lictor_base::model::coordinate::Coordinate;
+use lictor_base::model::event::UserEvent;
+use lictor_base::model::gossip_key::{KeyAnswer, KeyOrder};
+use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_consensus::gossip::{
+    GossipFault, MemberFile, Pool, PoolOptions, PoolSockets, Seal, Timing,
+};
+use lictor_control::agent::Agent;
+use lictor_intake::{Config, GossipEncryption, Seed};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::agent::Agent;
-use crate::gossip::{GossipFault, MemberFile, Pool, PoolOptions, PoolSockets, Seal, Timing};
-use crate::intake::{Config, GossipEncryption, Seed};
-use crate::model::coordinate::Coordinate;
-use crate::model::event::UserEvent;
-use crate::model::gossip_key::{KeyAnswer, KeyOrder};
-use crate::model::member::{Member, MemberStatus};
-use crate::model::name::{Datacenter, NodeName};
 use crate::server::start::spawn_restarting;
 use crate::server::{ServerFault, clock};
 

@@ -26,16 +26,17 @@ use std::error::Error as _;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use lictor_base::accept::Clients;
+use lictor_base::model::principal::Principal;
+use lictor_base::tls::Tls;
+use lictor_consensus::raft::RaftNode;
+use lictor_consensus::rpc::{self, CLIENT_METRICS, Client, ClientOptions, Dial, ServeOptions, Tcp};
+use lictor_intake::Config;
+use lictor_state::cluster::{CallHandler, PeerChange, Propose as _, Transport};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::accept::Clients;
-use crate::cluster::{CallHandler, PeerChange, Propose as _, Transport};
-use crate::intake::Config;
-use crate::model::principal::Principal;
-use crate::raft::RaftNode;
-use crate::rpc::{self, CLIENT_METRICS, Client, ClientOptions, Dial, ServeOptions, Tcp};
 use crate::server::ServerFault;
 use crate::server::catalog_access::{CatalogAccess, CatalogKeeper};
 use crate::server::cluster::answers::Answers;
@@ -51,7 +52,6 @@ use crate::server::program::ProgramRequest;
 use crate::server::relay::RelayedRequests;
 use crate::server::settings::{self, Identity};
 use crate::server::start::spawn_restarting;
-use crate::tls::Tls;
 
 /// The way to other servers, before there is a consensus that uses it.
 pub(in crate::server) struct ServerCalls {

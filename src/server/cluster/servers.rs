@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::model::principal::Principal;
+use lictor_consensus::leader::{Founding, ServerClock, alive_servers, founding};
+use lictor_consensus::raft::RaftNode;
+use lictor_intake::Config;
+use lictor_state::cluster::{PeerChange, Propose};
+use lictor_state::publish::Reader;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::{PeerChange, Propose};
-use crate::intake::Config;
-use crate::leader::{Founding, ServerClock, alive_servers, founding};
-use crate::model::name::{Datacenter, NodeName};
-use crate::model::principal::Principal;
-use crate::publish::Reader;
-use crate::raft::RaftNode;
 use crate::server::clock;
 use crate::server::cluster::members::Members;
 use crate::server::settings::Identity;
@@ -164,7 +164,7 @@ pub(super) async fn locate(raft: RaftNode, mut members: Members, stop: Cancellat
 }
 
 /// A change of the servers as the log says it.
-fn describe(change: &PeerChange, cluster: &crate::cluster::Cluster) -> String {
+fn describe(change: &PeerChange, cluster: &lictor_state::cluster::Cluster) -> String {
     let name = |id: &u64| {
         let peer = cluster.peers.iter().find(|peer| peer.id == *id);
         peer.map_or_else(|| id.to_string(), |peer| peer.node.to_string())

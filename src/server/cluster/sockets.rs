@@ -2,10 +2,10 @@
 
 use std::net::SocketAddr;
 
+use lictor_consensus::gossip::PoolSockets;
+use lictor_intake::Config;
 use tokio::net::{TcpListener, UdpSocket};
 
-use crate::gossip::PoolSockets;
-use crate::intake::Config;
 use crate::server::ServerFault;
 use crate::server::sockets::{bind_alone, bind_tcp};
 

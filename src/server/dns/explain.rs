@@ -2,12 +2,13 @@
 
 use std::net::SocketAddr;
 
-use crate::acl::Authorizer;
-use crate::dns::query::{EdnsOptions, QueryOptions};
-use crate::dns::{self, Incoming, Known};
-use crate::model::explanation::{Enquiry, Explanation, QuestionReport};
+use lictor_base::model::explanation::{Enquiry, Explanation, QuestionReport};
+use lictor_base::supervise::catch;
+use lictor_names::dns::query::{EdnsOptions, QueryOptions};
+use lictor_names::dns::{self, Incoming, Known};
+use lictor_state::acl::Authorizer;
+
 use crate::server::dns::front::{Front, UNKNOWN_PORT};
-use crate::supervise::catch;
 
 impl Front {
     /// Says why a query is answered as it is, of what is known now, as far as the viewer may see it; the error is a

@@ -6,23 +6,23 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::join_all;
+use lictor_base::model::limits::{DNS_CHAIN_MAX, DNS_QUERIES_WAITING_MAX};
+use lictor_base::model::lock::lock;
+use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::model::prepared_query::Failover;
+use lictor_base::supervise::catch;
+use lictor_names::dns::outside::{Ask, Failure, Fetched, Lack, NoExcerpt, Outside, Visitor};
+use lictor_names::dns::{self, Incoming, Known, Outgoing, Transport, Worker};
+use lictor_names::forward::Forwarder;
+use lictor_state::catalog::view::ExcerptNames;
+use lictor_state::catalog::{Catalog, ExcerptKey, View};
 use tokio::sync::Semaphore;
 
-use crate::catalog::view::ExcerptNames;
-use crate::catalog::{Catalog, ExcerptKey, View};
-use crate::dns::outside::{Ask, Failure, Fetched, Lack, NoExcerpt, Outside, Visitor};
-use crate::dns::{self, Incoming, Known, Outgoing, Transport, Worker};
-use crate::forward::Forwarder;
-use crate::model::limits::{DNS_CHAIN_MAX, DNS_QUERIES_WAITING_MAX};
-use crate::model::lock::lock;
-use crate::model::name::{Datacenter, NodeName};
-use crate::model::prepared_query::Failover;
 use crate::server::cluster::datacenters::KnownDatacenters;
 use crate::server::dns::datacenters::{self, Audience};
 use crate::server::dns::front::Front;
 use crate::server::dns::meter::Meter;
 use crate::server::dns::servers::DnsServers;
-use crate::supervise::catch;
 
 /// A query that waits.
 pub(in crate::server) struct WaitingQuery {

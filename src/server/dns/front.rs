@@ -8,21 +8,25 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
 use hickory_proto::op::ResponseCode;
+use lictor_base::model::dns_config::DnsConfig;
+use lictor_base::model::name::NodeName;
+use lictor_base::model::time::Now;
+use lictor_base::supervise::{Panic, catch, catch_async};
+use lictor_consensus::remote::ResolveRequest;
+use lictor_names::dns::outside::{Lack, Outside, Visitor};
+use lictor_names::dns::{
+    self, CookieSecret, Incoming, Known, Outgoing, Said, Setup, Transport, Worker,
+};
+use lictor_names::forward::Forwarder;
+use lictor_names::zone::Zones;
+use lictor_state::acl::{Authorizer, Tokens};
+use lictor_state::catalog::View;
+use lictor_state::catalog::prepared::FoundQuery;
+use lictor_state::cluster::{CallFault, Propose};
+use lictor_state::publish::Reader;
 use tokio_util::sync::CancellationToken;
 use tracing::Level;
 
-use crate::acl::{Authorizer, Tokens};
-use crate::catalog::View;
-use crate::catalog::prepared::FoundQuery;
-use crate::cluster::{CallFault, Propose};
-use crate::dns::outside::{Lack, Outside, Visitor};
-use crate::dns::{self, CookieSecret, Incoming, Known, Outgoing, Said, Setup, Transport, Worker};
-use crate::forward::Forwarder;
-use crate::model::dns_config::DnsConfig;
-use crate::model::name::NodeName;
-use crate::model::time::Now;
-use crate::publish::Reader;
-use crate::remote::ResolveRequest;
 use crate::server::clock;
 use crate::server::dns::DnsCatalog;
 use crate::server::dns::explain::tell_reason;
@@ -30,8 +34,6 @@ use crate::server::dns::fetch::{FetchedFacts, Fetcher, WaitingQuery};
 use crate::server::dns::meter::Meter;
 use crate::server::dns::servers::DnsServers;
 use crate::server::dns::token::DnsToken;
-use crate::supervise::{Panic, catch, catch_async};
-use crate::zone::Zones;
 
 /// The View and the settings that answers are made of.
 pub(in crate::server) struct Front {
@@ -311,14 +313,15 @@ fn servfail(query: &[u8], out: &mut Vec<u8>) -> Outgoing {
 mod tests {
     use std::net::UdpSocket;
 
+    use lictor_base::model::forward_config::{ForwardConfig, Recursor};
+    use lictor_base::model::name::Datacenter;
+    use lictor_names::dns::QueryOptions;
+    use lictor_names::dns::outside::{Ask, Fetched};
+    use lictor_state::acl::AclsDisabled;
+    use lictor_state::catalog::{Catalog, View};
+    use lictor_state::publish::publisher;
+
     use super::*;
-    use crate::acl::AclsDisabled;
-    use crate::catalog::{Catalog, View};
-    use crate::dns::QueryOptions;
-    use crate::dns::outside::{Ask, Fetched};
-    use crate::model::forward_config::{ForwardConfig, Recursor};
-    use crate::model::name::Datacenter;
-    use crate::publish::publisher;
 
     /// What others said, with a bug in it.
     struct Broken;

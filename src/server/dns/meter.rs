@@ -6,10 +6,10 @@ use std::time::Instant;
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
+use lictor_base::model::name::NodeName;
+use lictor_names::dns::{Said, Transport};
 use metrics::{Counter, Histogram};
 
-use crate::dns::{Said, Transport};
-use crate::model::name::NodeName;
 use crate::server::clock;
 
 pub(in crate::server) struct Meter {

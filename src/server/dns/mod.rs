@@ -23,14 +23,14 @@ mod zone_files;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use lictor_base::model::name::NodeName;
+use lictor_consensus::remote::HeldCatalog;
+use lictor_intake::Config;
+use lictor_names::forward::{self, Forwarder};
+use lictor_state::acl::Tokens;
+use lictor_state::publish::Reader;
 use tokio::net::TcpListener;
 
-use crate::acl::Tokens;
-use crate::forward::{self, Forwarder};
-use crate::intake::Config;
-use crate::model::name::NodeName;
-use crate::publish::Reader;
-use crate::remote::HeldCatalog;
 use crate::server::ServerFault;
 use crate::server::cluster::datacenters::KnownDatacenters;
 use crate::server::dns::front::Front;

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::acl::{Authorizer, TokenFault, Tokens};
-use crate::model::principal::Principal;
-use crate::model::time::Now;
+use lictor_base::model::principal::Principal;
+use lictor_base::model::time::Now;
+use lictor_state::acl::{Authorizer, TokenFault, Tokens};
+
 use crate::server::clock;
 
 /// What DNS may show. An agent that is no server has to ask one about its token first.

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::intake::{self, LoadedZones};
-use crate::zone::{StaticZone, Zones};
+use lictor_intake::LoadedZones;
+use lictor_names::zone::{StaticZone, Zones};
 
 /// The zones in use, each with its file.
 #[derive(Clone, Default)]
@@ -19,8 +19,9 @@ impl ZoneFiles {
     pub(in crate::server) async fn read(self, folder: Option<PathBuf>) -> Self {
         let Some(folder) = folder else { return Self::default() };
         // Large zones take seconds, which no task here may stand still for.
-        let loaded =
-            tokio::task::spawn_blocking(move || report(&folder, intake::load_zones(&folder)));
+        let loaded = tokio::task::spawn_blocking(move || {
+            report(&folder, lictor_intake::load_zones(&folder))
+        });
         match loaded.await {
             Ok(loaded) => Self { zones: loaded.after(&self.zones) },
             Err(fault) => {

@@ -16,6 +16,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lictor_base::accept::{Accept, ClientMetrics, Clients, Whose, accept_all, drain, linger};
+use lictor_base::tls::Tls;
+use lictor_control::api::router::Respond;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::OwnedSemaphorePermit;
@@ -24,12 +27,9 @@ use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
-use crate::accept::{Accept, ClientMetrics, Clients, Whose, accept_all, drain, linger};
-use crate::api::router::Respond;
 pub(in crate::server) use crate::server::http::conversation::without_wait;
 use crate::server::http::conversation::{SharedWaits, converse};
 use crate::server::sockets::SocketListener;
-use crate::tls::Tls;
 
 /// What all listeners serve.
 #[derive(Clone)]

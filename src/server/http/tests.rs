@@ -3,15 +3,15 @@ use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::routing::{get, put};
 use futures_util::StreamExt as _;
+use lictor_base::model::limits::{
+    HTTP_HEAD_BYTES_MAX, HTTP_HEAD_REST_TIMEOUT, HTTP_IDLE_TIMEOUT, HTTP_WRITE_TIMEOUT,
+};
+use lictor_control::api::router::Responding;
+use lictor_control::api::{Caller, Endless};
 use tokio::io::{AsyncReadExt as _, DuplexStream};
 use tower::ServiceExt as _;
 
 use super::*;
-use crate::api::router::Responding;
-use crate::api::{Caller, Endless};
-use crate::model::limits::{
-    HTTP_HEAD_BYTES_MAX, HTTP_HEAD_REST_TIMEOUT, HTTP_IDLE_TIMEOUT, HTTP_WRITE_TIMEOUT,
-};
 
 /// A client's end of a connection that answers `yes` to everything, for as long as `tasks` is there.
 fn open(tasks: &mut JoinSet<()>) -> DuplexStream {
@@ -60,15 +60,18 @@ fn hall() -> Hall {
     let router = router.route("/refuse", put(refuse)).route("/take", put(take));
     let router = router.route("/endless", get(endless));
     let clients = Arc::new(Clients::new(CLIENT_METRICS, 10, 10));
-    Hall::new(Arc::new(router), &clients, HTTP_HEAD_BYTES_MAX, &CancellationToken::new())
+    Hall::new(Arc::new(TestApi(router)), &clients, HTTP_HEAD_BYTES_MAX, &CancellationToken::new())
 }
 
-impl Respond for Router {
+/// Handlers of a test in the place of the API.
+pub(super) struct TestApi(pub(super) Router);
+
+impl Respond for TestApi {
     fn respond(&self, mut request: Request, caller: Caller) -> Responding {
         if let Some(handle) = caller.wait_handle {
             request.extensions_mut().insert(handle);
         }
-        let responding = self.clone().oneshot(request);
+        let responding = self.0.clone().oneshot(request);
         Box::pin(async { responding.await.unwrap_or_else(|never| match never {}) })
     }
 }

@@ -13,16 +13,16 @@ use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio_util::sync::CancellationToken;
-
-use crate::accept::{ByteStream, linger};
-use crate::api::Caller;
-use crate::api::relay::RelayingAgent;
-use crate::api::router::{Respond, Responding};
-use crate::model::limits::{
+use lictor_base::accept::{ByteStream, linger};
+use lictor_base::model::limits::{
     RELAY_BODIES_WINDOW_BYTES, RELAY_BODY_WINDOW_BYTES, RELAYED_REQUESTS_MAX,
 };
-use crate::rpc::HttpHandler;
+use lictor_consensus::rpc::HttpHandler;
+use lictor_control::api::Caller;
+use lictor_control::api::relay::RelayingAgent;
+use lictor_control::api::router::{Respond, Responding};
+use tokio_util::sync::CancellationToken;
+
 use crate::server::relay::ConnectionTasks;
 use crate::server::relay::kept_stream::KeptStream;
 

@@ -9,12 +9,14 @@ use axum::extract::Request;
 use axum::response::Response;
 use hyper::client::conn::{TrySendError, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use lictor_base::model::limits::{
+    RELAY_BODY_WINDOW_BYTES, RELAY_CONNECTIONS_MAX, RELAYED_REQUESTS_MAX,
+};
+use lictor_consensus::rpc::{Dial, open_http};
+use lictor_control::api::answer::holding::hold;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
-use crate::api::answer::holding::hold;
-use crate::model::limits::{RELAY_BODY_WINDOW_BYTES, RELAY_CONNECTIONS_MAX, RELAYED_REQUESTS_MAX};
-use crate::rpc::{Dial, open_http};
 use crate::server::relay::ConnectionTasks;
 
 /// The open connections to the server that requests go to.

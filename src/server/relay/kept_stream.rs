@@ -8,10 +8,9 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
+use lictor_base::accept::ByteStream;
+use lictor_base::model::lock::lock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-
-use crate::accept::ByteStream;
-use crate::model::lock::lock;
 
 /// All clones are one stream, which only one of them uses at a time.
 #[derive(Clone)]

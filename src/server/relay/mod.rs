@@ -25,11 +25,11 @@ mod kept_stream;
 use std::sync::{Arc, Mutex, Weak};
 
 use hyper::rt::Executor;
+use lictor_base::model::lock::lock;
 use tokio::task::JoinSet;
 
 pub(in crate::server) use self::answer::RelayedRequests;
 pub(in crate::server) use self::pass_on::ServerRelay;
-use crate::model::lock::lock;
 
 /// The tasks of one connection, which end with it.
 #[derive(Default)]

@@ -8,12 +8,12 @@ use axum::body::{Body, Bytes};
 use axum::http::{Method, Request};
 use axum::response::Response;
 use h2::Reason;
+use lictor_consensus::remote::ServerRoute;
+use lictor_consensus::rpc::Dial;
+use lictor_control::api::relay::{Content, Relay, RelayFault, Relayed};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::api::relay::{Content, Relay, RelayFault, Relayed};
-use crate::remote::ServerRoute;
-use crate::rpc::Dial;
 use crate::server::http::without_wait;
 use crate::server::relay::connections::{Connections, PlaceFault, RequestPermit};
 

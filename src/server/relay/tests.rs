@@ -7,6 +7,16 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use futures_util::future::join_all;
+use lictor_base::accept::Clients;
+use lictor_base::model::limits::HTTP_HEAD_BYTES_MAX;
+use lictor_base::model::name::NodeName;
+use lictor_consensus::remote::ServerRoute;
+use lictor_consensus::rpc::fixture::{self, Network, address};
+use lictor_control::api::fixture::{Server, relaying_agent, server_in, show};
+use lictor_control::api::router::{Respond, Responding};
+use lictor_control::api::{Caller, Rules};
+use lictor_state::acl::AclsDisabled;
+use lictor_state::cluster::Cluster;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
@@ -14,16 +24,6 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::accept::Clients;
-use crate::acl::AclsDisabled;
-use crate::api::router::{Respond, Responding};
-use crate::api::tests::fixture::{Server, relaying_agent, server_in, show};
-use crate::api::{Caller, Rules};
-use crate::cluster::Cluster;
-use crate::model::limits::HTTP_HEAD_BYTES_MAX;
-use crate::model::name::NodeName;
-use crate::remote::ServerRoute;
-use crate::rpc::tests::network::{self, Network, address};
 use crate::server::http::{CLIENT_METRICS, Hall, HttpListener};
 
 /// An agent, and the servers that it may ask.
@@ -32,13 +32,13 @@ struct Pool {
     network: Network,
     route: ServerRoute,
     /// The RPC of each server, which ends with it.
-    rpc: Vec<network::Agent>,
+    rpc: Vec<fixture::Agent>,
 }
 
 impl Pool {
     /// Servers with these APIs, of which the first one is asked first.
     fn new(apis: Vec<Arc<dyn Respond>>) -> Self {
-        let (network, route) = (Network::new(), ServerRoute::new(1));
+        let (network, route) = (Network::default(), ServerRoute::new(1));
         let (mut rpc, mut servers) = (Vec::new(), Vec::new());
         for (number, api) in (1..).zip(apis) {
             let requests = RelayedRequests::default();
@@ -299,7 +299,8 @@ async fn the_server_takes_the_agent_for_the_one_that_was_asked() {
 #[tokio::test(start_paused = true)]
 async fn no_agent_asks_for_what_is_about_another_one_alone() {
     let server = leader();
-    let agent = Some(Arc::new(crate::api::relay::RelayingAgent::take(&mut HeaderMap::new())));
+    let agent =
+        Some(Arc::new(lictor_control::api::relay::RelayingAgent::take(&mut HeaderMap::new())));
     let caller = Caller { client: [10, 0, 0, 7].into(), wait_handle: None, agent };
     let request = Request::put("/v1/agent/leave").body(Body::empty()).unwrap();
     let refused: Response = server.router.respond(request, caller).await;

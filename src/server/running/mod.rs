@@ -6,16 +6,18 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use imbl::ordmap::DiffItem;
+use lictor_base::accept::Clients;
+use lictor_base::supervise::catch_async;
+use lictor_base::tls::Tls;
+use lictor_control::agent::{Agent, LocalView};
+use lictor_control::api::Rules;
+use lictor_intake::{Config, HttpConfig, Loaded, Sources};
 use serde_json::Value;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::accept::Clients;
-use crate::agent::{Agent, LocalView};
-use crate::api::Rules;
-use crate::intake::{self, Config, HttpConfig, Loaded, Sources};
 use crate::server::catalog_access::CatalogKeeper;
 use crate::server::cluster::ClusterService;
 use crate::server::dns::Dns;
@@ -26,8 +28,6 @@ use crate::server::program::ProgramRequest;
 use crate::server::settings::{self, Identity};
 use crate::server::telemetry::log::LogHandle;
 use crate::server::{certificates, debug_config};
-use crate::supervise::catch_async;
-use crate::tls::Tls;
 
 /// All that has to be stopped, and what a reload changes.
 pub(in crate::server) struct Running {
@@ -206,7 +206,7 @@ impl Running {
 
     /// Reads the configuration again and applies what differs; all of it or nothing.
     async fn reload(&mut self) -> Result<(), String> {
-        let loaded = intake::load(&self.sources).and_then(Loaded::for_agent);
+        let loaded = lictor_intake::load(&self.sources).and_then(Loaded::for_agent);
         let loaded = loaded.map_err(|fault| fault.to_string())?;
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");

@@ -1,7 +1,8 @@
 use std::process::Command;
 
+use lictor_intake::{FlagSetting, LogLevel};
+
 use super::*;
-use crate::intake::{FlagSetting, LogLevel};
 use crate::server::{log_panics, start};
 
 /// The exit code and the log of this test in a process of its own.
@@ -24,7 +25,7 @@ fn an_agent_whose_consensus_panics_ends_with_an_error_and_says_what_to_do() {
     let told: Vec<&str> = log.lines().filter(|line| line.contains("[ERROR] agent: ")).collect();
     let [bug, end] = told[..] else { panic!("{log}") };
     assert!(
-        bug.contains("reason=\"a bug of the core\" place=src/raft/node/bug_tests.rs:"),
+        bug.contains("reason=\"a bug of the core\" place=src/consensus/raft/node/inside.rs:"),
         "{log}"
     );
     assert!(end.contains("stops with exit code 1; start it again"), "{log}");
@@ -45,9 +46,10 @@ fn panic_in_consensus() {
     let code = runtime.block_on(async {
         let signals = AgentSignals::take().unwrap();
         let running =
-            Box::pin(start::start(intake::load(&sources).unwrap(), sources)).await.unwrap();
+            Box::pin(start::start(lictor_intake::load(&sources).unwrap(), sources)).await.unwrap();
         let raft = running.keeper.raft().unwrap().clone();
-        tokio::join!(running.until_stopped(signals, None), raft.panic_in_core()).0
+        let inside = raft.inside();
+        tokio::join!(running.until_stopped(signals, None), inside.panic_in_core()).0
     });
     std::process::exit(i32::from(code != ExitCode::SUCCESS));
 }

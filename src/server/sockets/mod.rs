@@ -7,18 +7,18 @@ mod unix;
 use std::io;
 use std::net::SocketAddr;
 
+use lictor_base::tls::Tls;
+use lictor_intake::{Config, HttpAddress, JoinSettings};
 use nix::sys::socket::{setsockopt, sockopt};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpListener;
 
-use crate::intake::{Config, HttpAddress, JoinSettings};
 use crate::server::ServerFault;
 use crate::server::cluster::sockets::ClusterSockets;
 use crate::server::dns::DnsSockets;
 use crate::server::dns::udp::UdpSockets;
 use crate::server::http::HttpListener;
 pub(in crate::server) use crate::server::sockets::unix::SocketListener;
-use crate::tls::Tls;
 
 /// All sockets of the program.
 pub(in crate::server) struct Sockets {

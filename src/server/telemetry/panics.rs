@@ -3,11 +3,11 @@
 use std::io::Write as _;
 use std::thread;
 
+use lictor_base::supervise::{self, Panic};
 use serde_json::json;
 use tracing::{Level, dispatcher};
 
 use crate::server::telemetry::log::line::{Fields, LineForm};
-use crate::supervise::{self, Panic};
 
 /// From now on, writes each panic as one line in place of Rust's own text.
 pub fn log_panics() {

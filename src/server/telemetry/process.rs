@@ -5,13 +5,12 @@
 //! given back is counted by nobody, and left out.
 
 use fs_err as fs;
+use lictor_base::model::time::Now;
+use lictor_control::api::{Metric, MetricsSnapshot};
 use nix::sched::{CpuSet, sched_getaffinity};
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
 use nix::sys::time::TimeValLike;
 use nix::unistd::getpid;
-
-use crate::api::{Metric, MetricsSnapshot};
-use crate::model::time::Now;
 
 /// Memory of this process, in bytes.
 #[derive(Default)]

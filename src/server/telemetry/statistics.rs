@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::agent::LocalView;
-use crate::api::Program as _;
-use crate::catalog::View;
-use crate::cluster::Cluster;
-use crate::model::member::{Member, MemberStatus};
-use crate::model::time::GoDuration;
-use crate::model::version::{CONSUL_VERSION, REVISION};
+use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::time::GoDuration;
+use lictor_base::model::version::{CONSUL_VERSION, REVISION};
+use lictor_control::agent::LocalView;
+use lictor_control::api::Program as _;
+use lictor_state::catalog::View;
+use lictor_state::cluster::Cluster;
+
 use crate::server::cluster::datacenters::KnownDatacenters;
 use crate::server::program::ProgramHandle;
 use crate::server::telemetry::process;

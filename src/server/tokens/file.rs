@@ -4,11 +4,10 @@ use std::io;
 use std::path::Path;
 
 use fs_err as fs;
+use lictor_base::durable;
+use lictor_base::model::principal::TokenSecret;
+use lictor_intake::AgentTokens;
 use serde::{Deserialize, Serialize};
-
-use crate::durable;
-use crate::intake::AgentTokens;
-use crate::model::principal::TokenSecret;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -14,21 +14,22 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};
 
-use crate::acl::stored::{ANONYMOUS_SECRET, SecretHash};
-use crate::acl::{
+use lictor_base::model::limits::TOKENS_KNOWN_MAX;
+use lictor_base::model::lock::lock;
+use lictor_base::model::name::NodeName;
+use lictor_base::model::number::Revision;
+use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_base::model::time::Now;
+use lictor_consensus::remote::{FollowFault, Followed, HeldCatalog};
+use lictor_intake::{AclConfig, Config, DownPolicy};
+use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};
+use lictor_state::acl::{
     Access, Authorizer, DefaultPolicy, LookUp, Named, OwnToken, RuleSet, RuleSettings, TokenFault,
     Tokens,
 };
-use crate::catalog::{ExcerptKey, View};
-use crate::intake::{AclConfig, Config, DownPolicy};
-use crate::model::limits::TOKENS_KNOWN_MAX;
-use crate::model::lock::lock;
-use crate::model::name::NodeName;
-use crate::model::number::Revision;
-use crate::model::principal::{Principal, TokenSecret};
-use crate::model::time::Now;
-use crate::publish::Reader;
-use crate::remote::{FollowFault, Followed, HeldCatalog};
+use lictor_state::catalog::{ExcerptKey, View};
+use lictor_state::publish::Reader;
+
 use crate::server::clock;
 pub(in crate::server) use crate::server::tokens::own::OwnTokens;
 pub(in crate::server) use crate::server::tokens::two_datacenters::TwoDatacenters;

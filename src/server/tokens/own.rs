@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
+use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_intake::{AgentTokens, Config};
+use lictor_state::acl::OwnToken;
+use lictor_state::acl::stored::ANONYMOUS_SECRET;
 
-use crate::acl::OwnToken;
-use crate::acl::stored::ANONYMOUS_SECRET;
-use crate::intake::{AgentTokens, Config};
-use crate::model::principal::{Principal, TokenSecret};
 use crate::server::tokens::file;
 
 /// The tokens of this agent. Clones are the same ones.

@@ -1,10 +1,11 @@
 //! The tokens of a datacenter together with those of the primary one.
 
-use crate::acl::stored::SecretHash;
-use crate::acl::{Authorizer, ElsewhereChanged, LookUp, OwnToken, TokenFault, Tokens};
-use crate::catalog::reply::Topic;
-use crate::model::number::Revision;
-use crate::model::principal::{Principal, TokenSecret};
+use lictor_base::model::number::Revision;
+use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_state::acl::stored::SecretHash;
+use lictor_state::acl::{Authorizer, ElsewhereChanged, LookUp, OwnToken, TokenFault, Tokens};
+use lictor_state::catalog::reply::Topic;
+
 use crate::server::tokens::KnownTokens;
 
 /// What tokens of this datacenter and of the primary one may do. Who has a secret here decides about it.

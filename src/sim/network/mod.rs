@@ -14,11 +14,11 @@ use std::task::Waker;
 use std::time::Duration;
 
 use fastrand::Rng;
+use lictor_base::model::lock::lock;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::model::lock::lock;
 use crate::sim::network::stream::{SimConnection, SimStream};
 
 /// The network; clones are the same one.

@@ -9,15 +9,17 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use lictor_base::accept::{Accept, ByteStream};
+use lictor_base::tls::Restriction;
+use lictor_consensus::gossip::{
+    DatagramSocket, Opening, PoolSockets, Stream, StreamDialer, StreamListener,
+};
+use lictor_consensus::rpc::{Arrival, Dial};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::accept::{Accept, ByteStream};
-use crate::gossip::{DatagramSocket, Opening, PoolSockets, Stream, StreamDialer, StreamListener};
-use crate::rpc::{Arrival, Dial};
 use crate::sim::network::stream::SimStream;
 use crate::sim::network::{Host, Inbox};
-use crate::tls::Restriction;
 
 impl Host {
     /// What the pool of agents needs, on one port.

@@ -1,6 +1,6 @@
 //! Bytes as the certificate that another agent shows: `lictor tls check` takes it for a server's only if it is for one.
 
-use lictor::tls::check::look_at;
+use lictor_base::tls::check::look_at;
 
 /// Has a certificate looked at.
 pub(crate) fn certificate(bytes: &[u8]) {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::rdata::{A, CNAME, SOA, TXT};
 use hickory_proto::rr::{Name, RData, Record};
-use lictor::dns::outside::{Ask, Failure, Fetched, Outside, Told};
-use lictor::dns::{Transport, Worker, text};
+use lictor_names::dns::outside::{Ask, Failure, Fetched, Outside, Told};
+use lictor_names::dns::{Transport, Worker, text};
 
 use super::world::{ODD, PLAIN, World};
 
@@ -152,7 +152,7 @@ struct Somebody;
 impl Outside for Somebody {
     fn look(&self, ask: &Ask) -> Option<Fetched> {
         let name = || ask.name.clone();
-        let name_of = |text| lictor::zone::zone_name(text).unwrap();
+        let name_of = |text| lictor_names::zone::zone_name(text).unwrap();
         let told = |rcode, answers, authorities| {
             let told = Told { rcode, answers, authorities, additionals: Vec::new(), stale: None };
             Some(Fetched::Told(Arc::new(told)))

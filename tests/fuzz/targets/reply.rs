@@ -5,10 +5,10 @@ use std::sync::{Arc, LazyLock};
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{DNSClass, RecordType};
-use lictor::dns::outside::{Ask, Fetched, Outside, Told};
-use lictor::dns::query::EdnsOptions;
-use lictor::dns::{QueryOptions, Transport, Worker, query, text};
-use lictor::forward::hear;
+use lictor_names::dns::outside::{Ask, Fetched, Outside, Told};
+use lictor_names::dns::query::EdnsOptions;
+use lictor_names::dns::{QueryOptions, Transport, Worker, query, text};
+use lictor_names::forward::hear;
 
 use super::world::ODD;
 
@@ -67,7 +67,7 @@ impl Outside for Always {
 }
 
 static ASK: LazyLock<Ask> = LazyLock::new(|| Ask {
-    name: lictor::zone::zone_name("www.example.org").unwrap(),
+    name: lictor_names::zone::zone_name("www.example.org").unwrap(),
     kind: RecordType::A,
     dnssec_ok: true,
     checking_disabled: false,

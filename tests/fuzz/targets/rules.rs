@@ -1,9 +1,9 @@
 //! Bytes as rules of a policy: what is understood decides as it explains, and the old form means the same translated.
 
-use lictor::acl::{Access, DefaultPolicy, Grants, RuleSettings, RuleSubject};
-use lictor::intake::{acl_rules, legacy_acl_rules, translate_acl_rules};
-use lictor::model::name::Datacenter;
-use lictor::model::uuid_text::UuidText;
+use lictor_base::model::name::Datacenter;
+use lictor_base::model::uuid_text::UuidText;
+use lictor_intake::{acl_rules, legacy_acl_rules, translate_acl_rules};
+use lictor_state::acl::{Access, DefaultPolicy, Grants, RuleSettings, RuleSubject};
 
 /// Reads bytes as rules, and asks for everything that they name.
 pub(crate) fn rules(bytes: &[u8]) {

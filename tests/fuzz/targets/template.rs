@@ -1,12 +1,12 @@
 //! Bytes as a template of a prepared query: what may be stored answers every name below it, or says why not.
 
-use lictor::catalog::apply::apply;
-use lictor::catalog::prepared::check_template;
-use lictor::catalog::{Catalog, Command, Reply};
-use lictor::model::limits::QUERY_TEXT_BYTES_MAX;
-use lictor::model::number::Revision;
-use lictor::model::prepared_query::{PreparedQuery, QueryTemplate, TemplateKind};
-use lictor::model::time::Now;
+use lictor_base::model::limits::QUERY_TEXT_BYTES_MAX;
+use lictor_base::model::number::Revision;
+use lictor_base::model::prepared_query::{PreparedQuery, QueryTemplate, TemplateKind};
+use lictor_base::model::time::Now;
+use lictor_state::catalog::apply::apply;
+use lictor_state::catalog::prepared::check_template;
+use lictor_state::catalog::{Catalog, Command, Reply};
 use serde_json::json;
 
 /// Reads the first line as a template's name, the second as its regular expression, the third as what is asked behind

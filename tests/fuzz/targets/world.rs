@@ -4,20 +4,22 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use lictor::acl::{AclsDisabled, Authorizer};
-use lictor::catalog::apply::apply;
-use lictor::catalog::command::{CheckState, RegisteredMachine, Registration};
-use lictor::catalog::{Catalog, Command, Reply, View};
-use lictor::dns::outside::Outside;
-use lictor::dns::{CookieSecret, Incoming, Known, Outgoing, Setup, Transport, Worker, respond};
-use lictor::model::address::Address;
-use lictor::model::dns_config::{DnsConfig, Truncation};
-use lictor::model::health::Status;
-use lictor::model::name::{CheckId, Datacenter, NodeName, ServiceId, ServiceName, Tag};
-use lictor::model::number::{Revision, Ttl, Weights};
-use lictor::model::service::Service;
-use lictor::model::time::Now;
-use lictor::zone::{NoFiles, Zones, parse};
+use lictor_base::model::address::Address;
+use lictor_base::model::dns_config::{DnsConfig, Truncation};
+use lictor_base::model::health::Status;
+use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId, ServiceName, Tag};
+use lictor_base::model::number::{Revision, Ttl, Weights};
+use lictor_base::model::service::Service;
+use lictor_base::model::time::Now;
+use lictor_names::dns::outside::Outside;
+use lictor_names::dns::{
+    CookieSecret, Incoming, Known, Outgoing, Setup, Transport, Worker, respond,
+};
+use lictor_names::zone::{NoFiles, Zones, parse};
+use lictor_state::acl::{AclsDisabled, Authorizer};
+use lictor_state::catalog::apply::apply;
+use lictor_state::catalog::command::{CheckState, RegisteredMachine, Registration};
+use lictor_state::catalog::{Catalog, Command, Reply, View};
 use serde_json::json;
 
 /// A catalog, zones and settings.
@@ -100,7 +102,7 @@ fn zones() -> Arc<Zones> {
         include_str!("../../zones/good_delegation.zone"),
         ALIASES,
     ];
-    let origin = lictor::zone::zone_name("example.test");
+    let origin = lictor_names::zone::zone_name("example.test");
     let read = |text: &str| parse("zone", text.as_bytes(), origin.as_ref(), &mut NoFiles);
     Arc::new(Zones::new(texts.map(|text| Arc::new(read(text).unwrap().zone))))
 }

@@ -14,7 +14,7 @@ mod kinds;
 use std::net::{TcpListener, UdpSocket};
 
 use fs_err as fs;
-use lictor::dns::{QueryOptions, query, text};
+use lictor_names::dns::{QueryOptions, query, text};
 use nix::sched::{CpuSet, sched_getaffinity};
 use nix::sys::stat::Mode;
 use nix::unistd::Pid;

@@ -5,13 +5,13 @@ use std::cell::RefCell;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use lictor::catalog::{ExcerptKey, View};
-use lictor::dns::outside::{Ask, Failure, Fetched, Lack, NoExcerpt, Outside};
-use lictor::dns::{Incoming, Known, Outgoing, Transport, Worker, respond, text};
-use lictor::forward::ServerQuery;
-use lictor::model::number::Revision;
-use lictor::model::time::Now;
-use lictor::remote::Excerpts;
+use lictor_base::model::number::Revision;
+use lictor_base::model::time::Now;
+use lictor_consensus::remote::Excerpts;
+use lictor_names::dns::outside::{Ask, Failure, Fetched, Lack, NoExcerpt, Outside};
+use lictor_names::dns::{Incoming, Known, Outgoing, Transport, Worker, respond, text};
+use lictor_names::forward::ServerQuery;
+use lictor_state::catalog::{ExcerptKey, View};
 
 /// What the agent got for one question.
 struct Agent<'s> {

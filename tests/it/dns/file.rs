@@ -2,9 +2,9 @@
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, Record, RecordType};
-use lictor::dns::outside::Ask;
-use lictor::dns::{QueryOptions, Transport, query};
-use lictor::zone::{End, NoFiles, Set, parse, zone_name};
+use lictor_names::dns::outside::Ask;
+use lictor_names::dns::{QueryOptions, Transport, query};
+use lictor_names::zone::{End, NoFiles, Set, parse, zone_name};
 
 pub(super) struct File {
     /// What is to be done, each with its line, from 1.
@@ -328,7 +328,7 @@ fn parse_check(id: &str, node: &str, rest: &[&str], status: &str) -> Result<Step
         [word] => Some(word.strip_prefix("service=").ok_or(format!("a check has no `{word}`"))?),
         _ => return Err("a check needs `ID on NODE [service=ID] STATUS`".to_owned()),
     };
-    if lictor::model::health::Status::from_word(status).is_none() {
+    if lictor_base::model::health::Status::from_word(status).is_none() {
         return Err(format!("`{status}` is no status"));
     }
     Ok(Step::Check {

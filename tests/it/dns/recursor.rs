@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
-use lictor::dns::Transport;
-use lictor::dns::outside::Ask;
+use lictor_names::dns::Transport;
+use lictor_names::dns::outside::Ask;
 
 use super::file::Script;
 

@@ -8,26 +8,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
-use lictor::acl::{AclsDisabled, Authorizer};
-use lictor::catalog::apply::apply;
-use lictor::catalog::command::{CheckState, RegisteredMachine, Registration};
-use lictor::catalog::prepared::check_template;
-use lictor::catalog::{Catalog, Command, View};
-use lictor::dns::outside::{Ask, Failure, Fetched, Lack, Outside, Told};
-use lictor::dns::{
-    CookieSecret, Incoming, Known, Outgoing, Setup, Transport, Worker, respond, text,
+use lictor_base::model::address::Address;
+use lictor_base::model::dns_config::{DnsConfig, STALE_AGE_MIN, Truncation};
+use lictor_base::model::health::Status;
+use lictor_base::model::name::{
+    CheckId, Datacenter, NameFault, NodeName, ServiceId, ServiceName, Tag,
 };
-use lictor::model::address::Address;
-use lictor::model::dns_config::{DnsConfig, STALE_AGE_MIN, Truncation};
-use lictor::model::health::Status;
-use lictor::model::name::{CheckId, Datacenter, NameFault, NodeName, ServiceId, ServiceName, Tag};
-use lictor::model::number::{Revision, Ttl, Weights};
-use lictor::model::prepared_query::{
+use lictor_base::model::number::{Revision, Ttl, Weights};
+use lictor_base::model::prepared_query::{
     PreparedQuery, PreparedQueryId, QueryTemplate, ServiceQuery, TemplateKind,
 };
-use lictor::model::service::{Service, TaggedAddress};
-use lictor::model::time::Now;
-use lictor::zone::{NoFiles, Refused, StaticZone, Zones, parse, type_word, zone_name};
+use lictor_base::model::service::{Service, TaggedAddress};
+use lictor_base::model::time::Now;
+use lictor_names::dns::outside::{Ask, Failure, Fetched, Lack, Outside, Told};
+use lictor_names::dns::{
+    CookieSecret, Incoming, Known, Outgoing, Setup, Transport, Worker, respond, text,
+};
+use lictor_names::zone::{NoFiles, Refused, StaticZone, Zones, parse, type_word, zone_name};
+use lictor_state::acl::{AclsDisabled, Authorizer};
+use lictor_state::catalog::apply::apply;
+use lictor_state::catalog::command::{CheckState, RegisteredMachine, Registration};
+use lictor_state::catalog::prepared::check_template;
+use lictor_state::catalog::{Catalog, Command, View};
 
 use super::agent::ask_agent;
 use super::file::{Pairs, QueryLine, Question, Script, ServiceLine, Step};

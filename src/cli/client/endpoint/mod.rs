@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use lictor_base::model::text;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::cli::arguments::parse_switch;
 use crate::cli::client::ClientFlags;
 use crate::cli::fault::Fault;
-use crate::model::text;
 
 /// An agent, and who asks it.
 #[derive(Debug, PartialEq, Eq)]

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use lictor_base::model::limits as max;
+use lictor_intake::Config;
+
 use crate::cli::manual::page;
-use crate::intake::Config;
-use crate::model::limits as max;
 use crate::server::OpenFiles;
 
 #[test]

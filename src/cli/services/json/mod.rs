@@ -1,10 +1,9 @@
 //! A definition → the body of `/v1/agent/service/register`, in Consul's spelling.
 
+use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition, Timing, Tls};
+use lictor_base::model::name::{NodeName, ServiceId, Tag};
+use lictor_base::model::time::GoDuration;
 use serde_json::{Map, Value, json};
-
-use crate::model::definition::{CheckDefinition, Probe, ServiceDefinition, Timing, Tls};
-use crate::model::name::{NodeName, ServiceId, Tag};
-use crate::model::time::GoDuration;
 
 /// A service with its checks.
 pub(super) fn service(service: &ServiceDefinition) -> Value {

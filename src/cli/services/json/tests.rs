@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use expect_test::expect;
+use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition, Timing, Tls};
+use lictor_base::model::health::Status;
+use lictor_base::model::name::{CheckId, ServiceId, ServiceName, Tag};
+use lictor_base::model::number::Weights;
 
 use crate::cli::services::json::service;
-use crate::model::definition::{CheckDefinition, Probe, ServiceDefinition, Timing, Tls};
-use crate::model::health::Status;
-use crate::model::name::{CheckId, ServiceId, ServiceName, Tag};
-use crate::model::number::Weights;
 
 #[test]
 fn a_definition_is_told_in_consuls_spelling() {

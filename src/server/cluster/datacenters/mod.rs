@@ -6,21 +6,21 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use lictor_base::model::coordinate::Coordinate;
+use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::tls::Tls;
+use lictor_consensus::leader::alive_servers;
+use lictor_consensus::remote::{FollowFault, ResolveRequest, ServerRoute};
+use lictor_consensus::rpc::Tcp;
+use lictor_control::api::relay::{Area, Datacenters, Relay};
+use lictor_intake::{Config, JoinSettings};
+use lictor_state::cluster::{CallFault, Transport};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use crate::api::relay::{Area, Datacenters, Relay};
-use crate::cluster::{CallFault, Transport};
-use crate::intake::{Config, JoinSettings};
-use crate::leader::alive_servers;
-use crate::model::coordinate::Coordinate;
-use crate::model::member::{Member, MemberStatus};
-use crate::model::name::{Datacenter, NodeName};
-use crate::remote::{FollowFault, ResolveRequest, ServerRoute};
-use crate::rpc::Tcp;
 use crate::server::cluster::members::Members;
 use crate::server::relay::ServerRelay;
-use crate::tls::Tls;
 
 /// All datacenters, as a server knows them. Clones are the same ones.
 #[derive(Clone)]

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use expect_test::expect;
+use lictor_base::model::coordinate::CoordinateNumbers;
+use lictor_state::cluster::NoTransport;
 
 use super::*;
-use crate::cluster::NoTransport;
-use crate::model::coordinate::CoordinateNumbers;
 
 /// A server as the pool of all datacenters has it.
 fn server(node: &str, datacenter: &str, last: u8, status: MemberStatus) -> Member {

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hickory_proto::op::ResponseCode;
+use lictor_base::model::name::Datacenter;
+use lictor_base::model::prepared_query::PreparedQuery;
+use lictor_consensus::remote::{FollowFault, ResolveRequest, Visit};
+use lictor_names::dns::outside::{Ask, Failure, Fetched};
+use lictor_names::forward::ServerQuery;
 
-use crate::dns::outside::{Ask, Failure, Fetched};
-use crate::forward::ServerQuery;
-use crate::model::name::Datacenter;
-use crate::model::prepared_query::PreparedQuery;
-use crate::remote::{FollowFault, ResolveRequest, Visit};
 use crate::server::cluster::datacenters::KnownDatacenters;
 
 /// Whom the answer is for.

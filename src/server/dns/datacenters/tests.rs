@@ -6,18 +6,18 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use expect_test::expect;
+use lictor_base::model::coordinate::Coordinate;
+use lictor_base::model::dns_config::DnsConfig;
+use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::tls::Tls;
+use lictor_intake::Config;
+use lictor_state::cluster::{Answered, Call, Transport};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::{Answered, Call, Transport};
-use crate::intake::Config;
-use crate::model::coordinate::Coordinate;
-use crate::model::dns_config::DnsConfig;
-use crate::model::member::{Member, MemberStatus};
-use crate::model::name::{Datacenter, NodeName};
 use crate::server::cluster::datacenters::KnownDatacenters;
 use crate::server::dns::servers::tests::{Agent, Network, Server, config};
-use crate::tls::Tls;
 
 /// The servers of all datacenters, by the address of their RPC.
 #[derive(Clone, Default)]

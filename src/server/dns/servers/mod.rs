@@ -6,17 +6,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::Record;
+use lictor_base::model::dns_config::STALE_AGE_MIN;
+use lictor_base::model::limits::{FIRST_EXCERPT_TIMEOUT, SERVED_ANSWERS_BYTES_MAX};
+use lictor_base::model::number::Revision;
+use lictor_consensus::remote::{Followed, HeldCatalog, ResolveRequest};
+use lictor_names::dns::outside::{Ask, Failure, Fetched, NoExcerpt, Told};
+use lictor_names::forward::ServerQuery;
+use lictor_state::catalog::ExcerptKey;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use tokio::time::Instant;
 
-use crate::catalog::ExcerptKey;
-use crate::dns::outside::{Ask, Failure, Fetched, NoExcerpt, Told};
-use crate::forward::ServerQuery;
-use crate::model::dns_config::STALE_AGE_MIN;
-use crate::model::limits::{FIRST_EXCERPT_TIMEOUT, SERVED_ANSWERS_BYTES_MAX};
-use crate::model::number::Revision;
-use crate::remote::{Followed, HeldCatalog, ResolveRequest};
 use crate::server::dns::datacenters::Audience;
 
 /// The servers, as DNS asks them.

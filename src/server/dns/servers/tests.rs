@@ -8,29 +8,29 @@ use std::time::Duration;
 
 use expect_test::{Expect, expect};
 use futures_util::FutureExt as _;
+use lictor_base::model::dns_config::DnsConfig;
+use lictor_base::model::forward_config::ForwardConfig;
+use lictor_base::model::limits::EXCERPT_INSTANCES_MAX;
+use lictor_base::model::name::{Datacenter, NodeName, ServiceName};
+use lictor_base::model::number::Revision;
+use lictor_base::model::time::Now;
+use lictor_consensus::remote::{Audience, HeldCatalog, HeldOptions, ServerRoute, answer_follower};
+use lictor_names::dns::{self, Incoming, Outgoing, QueryOptions, Transport, text};
+use lictor_names::forward::Forwarder;
+use lictor_names::zone::Zones;
+use lictor_state::acl::AclsDisabled;
+use lictor_state::catalog::apply::apply;
+use lictor_state::catalog::{Catalog, Command, ExcerptKey, Reply, View};
+use lictor_state::cluster::{Answered, Call, CallFault, Method, Transport as Calls};
+use lictor_state::publish::{Publisher, Reader, publisher};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::acl::AclsDisabled;
-use crate::catalog::apply::apply;
-use crate::catalog::{Catalog, Command, ExcerptKey, Reply, View};
-use crate::cluster::{Answered, Call, CallFault, Method, Transport as Calls};
-use crate::dns::{self, Incoming, Outgoing, QueryOptions, Transport, text};
-use crate::forward::Forwarder;
-use crate::model::dns_config::DnsConfig;
-use crate::model::forward_config::ForwardConfig;
-use crate::model::limits::EXCERPT_INSTANCES_MAX;
-use crate::model::name::{Datacenter, NodeName, ServiceName};
-use crate::model::number::Revision;
-use crate::model::time::Now;
-use crate::publish::{Publisher, Reader, publisher};
-use crate::remote::{Audience, HeldCatalog, HeldOptions, ServerRoute, answer_follower};
 use crate::server::cluster::datacenters::KnownDatacenters;
 use crate::server::dns::DnsCatalog;
 use crate::server::dns::front::Front;
-use crate::zone::Zones;
 
 /// A server, as the agent reaches it.
 pub(in crate::server::dns) struct Server {

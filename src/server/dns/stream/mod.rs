@@ -24,6 +24,9 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either};
+use lictor_base::accept::{accept_all, drain};
+use lictor_base::model::lock::lock;
+use lictor_names::dns::{Incoming, Outgoing, Transport, Worker};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -31,9 +34,6 @@ use tokio_util::sync::CancellationToken;
 
 use self::connection::ConnectionEnd;
 use self::places::{Places, Seat};
-use crate::accept::{accept_all, drain};
-use crate::dns::{Incoming, Outgoing, Transport, Worker};
-use crate::model::lock::lock;
 use crate::server::dns::front::Front;
 use crate::server::dns::meter::Meter;
 

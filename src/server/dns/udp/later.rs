@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
+use lictor_names::dns::Transport;
+use lictor_names::dns::outside::Lack;
 use socket2::Socket;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::dns::Transport;
-use crate::dns::outside::Lack;
 use crate::server::dns::front::Front;
 use crate::server::dns::udp::batch::{ReceivedQuery, send_one};
 

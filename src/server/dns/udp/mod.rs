@@ -11,14 +11,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
+use lictor_base::supervise::Part;
+use lictor_names::dns::{Incoming, Outgoing, Transport};
 use socket2::Socket;
 use tokio_util::sync::CancellationToken;
 
-use crate::dns::{Incoming, Outgoing, Transport};
 use crate::server::dns::front::Front;
 use crate::server::dns::udp::batch::{QueryBatch, ReplyBatch};
 use crate::server::dns::udp::later::Later;
-use crate::supervise::Part;
 
 mod batch;
 

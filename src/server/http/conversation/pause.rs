@@ -5,10 +5,10 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use axum::http::{HeaderValue, header};
+use lictor_base::model::limits::HTTP_IDLE_TIMEOUT;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 
-use crate::model::limits::HTTP_IDLE_TIMEOUT;
 use crate::server::http::conversation::Conversation;
 use crate::server::http::conversation::coalesce::Ending;
 use crate::server::http::conversation::coalesce::stream::poll_heard;

@@ -5,24 +5,25 @@ use std::time::Duration;
 
 use axum::routing::get;
 use axum::{Extension, Router};
+use lictor_base::accept::Clients;
+use lictor_base::model::limits::HTTP_HEAD_BYTES_MAX;
+use lictor_base::model::number::Revision;
+use lictor_control::api::Rules;
+use lictor_control::api::read::wait_handle::{Expected, WaitHandle};
+use lictor_state::acl::Authorizer;
+use lictor_state::catalog::View;
+use lictor_state::catalog::reply::Topic;
+use lictor_state::cluster::Consistency;
+use lictor_state::publish::{Publisher, Reader, publisher};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::accept::Clients;
-use crate::acl::Authorizer;
-use crate::api::Rules;
-use crate::api::read::wait_handle::{Expected, WaitHandle};
-use crate::catalog::View;
-use crate::catalog::reply::Topic;
-use crate::cluster::Consistency;
-use crate::model::limits::HTTP_HEAD_BYTES_MAX;
-use crate::model::number::Revision;
-use crate::publish::{Publisher, Reader, publisher};
 use crate::server::http::CLIENT_METRICS;
 use crate::server::http::conversation::coalesce::group::{Participant, RequestDigest};
 use crate::server::http::conversation::coalesce::stream::SharedStream;
+use crate::server::http::tests::TestApi;
 
 /// A server with a number that clients wait for at `/watch`, as they do for a key.
 struct Watched {
@@ -49,8 +50,12 @@ impl Watched {
         let router = Router::new().route("/watch", get(watch)).layer(Extension(reader));
         let router = router.layer(Extension(Arc::clone(&sight)));
         let clients = Arc::new(Clients::new(CLIENT_METRICS, 10_000, 10_000));
-        let hall =
-            Hall::new(Arc::new(router), &clients, HTTP_HEAD_BYTES_MAX, &CancellationToken::new());
+        let hall = Hall::new(
+            Arc::new(TestApi(router)),
+            &clients,
+            HTTP_HEAD_BYTES_MAX,
+            &CancellationToken::new(),
+        );
         Self { hall, tasks: JoinSet::new(), publisher, sight }
     }
 

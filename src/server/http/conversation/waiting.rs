@@ -8,10 +8,10 @@ use std::task::{Context, Poll};
 use axum::body::Body;
 use axum::http::{Method, Request, Response, Uri, Version, header};
 use hyper::body::Incoming;
+use lictor_base::model::lock::lock;
+use lictor_control::api::router::Respond;
 use percent_encoding::percent_decode_str;
 
-use crate::api::router::Respond;
-use crate::model::lock::lock;
 use crate::server::http::conversation::coalesce::BlockingQuery;
 
 /// The place of the one request of a connection that waits. Its connection polls it there; whoever takes it does so

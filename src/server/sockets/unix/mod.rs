@@ -5,12 +5,12 @@ use std::io;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use lictor_base::accept::Accept;
+use lictor_intake::UnixSockets;
 use nix::unistd::{Gid, Uid, chown};
 use socket2::{Domain, SockAddr, Socket, Type};
 use tokio::net::{UnixListener, UnixStream};
 
-use crate::accept::Accept;
-use crate::intake::UnixSockets;
 use crate::server::sockets::BACKLOG;
 
 /// A listener on a Unix socket. Dropping it removes the socket's file.

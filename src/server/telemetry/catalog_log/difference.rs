@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use imbl::ordmap::DiffItem;
+use lictor_base::model::check::Check;
+use lictor_base::model::health::Status;
+use lictor_base::model::name::{NodeName, ServiceId};
+use lictor_base::model::node::Node;
+use lictor_base::model::service::Service;
+use lictor_state::catalog::View;
+use lictor_state::catalog::state::NodeEntry;
 
-use crate::catalog::View;
-use crate::catalog::state::NodeEntry;
-use crate::model::check::Check;
-use crate::model::health::Status;
-use crate::model::name::{NodeName, ServiceId};
-use crate::model::node::Node;
-use crate::model::service::Service;
 use crate::server::telemetry::catalog_log::LogSubject;
 
 #[derive(Debug)]

@@ -9,20 +9,20 @@ mod difference;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lictor_base::model::limits::LOCKS_NAMED_MAX;
+use lictor_base::model::name::{CheckId, NodeName, ServiceId};
+use lictor_base::model::repeats::{Repeats, Summary};
+use lictor_base::model::session::Behavior;
+use lictor_base::model::time::{GoDuration, Now};
+use lictor_control::agent::CheckWord;
+use lictor_state::catalog::View;
+use lictor_state::catalog::reply::{EndedSession, SessionEnd};
+use lictor_state::cluster::{Cluster, Propose};
+use lictor_state::publish::Reader;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::Level;
 
-use crate::agent::CheckWord;
-use crate::catalog::View;
-use crate::catalog::reply::{EndedSession, SessionEnd};
-use crate::cluster::{Cluster, Propose};
-use crate::model::limits::LOCKS_NAMED_MAX;
-use crate::model::name::{CheckId, NodeName, ServiceId};
-use crate::model::repeats::{Repeats, Summary};
-use crate::model::session::Behavior;
-use crate::model::time::{GoDuration, Now};
-use crate::publish::Reader;
 use crate::server::clock;
 use crate::server::telemetry::catalog_log::difference::{Changed, differences};
 

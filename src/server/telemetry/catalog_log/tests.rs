@@ -1,12 +1,12 @@
 use expect_test::{Expect, expect};
+use lictor_base::model::name::NodeName;
+use lictor_base::model::number::Revision;
+use lictor_base::model::session::SessionId;
+use lictor_base::model::time::Now;
+use lictor_state::catalog::{Catalog, Command, View, apply};
 use serde_json::json;
 
 use super::difference::{Changed, differences};
-use crate::catalog::{Catalog, Command, View, apply};
-use crate::model::name::NodeName;
-use crate::model::number::Revision;
-use crate::model::session::SessionId;
-use crate::model::time::Now;
 
 /// A catalog that commands change, with what is told of it.
 #[derive(Default)]

@@ -3,10 +3,9 @@
 //! What this system does not have is left out, or 0; what could not be read is listed under `Errors`.
 
 use fs_err as fs;
+use lictor_base::model::time::Now;
 use nix::sys::statvfs::statvfs;
 use serde_json::{Map, Value, json};
-
-use crate::model::time::Now;
 
 /// Reads what there is to know.
 pub(in crate::server) fn read(now: Now) -> Value {

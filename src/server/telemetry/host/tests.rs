@@ -1,7 +1,7 @@
 use expect_test::{Expect, expect};
+use lictor_base::model::time::Now;
 use serde_json::{Value, json};
 
-use crate::model::time::Now;
 use crate::server::telemetry::host::{cpus, memory, read, release_word, root_kind};
 
 fn check(found: &Value, expected: &Expect) {

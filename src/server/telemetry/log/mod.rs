@@ -9,14 +9,15 @@ mod queue;
 
 use std::io;
 
+use lictor_base::model::limits::LOG_LINES_QUEUED_MAX;
+use lictor_intake::{LogLevel, LogSettings};
 use tracing_appender::non_blocking::ErrorCounter;
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{EnvFilter, Layer, Registry, fmt as format, reload};
+use tracing_subscriber::{Layer, Registry, fmt as format, reload};
 
-use crate::intake::{LogLevel, LogSettings};
-use crate::model::limits::LOG_LINES_QUEUED_MAX;
 use crate::server::clock;
 use crate::server::telemetry::log::file::LogFile;
 use crate::server::telemetry::log::line::LineForm;
@@ -26,7 +27,7 @@ use crate::server::telemetry::monitor::Monitors;
 /// Changes the level of a running log.
 pub(in crate::server) struct LogHandle {
     /// The filter in use.
-    handle: reload::Handle<EnvFilter, Registry>,
+    handle: reload::Handle<Targets, Registry>,
     /// Where lines wait to be written: until this is dropped.
     queues: Vec<LogQueue>,
     /// Who watches it over HTTP, each at a level of their own.
@@ -80,17 +81,14 @@ where
 }
 
 /// Our own events at a level; what libraries say only from `warn` on, unless everything is traced.
-fn filter(level: LogLevel) -> EnvFilter {
-    EnvFilter::new(directives(level))
-}
-
-/// What is shown at a level, as tracing's filters say it.
-pub(in crate::server) fn directives(level: LogLevel) -> &'static str {
-    match level {
+pub(in crate::server) fn filter(level: LogLevel) -> Targets {
+    // A target is a prefix, so `lictor` covers all our crates.
+    let directives = match level {
         LogLevel::Trace => "trace,openraft=info,fjall=info,lsm_tree=info",
         LogLevel::Debug => "warn,lictor=debug",
         LogLevel::Info => "warn,lictor=info,openraft=error,openraft::raft=off",
         LogLevel::Warn => "warn,openraft=error,openraft::raft=off",
         LogLevel::Error => "error",
-    }
+    };
+    directives.parse().unwrap_or_default()
 }

@@ -3,10 +3,10 @@
 use std::fmt::Write as _;
 use std::io::Write as _;
 
+use lictor_control::api::MetricsSnapshot;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::api::MetricsSnapshot;
 use crate::server::telemetry::metrics::Metrics;
 
 impl Metrics {

@@ -9,16 +9,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use dashmap::DashMap;
+use foldhash::fast::RandomState;
+use lictor_base::model::lock::lock;
+use lictor_base::model::metric_names::MetricNames;
+use lictor_base::model::time::Now;
+use lictor_control::api::{Metric, MetricsSnapshot, Sample};
 use metrics::{
     Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
 };
-use metrics_util::registry::{Registry, Storage};
 use tokio_util::sync::CancellationToken;
 
-use crate::api::{Metric, MetricsSnapshot, Sample};
-use crate::model::lock::lock;
-use crate::model::metric_names::MetricNames;
-use crate::model::time::Now;
 use crate::server::clock;
 use crate::server::telemetry::metrics::naming::MetricNaming;
 
@@ -29,8 +30,7 @@ mod naming;
 /// All that was counted; clones are the same one.
 #[derive(Clone)]
 pub(in crate::server) struct Metrics {
-    /// Every number by name and labels.
-    registry: Arc<Registry<Key, MetricStorage>>,
+    registry: Arc<Registry>,
     /// The intervals that Consul's JSON speaks of.
     intervals: Arc<Mutex<Intervals>>,
     /// What numbers are called outside.
@@ -49,8 +49,18 @@ struct Intervals {
     last: Option<MetricsSnapshot>,
 }
 
-/// How each kind of number is kept.
-struct MetricStorage;
+/// Every number by name and labels.
+#[derive(Default)]
+struct Registry {
+    counters: Numbers<AtomicU64>,
+    /// Each holds the bits of an `f64`.
+    gauges: Numbers<AtomicU64>,
+    histograms: Numbers<Distribution>,
+}
+
+/// The numbers of one kind.
+#[derive(Default)]
+struct Numbers<T>(DashMap<Key, Arc<T>, RandomState>);
 
 /// The values of one distribution.
 #[derive(Default)]
@@ -80,8 +90,7 @@ struct Values {
 impl Metrics {
     /// Becomes the program's recorder; the first one does, later ones count nothing.
     pub(in crate::server) fn install(names: MetricNames) -> Self {
-        let (registry, naming) =
-            (Arc::new(Registry::new(MetricStorage)), Arc::new(MetricNaming::new(names)));
+        let (registry, naming) = (Arc::default(), Arc::new(MetricNaming::new(names)));
         let metrics = Self { registry, intervals: Arc::default(), naming, begun: clock::now() };
         if metrics::set_global_recorder(metrics.clone()).is_err() {
             tracing::debug!("metrics are recorded elsewhere");
@@ -92,10 +101,10 @@ impl Metrics {
     /// What was counted since the start.
     pub(in crate::server) fn whole(&self, now: Now) -> MetricsSnapshot {
         let mut snapshot = MetricsSnapshot { timestamp: clock::show(now), ..Default::default() };
-        self.registry.visit_counters(|key, counter| {
+        self.registry.counters.visit(|key, counter| {
             snapshot.counters.push(metric(key, number(counter.load(Ordering::Relaxed))));
         });
-        self.registry.visit_histograms(|key, values| {
+        self.registry.histograms.visit(|key, values| {
             snapshot.samples.push(values.lock().whole.sample(key));
         });
         snapshot.gauges = self.gauges();
@@ -126,24 +135,24 @@ impl Metrics {
         intervals.last = Some(self.running(&intervals));
         intervals.begun = now;
         let before = &mut intervals.before;
-        self.registry.visit_counters(|key, counter| {
+        self.registry.counters.visit(|key, counter| {
             before.insert(key.clone(), counter.load(Ordering::Relaxed));
         });
-        self.registry.visit_histograms(|_, values| values.lock().interval = Values::default());
+        self.registry.histograms.visit(|_, values| values.lock().interval = Values::default());
     }
 
     /// What was counted since the interval began; what was not touched is not named.
     fn running(&self, intervals: &Intervals) -> MetricsSnapshot {
         let timestamp = clock::show(intervals.begun);
         let mut snapshot = MetricsSnapshot { timestamp, ..Default::default() };
-        self.registry.visit_counters(|key, counter| {
+        self.registry.counters.visit(|key, counter| {
             let before = intervals.before.get(key).copied().unwrap_or_default();
             let count = counter.load(Ordering::Relaxed).saturating_sub(before);
             if 0 < count {
                 snapshot.counters.push(metric(key, number(count)));
             }
         });
-        self.registry.visit_histograms(|key, values| {
+        self.registry.histograms.visit(|key, values| {
             let values = values.lock().interval.clone();
             if 0 < values.count {
                 snapshot.samples.push(values.sample(key));
@@ -154,7 +163,7 @@ impl Metrics {
 
     fn gauges(&self) -> Vec<Metric> {
         let mut gauges = Vec::new();
-        self.registry.visit_gauges(|key, gauge| {
+        self.registry.gauges.visit(|key, gauge| {
             gauges.push(metric(key, f64::from_bits(gauge.load(Ordering::Relaxed))));
         });
         gauges
@@ -171,33 +180,27 @@ impl Recorder for Metrics {
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        self.registry.get_or_create_counter(key, |counter| Counter::from_arc(Arc::clone(counter)))
+        Counter::from_arc(self.registry.counters.find_or_add(key))
     }
 
     fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
-        self.registry.get_or_create_gauge(key, |gauge| Gauge::from_arc(Arc::clone(gauge)))
+        Gauge::from_arc(self.registry.gauges.find_or_add(key))
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
-        self.registry.get_or_create_histogram(key, |values| Histogram::from_arc(Arc::clone(values)))
+        Histogram::from_arc(self.registry.histograms.find_or_add(key))
     }
 }
 
-impl Storage<Key> for MetricStorage {
-    type Counter = Arc<AtomicU64>;
-    type Gauge = Arc<AtomicU64>;
-    type Histogram = Arc<Distribution>;
-
-    fn counter(&self, _: &Key) -> Self::Counter {
-        Arc::default()
+impl<T: Default> Numbers<T> {
+    fn find_or_add(&self, key: &Key) -> Arc<T> {
+        // Nearly every key is known, and needs neither a copy nor the lock for writers.
+        let known = self.0.get(key).map(|number| Arc::clone(&number));
+        known.unwrap_or_else(|| Arc::clone(&self.0.entry(key.clone()).or_default()))
     }
 
-    fn gauge(&self, _: &Key) -> Self::Gauge {
-        Arc::default()
-    }
-
-    fn histogram(&self, _: &Key) -> Self::Histogram {
-        Arc::default()
+    fn visit(&self, mut visit: impl FnMut(&Key, &T)) {
+        self.0.iter().for_each(|entry| visit(entry.key(), entry.value()));
     }
 }
 

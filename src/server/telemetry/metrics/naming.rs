@@ -1,7 +1,7 @@
 //! Metrics as they are counted → as an operator wants them to be called.
 
-use crate::api::{Metric, MetricsSnapshot};
-use crate::model::metric_names::MetricNames;
+use lictor_base::model::metric_names::MetricNames;
+use lictor_control::api::{Metric, MetricsSnapshot};
 
 pub(in crate::server) struct MetricNaming {
     /// What the operator wants.

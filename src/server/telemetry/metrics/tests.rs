@@ -4,7 +4,7 @@ use super::*;
 
 /// A recorder that is not the program's.
 fn recorder() -> Metrics {
-    let registry = Arc::new(Registry::new(MetricStorage));
+    let registry = Arc::default();
     let naming = Arc::new(MetricNaming::new(MetricNames::default()));
     Metrics { registry, intervals: Arc::default(), naming, begun: Now(0) }
 }

@@ -9,6 +9,10 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use lictor_base::model::limits::{MONITOR_LINES_MAX, MONITORS_MAX};
+use lictor_base::model::lock::lock;
+use lictor_control::api::LogLines;
+use lictor_intake::LogLevel;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tracing::level_filters::LevelFilter;
@@ -18,11 +22,7 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context, Filter};
 
-use crate::api::LogLines;
-use crate::intake::LogLevel;
-use crate::model::limits::{MONITOR_LINES_MAX, MONITORS_MAX};
-use crate::model::lock::lock;
-use crate::server::telemetry::log::directives;
+use crate::server::telemetry::log::filter;
 use crate::server::telemetry::log::line::{Fields, LineForm};
 
 /// All who watch the log; clones are the same ones.
@@ -63,7 +63,7 @@ impl Monitors {
     ) -> Result<LogLines, String> {
         let (sender, lines) = mpsc::channel(MONITOR_LINES_MAX);
         let form = LineForm::new(is_json);
-        let targets = directives(level).parse().unwrap_or_default();
+        let targets = filter(level);
         let watcher =
             Arc::new(Watcher { targets, form, lines: sender, dropped: AtomicU64::new(0) });
         let is_room = self.change(|watchers| {

@@ -1,10 +1,10 @@
+use lictor_base::model::limits::{MONITOR_LINES_MAX, MONITORS_MAX};
+use lictor_control::api::LogLines;
+use lictor_intake::LogLevel;
 use tracing::subscriber::with_default;
 use tracing_subscriber::Layer as _;
 use tracing_subscriber::layer::SubscriberExt as _;
 
-use crate::api::LogLines;
-use crate::intake::LogLevel;
-use crate::model::limits::{MONITOR_LINES_MAX, MONITORS_MAX};
 use crate::server::telemetry::monitor::Monitors;
 
 /// What came, without the time that each line begins with.

@@ -6,11 +6,11 @@
 //!
 //! | what the client does | what ends the connection |
 //! |---|---|
-//! | nothing | [`DNS_TCP_IDLE_TIMEOUT`](crate::model::limits::DNS_TCP_IDLE_TIMEOUT), less where places run out (RFC 7766 §6.2.3) |
+//! | nothing | [`DNS_TCP_IDLE_TIMEOUT`](lictor_base::model::limits::DNS_TCP_IDLE_TIMEOUT), less where places run out (RFC 7766 §6.2.3) |
 //! | sends a part of a message | [`DNS_TCP_MESSAGE_TIMEOUT`] after its first byte, however many follow |
 //! | does not read | [`DNS_TCP_WRITE_TIMEOUT`] after a write began |
 //! | sends what is no query: a reply, or less than a header | that message: where the length of one is wrong, so are all behind it |
-//! | makes us hold many bytes | that all connections together hold more than [`DNS_TCP_HELD_BYTES_MAX`](crate::model::limits::DNS_TCP_HELD_BYTES_MAX) |
+//! | makes us hold many bytes | that all connections together hold more than [`DNS_TCP_HELD_BYTES_MAX`](lictor_base::model::limits::DNS_TCP_HELD_BYTES_MAX) |
 //! | closes its side | the end of its replies (RFC 7766 §6.2.4 lets clients close when they like) |
 //!
 //! The last two, and a stop, end reading; what was asked before is still answered.
@@ -24,16 +24,16 @@ use std::task::{Context, Poll, ready};
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use lictor_base::model::limits::{
+    DNS_TCP_ANSWERS_UNDER_WAY_MAX, DNS_TCP_MESSAGE_TIMEOUT, DNS_TCP_QUEUED_BYTES_MAX,
+    DNS_TCP_WRITE_TIMEOUT,
+};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::codec::{Decoder, Encoder, LengthDelimitedCodec};
 use tokio_util::sync::CancellationToken;
 
-use crate::model::limits::{
-    DNS_TCP_ANSWERS_UNDER_WAY_MAX, DNS_TCP_MESSAGE_TIMEOUT, DNS_TCP_QUEUED_BYTES_MAX,
-    DNS_TCP_WRITE_TIMEOUT,
-};
 use crate::server::dns::stream::places::Seat;
 
 /// Why a connection ended.

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, ready};
+use lictor_base::model::limits::DNS_TCP_HELD_BYTES_MAX;
 use tokio::io::{AsyncReadExt, duplex, split};
 use tokio::time::sleep;
 use tokio_util::io::InspectWriter;
 
 use super::*;
-use crate::model::limits::DNS_TCP_HELD_BYTES_MAX;
 use crate::server::dns::stream::places::Places;
 
 /// What a client does, or what befalls its connection.

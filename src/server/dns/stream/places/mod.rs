@@ -17,13 +17,12 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use tokio::sync::Notify;
-
-use crate::model::limits::{
+use lictor_base::model::limits::{
     DNS_TCP_HELD_BYTES_FEW, DNS_TCP_HELD_BYTES_MAX, DNS_TCP_IDLE_TIMEOUT,
     DNS_TCP_IDLE_TIMEOUT_CROWDED, DNS_TCP_LEAVING_MAX,
 };
-use crate::model::lock::lock;
+use lictor_base::model::lock::lock;
+use tokio::sync::Notify;
 
 pub(super) struct Places {
     /// How many there are.

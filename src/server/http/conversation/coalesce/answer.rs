@@ -14,11 +14,11 @@ use futures_util::{StreamExt as _, stream};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use lictor_base::model::limits::HTTP_ANSWER_UNREAD_BYTES_FEW;
+use lictor_base::model::lock::lock;
+use lictor_control::api::read::wait_handle::FoundChange;
 use tokio_util::io::StreamReader;
 
-use crate::api::read::wait_handle::FoundChange;
-use crate::model::limits::HTTP_ANSWER_UNREAD_BYTES_FEW;
-use crate::model::lock::lock;
 use crate::server::http::conversation::coalesce::group::{AnsweredQueries, GroupMembership};
 use crate::server::http::conversation::coalesce::stream::Recipient;
 

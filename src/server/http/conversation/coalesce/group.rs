@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex};
 
 use axum::body::Bytes;
 use axum::http::{Request, Version, header};
+use lictor_base::model::lock::lock;
+use lictor_control::api::read::wait_handle::{Expected, FoundChange, WaitHandle};
 use sha2::{Digest as _, Sha256};
 use tokio::task::JoinSet;
 
-use crate::api::read::wait_handle::{Expected, FoundChange, WaitHandle};
-use crate::model::lock::lock;
 use crate::server::http::conversation::coalesce::stream::Recipient;
 
 /// The blocking queries of all connections, by what they wait for.

@@ -36,10 +36,10 @@ use std::task::{Context, Poll};
 use axum::body::{Body, Bytes};
 use axum::http::{Request, Response};
 use hyper::body::Incoming;
+use lictor_control::api::Caller;
+use lictor_control::api::read::wait_handle::WaitHandle;
+use lictor_control::api::router::{Respond, Responding};
 
-use crate::api::Caller;
-use crate::api::read::wait_handle::WaitHandle;
-use crate::api::router::{Respond, Responding};
 use crate::server::http::conversation::coalesce::answer::{Delivery, share};
 pub(in crate::server::http) use crate::server::http::conversation::coalesce::group::SharedWaits;
 use crate::server::http::conversation::coalesce::group::{

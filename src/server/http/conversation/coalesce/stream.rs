@@ -7,9 +7,9 @@ use std::task::{Context, Poll, Waker};
 
 use axum::body::Bytes;
 use futures_util::task::AtomicWaker;
+use lictor_base::model::lock::lock;
 use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 
-use crate::model::lock::lock;
 use crate::server::http::HttpStream;
 use crate::server::http::patience::Patient;
 

@@ -8,9 +8,9 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use fs_err::{self as fs, File, OpenOptions};
+use lictor_base::model::time::Now;
+use lictor_intake::{LogPath, LogRotation};
 
-use crate::intake::{LogPath, LogRotation};
-use crate::model::time::Now;
 use crate::server::clock;
 
 /// The file that lines are written to, and where the next ones will be.

@@ -10,6 +10,8 @@
 use std::borrow::Cow;
 use std::fmt::{self, Write};
 
+use lictor_base::model::limits::LOG_FIELD_CHARS_MAX;
+use lictor_base::model::terminal::is_obeyed;
 use serde_json::{Map, Value, json};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
@@ -17,9 +19,6 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
-
-use crate::model::limits::LOG_FIELD_CHARS_MAX;
-use crate::model::terminal::is_obeyed;
 
 /// The form of a log's lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,6 +105,7 @@ fn module(target: &str) -> Cow<'_, str> {
     };
     match MODULES.iter().find(|(room, _)| is_in(room)) {
         Some((_, module)) => Cow::Borrowed(module),
+        None if is_in("lictor") || target.starts_with("lictor_") => Cow::Borrowed("agent"),
         None => Cow::Owned(target.replace("::", ".")),
     }
 }
@@ -204,17 +204,16 @@ impl fmt::Display for Printable<'_> {
 }
 
 /// Rooms and their parts, the closest first.
-const MODULES: [(&str, &str); 10] = [
-    ("lictor::api", "agent.http"),
+const MODULES: [(&str, &str); 9] = [
+    ("lictor_control::api", "agent.http"),
     ("lictor::server::http", "agent.http"),
-    ("lictor::dns", "agent.dns"),
-    ("lictor::forward", "agent.dns"),
+    ("lictor_names::dns", "agent.dns"),
+    ("lictor_names::forward", "agent.dns"),
     ("lictor::server::dns", "agent.dns"),
-    ("lictor::raft", "agent.server.raft"),
-    ("lictor::leader", "agent.server"),
+    ("lictor_consensus::raft", "agent.server.raft"),
+    ("lictor_consensus::leader", "agent.server"),
     ("lictor::server::leading", "agent.server"),
     ("lictor::server::telemetry::catalog_log", "agent.server"),
-    ("lictor", "agent"),
 ];
 
 /// Where the milliseconds of a timestamp end.

@@ -1,9 +1,9 @@
 use expect_test::{Expect, expect};
+use lictor_base::model::limits::LOG_FIELD_CHARS_MAX;
 use serde_json::json;
 use tracing::Level;
 
 use super::{Fields, LineForm, QuotedWord, module, shorten};
-use crate::model::limits::LOG_FIELD_CHARS_MAX;
 
 /// A line in both forms, without the time.
 fn check(message: &str, value: &str, expected: &Expect) {
@@ -73,11 +73,11 @@ fn a_long_text_is_cut() {
 #[test]
 fn parts_of_the_program_have_consuls_names() {
     let names = [
-        ("lictor::agent::task::word", "agent"),
-        ("lictor::api::catalog", "agent.http"),
+        ("lictor_control::agent::task::word", "agent"),
+        ("lictor_control::api::catalog", "agent.http"),
         ("lictor::server::http::conversation", "agent.http"),
         ("lictor::server::httpd", "agent"),
-        ("lictor::raft::node", "agent.server.raft"),
+        ("lictor_consensus::raft::node", "agent.server.raft"),
         ("lictorious", "lictorious"),
         ("openraft::core", "openraft.core"),
     ];

@@ -6,9 +6,8 @@
 use std::io::{self, Write};
 use std::sync::{Arc, OnceLock};
 
+use lictor_base::supervise::catch;
 use tracing_appender::non_blocking::{ErrorCounter, NonBlocking, NonBlockingBuilder, WorkerGuard};
-
-use crate::supervise::catch;
 
 /// The end of a queue that lines come out of.
 pub(in crate::server) struct LogQueue {

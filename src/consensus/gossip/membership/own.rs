@@ -1,0 +1,209 @@
+//! This agent's tags, and its place in the pool: what others are told of it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BufMut as _;
+use foca::{Codec as _, Header, Message, Notification, Runtime, State, Timer};
+use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::time::Now;
+
+use crate::gossip::identity::MemberIdentity;
+use crate::gossip::membership::Membership;
+use crate::gossip::membership::conflict::{Contest, Party, SharedIdentity};
+use crate::gossip::membership::leave::Farewell;
+use crate::gossip::wire::{News, Record, SwimCodec, Tags};
+
+/// This agent, as it wants to be seen.
+pub(super) struct OwnMember {
+    pub(super) tags: Tags,
+    pub(super) standing: Standing,
+    /// It does not know yet what the pool knows, and tells nothing of itself.
+    pub(super) is_new: bool,
+    /// It needs a new identity, above this generation: others take the present one for dead.
+    pub(super) renewal: Option<u64>,
+    /// An agent with the name or node id of this one that is gone, whatever others say.
+    pub(super) cleared: Option<MemberIdentity>,
+    /// What this agent has of one that it stood aside for, and gives back when that one returns.
+    pub(super) lent: Option<(SharedIdentity, Party)>,
+    /// The last agent of this agent's name that the log spoke of.
+    pub(super) namesake: Option<Party>,
+}
+
+/// Whether this agent belongs to the pool.
+pub(super) enum Standing {
+    Member,
+    /// It asks why others take it for dead.
+    Asking,
+    /// Another agent has its name or node id: it is silent as long as that one lives.
+    Aside(Contest),
+    Leaving(Farewell),
+    Left,
+}
+
+impl OwnMember {
+    pub(super) fn new(tags: &BTreeMap<String, String>, generation: u64) -> Self {
+        let tags = Tags { version: generation, values: Arc::new(tags.clone()) };
+        Self {
+            tags,
+            standing: Standing::Member,
+            is_new: true,
+            renewal: None,
+            cleared: None,
+            lent: None,
+            namesake: None,
+        }
+    }
+
+    /// Whether it goes, and no longer minds who takes its place.
+    pub(super) fn is_leaving(&self) -> bool {
+        matches!(self.standing, Standing::Leaving(_) | Standing::Left)
+    }
+}
+
+impl Membership {
+    pub(super) fn own_member(&self) -> Member {
+        let identity = self.swim.identity();
+        Member {
+            name: identity.name.clone(),
+            address: identity.address.ip(),
+            port: identity.address.port(),
+            tags: Arc::clone(&self.own.tags.values),
+            status: self.own_status(),
+        }
+    }
+
+    pub(super) fn own_status(&self) -> MemberStatus {
+        match self.own.standing {
+            Standing::Member | Standing::Asking => MemberStatus::Alive,
+            // A newcomer is there for itself.
+            Standing::Aside(_) if self.own.is_new => MemberStatus::Alive,
+            Standing::Aside(_) | Standing::Left => MemberStatus::Left,
+            Standing::Leaving(_) => MemberStatus::Leaving,
+        }
+    }
+
+    /// What others are told of this agent, if it is one of them.
+    pub(super) fn own_record(&mut self) -> Option<Record> {
+        let left = match self.own.standing {
+            Standing::Member => None,
+            Standing::Leaving(_) => Some(self.swim.identity().generation),
+            Standing::Asking | Standing::Aside(_) | Standing::Left => return None,
+        };
+        Some(self.record_of_self(left))
+    }
+
+    pub(super) fn record_of_self(&mut self, left: Option<u64>) -> Record {
+        Record {
+            identity: self.swim.identity().clone(),
+            incarnation: self.own_incarnation(),
+            state: State::Alive,
+            tags: Some(self.own.tags.clone()),
+            left,
+            forgotten_in_secs: None,
+            event_time: Some(self.user_events.time()),
+        }
+    }
+
+    /// foca shows its own incarnation only in what it sends.
+    pub(super) fn own_incarnation(&mut self) -> foca::Incarnation {
+        let mut overheard = Overheard(0);
+        let _ = self.swim.announce(self.swim.identity().clone(), &mut overheard);
+        overheard.0
+    }
+
+    pub(in crate::gossip) fn set_tags(&mut self, tags: BTreeMap<String, String>, now: Now) {
+        self.outbox.now = now;
+        self.own.tags = Tags { version: self.own.tags.version + 1, values: Arc::new(tags) };
+        self.is_list_old = true;
+        self.spread_tags();
+    }
+
+    pub(super) fn spread_tags(&mut self) {
+        let news = News::of_tags(&self.swim.identity().name, self.own.tags.clone());
+        self.spread(&news);
+    }
+
+    /// Has foca append news to what it sends next.
+    pub(super) fn spread(&mut self, news: &News) {
+        // It fails only for news that is too long for any datagram, which `take_news` and `Pool` let nobody give.
+        let _ = self.swim.add_broadcast(&news.encode());
+    }
+
+    /// Takes news from another agent, and passes on what is new.
+    pub(super) fn take_news(&mut self, news: News) {
+        if NEWS_BYTES_MAX < news.encode().len() {
+            return;
+        }
+        if news.name != self.swim.identity().name {
+            if self.roster.note(&news, self.outbox.now) {
+                self.is_list_old = true;
+                self.spread(&news);
+                self.compare_id_of(&news.name);
+            }
+            return;
+        }
+        if let Some(tags) = news.tags
+            && (self.own.tags.version < tags.version
+                || self.own.tags.version == tags.version && self.own.tags != tags)
+        {
+            // An earlier run of this agent said so, by a clock that was ahead.
+            self.own.tags.version = tags.version + 1;
+            self.spread_tags();
+        }
+        let generation = self.swim.identity().generation;
+        if Some(generation) <= news.left && matches!(self.own.standing, Standing::Member) {
+            // Somebody had this agent removed that did not know it to be alive.
+            self.own.renewal = Some(generation);
+        }
+    }
+
+    /// Tells members, past foca, that an identity is dead: their own, or that of this agent.
+    pub(super) fn write_to(
+        &mut self,
+        members: &[MemberIdentity],
+        message: &Message<MemberIdentity>,
+        dead: impl Fn(&MemberIdentity) -> MemberIdentity,
+        news: Option<&News>,
+    ) {
+        if members.is_empty() {
+            return;
+        }
+        let src_incarnation = self.own_incarnation();
+        for member in members {
+            let (src, dst) = (self.swim.identity().clone(), member.clone());
+            let header = Header { src, src_incarnation, dst, message: message.clone() };
+            let mut bytes = Vec::new();
+            let written = SwimCodec.encode_header(&header, &mut bytes).and_then(|()| {
+                bytes.put_u16(1);
+                SwimCodec.encode_member(&foca::Member::down(dead(member)), &mut bytes)
+            });
+            if let Some(news) = news.map(News::encode) {
+                bytes.put_u16(u16::try_from(news.len()).unwrap_or_default());
+                bytes.put_slice(&news);
+            }
+            // Nothing in it can fail to be written to memory.
+            if written.is_ok() {
+                self.outbox.send_to(member.clone(), &bytes);
+            }
+        }
+    }
+}
+
+/// Takes what foca sends, and keeps its incarnation.
+pub(super) struct Overheard(pub(super) foca::Incarnation);
+
+impl Runtime<MemberIdentity> for Overheard {
+    fn notify(&mut self, _: Notification<'_, MemberIdentity>) {}
+
+    fn send_to(&mut self, _: MemberIdentity, message: &[u8]) {
+        let header = foca::Codec::decode_header(&mut SwimCodec, message);
+        self.0 = header.map_or(0, |header| header.src_incarnation);
+    }
+
+    fn submit_after(&mut self, _: Timer<MemberIdentity>, _: Duration) {}
+}
+
+/// The longest news, in bytes: a name, tags, and what stands around them.
+const NEWS_BYTES_MAX: usize = 1_024;

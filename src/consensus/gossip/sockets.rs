@@ -1,0 +1,156 @@
+//! What the messages of a pool travel on: the sockets of the system, or those of a simulated network.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use lictor_base::accept::{Accept, ByteStream};
+use tokio::net::{TcpListener, TcpStream, UdpSocket, lookup_host};
+use tokio::time::timeout;
+
+/// Sockets on one port, bound and silent.
+pub struct PoolSockets {
+    /// For probes and news.
+    pub(in crate::gossip) datagrams: Box<dyn DatagramSocket>,
+    /// For states that others send.
+    pub(in crate::gossip) incoming: Incoming,
+    /// For states that are sent to others.
+    pub(in crate::gossip) dialer: Arc<dyn StreamDialer>,
+    port: Option<u16>,
+}
+
+/// Sends and takes datagrams.
+pub trait DatagramSocket: Send + Sync {
+    /// Waits until a datagram has arrived. Only the last task that asked is woken.
+    fn poll_readable(&self, context: &mut Context<'_>) -> Poll<()>;
+
+    /// Takes a datagram that has arrived.
+    ///
+    /// # Errors
+    /// Where none has; also what befell one that was sent.
+    fn try_receive(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)>;
+
+    /// Sends one, or loses it.
+    fn send(&self, datagram: &[u8], to: SocketAddr);
+}
+
+/// A connection on which two agents exchange states.
+pub type Stream = Box<dyn ByteStream>;
+
+/// What other machines are asked for: a stream that is about to open, or why it does not.
+pub type Opening<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
+
+/// Where other agents open streams to this one.
+pub trait StreamListener: Send + Sync {
+    /// Waits for the next one, and says who opened it.
+    fn accept(&self) -> Opening<'_, (Stream, SocketAddr)>;
+}
+
+pub trait StreamDialer: Send + Sync {
+    /// Where a machine of this name is now, or of this address.
+    fn look_up<'a>(&'a self, host: &'a str, port: u16) -> Opening<'a, Vec<SocketAddr>>;
+
+    /// Opens a stream, and waits for as long as the system does.
+    fn dial(&self, to: SocketAddr) -> Opening<'_, Stream>;
+
+    /// Whether a machine says that nothing takes datagrams on a port of it.
+    fn is_closed(&self, to: SocketAddr) -> Pin<Box<dyn Future<Output = bool> + Send + '_>>;
+}
+
+impl PoolSockets {
+    /// Those of the system, bound to one port.
+    #[must_use]
+    pub fn new(udp: UdpSocket, tcp: TcpListener) -> Self {
+        let port = tcp.local_addr().ok().map(|address| address.port());
+        Self::with(Box::new(udp), Box::new(tcp), Arc::new(SystemSockets), port)
+    }
+
+    /// Any that do the same.
+    #[must_use]
+    pub fn with(
+        datagrams: Box<dyn DatagramSocket>,
+        listener: Box<dyn StreamListener>,
+        dialer: Arc<dyn StreamDialer>,
+        port: Option<u16>,
+    ) -> Self {
+        Self { datagrams, incoming: Incoming(listener), dialer, port }
+    }
+
+    /// The port that others reach.
+    #[must_use]
+    pub fn port(&self) -> Option<u16> {
+        self.port
+    }
+}
+
+impl DatagramSocket for UdpSocket {
+    fn poll_readable(&self, context: &mut Context<'_>) -> Poll<()> {
+        self.poll_recv_ready(context).map(drop)
+    }
+
+    fn try_receive(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
+        self.try_recv_from(buffer)
+    }
+
+    fn send(&self, datagram: &[u8], to: SocketAddr) {
+        // One that cannot be sent is lost, as others are.
+        let _ = self.try_send_to(datagram, to);
+    }
+}
+
+impl StreamListener for TcpListener {
+    fn accept(&self) -> Opening<'_, (Stream, SocketAddr)> {
+        Box::pin(async {
+            let (stream, source) = Self::accept(self).await?;
+            Ok((Box::new(stream) as Stream, source))
+        })
+    }
+}
+
+/// Streams that others open, as all servers of streams take them.
+pub(in crate::gossip) struct Incoming(Box<dyn StreamListener>);
+
+impl Accept for Incoming {
+    type Stream = Stream;
+    type Peer = SocketAddr;
+
+    fn accept(&self) -> impl Future<Output = io::Result<(Stream, SocketAddr)>> + Send {
+        self.0.accept()
+    }
+}
+
+/// The sockets of the system.
+struct SystemSockets;
+
+impl StreamDialer for SystemSockets {
+    fn look_up<'a>(&'a self, host: &'a str, port: u16) -> Opening<'a, Vec<SocketAddr>> {
+        Box::pin(async move { Ok(lookup_host((host, port)).await?.collect()) })
+    }
+
+    fn dial(&self, to: SocketAddr) -> Opening<'_, Stream> {
+        Box::pin(async move { Ok(Box::new(TcpStream::connect(to).await?) as Stream) })
+    }
+
+    fn is_closed(&self, to: SocketAddr) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
+        Box::pin(async move { is_udp_closed(to).await.unwrap_or(false) })
+    }
+}
+
+/// Asks for the message "port unreachable" of ICMP.
+async fn is_udp_closed(to: SocketAddr) -> io::Result<bool> {
+    let any: IpAddr =
+        if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).await?;
+    socket.connect(to).await?;
+    // Agents ignore an empty datagram.
+    socket.send(&[]).await?;
+    let received = timeout(UNREACHABLE_WAIT, socket.recv(&mut [0])).await;
+    let is_refused = |fault: io::Error| fault.kind() == io::ErrorKind::ConnectionRefused;
+    Ok(received.is_ok_and(|result| result.is_err_and(is_refused)))
+}
+
+/// How long a machine may take to say that a port is closed.
+const UNREACHABLE_WAIT: Duration = Duration::from_millis(200);

@@ -1,0 +1,58 @@
+//! User events ⇄ the items that carry them from agent to agent.
+
+use bytes::Bytes;
+use lictor_base::model::event::{Audience, EventFault, UserEvent};
+use serde::{Deserialize, Serialize};
+
+/// A [`UserEvent`] as it travels. Its conditions stay text: an agent passes on events without compiling them.
+///
+/// It has no field `n`, without which agents of versions before user events drop an item.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::gossip) struct EventItem {
+    #[serde(rename = "e")]
+    pub(in crate::gossip) id: u128,
+    #[serde(rename = "c")]
+    pub(in crate::gossip) lamport_time: u64,
+    #[serde(rename = "w")]
+    name: String,
+    #[serde(rename = "b", default, skip_serializing_if = "Bytes::is_empty")]
+    payload: Bytes,
+    #[serde(rename = "fn", default, skip_serializing_if = "String::is_empty")]
+    node: String,
+    #[serde(rename = "fs", default, skip_serializing_if = "String::is_empty")]
+    service: String,
+    #[serde(rename = "ft", default, skip_serializing_if = "String::is_empty")]
+    tag: String,
+}
+
+impl EventItem {
+    pub(in crate::gossip) fn new(event: &UserEvent) -> Self {
+        let UserEvent { id, name, payload, audience, lamport_time } = event;
+        Self {
+            id: *id,
+            lamport_time: *lamport_time,
+            name: name.clone(),
+            payload: Bytes::copy_from_slice(payload),
+            node: audience.node().to_owned(),
+            service: audience.service().to_owned(),
+            tag: audience.tag().to_owned(),
+        }
+    }
+
+    /// The event, with its conditions compiled, which may take milliseconds.
+    pub(in crate::gossip) fn to_event(&self) -> Result<UserEvent, EventFault> {
+        let audience = Audience::new(&self.node, &self.service, &self.tag)?;
+        let event = UserEvent::new(self.id, &self.name, self.payload.to_vec(), audience)?;
+        Ok(UserEvent { lamport_time: self.lamport_time, ..event })
+    }
+
+    /// The bytes that foca is to spread.
+    pub(in crate::gossip) fn encode(&self) -> Vec<u8> {
+        // Nothing in it can fail to be written to memory.
+        rmp_serde::to_vec_named(self).unwrap_or_default()
+    }
+
+    pub(in crate::gossip) fn decode(bytes: &[u8]) -> Result<Self, rmp_serde::decode::Error> {
+        rmp_serde::from_slice(bytes)
+    }
+}

@@ -1,0 +1,40 @@
+//! What a cluster's tokens need of its leader: the first one, and the end of those that have expired.
+
+use lictor_base::model::number::Revision;
+use lictor_base::model::principal::TokenSecret;
+use lictor_base::model::time::Now;
+use lictor_base::model::uuid_text::UuidText;
+use lictor_state::acl::stored::{AclToken, SecretHash};
+use lictor_state::catalog::command::{AclBootstrap, AclDelete};
+use lictor_state::catalog::{Command, View};
+
+/// Stores the management token that the configuration states, unless it is there. `accessor` is for a new one.
+#[must_use]
+pub fn initial_management(
+    view: &View,
+    secret: &TokenSecret,
+    accessor: UuidText,
+    now: Now,
+) -> Option<Command> {
+    if view.acl_token_of(SecretHash::of(secret.as_str())).is_some() {
+        return None;
+    }
+    let token = AclToken {
+        description: "Initial Management Token".to_owned(),
+        created: now,
+        ..AclToken::new(accessor, secret.clone()).for_management()
+    };
+    Some(if view.tables().acl_bootstrapped == Revision(0) {
+        Command::AclBootstrap(Box::new(AclBootstrap { token, after: Revision(0) }))
+    } else {
+        Command::AclTokenSet(Box::new(token))
+    })
+}
+
+/// Deletes the tokens that open nothing any more.
+#[must_use]
+pub fn expired_tokens(view: &View, now: Now) -> Vec<Command> {
+    let tokens = view.acl_tokens();
+    let expired = tokens.iter().filter(|t| t.expires.is_some_and(|expires| expires <= now));
+    expired.map(|t| Command::AclTokenDelete(AclDelete { id: t.accessor.clone() })).collect()
+}

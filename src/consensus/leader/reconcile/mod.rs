@@ -1,0 +1,189 @@
+//! Who is alive × what the catalog says → Commands.
+
+mod forgotten;
+
+use std::collections::BTreeMap;
+
+use lictor_base::model::address::Address;
+use lictor_base::model::check::SERF_HEALTH;
+use lictor_base::model::health::Status;
+use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::name::{CheckId, Datacenter, NameFault, NodeName, ServiceId, ServiceName};
+use lictor_base::model::number::{Revision, Weights};
+use lictor_base::model::service::Service;
+use lictor_state::catalog::command::{
+    CheckState, Deregistration, DeregistrationTarget, RegisteredMachine, Registration,
+};
+use lictor_state::catalog::state::NodeEntry;
+use lictor_state::catalog::{Command, View};
+
+use crate::leader::is_here;
+pub use crate::leader::reconcile::forgotten::remove_forgotten;
+
+/// What the catalog has to be told so that it agrees with who is alive. To be proposed in this order.
+#[must_use]
+pub fn reconcile(view: &View, members: &[Member], datacenter: &Datacenter) -> Vec<Command> {
+    let mut commands = Vec::new();
+    for member in members.iter().filter(|member| is_here(member, datacenter)) {
+        let entry = view.node(member.name.folded()).map(AsRef::as_ref);
+        match member.status {
+            MemberStatus::Alive => welcome(member, entry, &mut commands),
+            MemberStatus::Failed => mark_failed(member, entry, &mut commands),
+            MemberStatus::Left if entry.is_some() => commands.push(remove_node(&member.name)),
+            // Somebody who is leaving still answers; what a Left one had is gone already.
+            MemberStatus::Leaving | MemberStatus::Left => {}
+        }
+    }
+    commands
+}
+
+fn welcome(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Command>) {
+    let Ok(alive) = serf_health(Status::Passing, "Agent alive and reachable") else { return };
+    let id = member.tags.get("id").map(String::as_str).unwrap_or_default();
+    let mut machine = entry.is_none().then(|| machine_of(member, id));
+    if let Some(entry) = entry
+        && !id.is_empty()
+        && !entry.node.id.is_empty()
+        && entry.node.id != id
+    {
+        // The gossip knows one machine of this name, so its old owner is gone. The catalog gives a name
+        // away only while its owner is not alive, so that has to be said first.
+        mark_failed(member, Some(entry), commands);
+        machine = Some(machine_of(member, id));
+    }
+    let service = consul_service(member);
+    let before = entry.and_then(|entry| entry.services.get(CONSUL));
+    let is_same = match (&service, before) {
+        (None, _) => true,
+        (Some(_), None) => false,
+        // Its agent states a service of this id: two writers would change it back and forth.
+        (Some(_), Some(before)) if !before.is_leaders() => true,
+        (Some(service), Some(before)) => {
+            let (create_revision, modify_revision) =
+                (before.create_revision, before.modify_revision);
+            Service { create_revision, modify_revision, ..service.clone() } == **before
+        }
+    };
+    // The same of its check.
+    let says_so = |entry: &NodeEntry| {
+        let is_agents = entry.checks.get(&alive.id).is_some_and(|check| !check.is_leaders());
+        is_agents || has_check(entry, &alive)
+    };
+    let is_known = machine.is_none() && entry.is_some_and(says_so);
+    if !is_known || !is_same {
+        let registration = Box::new(Registration {
+            node: member.name.clone(),
+            machine,
+            service: service.clone().filter(|_| !is_same),
+            checks: if is_known { Vec::new() } else { vec![alive] },
+        });
+        // A node that is unknown here may have registered itself since: its own word counts.
+        let is_new = entry.is_none();
+        let command = if is_new { Command::Welcome } else { Command::Register };
+        commands.push(command(registration));
+    }
+    if let Some(before) = before.filter(|before| service.is_none() && before.is_leaders()) {
+        // It was a server and is a client now.
+        let target = DeregistrationTarget::Service(before.id.clone());
+        commands.push(Command::Deregister(Deregistration { node: member.name.clone(), target }));
+    }
+}
+
+fn mark_failed(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Command>) {
+    // Nobody has to be told that a node which is not there does not answer.
+    let Some(entry) = entry else { return };
+    let Ok(failed) = serf_health(Status::Critical, "Agent not live or unreachable") else { return };
+    if !has_check(entry, &failed) {
+        commands.push(state_health(&member.name, failed));
+    }
+}
+
+/// Puts the check in place that says whether a node's agent is alive.
+fn state_health(node: &NodeName, health: CheckState) -> Command {
+    Command::Register(Box::new(Registration {
+        node: node.clone(),
+        machine: None,
+        service: None,
+        checks: vec![health],
+    }))
+}
+
+fn remove_node(node: &NodeName) -> Command {
+    let target = DeregistrationTarget::Node;
+    Command::Deregister(Deregistration { node: node.clone(), target })
+}
+
+/// As much of a machine as the gossip knows; the rest comes from its agent.
+fn machine_of(member: &Member, id: &str) -> RegisteredMachine {
+    RegisteredMachine {
+        id: id.to_owned(),
+        address: Address::Ip(member.address),
+        tagged_addresses: BTreeMap::new(),
+        meta: BTreeMap::new(),
+    }
+}
+
+/// The service that a server has, so that `consul.service.consul` names the servers.
+fn consul_service(member: &Member) -> Option<Service> {
+    let tag = |key: &str| member.tags.get(key).cloned();
+    if !member.is_server() {
+        return None;
+    }
+    let port = tag("port")?.parse().ok()?;
+    let mut meta = BTreeMap::new();
+    let is_non_voter = member.tags.contains_key("nonvoter");
+    meta.insert("non_voter".to_owned(), is_non_voter.to_string());
+    // `build` is `VERSION:REVISION`.
+    let version = tag("build").and_then(|build| build.split(':').next().map(str::to_owned));
+    let numbers = [
+        ("version", version),
+        ("raft_version", tag("raft_vsn")),
+        ("serf_protocol_current", tag("vsn")),
+        ("serf_protocol_min", tag("vsn_min")),
+        ("serf_protocol_max", tag("vsn_max")),
+    ];
+    for (key, value) in numbers {
+        if let Some(value) = value {
+            meta.insert(key.to_owned(), value);
+        }
+    }
+    Some(Service {
+        id: ServiceId::new(CONSUL).ok()?,
+        name: ServiceName::new(CONSUL).ok()?,
+        tags: Vec::new(),
+        address: None,
+        tagged_addresses: BTreeMap::new(),
+        meta,
+        port,
+        weights: Weights::default(),
+        enable_tag_override: false,
+        mesh: None,
+        create_revision: Revision(0),
+        modify_revision: Revision(0),
+    })
+}
+
+fn serf_health(status: Status, output: &str) -> Result<CheckState, NameFault> {
+    Ok(CheckState {
+        id: CheckId::new(SERF_HEALTH)?,
+        name: "Serf Health Status".to_owned(),
+        status,
+        notes: String::new(),
+        output: output.to_owned(),
+        service_id: None,
+        kind: String::new(),
+        definition: None,
+    })
+}
+
+fn has_check(entry: &NodeEntry, state: &CheckState) -> bool {
+    entry.checks.get(&state.id).is_some_and(|check| {
+        check.status == state.status && check.output == state.output && check.name == state.name
+    })
+}
+
+/// The id and name of the service that servers have.
+const CONSUL: &str = "consul";
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,57 @@
+//! Members that wait for each other (`bootstrap_expect`) → the first servers of a cluster.
+
+use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_state::cluster::RaftPeer;
+
+use crate::leader::is_here;
+use crate::leader::servers::server;
+
+/// Whether the servers that wait for each other are all there.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Founding {
+    /// So many of them are there.
+    Waiting(usize),
+    /// They are all there, and can found a cluster of these servers. The first of them is to begin it.
+    Ready(Vec<RaftPeer>),
+    /// This server waits for another number of servers, so they cannot agree.
+    Disagrees {
+        node: NodeName,
+        /// For how many servers it waits, as its tag says.
+        expects: String,
+    },
+    /// This server has founded a cluster alone: its leader will add the others.
+    Exists(NodeName),
+}
+
+/// Looks whether `expect` servers of this datacenter are there. Those that say for how many they wait have to say the
+/// same; the others take part in whatever is founded.
+#[must_use]
+pub fn founding(expect: u32, members: &[Member], datacenter: &Datacenter) -> Founding {
+    let is_alive =
+        |member: &&Member| member.status == MemberStatus::Alive && is_here(member, datacenter);
+    let (mut peers, mut others) = (Vec::new(), Vec::new());
+    for member in members.iter().filter(is_alive) {
+        let Some(server) = server(member) else { continue };
+        if member.tags.contains_key("bootstrap") {
+            return Founding::Exists(member.name.clone());
+        }
+        match member.tags.get("expect") {
+            // It can be added without a vote later.
+            None if !server.peer.is_voter => {}
+            None => others.push(server.peer),
+            Some(expects) if *expects == expect.to_string() => peers.push(server.peer),
+            Some(expects) => {
+                return Founding::Disagrees { node: member.name.clone(), expects: expects.clone() };
+            }
+        }
+    }
+    // Only who knows for how many to wait can begin.
+    peers.sort_by_key(|peer| peer.id);
+    others.sort_by_key(|peer| peer.id);
+    peers.extend(others);
+    if peers.len() < usize::try_from(expect).unwrap_or(usize::MAX) {
+        return Founding::Waiting(peers.len());
+    }
+    Founding::Ready(peers)
+}

@@ -1,0 +1,199 @@
+//! Cluster × Members over time → the next change of the servers: what Consul calls autopilot.
+//!
+//! A new server first copies the log without a vote. It votes once it has been healthy for
+//! `server_stabilization_time`. A server that left is removed, and so is one that lost its data and came back as another.
+//! A failed server is removed only while fewer than half of all servers failed: removing more would let the rest agree
+//! without a majority of the cluster that the operator built.
+
+mod founding;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use lictor_base::model::autopilot::Autopilot;
+use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::model::time::Now;
+use lictor_state::cluster::{Cluster, PeerChange, RaftPeer};
+
+use crate::leader::is_here;
+pub use crate::leader::servers::founding::{Founding, founding};
+
+/// Remembers for how long servers have been healthy, or dead.
+#[derive(Debug, Default)]
+pub struct ServerClock {
+    healthy_since: BTreeMap<u64, Now>,
+    failed_since: BTreeMap<u64, Now>,
+    /// When servers last said that they cannot belong to this cluster.
+    refused_at: BTreeMap<u64, Now>,
+}
+
+impl ServerClock {
+    /// Looks at the servers, and returns the next change to make. Only the leader may make it.
+    #[must_use = "nothing changes until the change is proposed"]
+    pub fn sample(
+        &mut self,
+        now: Now,
+        cluster: &Cluster,
+        own: (&NodeName, &Datacenter),
+        members: &[Member],
+        settings: &Autopilot,
+    ) -> Option<PeerChange> {
+        let (own, datacenter) = own;
+        let health = cluster.health(own, members, settings);
+        let healthy =
+            cluster.peers.iter().zip(&health.peers).filter(|(_, is_healthy)| **is_healthy);
+        keep(&mut self.healthy_since, now, healthy.map(|(peer, _)| peer.id).collect());
+        let servers: Vec<TaggedServer> = members
+            .iter()
+            .filter(|member| is_here(member, datacenter))
+            .filter_map(server)
+            .collect();
+        let failed = cluster.peers.iter().filter(|peer| {
+            servers
+                .iter()
+                .any(|server| server.peer.id == peer.id && server.status == MemberStatus::Failed)
+        });
+        keep(&mut self.failed_since, now, failed.map(|peer| peer.id).collect());
+        self.refused_at.retain(|id, _| servers.iter().any(|server| server.peer.id == *id));
+        let is_asked = |server: &&TaggedServer| {
+            let refused_at = self.refused_at.get(&server.peer.id);
+            refused_at.is_none_or(|at| ASK_AGAIN_AFTER <= now.since(*at))
+        };
+        gone(cluster, own, &servers)
+            .or_else(|| new(cluster, servers.iter().filter(is_asked)))
+            .or_else(|| self.voting(now, cluster, &servers, settings))
+            .or_else(|| self.dead(now, cluster, settings))
+    }
+
+    /// Notes that a server cannot belong to this cluster; whether that is news.
+    pub fn refuse(&mut self, now: Now, id: u64) -> bool {
+        self.refused_at.insert(id, now).is_none()
+    }
+
+    /// A server whose vote does not fit: one that is ready to vote, or one that shall not vote any more.
+    fn voting(
+        &self,
+        now: Now,
+        cluster: &Cluster,
+        servers: &[TaggedServer],
+        settings: &Autopilot,
+    ) -> Option<PeerChange> {
+        cluster.peers.iter().find_map(|peer| {
+            let server = servers.iter().find(|server| server.peer.id == peer.id)?;
+            if peer.is_voter && !server.peer.is_voter {
+                return Some(PeerChange::Demote(peer.id));
+            }
+            let healthy_for = now.since(*self.healthy_since.get(&peer.id)?);
+            let is_ready = settings.server_stabilization_time <= healthy_for;
+            (!peer.is_voter && server.peer.is_voter && is_ready)
+                .then_some(PeerChange::Promote(peer.id))
+        })
+    }
+
+    /// A server that has failed for a while, where the others are enough.
+    fn dead(&self, now: Now, cluster: &Cluster, settings: &Autopilot) -> Option<PeerChange> {
+        let (all, failed) = (cluster.peers.len(), self.failed_since.len());
+        let is_few = failed < all / 2;
+        let is_enough = settings.min_quorum <= u64::try_from(all - failed).unwrap_or(u64::MAX);
+        if !settings.cleanup_dead_servers || !is_few || !is_enough {
+            return None;
+        }
+        let mut failed = self.failed_since.iter();
+        let (id, _) = failed.find(|(_, since)| DEAD_AFTER <= now.since(**since))?;
+        Some(PeerChange::Remove(*id))
+    }
+}
+
+/// A server as its tags describe it.
+struct TaggedServer {
+    peer: RaftPeer,
+    status: MemberStatus,
+}
+
+/// The servers among the members that are alive.
+#[must_use]
+pub fn alive_servers(members: &[Member]) -> Vec<RaftPeer> {
+    servers_that_are(MemberStatus::Alive, members)
+}
+
+/// The servers that an agent calls: those that are alive. While none is, those that failed, since they may be back before
+/// the pool knows of it.
+#[must_use]
+pub fn servers_to_call(members: &[Member]) -> Vec<RaftPeer> {
+    let alive = alive_servers(members);
+    if alive.is_empty() { servers_that_are(MemberStatus::Failed, members) } else { alive }
+}
+
+fn servers_that_are(status: MemberStatus, members: &[Member]) -> Vec<RaftPeer> {
+    let members = members.iter().filter(|member| member.status == status);
+    members.filter_map(server).map(|server| server.peer).collect()
+}
+
+/// Reads a member's tags; nothing where it is no server, or does not say where its RPC is.
+fn server(member: &Member) -> Option<TaggedServer> {
+    let tag = |key: &str| member.tags.get(key).map(String::as_str);
+    if !member.is_server() {
+        return None;
+    }
+    let peer = RaftPeer {
+        id: tag(RAFT_ID_TAG)?.parse().ok()?,
+        node: member.name.clone(),
+        address: SocketAddr::new(member.address, tag("port")?.parse().ok()?),
+        is_voter: !member.tags.contains_key("nonvoter"),
+    };
+    Some(TaggedServer { peer, status: member.status })
+}
+
+/// A server that will not come back: it left, or its node has another number now, because its data was lost.
+fn gone(cluster: &Cluster, own: &NodeName, servers: &[TaggedServer]) -> Option<PeerChange> {
+    let others = cluster.peers.iter().filter(|peer| peer.node != *own);
+    let is_gone = |peer: &&RaftPeer| {
+        let has_left = |server: &TaggedServer| {
+            server.peer.id == peer.id && server.status == MemberStatus::Left
+        };
+        let is_another = |server: &TaggedServer| {
+            server.peer.node == peer.node
+                && server.peer.id != peer.id
+                && server.status == MemberStatus::Alive
+        };
+        servers.iter().any(has_left) || servers.iter().any(is_another)
+    };
+    others.into_iter().find(is_gone).map(|peer| PeerChange::Remove(peer.id))
+}
+
+/// A server that is not in the cluster yet, or is reached elsewhere now.
+fn new<'a>(
+    cluster: &Cluster,
+    servers: impl Iterator<Item = &'a TaggedServer>,
+) -> Option<PeerChange> {
+    let mut alive = servers.filter(|server| server.status == MemberStatus::Alive);
+    let server = alive.find(|server| {
+        !cluster.peers.iter().any(|peer| {
+            let (known, stated) = (peer, &server.peer);
+            known.id == stated.id && known.node == stated.node && known.address == stated.address
+        })
+    })?;
+    Some(PeerChange::Add(server.peer.clone()))
+}
+
+/// Notes since when each of these has been as it is, and forgets the others.
+fn keep(since: &mut BTreeMap<u64, Now>, now: Now, ids: BTreeSet<u64>) {
+    since.retain(|id, _| ids.contains(id));
+    for id in ids {
+        since.entry(id).or_insert(now);
+    }
+}
+
+/// The tag with a server's number in Raft.
+pub const RAFT_ID_TAG: &str = "raft_id";
+
+/// How long to leave a server alone that cannot belong to this cluster.
+const ASK_AGAIN_AFTER: Duration = Duration::from_secs(5);
+
+/// How long a server has to be dead before it is removed: a restart takes less.
+const DEAD_AFTER: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,392 @@
+//! Keeper: applied changes → the mirror, some time after the writers got their answers.
+//!
+//! The log is what makes a write durable; the mirror only saves a start from applying all of it. So changes are
+//! gathered, the longer the larger they are, and a row that changed a hundred times is written once. The mirror is synced
+//! before openraft is told that a state is saved, which is what allows the log to be purged up to there.
+
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lictor_base::model::lock::lock;
+use lictor_base::supervise::spawn_blocking;
+use lictor_state::catalog::reply::Changes;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::raft::fault::guarded;
+use crate::raft::health::Health;
+use crate::raft::machine::log_sizes::LogSizes;
+use crate::raft::machine::mirror::{Mirror, Stale};
+use crate::raft::machine::state::Replica;
+use crate::raft::types::Raft;
+
+/// What stands between machine and mirror; shared by both.
+pub(in crate::raft) struct Keeper {
+    /// What is not in the mirror yet.
+    pending: Mutex<Pending>,
+    /// Wakes the task: something is pending.
+    changed: Notify,
+    /// Wakes the task: so much is pending that it should not wait.
+    is_due: Notify,
+    /// Wakes whoever has the log forget entries: the mirror contains more of them durably.
+    pub(in crate::raft) saved: Notify,
+    /// The mirror; nothing without a data dir and once closed. Held while it is written to.
+    mirror: Mutex<Option<Mirror>>,
+    /// Whether there is a data dir.
+    is_on_disk: bool,
+    /// The number of the first batch of the mirror that a power loss may take.
+    unsynced: std::sync::atomic::AtomicU64,
+    /// Who is told that the disk failed.
+    health: Arc<Health>,
+    /// How many applied entries stay in the log before it is purged.
+    purge_entries: u64,
+    /// How many bytes of applied commands stay in the log before it is purged.
+    purge_bytes: usize,
+    /// How many bytes stay in the log for servers that are away briefly, and at most for any server.
+    keep_bytes: (u64, u64),
+}
+
+/// What is not in the mirror yet.
+#[derive(Default)]
+struct Pending {
+    state: Replica,
+    /// What changed since the last write.
+    stale: Stale,
+    /// Entries applied since the last write.
+    entries: u64,
+    /// Bytes of their commands.
+    bytes: usize,
+    /// Entries applied since the log was last purged.
+    entries_in_log: u64,
+    /// Bytes of commands applied since the log was last purged.
+    bytes_in_log: usize,
+    /// The sizes of entries.
+    sizes: LogSizes,
+}
+
+impl Keeper {
+    pub(in crate::raft) fn new(
+        mirror: Option<Mirror>,
+        state: Replica,
+        health: Arc<Health>,
+    ) -> Self {
+        // A log in memory is kept small; nobody starts from it.
+        let is_on_disk = mirror.is_some();
+        let ((purge_entries, purge_bytes), keep_bytes) = if is_on_disk {
+            (PURGE_ON_DISK, KEEP_ON_DISK)
+        } else {
+            (PURGE_IN_MEMORY, KEEP_IN_MEMORY)
+        };
+        Self {
+            unsynced: mirror.as_ref().map_or(0, Mirror::next_batch).into(),
+            pending: Mutex::new(Pending { state, ..Pending::default() }),
+            changed: Notify::new(),
+            is_due: Notify::new(),
+            saved: Notify::new(),
+            mirror: Mutex::new(mirror),
+            is_on_disk,
+            health,
+            purge_entries,
+            purge_bytes,
+            keep_bytes,
+        }
+    }
+
+    /// The same with a log that is purged after few entries, and perhaps of what other servers need.
+    pub(in crate::raft) fn purge_soon(self, is_forgetful: bool) -> Self {
+        let keep_bytes = if is_forgetful { (0, 0) } else { KEEP_IN_MEMORY };
+        Self { purge_entries: 50, keep_bytes, ..self }
+    }
+
+    /// The newest applied state.
+    pub(in crate::raft) fn state(&self) -> Replica {
+        lock(&self.pending).state.clone()
+    }
+
+    /// Closes the mirror as it is. Returns the number of its first batch that a power loss may take.
+    pub(in crate::raft) fn lose_power(&self) -> u64 {
+        drop(lock(&self.mirror).take());
+        self.unsynced.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
+    /// Takes note of what applied entries changed.
+    pub(in crate::raft) fn note(
+        &self,
+        state: Replica,
+        changes: Changes,
+        entries: u64,
+        bytes: usize,
+    ) {
+        let mut pending = lock(&self.pending);
+        pending.stale.add(changes, &state, &self.health);
+        let index = state.position.applied.map_or(0, |applied| applied.index);
+        let size = u64::try_from(bytes).unwrap_or(u64::MAX).saturating_add(entries * ENTRY_BYTES);
+        pending.sizes.note(index, size);
+        pending.state = state;
+        pending.entries += entries;
+        pending.bytes += bytes;
+        pending.entries_in_log += entries;
+        pending.bytes_in_log += bytes;
+        let are_many = FLUSH_ENTRIES <= pending.entries || FLUSH_BYTES <= pending.bytes;
+        let is_due = are_many || self.should_purge(&pending);
+        drop(pending);
+        self.changed.notify_one();
+        if is_due {
+            self.is_due.notify_one();
+        }
+    }
+
+    /// The last entries that the log may forget although other servers may need them: because servers that were away
+    /// briefly do not, and because nobody may need more.
+    pub(in crate::raft) fn kept(&self) -> (Option<u64>, Option<u64>) {
+        let (tail_bytes, bytes_max) = self.keep_bytes;
+        // A server that is behind is no reason to fill the disk.
+        let bytes_max = if self.health.has_room(bytes_max) { bytes_max } else { tail_bytes };
+        let pending = lock(&self.pending);
+        (pending.sizes.before(tail_bytes), pending.sizes.before(bytes_max))
+    }
+
+    /// Whether the disk works that it writes to.
+    pub(in crate::raft) fn health(&self) -> &Arc<Health> {
+        &self.health
+    }
+
+    /// Writes what is pending to the mirror.
+    async fn flush(self: &Arc<Self>) -> io::Result<()> {
+        self.with_mirror(Self::write_pending).await
+    }
+
+    /// Writes what is pending to the mirror and makes it survive a power loss.
+    pub(in crate::raft) async fn persist(self: &Arc<Self>) -> io::Result<()> {
+        self.with_mirror(|keeper, mirror| {
+            let mirror = keeper.write_pending(mirror)?;
+            mirror.sync()?;
+            keeper.unsynced.store(mirror.next_batch(), std::sync::atomic::Ordering::Relaxed);
+            Ok(mirror)
+        })
+        .await
+    }
+
+    /// Takes a state that another server sent in the place of everything, durably.
+    pub(in crate::raft) async fn install(self: &Arc<Self>, state: Replica) -> io::Result<()> {
+        let changes = Changes { is_everything: true, ..Changes::default() };
+        self.note(state, changes, 0, 0);
+        self.persist().await
+    }
+
+    /// Closes the mirror with all that is pending in it.
+    pub(in crate::raft) async fn close(self: &Arc<Self>) -> io::Result<()> {
+        let result = if self.health.has_failed() { Ok(()) } else { self.persist().await };
+        if !self.is_on_disk {
+            return result;
+        }
+        let keeper = Arc::clone(self);
+        let close = spawn_blocking(move || drop(lock(&keeper.mirror).take()));
+        self.health.within(close, || 0).await?.map_err(io::Error::other)?;
+        result
+    }
+
+    /// Works for as long as it is polled: flushes, has the log purged, and keeps the mirror small.
+    pub(in crate::raft) async fn run(self: Arc<Self>, raft: Raft) {
+        let mut untidy_since = None;
+        let mut rested_at = Instant::now();
+        loop {
+            let due = untidy_since.map_or_else(Instant::now, |since| since + TIDY_AFTER);
+            tokio::select! {
+                // The clock first: there may always be another change.
+                biased;
+                () = tokio::time::sleep_until(due), if untidy_since.is_some() => {
+                    if self.with_mirror(Self::tidy).await.is_err() {
+                        return;
+                    }
+                    untidy_since = None;
+                    continue;
+                }
+                () = self.changed.notified() => {}
+            }
+            // Gathers for a while; an error here is the elapsed time.
+            let end = rested_at.max(Instant::now() + FLUSH_AFTER);
+            let _ = tokio::time::timeout_at(end, self.is_due.notified()).await;
+            let bytes = u64::try_from(lock(&self.pending).bytes).unwrap_or(u64::MAX);
+            rested_at = Instant::now() + Duration::from_secs(bytes / FLUSH_BYTES_A_SECOND);
+            if self.flush().await.is_err() {
+                return;
+            }
+            untidy_since.get_or_insert_with(Instant::now);
+            if self.take_purge() && raft.trigger().snapshot().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn should_purge(&self, pending: &Pending) -> bool {
+        self.purge_entries <= pending.entries_in_log || self.purge_bytes <= pending.bytes_in_log
+    }
+
+    fn take_purge(&self) -> bool {
+        let mut pending = lock(&self.pending);
+        let should_purge = self.should_purge(&pending);
+        if should_purge {
+            pending.entries_in_log = 0;
+            pending.bytes_in_log = 0;
+        }
+        should_purge
+    }
+
+    /// Runs `work` on a thread that may block; nothing to do without a mirror. After a fault there is none any more.
+    async fn with_mirror<F>(self: &Arc<Self>, work: F) -> io::Result<()>
+    where
+        F: FnOnce(&Self, Mirror) -> io::Result<Mirror> + Send + 'static,
+    {
+        if !self.is_on_disk {
+            lock(&self.pending).clear();
+            return self.health.failure().map_or(Ok(()), |reason| Err(io::Error::other(reason)));
+        }
+        let keeper = Arc::clone(self);
+        let locked = move || {
+            let mut kept = lock(&keeper.mirror);
+            // Under the lock: who waited for it behind a fault must not take the lost mirror for none.
+            if let Some(reason) = keeper.health.failure() {
+                return Err(io::Error::other(reason));
+            }
+            let Some(mirror) = kept.take() else {
+                lock(&keeper.pending).clear();
+                return Ok(());
+            };
+            let mirror = guarded(|| work(&keeper, mirror)).inspect_err(|error| {
+                // The log would go on, but could never be purged again and would fill the disk.
+                keeper.health.fail_by("a write to the state", error);
+            })?;
+            *kept = Some(mirror);
+            Ok(())
+        };
+        // All rows may have to be written.
+        let bytes = || self.state().catalog.stored_bytes();
+        let done = self.health.within(spawn_blocking(locked), bytes).await?;
+        done.map_err(io::Error::other)?
+    }
+
+    fn write_pending(&self, mirror: Mirror) -> io::Result<Mirror> {
+        let (state, stale) = {
+            let mut pending = lock(&self.pending);
+            let stale = pending.clear();
+            (pending.state.clone(), stale)
+        };
+        mirror.write(&state, &stale, &self.health)
+    }
+
+    fn tidy(&self, mirror: Mirror) -> io::Result<Mirror> {
+        mirror.tidy(&self.state(), &self.health)
+    }
+}
+
+impl Pending {
+    /// Counts everything as written; what was not.
+    fn clear(&mut self) -> Stale {
+        (self.entries, self.bytes) = (0, 0);
+        std::mem::take(&mut self.stale)
+    }
+}
+
+/// How long changes gather before they are written.
+const FLUSH_AFTER: Duration = Duration::from_millis(500);
+
+/// How many entries gather before they are written.
+const FLUSH_ENTRIES: u64 = 2_000;
+
+/// How many bytes of commands gather before they are written.
+const FLUSH_BYTES: usize = 4 * 1024 * 1024;
+
+/// How many bytes are written in a second while nothing is urgent: what is overwritten meanwhile is never written here.
+const FLUSH_BYTES_A_SECOND: u64 = 4 * 1024;
+
+/// How long after a change to look whether the mirror takes more of the disk than it should.
+const TIDY_AFTER: Duration = Duration::from_secs(10);
+
+/// How many applied entries, and bytes of their commands, stay in a log on disk before it is purged.
+const PURGE_ON_DISK: (u64, usize) = (8_192, 16 * 1024 * 1024);
+
+/// The same for a log in memory.
+const PURGE_IN_MEMORY: (u64, usize) = (2_048, 4 * 1024 * 1024);
+
+/// How many bytes stay in a log on disk for servers that are away briefly, and at most for any server: more than others
+/// write while a large state is sent.
+const KEEP_ON_DISK: (u64, u64) = (64 * 1024 * 1024, LogSizes::BYTES_MAX);
+
+/// The same for a log in memory.
+const KEEP_IN_MEMORY: (u64, u64) = (4 * 1024 * 1024, 64 * 1024 * 1024);
+
+/// What an entry takes besides its command, in bytes.
+const ENTRY_BYTES: u64 = 64;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_panic_of_the_database_is_a_failed_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mirror, state) = Mirror::open(&dir.path().join("state")).unwrap();
+        let health = Arc::new(Health::new(None, 0));
+        let keeper = Arc::new(Keeper::new(Some(mirror), state, Arc::clone(&health)));
+        keeper.with_mirror(|_, _| panic!("a table that makes no sense")).await.unwrap_err();
+        let reason = health.failure().unwrap();
+        assert!(reason.contains("a table that makes no sense"), "{reason}");
+        keeper.close().await.unwrap();
+    }
+
+    /// openraft has the log purged once a state counts as saved.
+    #[tokio::test]
+    async fn nothing_counts_as_written_behind_a_fault() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mirror, state) = Mirror::open(&dir.path().join("state")).unwrap();
+        let keeper = Arc::new(Keeper::new(Some(mirror), state, Arc::new(Health::new(None, 0))));
+        let (entered, begun) = tokio::sync::oneshot::channel();
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let failing = keeper.with_mirror(move |_, _| {
+            entered.send(()).unwrap();
+            let _ = released.recv();
+            panic!("a table that makes no sense")
+        });
+        let waiting = async {
+            begun.await.unwrap();
+            let mut tasks = tokio::task::JoinSet::new();
+            let persisting = Arc::clone(&keeper);
+            tasks.spawn(async move { persisting.persist().await });
+            tokio::task::yield_now().await;
+            drop(release);
+            tasks.join_next().await.unwrap().unwrap()
+        };
+        let (failed, persisted) = tokio::join!(failing, waiting);
+        failed.unwrap_err();
+        persisted.unwrap_err();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_database_that_does_not_answer_is_a_failed_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mirror, state) = Mirror::open(&dir.path().join("state")).unwrap();
+        let health = Arc::new(Health::new(None, 0));
+        let keeper = Arc::new(Keeper::new(Some(mirror), state, Arc::clone(&health)));
+        let (entered, begun) = tokio::sync::oneshot::channel();
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let stuck = keeper.with_mirror(move |_, mirror| {
+            entered.send(()).unwrap();
+            // Ends when the test drops the other end.
+            let _ = released.recv();
+            Ok(mirror)
+        });
+        let minute = || tokio::time::advance(Duration::from_secs(61));
+        let after_its_begin = async {
+            begun.await.unwrap();
+            minute().await;
+        };
+        let (told, ()) = tokio::join!(stuck, after_its_begin);
+        assert_eq!(told.unwrap_err().to_string(), "the disk did not answer for 60 s");
+        assert_eq!(health.failure().as_deref(), Some("the disk did not answer for 60 s"));
+        let (closed, ()) = tokio::join!(keeper.close(), minute());
+        closed.unwrap_err();
+        drop(release);
+    }
+}

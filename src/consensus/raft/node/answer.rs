@@ -1,0 +1,240 @@
+//! Calls of other servers → answers of the consensus.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use bytes::Bytes;
+use lictor_base::model::lock::lock;
+use lictor_state::cluster::{Answered, CallFault, CallHandler, Method};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+};
+use openraft::{Snapshot, SnapshotMeta};
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use crate::raft::machine::state::SavedDecoder;
+use crate::raft::network::message::{
+    AppendMessage, Ballot, Envelope, StateMessage, decode, encode,
+};
+use crate::raft::node::RaftNode;
+use crate::raft::node::peers::Change;
+use crate::raft::node::read::{Barrier, Renewal};
+use crate::raft::node::status::LogProgress;
+use crate::raft::node::write::Write;
+use crate::raft::types::{LogId, Raft, TypeConfig, Vote};
+
+type RaftFailure = openraft::errors::RaftError<TypeConfig>;
+
+impl CallHandler for RaftNode {
+    fn answer(&self, method: Method, body: Bytes) -> Answered<'_> {
+        Box::pin(async move {
+            let consensus = self.inner.consensus.load_full();
+            let raft = &consensus.raft;
+            match method {
+                Method::PreVote => {
+                    let request = self.open(&body).await?;
+                    self.vote(request, async |request| raft.pre_vote(request).await).await
+                }
+                Method::Vote => {
+                    let request = self.open(&body).await?;
+                    self.vote(request, async |request| raft.vote(request).await).await
+                }
+                Method::Heartbeat => {
+                    let message: AppendMessage = self.open(&body).await?;
+                    self.follow_leader(message, |request| answer_heartbeat(raft, request)).await
+                }
+                Method::Append => {
+                    let message: AppendMessage = self.open(&body).await?;
+                    let append = async |request| raft.append_entries(request).await.map_err(refuse);
+                    self.follow_leader(message, append).await
+                }
+                Method::State => {
+                    let message = self.open(&body).await?;
+                    Ok(encode(&self.take_state(raft, message).await?))
+                }
+                Method::TakeOver => {
+                    let request = self.open(&body).await?;
+                    Ok(encode(&raft.handle_transfer_leader(request).await.map_err(refuse)?))
+                }
+                Method::Found => {
+                    let Envelope { from, body, .. } = self.check(&body)?;
+                    Ok(encode(&self.answer_founder(from, body).await?))
+                }
+                Method::Propose => self.obey::<Write>(&body).await,
+                Method::Renew => self.obey::<Renewal>(&body).await,
+                Method::ChangePeers => self.obey::<Change>(&body).await,
+                Method::Barrier => self.obey::<Barrier>(&body).await,
+                Method::Progress => {
+                    let LogProgress {} = self.open(&body).await?;
+                    Ok(encode(&self.report()))
+                }
+                Method::Order
+                | Method::Follow
+                | Method::Resolve
+                | Method::FollowPrimary
+                | Method::FollowAbroad => {
+                    Err(refuse("the consensus does not answer agents that are no servers"))
+                }
+            }
+        })
+    }
+}
+
+impl RaftNode {
+    /// Reads a message that is for this server.
+    fn check<T: DeserializeOwned>(&self, body: &[u8]) -> Result<Envelope<T>, CallFault> {
+        let envelope: Envelope<T> = decode(body).map_err(refuse)?;
+        let (name, id) = (&self.inner.own.name, self.inner.id);
+        if envelope.to != id {
+            let text = "has another data dir now, and is another server of Raft";
+            return Err(refuse(format!("{name} {text}: {id}, not {}", envelope.to)));
+        }
+        Ok(envelope)
+    }
+
+    /// Reads a message that is for this server and from its cluster.
+    pub(super) async fn open<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, CallFault> {
+        let envelope = self.check(body)?;
+        // A server that lost the file with its cluster learns it again from the leader.
+        let Some(theirs) = envelope.cluster else { return Ok(envelope.body) };
+        let own = self.join(theirs).await?;
+        if own != theirs {
+            let name = &self.inner.own.name;
+            if self.is_first_of(theirs) {
+                tracing::warn!(
+                    own,
+                    theirs,
+                    server = envelope.from,
+                    "refused a server of another cluster; it can join this one with an empty data dir"
+                );
+            }
+            return Err(refuse(format!(
+                "{name} belongs to cluster {own}, not to cluster {theirs}"
+            )));
+        }
+        Ok(envelope.body)
+    }
+
+    /// Whether the log says that a server of this other cluster called. It does so once, and only of the first few.
+    fn is_first_of(&self, cluster: u64) -> bool {
+        let mut strangers = lock(&self.inner.strangers);
+        strangers.len() < STRANGERS_MAX && strangers.insert(cluster)
+    }
+
+    /// Answers a candidate, which may not know yet that it was removed: it would ask for votes for ever.
+    async fn vote(
+        &self,
+        request: VoteRequest<TypeConfig>,
+        vote: impl AsyncFnOnce(VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, RaftFailure>,
+    ) -> Result<Bytes, CallFault> {
+        let members = self.metrics().committed_membership_config;
+        let is_member = members.get_node(&request.vote.leader_id.node_id).is_some();
+        if !is_member && request.last_log_id < *members.log_id() {
+            return Ok(encode(&Ballot::Removed));
+        }
+        Ok(encode(&Ballot::Counted(vote(request).await.map_err(refuse)?)))
+    }
+
+    /// Answers entries or a heartbeat, and notes that the leader was heard.
+    async fn follow_leader(
+        &self,
+        message: AppendMessage,
+        append: impl AsyncFnOnce(
+            AppendEntriesRequest<TypeConfig>,
+        ) -> Result<AppendEntriesResponse<TypeConfig>, CallFault>,
+    ) -> Result<Bytes, CallFault> {
+        let arrived = Instant::now();
+        let request = message.decode().map_err(refuse)?;
+        let (vote, committed) = (request.vote, request.leader_commit);
+        let answer = append(request).await?;
+        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+            self.inner.contact.hear(arrived, &vote, committed);
+            self.inner.network.is_removed.send_if_modified(std::mem::take);
+        }
+        Ok(encode(&answer))
+    }
+
+    /// Takes a part of a whole state; the last one has the state replace everything here.
+    async fn take_state(
+        &self,
+        raft: &Raft,
+        message: StateMessage,
+    ) -> Result<SnapshotResponse<TypeConfig>, CallFault> {
+        let own = self.metrics().vote;
+        if message.vote < own {
+            // The sender does not lead any more.
+            return Ok(SnapshotResponse::new(own));
+        }
+        self.inner.contact.hear(Instant::now(), &message.vote, None);
+        let (vote, last, is_last) = (message.vote, message.last, message.is_last);
+        let membership = message.membership.clone();
+        let arrived = {
+            let mut arriving = lock(&self.inner.arriving);
+            let mut state = arriving.take();
+            if message.number == 0 {
+                state = Some(Arriving { vote, last, next: 0, decoder: SavedDecoder::new() });
+            }
+            let due = state.filter(|state| state.is_due(&message));
+            let mut state = due.ok_or_else(|| refuse("the parts before this one are missing"))?;
+            state.decoder.push(&message.bytes).map_err(refuse)?;
+            state.next += 1;
+            if is_last {
+                state.decoder.finish().map_err(refuse)?
+            } else {
+                *arriving = Some(state);
+                return Ok(SnapshotResponse::new(own));
+            }
+        };
+        let meta = SnapshotMeta { last_log_id: last, last_membership: membership };
+        let snapshot = Snapshot { meta, snapshot: arrived };
+        raft.install_full_snapshot(vote, snapshot).await.map_err(refuse)
+    }
+}
+
+/// Answers a heartbeat. openraft does so when the entries before it are durable; the leader only wants to know whether it
+/// still leads, and must not lose its lease to a slow disk.
+async fn answer_heartbeat(
+    raft: &Raft,
+    request: AppendEntriesRequest<TypeConfig>,
+) -> Result<AppendEntriesResponse<TypeConfig>, CallFault> {
+    let vote = request.vote;
+    let answered = raft.append_entries(request);
+    let follows = async {
+        // A log that lacks entries of the leader is answered at once, and that answer must win.
+        tokio::time::sleep(DISK_IS_SLOW).await;
+        raft.with_raft_state(move |state| *state.vote_ref() == vote).await
+    };
+    tokio::pin!(answered);
+    tokio::select! {
+        biased;
+        answer = &mut answered => answer.map_err(refuse),
+        Ok(true) = follows => Ok(AppendEntriesResponse::Success),
+        else => Err(refuse("the consensus has ended")),
+    }
+}
+
+/// A state of which some parts have arrived. There is one at a time: a server has one leader.
+pub(super) struct Arriving {
+    vote: Vote,
+    last: Option<LogId>,
+    /// The number of the part that comes next.
+    next: u64,
+    decoder: SavedDecoder,
+}
+
+impl Arriving {
+    fn is_due(&self, part: &StateMessage) -> bool {
+        (self.vote, self.last, self.next) == (part.vote, part.last, part.number)
+    }
+}
+
+pub(super) fn refuse(reason: impl Display) -> CallFault {
+    CallFault::Refused(reason.to_string())
+}
+
+/// Other clusters that the log speaks of.
+const STRANGERS_MAX: usize = 16;
+
+/// How long a heartbeat waits for the disk.
+const DISK_IS_SLOW: Duration = Duration::from_millis(30);

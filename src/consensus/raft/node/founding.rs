@@ -1,0 +1,198 @@
+//! Servers that wait for each other → one cluster, and never two.
+//!
+//! All servers that are to begin a cluster know each other by gossip. One of them founds it, after each of the others
+//! promised to take part. A server promises to one founder at a time, and to none once it belongs to
+//! a cluster. Where two sets of servers overlap, the founder with the lower number wins: a server that promised to the
+//! other one asks it to yield, and a founder yields until it has all promises.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use lictor_base::model::lock::lock;
+use lictor_state::cluster::{CallFault, Method, ProposeFault, RaftPeer};
+use openraft::errors::{InitializeError, RaftError};
+use serde::{Deserialize, Serialize};
+
+use crate::raft::node::RaftNode;
+use crate::raft::node::answer::refuse;
+use crate::raft::types::PeerNode;
+
+/// What this server does towards a first cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum Founding {
+    #[default]
+    Free,
+    /// It waits for another server to found the cluster.
+    Promised { founder: u64, address: SocketAddr },
+    /// It asks the others for their promises.
+    Asking,
+    /// It has them all.
+    Founded,
+    /// It belongs to this cluster.
+    Joined(u64),
+}
+
+/// What servers say to each other before there is a cluster.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum FoundingMessage {
+    /// Take part in a cluster that the sender founds.
+    Promise {
+        /// Where the founder is asked whether it yields.
+        founder: SocketAddr,
+    },
+    /// Do not found a cluster with the sender.
+    Yield,
+}
+
+impl RaftNode {
+    /// Begins a cluster of these servers, which are all that the gossip knows, this one among them. Those that know for
+    /// how many to wait call this, and again whenever the gossip changes or it failed. The first in the list founds the
+    /// cluster, the others are then part of it. Does nothing on a server that belongs to a cluster.
+    ///
+    /// # Errors
+    /// [`ProposeFault::Peers`], where another server does not take part, for instance because it belongs to a cluster; that
+    /// cluster's leader has to add this server.
+    pub async fn found(&self, servers: Vec<RaftPeer>) -> Result<(), ProposeFault> {
+        let inner = &self.inner;
+        let fault = |text: String| ProposeFault::Peers(format!("cannot found a cluster: {text}"));
+        {
+            let mut founding = lock(&inner.founding);
+            if let Founding::Promised { founder, .. } = &*founding
+                && !servers.iter().any(|server| server.id == *founder)
+            {
+                // The founder is gone.
+                *founding = Founding::Free;
+            }
+            let is_founder = servers.first().is_some_and(|server| server.id == inner.id);
+            if !is_founder || *founding != Founding::Free || self.is_member() {
+                return Ok(());
+            }
+            *founding = Founding::Asking;
+        }
+        let others = servers.iter().filter(|server| server.id != inner.id);
+        let asked = others.map(|server| async move {
+            let message = FoundingMessage::Promise { founder: inner.own.address };
+            let call = (Method::Found, PROMISE_MAX);
+            inner.network.ask::<_, ()>((server.id, server.address), call, message).await
+        });
+        let promised = try_join_all(asked).await;
+        {
+            let mut founding = lock(&inner.founding);
+            if *founding != Founding::Asking {
+                return Err(fault("another server founds one".to_owned()));
+            }
+            *founding = if promised.is_ok() { Founding::Founded } else { Founding::Free };
+        }
+        promised.map_err(|refused| fault(refused.to_string()))?;
+        inner.network.cluster.adopt(inner.id).await.map_err(|broken| fault(broken.to_string()))?;
+        let servers = servers.into_iter().map(|server| {
+            let RaftPeer { id, node, address, is_voter: _ } = server;
+            (id, PeerNode { name: node, address })
+        });
+        let members: std::collections::BTreeMap<_, _> = servers.collect();
+        let raft = inner.consensus.load().raft.clone();
+        match raft.initialize(members).await {
+            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+            Err(broken) => Err(fault(broken.to_string())),
+        }
+    }
+
+    /// Whether this server belongs to a cluster.
+    fn is_member(&self) -> bool {
+        let inner = &self.inner;
+        inner.network.cluster.known().is_some() || inner.consensus.load().log.last().is_some()
+    }
+
+    /// Answers another server that is about to found a cluster.
+    pub(super) async fn answer_founder(
+        &self,
+        founder: u64,
+        message: FoundingMessage,
+    ) -> Result<(), CallFault> {
+        let name = &self.inner.own.name;
+        match message {
+            FoundingMessage::Yield => {
+                let mut founding = lock(&self.inner.founding);
+                let cluster = self.inner.network.cluster.known();
+                if *founding == Founding::Founded || cluster == Some(self.inner.id) {
+                    return Err(refuse(format!("{name} has founded a cluster")));
+                }
+                if *founding == Founding::Asking {
+                    *founding = Founding::Free;
+                }
+                Ok(())
+            }
+            FoundingMessage::Promise { .. } if self.is_member() => {
+                Err(refuse(format!("{name} belongs to a cluster already")))
+            }
+            FoundingMessage::Promise { founder: address } => {
+                self.follow(founder, founder, Founding::Promised { founder, address }).await
+            }
+        }
+    }
+
+    /// Has this server belong to an existing cluster, durably, and returns the cluster that it belongs to.
+    pub(super) async fn join(&self, cluster: u64) -> Result<u64, CallFault> {
+        let own = &self.inner.network.cluster;
+        if let Some(own) = own.known() {
+            return Ok(own);
+        }
+        self.follow(cluster, 0, Founding::Joined(cluster)).await?;
+        own.adopt(cluster).await.map_err(refuse)
+    }
+
+    /// Goes over to `next`, where no founder of another cluster counts on this server. Of two founders the one with the
+    /// lower
+    /// `rank` wins.
+    async fn follow(&self, cluster: u64, rank: u64, next: Founding) -> Result<(), CallFault> {
+        let name = &self.inner.own.name;
+        loop {
+            let (other, address) = {
+                let mut founding = lock(&self.inner.founding);
+                let (other, address) = match &*founding {
+                    Founding::Promised { founder, address } if *founder != cluster => {
+                        (*founder, *address)
+                    }
+                    Founding::Joined(joined) if *joined != cluster => {
+                        return Err(refuse(format!("{name} belongs to cluster {joined}")));
+                    }
+                    Founding::Founded => {
+                        return Err(refuse(format!("{name} has founded a cluster")));
+                    }
+                    Founding::Asking if self.inner.id < rank => {
+                        return Err(refuse(format!("{name} founds a cluster itself")));
+                    }
+                    Founding::Free
+                    | Founding::Promised { .. }
+                    | Founding::Joined(_)
+                    | Founding::Asking => {
+                        *founding = next;
+                        return Ok(());
+                    }
+                };
+                if other < rank {
+                    let text = format!("{name} waits for server {other} to found a cluster");
+                    return Err(refuse(text));
+                }
+                (other, address)
+            };
+            let (call, message) = ((Method::Found, YIELD_MAX), FoundingMessage::Yield);
+            let yielded = self.inner.network.ask::<_, ()>((other, address), call, message).await;
+            yielded.map_err(|fault| {
+                let text = "has promised to found a cluster with server";
+                refuse(format!("{name} {text} {other}, which does not yield: {fault}"))
+            })?;
+            let mut founding = lock(&self.inner.founding);
+            if *founding == (Founding::Promised { founder: other, address }) {
+                *founding = Founding::Free;
+            }
+        }
+    }
+}
+
+/// How long another server may take to promise; it may be far away, and have to ask a third one.
+const PROMISE_MAX: Duration = Duration::from_secs(8);
+
+/// How long a founder may take to yield.
+const YIELD_MAX: Duration = Duration::from_secs(4);

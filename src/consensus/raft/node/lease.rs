@@ -1,0 +1,131 @@
+//! Raft's last metrics → whether a read may be answered at once, and when this server last heard the leader.
+//!
+//! openraft answers such questions in its core, one after the other: two changes of tasks for every read. What it
+//! says of itself after each of its steps is enough to answer most of them here.
+
+use std::time::Duration;
+
+use lictor_state::cluster::LeaderContact;
+use openraft::Instant as _;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::metrics::SerdeInstant;
+use openraft::{RaftMetrics, ServerState};
+
+use crate::raft::config::LEASE;
+use crate::raft::node::Inner;
+use crate::raft::node::consensus::Consensus;
+use crate::raft::types::{LogId, TypeConfig};
+
+impl Inner {
+    /// Whether this peer leads, has a lease, and shows all that was agreed on before it led. What it acknowledged
+    /// since then is published first, so what is published is then as fresh as the lease promises. Says no where it
+    /// is not sure: then the consensus itself has to be asked.
+    pub(super) fn holds_lease(&self) -> bool {
+        let consensus = self.consensus.load();
+        self.holds_lease_by(&consensus, &consensus.watched.borrow_watched())
+    }
+
+    fn holds_lease_by(&self, consensus: &Consensus, metrics: &RaftMetrics<TypeConfig>) -> bool {
+        if metrics.running_state.is_err() || metrics.state != ServerState::Leader {
+            return false;
+        }
+        if !shows_all(metrics, *consensus.shown.borrow()) {
+            return false;
+        }
+        match Voters::of(metrics, self.id) {
+            Voters::Own => true,
+            // The moment is that of sending what a quorum answered to, so nobody else was elected since, unless this
+            // server hands over the leadership: its successor need not wait for the end of the lease.
+            Voters::Several => {
+                !self.hands_over(metrics.current_term) && quorum_silence(metrics) < LEASE
+            }
+            // A removed leader hands over by itself.
+            Voters::Others => false,
+        }
+    }
+
+    /// Whether there is a leader, and whether this server may answer for it: part of every answer to a read.
+    pub(super) fn leader_contact(&self) -> LeaderContact {
+        let consensus = self.consensus.load();
+        let metrics = consensus.watched.borrow_watched();
+        let last_contact = self.last_contact(&metrics);
+        let is_running = self.is_running(&metrics);
+        let silence_max = consensus.pace.election_max();
+        let has_leader =
+            is_running && metrics.current_leader.is_some() && last_contact < silence_max;
+        let has_lease = is_running && self.holds_lease_by(&consensus, &metrics);
+        let last_contact = if has_lease { Duration::ZERO } else { last_contact };
+        LeaderContact { has_leader, last_contact, has_lease }
+    }
+
+    /// Whether the consensus and the disk work.
+    pub(super) fn is_running(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
+        metrics.running_state.is_ok() && !self.health.has_failed() && !self.is_stopping()
+    }
+
+    /// Time since the leader was heard; on the leader, since a quorum of the others was.
+    pub(super) fn last_contact(&self, metrics: &RaftMetrics<TypeConfig>) -> Duration {
+        if let Some(since) = self.health.failed_since() {
+            return since;
+        }
+        match (metrics.state, Voters::of(metrics, self.id)) {
+            (ServerState::Leader, Voters::Own) => Duration::ZERO,
+            (ServerState::Leader, _) => quorum_silence(metrics),
+            _ => self.contact.silence(),
+        }
+    }
+}
+
+/// Whether a leader that publishes everything up to `shown` shows all that was agreed on before it led. One that has just
+/// started may have applied more than it publishes yet.
+fn shows_all(metrics: &RaftMetrics<TypeConfig>, shown: u64) -> bool {
+    let is_shown = |id: LogId| id.leader_id.term == metrics.current_term && id.index <= shown;
+    metrics.last_applied.is_some_and(is_shown)
+}
+
+/// Time since a leader sent what a quorum answered.
+fn quorum_silence(metrics: &RaftMetrics<TypeConfig>) -> Duration {
+    let acked = metrics.last_quorum_acked.map(SerdeInstant::into_inner);
+    acked.map_or(Duration::MAX, |acked| acked.elapsed())
+}
+
+/// Who votes, seen from one server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Voters {
+    /// Nobody else.
+    Own,
+    /// This server and others.
+    Several,
+    /// Only others, or nobody.
+    Others,
+}
+
+impl Voters {
+    /// Asked for every read: openraft's own list of voters is made anew each time.
+    pub(super) fn of(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Self {
+        let voters = || metrics.membership_config.get_joint_config().iter().flatten();
+        match (voters().any(|voter| *voter == id), voters().all(|voter| *voter == id)) {
+            (true, true) => Self::Own,
+            (true, false) => Self::Several,
+            (false, _) => Self::Others,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::types::LeaderId;
+
+    #[test]
+    fn a_leader_shows_all_once_it_has_applied_an_entry_of_its_own() {
+        let mut metrics = RaftMetrics::new_initial(1);
+        metrics.current_term = 3;
+        assert!(!shows_all(&metrics, 9));
+        for (term, shown, shows) in [(2, 5, false), (3, 4, false), (3, 5, true)] {
+            metrics.last_applied =
+                Some(LogId { leader_id: LeaderId { term, node_id: 1 }, index: 5 });
+            assert_eq!(shows_all(&metrics, shown), shows, "term {term}, {shown} is shown");
+        }
+    }
+}

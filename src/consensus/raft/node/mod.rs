@@ -1,0 +1,295 @@
+//! RaftOptions → a running member: opens log and mirror, founds a cluster where it may, proposes, confirms reads,
+//! stops in order.
+
+mod start;
+
+mod consensus;
+
+mod background;
+
+pub(in crate::raft) mod retention;
+
+mod order;
+
+mod write;
+
+mod offers;
+
+mod read;
+
+mod lease;
+
+mod answer;
+
+mod contact;
+
+mod failover;
+
+mod pace;
+
+mod founding;
+
+mod peers;
+
+mod status;
+
+pub(in crate::raft) mod inside;
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use lictor_base::model::limits::PROPOSED_BYTES_MAX;
+use lictor_base::model::lock::lock;
+use lictor_base::model::name::NodeName;
+use lictor_base::model::principal::Principal;
+use lictor_base::model::session::SessionId;
+use lictor_base::model::time::Now;
+use lictor_state::catalog::{Command, Reply};
+use lictor_state::cluster::{
+    Cluster, Consistency, LeaderContact, PeerChange, PeerReport, Propose, Proposed, RaftPeer,
+    Renewals, Transport,
+};
+use lictor_state::publish::Publisher;
+use openraft::RaftMetrics;
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::sync::{Notify, Semaphore};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::raft::config::Pace;
+use crate::raft::data_dir::DataDir;
+use crate::raft::fault::RaftFault;
+use crate::raft::health::{Cure, Health};
+use crate::raft::meter::time_confirmation;
+use crate::raft::network::Network;
+use crate::raft::node::answer::Arriving;
+use crate::raft::node::consensus::Consensus;
+use crate::raft::node::contact::Contact;
+use crate::raft::node::founding::Founding;
+use crate::raft::node::pace::RoundTrips;
+use crate::raft::node::peers::Change;
+use crate::raft::node::read::Renewal;
+#[cfg(test)]
+pub(in crate::raft) use crate::raft::node::start::serve;
+pub use crate::raft::node::start::start;
+pub(in crate::raft) use crate::raft::node::start::{Parts, on_disk, run};
+use crate::raft::types::{PeerNode, TypeConfig};
+
+/// What a server needs to take part.
+pub struct RaftOptions {
+    /// Where log and mirror are kept; nothing is kept on disk without it (`-dev`).
+    pub data_dir: Option<DataDir>,
+    pub node: NodeName,
+    /// The way to the other servers.
+    pub transport: Arc<dyn Transport>,
+    /// Where the RPC of this server is reached.
+    pub address: SocketAddr,
+    /// Whether it may found a cluster of its own.
+    pub bootstrap: bool,
+    /// How long a write or a read waits for a leader before it is refused.
+    pub leader_hold: Duration,
+    /// How many times as long as on a fast network heartbeats and elections take at least, from 1 to 10. On slow networks
+    /// and disks they take longer by themselves.
+    pub pace_min: u32,
+    /// Says the moment, which commands are stamped with.
+    pub clock: fn() -> Now,
+}
+
+/// A running member; clones are the same one.
+#[derive(Clone)]
+pub struct RaftNode {
+    /// What all clones share.
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    /// The number of this peer.
+    id: u64,
+    /// Its name, and where its RPC is reached.
+    own: PeerNode,
+    /// Whether it may found a cluster of its own.
+    bootstrap: bool,
+    /// The way to the other servers.
+    network: Network,
+    /// The consensus as it runs now: a bug ends it, and another one takes its place.
+    consensus: ArcSwap<Consensus>,
+    /// Held while that happens, and by the stop.
+    restarting: tokio::sync::Mutex<()>,
+    contact: Contact,
+    /// Wakes whoever looks for a leader whose connection broke.
+    lost_leader: Arc<Notify>,
+    founding: Mutex<Founding>,
+    /// Held while the servers are changed.
+    changing: Arc<tokio::sync::Mutex<()>>,
+    /// The last term in which this server gave up the leadership.
+    handing_over: AtomicU64,
+    /// A state that another server is sending.
+    arriving: Mutex<Option<Arriving>>,
+    /// Other clusters whose servers called this one.
+    strangers: Mutex<BTreeSet<u64>>,
+    /// What the other servers said last, by their numbers.
+    reports: Mutex<Vec<(PeerReport, Instant)>>,
+    round_trips: RoundTrips,
+    /// The fastest pace that the operator allows.
+    pace_min: Pace,
+    publisher: Arc<Publisher>,
+    /// Whether the disk can be written to.
+    health: Arc<Health>,
+    /// The data dir, until it is unlocked.
+    home: Mutex<Option<DataDir>>,
+    /// Whether there is one, from which the consensus can start again.
+    is_on_disk: bool,
+    /// Bytes that may be proposed at one time.
+    room: Arc<Semaphore>,
+    /// Whether nothing is accepted any more.
+    is_stopping: AtomicBool,
+    /// How long a write or a read waits for a leader.
+    leader_hold: Duration,
+    clock: fn() -> Now,
+    /// Sessions that were renewed while this server leads.
+    renewals: Renewals,
+    /// What runs until the stop.
+    tasks: Mutex<JoinSet<()>>,
+    /// Cancelled once the consensus works no more, and cannot start again in this process.
+    ended: CancellationToken,
+}
+
+impl RaftNode {
+    /// The number of this peer.
+    #[must_use]
+    pub fn id(&self) -> u64 {
+        self.inner.id
+    }
+
+    /// Whether there is room on the disk for writes.
+    #[must_use]
+    pub fn has_room(&self) -> bool {
+        self.inner.health.has_room(0)
+    }
+
+    /// Says where servers are now, as the gossip knows it. Servers that all moved could not find each other by the
+    /// addresses in their log. A server that is not named is where it was last, and else where the log says.
+    pub fn locate(&self, servers: &[RaftPeer]) {
+        // Two machines state one number where one is a copy of the other: the log says which of them is meant.
+        let is_alone = |server: &&RaftPeer| {
+            let namesakes = servers.iter().filter(|other| other.id == server.id);
+            namesakes.count() == 1
+        };
+        let located = servers.iter().filter(is_alone).map(|server| (server.id, server.address));
+        self.inner.network.addresses.send_if_modified(|known| {
+            let moved =
+                located.filter(|(id, address)| known.insert(*id, *address) != Some(*address));
+            0 < moved.count()
+        });
+    }
+
+    /// Sessions that are renewed while this server leads, for its timers.
+    #[must_use]
+    pub fn renewals(&self) -> Renewals {
+        self.inner.renewals.clone()
+    }
+
+    /// Stops in order: everything acknowledged is on disk afterwards, and the data dir is unlocked.
+    ///
+    /// # Errors
+    /// [`RaftFault`], where the mirror could not be written; the log still has everything.
+    pub async fn shutdown(&self) -> Result<(), RaftFault> {
+        let inner = &self.inner;
+        inner.is_stopping.store(true, Ordering::Release);
+        let _turn = inner.restarting.lock().await;
+        lock(&inner.tasks).abort_all();
+        let closed = self.consensus().stop().await;
+        let home = lock(&inner.home).take();
+        let path = home.as_ref().map(DataDir::mirror_path).unwrap_or_default();
+        drop(home);
+        closed.map_err(|source| RaftFault::Unwritten { path, source })
+    }
+
+    fn consensus(&self) -> Arc<Consensus> {
+        self.inner.consensus.load_full()
+    }
+
+    pub(in crate::raft) fn metrics(&self) -> RaftMetrics<TypeConfig> {
+        // Cloned at once: a held reference blocks openraft's core.
+        self.inner.consensus.load().watched.borrow_watched().clone()
+    }
+}
+
+impl Inner {
+    /// Whether nothing is accepted any more.
+    fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Acquire)
+    }
+
+    /// Whether the consensus starts again by itself.
+    fn can_restart(&self) -> bool {
+        self.is_on_disk && !self.is_stopping() && self.health.cure() != Some(Cure::Restart)
+    }
+
+    /// Whether the consensus has ended and is about to start again.
+    fn is_between_runs(&self) -> bool {
+        let has_ended = self.consensus.load().ended.is_cancelled();
+        has_ended && !self.ended.is_cancelled() && !self.health.has_failed()
+    }
+
+    /// Whether this server has given up the leadership of this term.
+    fn hands_over(&self, term: u64) -> bool {
+        self.handing_over.load(Ordering::Acquire) == term
+    }
+}
+
+impl Propose for RaftNode {
+    fn propose<'a>(&'a self, principal: &'a Principal, command: Command) -> Proposed<'a, Reply> {
+        Box::pin(self.propose_command(principal, command))
+    }
+
+    fn renew<'a>(&'a self, _: &'a Principal, session: SessionId) -> Proposed<'a, ()> {
+        Box::pin(async move { self.order(&Renewal { session }).await })
+    }
+
+    fn barrier(&self, consistency: Consistency) -> Proposed<'_, ()> {
+        Box::pin(async move {
+            match consistency {
+                Consistency::Stale => Ok(()),
+                Consistency::Lease => self.confirm(false).await,
+                Consistency::Linearizable => {
+                    let begun = Instant::now();
+                    let confirmed = self.confirm(true).await;
+                    time_confirmation(begun.elapsed());
+                    confirmed
+                }
+            }
+        })
+    }
+
+    fn change_peers<'a>(&'a self, _: &'a Principal, change: PeerChange) -> Proposed<'a, ()> {
+        Box::pin(async move { self.order(&Change(change)).await })
+    }
+
+    fn cluster(&self) -> Cluster {
+        self.describe()
+    }
+
+    fn leader_contact(&self) -> LeaderContact {
+        self.inner.leader_contact()
+    }
+}
+
+/// The budget of bytes that may be proposed at one time.
+fn proposing_room() -> Arc<Semaphore> {
+    Arc::new(Semaphore::new(PROPOSED_BYTES_MAX))
+}
+
+#[cfg(test)]
+mod tests;
+
+#[cfg(test)]
+mod restore_tests;
+
+#[cfg(test)]
+mod bug_tests;

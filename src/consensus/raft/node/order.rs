@@ -1,0 +1,183 @@
+//! What only the leader can do → done here, or by the server that leads.
+//!
+//! An [`LeaderOrder`] is repeated while it certainly was not taken ([`Attempt`]): no leader was known, the leader could not be
+//! reached, or the server that was asked did not lead. Its caller waits for an election as long as `leader_hold`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use lictor_state::cluster::{Attempt, CallFault, Method, ProposeFault, repeat};
+use openraft::async_runtime::watch::WatchReceiver as _;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::raft::network::message::encode;
+use crate::raft::node::RaftNode;
+use crate::raft::types::PeerNode;
+
+/// Something that only the leader can do.
+pub(super) trait LeaderOrder: Serialize + DeserializeOwned + Send + Sync {
+    /// The call that carries it to another server.
+    const METHOD: Method;
+    /// Whether it does no harm to do it twice.
+    const IS_REPEATABLE: bool;
+    type Result: Serialize + DeserializeOwned + Send;
+
+    /// Does it, where this server leads.
+    fn perform(
+        &self,
+        node: &RaftNode,
+    ) -> impl Future<Output = Result<Performed<Self::Result>, ProposeFault>> + Send;
+}
+
+/// What became of an order.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Performed<T> {
+    Done {
+        /// The last log entry that a View must contain to show it.
+        index: u64,
+        result: T,
+    },
+    /// Nothing was done: the server that was asked does not lead.
+    NotLeader,
+}
+
+impl RaftNode {
+    /// Has the leader do something. The local View shows it when this returns.
+    pub(super) async fn order<O: LeaderOrder>(&self, order: &O) -> Result<O::Result, ProposeFault> {
+        let give_up = Instant::now() + self.inner.leader_hold;
+        let attempt = || self.attempt(order);
+        let (index, result) = repeat(attempt, |_| self.wait_for_leader(give_up)).await?;
+        if self.shows(index).await {
+            return Ok(result);
+        }
+        self.inner.health.check().map_err(unconfirmed::<O>)?;
+        tracing::warn!(index, "this server is too far behind to show what the leader did");
+        // What was written stays written.
+        if O::IS_REPEATABLE { Err(ProposeFault::NoLeader) } else { Ok(result) }
+    }
+
+    /// Has the server do it that leads now. Returns the last log entry that a View must contain to show it, and the result.
+    async fn attempt<O: LeaderOrder>(&self, order: &O) -> Attempt<(u64, O::Result)> {
+        if self.inner.is_stopping() {
+            return Attempt::Settled(Err(ProposeFault::Stopping));
+        }
+        let attempt = match self.other_leader() {
+            Some(leader) => self.forward(&leader, order).await,
+            None => Attempt::done(order.perform(self).await),
+        };
+        match attempt {
+            Attempt::Settled(Ok(Performed::Done { index, result })) => {
+                Attempt::Settled(Ok((index, result)))
+            }
+            Attempt::Settled(Ok(Performed::NotLeader)) => Attempt::NotTaken(ProposeFault::NoLeader),
+            Attempt::Settled(Err(fault)) => Attempt::Settled(Err(fault)),
+            Attempt::NotTaken(fault) => Attempt::NotTaken(fault),
+        }
+    }
+
+    /// Does what another server asks the leader for.
+    pub(super) async fn obey<O: LeaderOrder>(&self, body: &[u8]) -> Result<Bytes, CallFault> {
+        let order: O = self.open(body).await?;
+        if self.inner.health.has_failed() {
+            // Its caller waits for the next leader.
+            let nothing_done: Result<_, ProposeFault> = Ok(Performed::<O::Result>::NotLeader);
+            return Ok(encode(&nothing_done));
+        }
+        Ok(encode(&order.perform(self).await))
+    }
+
+    /// The server that leads, if it is another one.
+    pub(super) fn other_leader(&self) -> Option<(u64, PeerNode)> {
+        let consensus = self.inner.consensus.load();
+        let metrics = consensus.watched.borrow_watched();
+        let leader = metrics.current_leader.filter(|leader| *leader != self.inner.id)?;
+        let node = metrics.membership_config.get_node(&leader)?;
+        Some((leader, node.clone()))
+    }
+
+    /// Has another server do something.
+    async fn forward<O: LeaderOrder>(
+        &self,
+        (leader, node): &(u64, PeerNode),
+        order: &O,
+    ) -> Attempt<Performed<O::Result>> {
+        let target = (*leader, node.address);
+        let call = self.inner.network.ask(target, (O::METHOD, FORWARD_MAX), order);
+        tokio::pin!(call);
+        let answered = loop {
+            match timeout(LOOK_AGAIN, &mut call).await {
+                Ok(answered) => break answered,
+                // A large command on a slow disk takes long, and the leader is still there.
+                Err(_elapsed) if self.hears(*leader) => {}
+                Err(_elapsed) => {
+                    let (to, reason) = (node.address, "it does not lead any more".to_owned());
+                    break Err(CallFault::Unanswered { to, reason });
+                }
+            }
+        };
+        Attempt::called(answered, O::IS_REPEATABLE)
+    }
+
+    /// Whether this server follows that leader and has heard it lately.
+    fn hears(&self, leader: u64) -> bool {
+        let (_, known) = self.inner.consensus.load().leader();
+        known == Some(leader) && self.inner.contact.silence() < self.inner.leader_hold
+    }
+
+    /// Waits until the published View contains a log entry, and says whether it does.
+    async fn shows(&self, index: u64) -> bool {
+        if index <= *self.inner.consensus.load().shown.borrow() {
+            return true;
+        }
+        let reached = async {
+            while !self.inner.health.has_failed() && !self.inner.ended.is_cancelled() {
+                let mut shown = self.inner.consensus.load().shown.clone();
+                if shown.wait_for(|shown| index <= *shown).await.is_ok() {
+                    return true;
+                }
+                // This run of the consensus has ended. The next one shows it.
+                tokio::time::sleep(LEADER_RETRY).await;
+            }
+            false
+        };
+        timeout(self.inner.leader_hold, reached).await.unwrap_or(false)
+    }
+
+    /// Waits for a moment in which there may be a leader again: an election takes less than a second, and who
+    /// is told "no leader" would only come back.
+    pub(super) async fn wait_for_leader(&self, give_up: Instant) -> Result<(), ProposeFault> {
+        // These change with the leader only. All others change with each question, so that two waits would wake each
+        // other.
+        let mut metrics = self.inner.consensus.load().raft.server_metrics();
+        // A new receiver takes everything for new.
+        drop(metrics.borrow_and_update());
+        let retry = Instant::now() + LEADER_RETRY;
+        // A leader whose lease ran out while the process was suspended tells nobody when it holds it again, so
+        // the wait ends by itself too.
+        let changed = timeout_at(retry.min(give_up), metrics.changed()).await;
+        if self.inner.is_stopping() {
+            return Err(ProposeFault::Stopping);
+        }
+        if matches!(changed, Ok(Err(_))) {
+            // The consensus has ended; the next run of it begins soon.
+            tokio::time::sleep_until(retry.min(give_up)).await;
+        }
+        if give_up <= Instant::now() { Err(ProposeFault::NoLeader) } else { Ok(()) }
+    }
+}
+
+/// What to say of an order that the leader carried out, and that this server cannot show.
+fn unconfirmed<O: LeaderOrder>(fault: ProposeFault) -> ProposeFault {
+    if O::IS_REPEATABLE { fault } else { ProposeFault::Unconfirmed(fault.to_string()) }
+}
+
+/// How long to wait before another try while nobody is known to lead.
+const LEADER_RETRY: Duration = Duration::from_millis(25);
+
+/// How often to look whether the leader that works on an order still leads.
+const LOOK_AGAIN: Duration = Duration::from_millis(250);
+
+/// How long another server may work on an order, as long as it leads and is heard.
+const FORWARD_MAX: Duration = Duration::from_secs(120);

@@ -1,0 +1,268 @@
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lictor_base::accept::Clients;
+use lictor_base::model::name::{Key, NodeName};
+use lictor_base::model::principal::Principal;
+use lictor_base::model::time::Now;
+use lictor_state::catalog::Command;
+use lictor_state::catalog::command::KvSet;
+use lictor_state::cluster::{CallHandler, Propose as _, ProposeFault, RaftPeer};
+use lictor_state::publish::{Reader, publisher};
+use serde_json::json;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::*;
+use crate::raft::{RaftNode, RaftOptions, start};
+use crate::rpc::fixture::Memory;
+use crate::rpc::{CLIENT_METRICS, Client, ClientOptions, ServeOptions, serve_streams};
+
+fn node(number: u64) -> PeerNode {
+    let (name, last) =
+        (NodeName::new(&format!("n{number}")).unwrap(), u8::try_from(number).unwrap());
+    PeerNode { name, address: SocketAddr::from(([10, 0, 0, last], 8300)) }
+}
+
+/// What server 1 of three makes of a file.
+fn check(text: &str, expected: &str) {
+    let uuid = |id| format!("5b4a7f0c-6c1d-4a53-9d0e-00000000000{id}");
+    let known = [1, 2, 3].map(|id| KnownServer { id, uuid: uuid(id), node: node(id) });
+    let found = match peers_file::read(text, &known, 1) {
+        Err(reason) => reason,
+        Ok(servers) => {
+            let voters: Vec<_> = servers.voter_ids().collect();
+            let address = |(id, node): (&u64, &PeerNode)| format!("{id} {}", node.address);
+            format!(
+                "{} voters {voters:?}",
+                servers.nodes().map(address).collect::<Vec<_>>().join(", ")
+            )
+        }
+    };
+    assert!(found.starts_with(expected), "{found}");
+}
+
+#[test]
+fn the_file_names_servers_by_uuid_number_or_address() {
+    let uuid = "5B4A7F0C-6c1d-4a53-9d0e-000000000001";
+    let one = format!(r#"{{"id": "{uuid}", "address": "10.0.0.1:8300"}}"#);
+    check(&format!("[{one}]"), "1 10.0.0.1:8300 voters [1]");
+    check(r#"[{"id": "1", "address": "10.9.9.9:1"}]"#, "1 10.9.9.9:1 voters [1]");
+    let learner = r#"{"id": 3, "address": "10.0.0.3:8300", "non_voter": true}"#;
+    check(&format!("[{one}, {learner}]"), "1 10.0.0.1:8300, 3 10.0.0.3:8300 voters [1]");
+    check(
+        r#"["10.0.0.2:8300", "10.0.0.1:8300"]"#,
+        "1 10.0.0.1:8300, 2 10.0.0.2:8300 voters [1, 2]",
+    );
+    for (text, reason) in [
+        ("", "is not of the form `[{\"id\": \"…\""),
+        ("{}", "is not of the form"),
+        ("[]", "does not name this server, whose id is 1"),
+        (r#"[{"id": "1"}]"#, "is not of the form"),
+        (r#"["10.0.0.2:8300"]"#, "does not name this server, whose id is 1"),
+        (r#"["10.0.0.7:8300"]"#, "names the server `10.0.0.7:8300`, but this one knows only `5b4a"),
+        (r#"[{"id": "", "address": "10.0.0.1:8300"}]"#, "names the server ``, but"),
+        (r#"["10.0.0.1:8300", "10.0.0.1:8300"]"#, "names the server `1` twice"),
+        (
+            r#"[{"id": 1, "address": "10.0.0.1:8300", "non_voter": true}]"#,
+            "names no server that votes",
+        ),
+    ] {
+        check(text, reason);
+    }
+}
+
+/// A network, and the servers that answer on it.
+#[derive(Default)]
+struct Net {
+    network: Memory,
+    answering: Mutex<JoinSet<()>>,
+}
+
+impl Net {
+    fn listen(&self, address: SocketAddr, answer: Arc<dyn CallHandler>) {
+        let clients = Arc::new(Clients::new(CLIENT_METRICS, 100, 0));
+        let options = ServeOptions { clients, lost: Arc::new(|_| {}), http: None };
+        let serving =
+            serve_streams(self.network.listen(address), answer, options, CancellationToken::new());
+        self.answering.lock().unwrap().spawn(serving);
+    }
+}
+
+/// Starts server `number` of a network.
+async fn start_on(
+    net: &Net,
+    number: u64,
+    data_dir: &Path,
+    bootstrap: bool,
+) -> Result<(RaftNode, Reader), RaftFault> {
+    let (publisher, reader) = publisher();
+    let PeerNode { name, address } = node(number);
+    let calls = ClientOptions { own: None, lost: Arc::new(|_| {}) };
+    let options = RaftOptions {
+        data_dir: Some(DataDir::open(data_dir)?),
+        node: name,
+        transport: Arc::new(Client::with(net.network.clone(), calls)),
+        address,
+        bootstrap,
+        leader_hold: Duration::from_millis(if bootstrap { 300 } else { 20_000 }),
+        pace_min: 1,
+        clock: || Now(7),
+    };
+    let node = start(options, publisher).await?;
+    net.listen(address, Arc::new(node.clone()));
+    Ok((node, reader))
+}
+
+/// Starts a server that may found a cluster of its own.
+async fn start_in(data_dir: &Path) -> Result<(RaftNode, Reader), RaftFault> {
+    start_on(&Net::default(), 1, data_dir, true).await
+}
+
+async fn write(node: &RaftNode, key: &str) -> Result<(), ProposeFault> {
+    let key = Key::new(key).unwrap();
+    let command = Command::KvSet(KvSet { key, value: "v".into(), flags: 0, cas: None });
+    node.propose(&Principal::Agent, command).await.map(|_| ())
+}
+
+/// Makes servers that never answer part of a cluster.
+fn add(data_dir: &Path, absent: &[u64]) {
+    let home = DataDir::open(data_dir).unwrap();
+    let choose = |known: &[KnownServer], _| {
+        let known = known.iter().map(|server| (server.id, server.node.clone()));
+        let nodes: BTreeMap<_, _> = known.chain(absent.iter().map(|id| (*id, node(*id)))).collect();
+        Ok(Membership::new(vec![nodes.keys().copied().collect()], nodes).unwrap())
+    };
+    replace_servers(&home, choose).unwrap();
+}
+
+/// Every file with what is in it.
+fn files(folder: &Path) -> BTreeMap<PathBuf, u32> {
+    let mut found = BTreeMap::new();
+    for entry in fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            found.append(&mut files(&path));
+        } else {
+            let checksum = crc32fast::hash(&fs::read(&path).unwrap());
+            found.insert(path, checksum);
+        }
+    }
+    found
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_of_three_servers_goes_on_alone_with_everything() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, _reader) = start_in(dir.path()).await.unwrap();
+    write(&node, "a").await.unwrap();
+    node.shutdown().await.unwrap();
+    add(dir.path(), &[2, 3]);
+    let (node, _reader) = start_in(dir.path()).await.unwrap();
+    assert_eq!(write(&node, "b").await, Err(ProposeFault::NoLeader));
+    node.shutdown().await.unwrap();
+
+    let cluster = || fs::read_to_string(dir.path().join("cluster")).unwrap();
+    let (before, content) = (cluster(), files(dir.path()));
+    let stopped = StoppedServer::read(dir.path()).unwrap();
+    assert_eq!(files(dir.path()), content);
+    let names = stopped.servers().iter().map(|server| server.node.to_string());
+    assert_eq!(names.collect::<BTreeSet<_>>(), ["n1", "n2", "n3"].map(str::to_owned).into());
+    stopped.go_on_alone().unwrap();
+    drop(stopped);
+
+    let (node, reader) = start_in(dir.path()).await.unwrap();
+    write(&node, "b").await.unwrap();
+    assert!(["a", "b"].iter().all(|key| reader.load().key(key).is_some()));
+    assert_eq!(node.cluster().peers.len(), 1);
+    node.shutdown().await.unwrap();
+    assert!(!dir.path().join("raft/peers.json").exists());
+    assert_ne!(cluster(), before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_of_five_servers_go_on_together() {
+    let (dirs, net) = ([1, 2].map(|_| tempfile::tempdir().unwrap()), Net::default());
+    let start = async || {
+        let [one, two] = dirs.each_ref().map(tempfile::TempDir::path);
+        [start_on(&net, 1, one, false).await.unwrap(), start_on(&net, 2, two, false).await.unwrap()]
+    };
+    let nodes = start().await;
+    let peers = nodes.iter().zip(1..).map(|((server, _), number)| {
+        let PeerNode { name, address } = node(number);
+        RaftPeer { id: server.id(), node: name, address, is_voter: true }
+    });
+    let peers: Vec<_> = peers.collect();
+    for (node, _) in &nodes {
+        node.found(peers.clone()).await.unwrap();
+    }
+    write(&nodes[0].0, "a").await.unwrap();
+    for (node, _) in nodes {
+        node.shutdown().await.unwrap();
+    }
+    let stated = peers.iter().map(|peer| json!({ "id": peer.id, "address": peer.address }));
+    let text = json!(stated.collect::<Vec<_>>()).to_string();
+    for dir in &dirs {
+        add(dir.path(), &[3, 4, 5]);
+        fs::write(dir.path().join("raft/peers.json"), &text).unwrap();
+    }
+    let nodes = start().await;
+    write(&nodes[1].0, "b").await.unwrap();
+    assert!(["a", "b"].iter().all(|key| nodes[1].1.load().key(key).is_some()));
+    for (node, _) in nodes {
+        assert_eq!(node.cluster().peers.len(), 2);
+        node.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_that_makes_no_sense_stops_the_start_and_changes_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, _reader) = start_in(dir.path()).await.unwrap();
+    node.shutdown().await.unwrap();
+    let path = dir.path().join("raft/peers.json");
+    fs::write(&path, "nonsense").unwrap();
+    let Err(fault) = start_in(dir.path()).await else { panic!("it started") };
+    let text = fault.to_string();
+    assert!(
+        text.contains("peers.json` is not of the form") && text.contains("or remove it"),
+        "{text}"
+    );
+    fs::remove_file(&path).unwrap();
+    let (node, _reader) = start_in(dir.path()).await.unwrap();
+    write(&node, "a").await.unwrap();
+    node.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_one_server_has_and_another_lacks_is_told() {
+    let (ahead, behind) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (node, _reader) = start_in(ahead.path()).await.unwrap();
+    write(&node, "a").await.unwrap();
+    let Err(fault) = StoppedServer::read(ahead.path()) else { panic!("it runs") };
+    assert!(matches!(fault, RaftFault::Owned { .. }), "{fault}");
+    node.shutdown().await.unwrap();
+    stopped::copy_folder(ahead.path(), &behind.path().join("copy")).unwrap();
+    let (node, _reader) = start_in(ahead.path()).await.unwrap();
+    write(&node, "b").await.unwrap();
+    node.shutdown().await.unwrap();
+
+    let read = |path: &Path| StoppedServer::read(path).unwrap();
+    let (ahead, behind) = (read(ahead.path()), read(&behind.path().join("copy")));
+    assert!(behind.last() < ahead.last());
+    assert_eq!(behind.beyond(&ahead).unwrap(), LostEntries::default());
+    let lost = ahead.beyond(&behind).unwrap();
+    let told: Vec<_> = lost.last.iter().map(|entry| entry.what.as_str()).collect();
+    assert_eq!((lost.count, &told[..]), (2, &["a new leader", "set key `b`"][..]));
+}
+
+#[test]
+fn a_folder_that_is_no_data_dir_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let Err(fault) = StoppedServer::read(dir.path()) else { panic!("it is empty") };
+    assert!(matches!(fault, RaftFault::Format(_)), "{fault}");
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+}

@@ -1,0 +1,177 @@
+//! Store: a fjall database with two keyspaces, rows and what is known beside them, as `raft/` and `state/` are.
+//!
+//! The traps of fjall that shape this:
+//! - `clear()` on a keyspace pins its journals for ever (fjall#288), so it is never called.
+//! - A recovery encodes journal entries anew to check them, so the journal is not compressed.
+//! - A compaction writes all rows anew that lie between those that were removed: most of a log each time. Large values
+//!   are therefore kept apart, in files that go once most of them is out of date.
+//! - A journal is freed only after 64 MB of writes, and removed rows stay in their tables until a compaction passes by:
+//!   an idle database does not shrink by itself, so a new one takes its place ([`Store::replace`]).
+//! - It refuses a journal with a torn write in it, so that is cut off before ([`journal`]).
+//! - A creation that was interrupted is neither finished nor opened, so the first one is made beside its place too.
+
+pub(in crate::raft) mod journal;
+
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use fjall::{
+    AbstractTree as _, CompressionType, Database, Keyspace, KeyspaceCreateOptions,
+    KvSeparationOptions, PersistMode,
+};
+use fs_err as fs;
+use lictor_base::model::limits::STORE_TABLES_OPEN_MAX;
+
+use crate::raft::data_dir::{make_private_dir, sync_dir};
+use crate::raft::replacement;
+
+/// Which database it is.
+#[derive(Clone, Debug)]
+pub(in crate::raft) struct StoreOptions {
+    pub(in crate::raft) path: PathBuf,
+    /// The name of the keyspace with the rows.
+    pub(in crate::raft) rows: &'static str,
+    /// Blocks that are kept in memory, in bytes.
+    pub(in crate::raft) cache_bytes: u64,
+}
+
+pub(in crate::raft) struct Store {
+    pub(in crate::raft) database: Database,
+    pub(in crate::raft) rows: Keyspace,
+    /// What is known beside the rows.
+    pub(in crate::raft) meta: Keyspace,
+    /// Which one it is.
+    options: StoreOptions,
+}
+
+impl Store {
+    /// Opens or creates the database.
+    pub(in crate::raft) fn open(options: StoreOptions) -> Result<Self, fjall::Error> {
+        replacement::recover(&options.path)?;
+        if !options.path.exists() {
+            Self::create(&options, |_new| Ok(()))?;
+            replacement::finish(&options.path)?;
+        }
+        let last = journal::cut_torn_end(&options.path)?;
+        let store = Self::open_database(options)?;
+        // The journal is synced before its rows go to a table. If it ends before them it lost more than a torn write, and
+        // the tables hold parts of what is gone.
+        let tables = [&store.rows, &store.meta].map(|rows| rows.tree.get_highest_persisted_seqno());
+        if last.is_some() && last < tables.into_iter().max().flatten() {
+            return Err(fjall::Error::Unrecoverable);
+        }
+        Ok(store)
+    }
+
+    /// Puts a new database in the place of this one, durably. `fill` gets this one and the new one, and writes all that
+    /// the new one shall hold. Nobody else may use this one meanwhile.
+    pub(in crate::raft) fn replace(
+        self,
+        fill: impl FnOnce(&Self, &Self) -> Result<(), fjall::Error>,
+    ) -> Result<Self, fjall::Error> {
+        let options = self.options.clone();
+        Self::create(&options, |new| fill(&self, new)).inspect_err(|_| {
+            // Half a database takes room that others may wait for.
+            let _ = replacement::begin(&options.path);
+        })?;
+        drop(self);
+        replacement::finish(&options.path)?;
+        Self::open_database(options)
+    }
+
+    /// Puts a new database with the same rows in the place of this one, which gives back what removed rows and the journal
+    /// take on disk.
+    pub(in crate::raft) fn rewrite(self) -> Result<Self, fjall::Error> {
+        self.replace(|old, new| {
+            for (source, target) in [(&old.rows, &new.rows), (&old.meta, &new.meta)] {
+                let mut rows = target.start_ingestion()?;
+                for row in source.iter() {
+                    let (key, value) = row.into_inner()?;
+                    rows.write(key, value)?;
+                }
+                rows.finish()?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Writes a database beside its place, durably, and closes it.
+    fn create(
+        options: &StoreOptions,
+        fill: impl FnOnce(&Self) -> Result<(), fjall::Error>,
+    ) -> Result<(), fjall::Error> {
+        let path = replacement::begin(&options.path)?;
+        make_private_dir(&path).map_err(io::Error::other)?;
+        let new = Self::open_database(StoreOptions { path: path.clone(), ..options.clone() })?;
+        fill(&new)?;
+        new.database.persist(PersistMode::SyncAll)?;
+        // fjall syncs what is in the folder of a keyspace, and not its name.
+        Ok(sync_dir(&path.join("keyspaces"))?)
+    }
+
+    fn open_database(options: StoreOptions) -> Result<Self, fjall::Error> {
+        let database = Database::builder(&options.path)
+            .cache_size(options.cache_bytes)
+            .max_cached_files(Some(STORE_TABLES_OPEN_MAX))
+            .worker_threads(1)
+            .max_journaling_size(JOURNALS_BYTES)
+            .journal_compression(CompressionType::None)
+            .manual_journal_persist(true)
+            .open()?;
+        let keyspace = || KeyspaceCreateOptions::default().max_memtable_size(MEMTABLE_BYTES);
+        // A database of an earlier version goes on without it until it is rewritten.
+        let large = KvSeparationOptions::default().file_target_size(VALUES_BYTES);
+        let separate = || keyspace().with_kv_separation(Some(large));
+        let rows = database.keyspace(options.rows, separate)?;
+        let meta = database.keyspace("meta", keyspace)?;
+        Ok(Self { database, rows, meta, options })
+    }
+
+    /// What the database takes on disk.
+    pub(in crate::raft) fn bytes_on_disk(&self) -> io::Result<u64> {
+        bytes_on_disk(&self.options.path)
+    }
+}
+
+/// What the file system said, where it was that. It may have said so to a thread of the database.
+pub(in crate::raft) fn plain(fault: fjall::Error) -> io::Error {
+    match fault {
+        fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error)) => error,
+        fjall::Error::Poisoned => io::Error::other(GaveUp),
+        other => io::Error::other(other),
+    }
+}
+
+/// The database takes no writes any more, because an earlier one or a thread of its own failed. Only its own log says why.
+#[derive(Debug, thiserror::Error)]
+#[error("the database gave up after an earlier failure")]
+pub(in crate::raft) struct GaveUp;
+
+/// What the files of a folder take on disk, which is less than their length where they have holes.
+pub(in crate::raft) fn bytes_on_disk(folder: &Path) -> io::Result<u64> {
+    let mut bytes = 0;
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let about = match entry.metadata() {
+            Ok(about) => about,
+            // The database removes files at any time.
+            Err(fault) if fault.kind() == io::ErrorKind::NotFound => continue,
+            Err(fault) => return Err(fault),
+        };
+        bytes += if about.is_dir() { bytes_on_disk(&entry.path())? } else { about.blocks() * 512 };
+    }
+    Ok(bytes)
+}
+
+/// Rows kept in memory until they go to a table, in bytes.
+const MEMTABLE_BYTES: u64 = 4 * 1024 * 1024;
+
+/// A file of large values, in bytes.
+const VALUES_BYTES: u64 = 8 * 1024 * 1024;
+
+/// Journals on disk, which a start reads through, in bytes; fjall's least.
+const JOURNALS_BYTES: u64 = 64 * 1024 * 1024;
+
+#[cfg(test)]
+mod tests;

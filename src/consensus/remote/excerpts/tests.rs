@@ -1,0 +1,61 @@
+//! An agent that follows a catalog under random Commands, and is told of it by servers that lag behind each other.
+
+use fastrand::Rng;
+use lictor_base::model::name::ServiceName;
+use lictor_state::catalog::apply::apply;
+use lictor_state::catalog::fixture::random_command;
+
+use super::*;
+
+fn service(name: &str) -> ExcerptKey {
+    ExcerptKey::Service(ServiceName::new(name).unwrap())
+}
+
+fn node(name: &str) -> ExcerptKey {
+    ExcerptKey::Node(NodeName::new(name).unwrap())
+}
+
+/// Has a server tell what the agent does not know, unless the server is behind.
+fn tell(excerpts: &mut Excerpts, server: &Catalog, key: &ExcerptKey) {
+    let newest = excerpts.revisions().map(|(_, known)| known).max().unwrap_or_default();
+    let known = excerpts.revision(key);
+    if newest <= server.tables().applied && known != server.excerpt_revision(key) {
+        excerpts.put(key, known, server.excerpt(key, known), Now(0)).unwrap();
+    }
+}
+
+#[test]
+fn excerpts_come_to_say_what_the_servers_say() {
+    let keys = [service("web"), service("db"), node("n1"), node("n2")];
+    for seed in 0..200 {
+        let mut rng = Rng::with_seed(seed);
+        let (mut leader, mut follower) = (Catalog::default(), Catalog::default());
+        let mut excerpts = Excerpts::default();
+        let followed = &keys[..rng.usize(1..=keys.len())];
+        for step in 1..200 {
+            let revision = Revision(leader.tables().applied.0.max(1) + 1);
+            apply(&mut leader, revision, Now(step), &random_command(&mut rng));
+            if rng.u8(0..8) == 0 {
+                follower = leader.clone();
+            }
+            let server = if rng.bool() { &leader } else { &follower };
+            tell(&mut excerpts, server, rng.choice(followed).unwrap());
+            assert_eq!(excerpts.catalog.audit(), Vec::<String>::new(), "seed {seed}, step {step}");
+            if rng.u8(0..10) != 0 {
+                continue;
+            }
+            for key in followed {
+                tell(&mut excerpts, &leader, key);
+            }
+            for key in followed {
+                let held = excerpts.catalog.excerpt(key, Revision(0)).nodes;
+                let told = leader.excerpt(key, Revision(0)).nodes;
+                assert_eq!(held, told, "seed {seed}, step {step}: {key:?}");
+            }
+        }
+        for key in followed {
+            excerpts.remove(key);
+        }
+        assert_eq!(excerpts.catalog.object_count(), 0, "seed {seed}");
+    }
+}

@@ -1,0 +1,105 @@
+//! What an agent that is no server asks a server about the catalog ⇄ bytes: MessagePack with field names, so that newer
+//! agents may add fields.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use lictor_base::model::number::Revision;
+use lictor_state::catalog::ExcerptKey;
+use lictor_state::cluster::CallFault;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// The body of [`Method::Follow`](lictor_state::cluster::Method::Follow): asks for the excerpts that are other than those that
+/// the agent has.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct FollowRequest {
+    /// Each excerpt with the revision that the agent has; zero where it has none.
+    #[serde(default)]
+    pub(super) known: Vec<(ExcerptKey, Revision)>,
+    /// The least revision that the server's catalog must have.
+    #[serde(default)]
+    pub(super) at_least: Revision,
+    /// How long the server waits for a change where there is none; zero to have the answer at once.
+    #[serde(default)]
+    pub(super) patience: Duration,
+}
+
+/// The answer to a [`FollowRequest`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct FollowAnswer {
+    /// Excerpts that changed, each as MessagePack: it is encoded once, to know its length. There may be more.
+    #[serde(default)]
+    pub(super) changed: Vec<(ExcerptKey, Bytes)>,
+    /// Whether this server knows less than the agent, and so says nothing.
+    #[serde(default)]
+    pub(super) is_behind: bool,
+    /// The revision of this server's catalog; zero at servers that do not say it.
+    #[serde(default)]
+    pub(super) revision: Revision,
+    /// How long ago this server last heard the leader, if that is so long that its catalog may be out of date.
+    #[serde(default)]
+    pub(super) age: Option<Duration>,
+}
+
+pub(super) fn encode<T: Serialize>(message: &T) -> Bytes {
+    match rmp_serde::to_vec_named(message) {
+        Ok(bytes) => Bytes::from(bytes),
+        // Messages hold only text, numbers and lists, and a Vec takes every write.
+        Err(fault) => unreachable!("a message did not encode: {fault}"),
+    }
+}
+
+/// # Errors
+/// A refusal, where the bytes are no such message.
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CallFault> {
+    rmp_serde::from_slice(bytes).map_err(|fault| CallFault::Refused(fault.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::{Expect, expect};
+    use lictor_base::model::name::{NodeName, ServiceName};
+    use lictor_state::catalog::Excerpt;
+
+    use super::*;
+
+    /// The bytes of a message. Agents and servers of two versions talk to each other, so what is here may get more
+    /// fields, and no other change.
+    #[expect(clippy::needless_pass_by_value, reason = "a table of cases")]
+    fn check<T: Serialize>(message: T, expected: Expect) {
+        let bytes = encode(&message);
+        expected.assert_eq(&bytes.escape_ascii().to_string());
+    }
+
+    #[test]
+    fn the_bytes_of_messages_stay_as_they_are() {
+        let (web, n1) = (ServiceName::new("web").unwrap(), NodeName::new("n1").unwrap());
+        let known = vec![
+            (ExcerptKey::Service(web.clone()), Revision(7)),
+            (ExcerptKey::Node(n1.clone()), Revision(0)),
+        ];
+        let patience = Duration::from_secs(2);
+        check(
+            FollowRequest { known, at_least: Revision(8), patience },
+            expect![[
+                r#"\x83\xa5known\x92\x92\x81\xa7service\xa3web\x07\x92\x81\xa4node\xa2n1\x00\xa8at_least\x08\xa8patience\x82\xa4secs\x02\xa5nanos\x00"#
+            ]],
+        );
+        let excerpt = Excerpt { revision: Revision(9), unchanged: vec![n1], ..Excerpt::default() };
+        let changed = vec![(ExcerptKey::Service(web), encode(&excerpt))];
+        check(
+            FollowAnswer { changed, is_behind: false, revision: Revision(10), age: Some(patience) },
+            expect![[
+                r#"\x84\xa7changed\x91\x92\x81\xa7service\xa3web\xc4.\x84\xa8revision\t\xa5nodes\x90\xa9unchanged\x91\xa2n1\xacis_too_large\xc2\xa9is_behind\xc2\xa8revision\n\xa3age\x82\xa4secs\x02\xa5nanos\x00"#
+            ]],
+        );
+    }
+
+    #[test]
+    fn an_unknown_field_is_ignored() {
+        let answer = serde_json::json!({"is_behind": true, "newer": [1]});
+        let expected = FollowAnswer { is_behind: true, ..FollowAnswer::default() };
+        assert_eq!(decode::<FollowAnswer>(&encode(&answer)), Ok(expected));
+    }
+}

@@ -1,0 +1,38 @@
+//! At a server: questions of agents about tokens that this datacenter does not have → the primary datacenter.
+//!
+//! An agent holds what that says in a [`HeldCatalog`](crate::remote::HeldCatalog) of its own, so that revisions of two
+//! datacenters never meet.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use lictor_base::model::limits::{CATCH_UP_TIMEOUT, FOLLOW_PATIENCE_MAX};
+use lictor_state::cluster::{CallFault, Method, Transport};
+use tokio::time::timeout;
+
+use crate::remote::ServerRoute;
+
+impl ServerRoute {
+    /// Has one of these servers answer a [`Method::FollowPrimary`] of another datacenter.
+    ///
+    /// # Errors
+    /// What the call failed for, or a refusal where no server is known.
+    pub async fn follow_abroad(
+        &self,
+        transport: &dyn Transport,
+        body: Bytes,
+    ) -> Result<Bytes, CallFault> {
+        let nobody = |_| {
+            CallFault::Refused(
+                "no server of the primary datacenter is known to be alive".to_owned(),
+            )
+        };
+        let server = timeout(ROUTE_TIMEOUT, self.known()).await.map_err(nobody)?;
+        // Whoever asked gives up earlier, if he has to.
+        let time = FOLLOW_PATIENCE_MAX + CATCH_UP_TIMEOUT + ROUTE_TIMEOUT;
+        self.call(transport, server, Method::FollowAbroad, body, time).await
+    }
+}
+
+/// How long a question waits for a server that could answer it.
+const ROUTE_TIMEOUT: Duration = Duration::from_millis(500);

@@ -1,0 +1,153 @@
+//! Frame ⇄ bytes: the messages that agents exchange once a connection is open.
+//!
+//! ```text
+//! bytes    4             1      1        4              8    body length
+//!          body length   kind   method   timeout (ms)   id   body
+//! ```
+//! Numbers are big-endian. The method and the timeout are zero in all but calls. The length is checked against
+//! what the kind allows before anything is allocated for the body.
+
+use std::time::Duration;
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use lictor_base::model::limits::{RPC_BODY_BYTES_MAX, RPC_REASON_BYTES_MAX};
+
+/// A message on an open connection. The client chooses the ids of its calls.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::rpc) enum Frame {
+    /// Client → server: a call. The client waits no longer than `timeout`.
+    Call { id: u64, method: u8, timeout: Duration, body: Bytes },
+    /// Client → server: the client no longer waits for an answer to this call.
+    Cancel { id: u64 },
+    /// Server → client: the answer to a call.
+    Answer { id: u64, body: Bytes },
+    /// Server → client: nothing was done for this call. The reason is UTF-8.
+    Refusal { id: u64, reason: Bytes },
+    /// Server → client: this call may have been carried out, but has no answer. The reason is UTF-8.
+    Failure { id: u64, reason: Bytes },
+    /// Server → client: the server works, although it has no answer yet.
+    Alive,
+}
+
+/// What precedes the body of a frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::rpc) struct Head {
+    pub(in crate::rpc) kind: FrameKind,
+    /// The length of the body.
+    pub(in crate::rpc) body_bytes: usize,
+    method: u8,
+    timeout_ms: u32,
+    id: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub(in crate::rpc) enum FrameKind {
+    Call = 1,
+    Cancel = 2,
+    Answer = 3,
+    Refusal = 4,
+    Failure = 5,
+    Alive = 6,
+}
+
+/// Bytes that are no frame. The connection cannot go on: nobody knows where the next frame begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(in crate::rpc) enum CallFrameFault {
+    #[error("a frame of the unknown kind {0}")]
+    Kind(u8),
+    #[error(
+        "a frame of kind {kind:?} with {bytes} bytes, more than the {bytes_max} that are allowed"
+    )]
+    TooLarge { kind: FrameKind, bytes: u32, bytes_max: usize },
+}
+
+impl Frame {
+    /// The head and the body.
+    pub(in crate::rpc) fn split(self) -> (Head, Bytes) {
+        let (kind, id, body) = match self {
+            Self::Call { id, method, timeout, body } => {
+                let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
+                let body_bytes = body.len();
+                return (Head { kind: FrameKind::Call, body_bytes, method, timeout_ms, id }, body);
+            }
+            Self::Cancel { id } => (FrameKind::Cancel, id, Bytes::new()),
+            Self::Answer { id, body } => (FrameKind::Answer, id, body),
+            Self::Refusal { id, reason } => (FrameKind::Refusal, id, reason),
+            Self::Failure { id, reason } => (FrameKind::Failure, id, reason),
+            Self::Alive => (FrameKind::Alive, 0, Bytes::new()),
+        };
+        (Head { kind, body_bytes: body.len(), method: 0, timeout_ms: 0, id }, body)
+    }
+}
+
+impl Head {
+    /// Reads the head of a frame; nothing while some of it is missing.
+    ///
+    /// # Errors
+    /// The bytes are no head, or announce more than the kind allows.
+    pub(in crate::rpc) fn read(mut bytes: &[u8]) -> Result<Option<Self>, CallFrameFault> {
+        if bytes.len() < HEAD_BYTES {
+            return Ok(None);
+        }
+        let (length, kind) = (bytes.get_u32(), bytes.get_u8());
+        let kind = FrameKind::of(kind).ok_or(CallFrameFault::Kind(kind))?;
+        let bytes_max = kind.body_bytes_max();
+        let body_bytes = usize::try_from(length).unwrap_or(usize::MAX);
+        if bytes_max < body_bytes {
+            return Err(CallFrameFault::TooLarge { kind, bytes: length, bytes_max });
+        }
+        let (method, timeout_ms, id) = (bytes.get_u8(), bytes.get_u32(), bytes.get_u64());
+        Ok(Some(Self { kind, body_bytes, method, timeout_ms, id }))
+    }
+
+    pub(in crate::rpc) fn write(self, out: &mut BytesMut) {
+        let Self { kind, body_bytes, method, timeout_ms, id } = self;
+        // Whoever makes a frame keeps to the limits, which are far below this one.
+        out.put_u32(u32::try_from(body_bytes).unwrap_or(u32::MAX));
+        out.put_u8(kind as u8);
+        out.put_u8(method);
+        out.put_u32(timeout_ms);
+        out.put_u64(id);
+    }
+
+    /// The frame with this head and this body.
+    pub(in crate::rpc) fn join(self, body: Bytes) -> Frame {
+        let Self { id, method, .. } = self;
+        match self.kind {
+            FrameKind::Call => {
+                let timeout = Duration::from_millis(self.timeout_ms.into());
+                Frame::Call { id, method, timeout, body }
+            }
+            FrameKind::Cancel => Frame::Cancel { id },
+            FrameKind::Answer => Frame::Answer { id, body },
+            FrameKind::Refusal => Frame::Refusal { id, reason: body },
+            FrameKind::Failure => Frame::Failure { id, reason: body },
+            FrameKind::Alive => Frame::Alive,
+        }
+    }
+}
+
+impl FrameKind {
+    const ALL: [Self; 6] =
+        [Self::Call, Self::Cancel, Self::Answer, Self::Refusal, Self::Failure, Self::Alive];
+
+    fn of(number: u8) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| *kind as u8 == number)
+    }
+
+    /// The largest body, in bytes.
+    fn body_bytes_max(self) -> usize {
+        match self {
+            Self::Call | Self::Answer => RPC_BODY_BYTES_MAX,
+            Self::Refusal | Self::Failure => RPC_REASON_BYTES_MAX,
+            Self::Cancel | Self::Alive => 0,
+        }
+    }
+}
+
+/// The length of a head, in bytes.
+pub(in crate::rpc) const HEAD_BYTES: usize = 18;
+
+#[cfg(test)]
+pub(in crate::rpc) mod tests;

@@ -1,0 +1,169 @@
+//! Probe → what it found: the only place of this room with sockets.
+//!
+//! Every probe ends by its timeout at the latest, holds a bounded amount of what it reads, and when its
+//! future is dropped leaves nothing behind: no connection, no process. Two things nobody can end, and both
+//! are bounded: a look-up of the system (`names`), and a program in a container (`docker`).
+
+mod http;
+
+mod tcp;
+
+mod udp;
+
+mod http2;
+
+mod grpc;
+
+mod script;
+
+mod docker;
+
+mod systemd;
+
+mod names;
+
+mod url;
+
+mod tls;
+
+mod output;
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use lictor_base::model::definition::{CheckDefinition, Probe};
+use lictor_base::model::health::Status;
+
+use self::docker::{Docker, Exec};
+use self::http::{HttpClients, HttpOptions};
+use self::http2::Http2Target;
+use self::names::AddressLookup;
+pub(in crate::agent) use self::output::cut_head;
+use self::tls::TlsClients;
+
+/// The result of one run of a probe.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::agent) struct ProbeResult {
+    pub(in crate::agent) status: Status,
+    pub(in crate::agent) output: String,
+}
+
+impl ProbeResult {
+    pub(in crate::agent) fn critical(output: impl Into<String>) -> Self {
+        Self { status: Status::Critical, output: output.into() }
+    }
+}
+
+/// A run in progress.
+pub(in crate::agent) type ProbeRun = Pin<Box<dyn Future<Output = Option<ProbeResult>> + Send>>;
+
+/// Whoever can run probes; tests bring one that needs no network.
+pub(in crate::agent) trait Prober: Send + Sync + 'static {
+    /// Runs a probe once; `None` for those that do not run by the clock. At most `output_bytes_max` bytes
+    /// of what the target says are kept.
+    fn run(&self, definition: Arc<CheckDefinition>, output_bytes_max: usize) -> ProbeRun;
+}
+
+/// Runs probes on this machine and its network.
+#[derive(Clone, Debug)]
+pub(in crate::agent) struct NetworkProber {
+    /// What all probes share.
+    shared: Arc<ProbeClients>,
+}
+
+/// What all probes share.
+#[derive(Debug)]
+struct ProbeClients {
+    clients: HttpClients,
+    /// For those that speak HTTP/2.
+    tls: TlsClients,
+    /// For those in containers.
+    docker: Docker,
+    /// The program that knows about OS services.
+    systemctl: String,
+    names: AddressLookup,
+}
+
+impl NetworkProber {
+    /// The network of this machine, and the Docker at `docker_host`; at its usual place where that is empty.
+    pub(in crate::agent) fn new(docker_host: &str) -> Self {
+        Self::with(docker_host, "systemctl", AddressLookup::default())
+    }
+
+    fn with(docker_host: &str, systemctl: &str, names: AddressLookup) -> Self {
+        let shared = ProbeClients {
+            clients: HttpClients::new(names.clone()),
+            tls: TlsClients::default(),
+            docker: Docker::at(docker_host, names.clone()),
+            systemctl: systemctl.to_owned(),
+            names,
+        };
+        Self { shared: Arc::new(shared) }
+    }
+}
+
+impl Prober for NetworkProber {
+    fn run(&self, definition: Arc<CheckDefinition>, output_bytes_max: usize) -> ProbeRun {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move { shared.run(&definition, output_bytes_max).await })
+    }
+}
+
+impl ProbeClients {
+    async fn run(
+        &self,
+        definition: &CheckDefinition,
+        output_bytes_max: usize,
+    ) -> Option<ProbeResult> {
+        let probe = &definition.probe;
+        let limit = probe.timing()?.timeout;
+        let names = &self.names;
+        let finding = match probe {
+            Probe::Http {
+                url,
+                method,
+                header,
+                body,
+                tls_skip_verify,
+                disable_redirects,
+                timing: _,
+            } => {
+                let request = http::HttpProbe {
+                    url,
+                    method,
+                    header,
+                    body,
+                    manners: HttpOptions {
+                        takes_any_certificate: *tls_skip_verify,
+                        stays: *disable_redirects,
+                    },
+                    timeout: limit,
+                    output_bytes_max,
+                };
+                http::run(&request, &self.clients).await
+            }
+            Probe::Tcp { address, .. } => tcp::run(address, limit, names).await,
+            Probe::Udp { address, .. } => udp::run(address, limit, names).await,
+            Probe::Grpc { address, service, tls, .. } => {
+                let peer = Http2Target { address, tls: tls.as_ref(), names, clients: &self.tls };
+                grpc::run(&peer, service, limit, output_bytes_max).await
+            }
+            Probe::H2Ping { address, tls, .. } => {
+                let peer = Http2Target { address, tls: tls.as_ref(), names, clients: &self.tls };
+                http2::ping(&peer, limit).await
+            }
+            Probe::Script { args, .. } => script::run(args, limit, output_bytes_max).await,
+            Probe::Docker { container, args, .. } => {
+                let (check, container) = (definition.id.clone(), container.clone());
+                let job = Exec { check, container, args: args.clone() };
+                self.docker.run(job, limit, output_bytes_max).await
+            }
+            Probe::OsService { name, .. } => systemd::run(&self.systemctl, name, limit).await,
+            Probe::Ttl { .. } | Probe::Alias { .. } | Probe::Maintenance => return None,
+        };
+        Some(finding)
+    }
+}
+
+#[cfg(test)]
+mod tests;

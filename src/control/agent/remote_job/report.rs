@@ -1,0 +1,122 @@
+//! What a job does → keys that its caller reads, each locked by the caller's session.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use lictor_base::model::name::{Key, NameFault, NodeName};
+use lictor_base::model::principal::Principal;
+use lictor_base::model::remote_job::{RemoteJobCall, RemoteJobKeys, RemoteJobNews};
+use lictor_base::model::session::SessionId;
+use lictor_state::catalog::command::{KvLock, Transaction};
+use lictor_state::catalog::operation::{Operation, OperationOutcome};
+use lictor_state::catalog::reply::Reject;
+use lictor_state::catalog::{Command, Reply};
+use lictor_state::cluster::{Propose, ProposeFault};
+
+/// What the caller of one job is told by this agent.
+pub(super) struct JobReport<'a> {
+    propose: &'a dyn Propose,
+    node: &'a NodeName,
+    keys: RemoteJobKeys,
+    session: SessionId,
+    /// Pieces of output that were written.
+    pieces: u32,
+}
+
+/// Why a job is given up.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReportFault {
+    /// Its session ended: nobody reads what the program prints.
+    #[error("its caller is gone")]
+    CallerGone,
+    /// The servers refuse a key, for another reason.
+    #[error("{0}")]
+    Rejected(Reject),
+    /// No server takes a key.
+    #[error(transparent)]
+    Propose(#[from] ProposeFault),
+    /// The prefix of its caller makes no key.
+    #[error("its keys cannot be used: {0}")]
+    Key(#[from] NameFault),
+}
+
+impl<'a> JobReport<'a> {
+    /// Nothing was written yet.
+    pub(super) fn new(
+        propose: &'a dyn Propose,
+        node: &'a NodeName,
+        call: &'a RemoteJobCall,
+    ) -> Self {
+        let keys = RemoteJobKeys::new(call);
+        Self { propose, node, keys, session: call.session, pieces: 0 }
+    }
+
+    /// Reads the job, and says that this agent runs it; `None` where the job is gone, or this agent said so before. One
+    /// transaction does both, so that an agent that is no server reads what its caller wrote, and not what was there
+    /// before.
+    pub(super) async fn accept(&self) -> Result<Option<Bytes>, ReportFault> {
+        let job = Key::new(self.keys.job())?;
+        let acknowledged = self.key(RemoteJobNews::Acknowledged)?;
+        let operations = vec![
+            Operation::KvGet { key: job.clone() },
+            Operation::KvCheckNotExists { key: acknowledged.clone() },
+            Operation::KvAcquire(self.lock(acknowledged, Bytes::new())),
+        ];
+        let command = Command::Transact(Transaction { operations });
+        let Reply::Transacted(found) = self.propose.propose(&Principal::Agent, command).await?
+        else {
+            return Ok(None);
+        };
+        Ok(found.into_iter().find_map(|found| match found {
+            OperationOutcome::Key(pair) if pair.key == job => Some(pair.value),
+            _ => None,
+        }))
+    }
+
+    /// Passes a piece of output on; an empty one says that the job still runs.
+    pub(super) async fn output(&mut self, piece: Bytes) -> Result<(), ReportFault> {
+        let key = self.key(RemoteJobNews::Output(self.pieces))?;
+        self.pieces += 1;
+        self.write(key, piece).await
+    }
+
+    /// Says how the job ended.
+    pub(super) async fn exit(&self, code: i32) -> Result<(), ReportFault> {
+        self.write(self.key(RemoteJobNews::Exited)?, code.to_string().into()).await
+    }
+
+    /// Writes a key. A fault of the servers may pass, and a repetition writes the same again.
+    async fn write(&self, key: Key, value: Bytes) -> Result<(), ReportFault> {
+        let mut tries = 1;
+        let reply = loop {
+            let command = Command::KvAcquire(self.lock(key.clone(), value.clone()));
+            match self.propose.propose(&Principal::Agent, command).await {
+                Ok(reply) => break reply,
+                Err(fault) if tries == TRIES_MAX => return Err(fault.into()),
+                Err(_) => {
+                    tries += 1;
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+            }
+        };
+        match reply.is_done() {
+            Ok(true) => Ok(()),
+            Ok(false) | Err(Reject::SessionUnknown(_)) => Err(ReportFault::CallerGone),
+            Err(reject) => Err(ReportFault::Rejected(reject)),
+        }
+    }
+
+    fn lock(&self, key: Key, value: Bytes) -> KvLock {
+        KvLock { key, value, flags: 0, session: self.session }
+    }
+
+    fn key(&self, news: RemoteJobNews) -> Result<Key, NameFault> {
+        Key::new(self.keys.of_node(self.node.as_str(), news))
+    }
+}
+
+/// How often a key is tried. Each try may wait some seconds for a leader.
+const TRIES_MAX: u32 = 5;
+
+/// Between two tries.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);

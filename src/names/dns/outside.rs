@@ -1,0 +1,148 @@
+//! What others know: questions that recursors and servers are asked, and what they said, as answers need them.
+//!
+//! `dns` states what it [lacks](Lack); whoever runs it fetches that and calls it again.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hickory_proto::op::ResponseCode;
+use hickory_proto::rr::{Name, Record, RecordType};
+use lictor_base::model::name::Datacenter;
+use lictor_base::model::prepared_query::{Failover, PreparedQuery};
+use lictor_state::catalog::ExcerptKey;
+use lictor_state::catalog::prepared::FoundQuery;
+
+/// A question for somebody else, of class IN. Two are equal if one answer serves both: the case of letters
+/// does not matter.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Ask {
+    pub name: Name,
+    /// The type of record.
+    pub kind: RecordType,
+    /// Whether DNSSEC records are wanted too (DO, RFC 3225).
+    pub dnssec_ok: bool,
+    /// Whether what does not validate is wanted all the same (CD, RFC 4035 §3.2.2).
+    pub checking_disabled: bool,
+}
+
+/// What an answer lacks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Lack {
+    Ask(Ask),
+    /// A part of the catalog, which this agent does not hold yet: it is no server.
+    Excerpt(ExcerptKey),
+    /// What a server says, since it takes the whole catalog to answer.
+    Server(Ask),
+    /// What a datacenter says of its own names, by its folded name.
+    Datacenter(String, Ask),
+    /// What the first of these datacenters says that has instances for a prepared query.
+    Failover(Arc<PreparedQuery>, Vec<Datacenter>, Ask),
+}
+
+/// A server of another datacenter, which asks for a client of its own.
+#[derive(Clone, Debug, Default)]
+pub struct Visitor {
+    /// Whether it wants the addresses that are meant for other datacenters.
+    pub wants_wan: bool,
+    /// The prepared query that the question's name means there.
+    pub query: Option<FoundQuery>,
+}
+
+/// Where `dns` looks for what others said.
+pub trait Outside {
+    /// What came of a question to recursors, if that is known; it is not waited for.
+    fn look(&self, ask: &Ask) -> Option<Fetched>;
+
+    /// What came of [`Lack::Excerpt`], where the View still does not have it.
+    fn excerpt(&self, _: &ExcerptKey) -> Option<NoExcerpt> {
+        None
+    }
+
+    /// What came of [`Lack::Server`], [`Lack::Datacenter`] or [`Lack::Failover`].
+    fn look_at_server(&self, _: &Ask) -> Option<Fetched> {
+        None
+    }
+
+    /// Whether somebody can be asked about the names of another datacenter.
+    fn reaches(&self, _folded_datacenter: &str) -> bool {
+        false
+    }
+
+    /// Which datacenters can be asked for instances that are missing here, in this order.
+    fn failovers(&self, _: &Failover) -> Vec<Datacenter> {
+        Vec::new()
+    }
+
+    /// Who asks, if it is another datacenter.
+    fn visitor(&self) -> Option<&Visitor> {
+        None
+    }
+}
+
+/// Why an agent that is no server does not hold a service or node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoExcerpt {
+    /// A server says that it does not exist.
+    Absent,
+    /// It is too large: a server has to answer questions about it.
+    TooLarge,
+    /// No server answered.
+    Failed,
+}
+
+/// Nobody outside was asked anything.
+#[derive(Clone, Copy, Debug)]
+pub struct Nothing;
+
+impl Outside for Nothing {
+    fn look(&self, _: &Ask) -> Option<Fetched> {
+        None
+    }
+}
+
+/// What came of an [`Ask`].
+#[derive(Clone, Debug)]
+pub enum Fetched {
+    Told(Arc<Told>),
+    /// Nobody did.
+    Failed(Failure),
+}
+
+/// An answer of somebody else's.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Told {
+    /// NOERROR or NXDOMAIN: any other code is no answer.
+    pub rcode: ResponseCode,
+    /// The answer section; TTLs are what is left of them now. Names that are the question's, or end as it does,
+    /// may be in lower case, whatever the question's letters.
+    pub answers: Vec<Record>,
+    pub authorities: Vec<Record>,
+    /// The additional section, without OPT and signatures of the message.
+    pub additionals: Vec<Record>,
+    /// For how long it should not be told any more, where nobody could be asked again (RFC 8767).
+    pub stale: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// Each recursor was silent or unreachable.
+    Unreachable,
+    /// Recursors answered, but with errors or nonsense.
+    Useless,
+    /// The question came back to us: a recursor forwards to this agent.
+    Loop,
+    /// Too many questions are under way.
+    Overloaded,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::Unreachable => "no recursor could be reached",
+            Self::Useless => "no recursor gave an answer",
+            Self::Loop => "the recursors forward to this agent",
+            Self::Overloaded => "too many questions are under way",
+        })
+    }
+}

@@ -1,0 +1,291 @@
+//! Tokens, policies, roles and auth methods in the catalog: how they are found, and what a token grants.
+//!
+//! Invariants
+//! - A token or role names only policies and roles that are there.
+//! - The policy that allows everything and the token of those who show none are always there, stored or not.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use lictor_base::model::number::Revision;
+use lictor_base::model::uuid_text::UuidText;
+
+use crate::acl::Grants;
+use crate::acl::auth_method::{AuthMethod, BindingRule};
+use crate::acl::stored::{AclPolicy, AclRole, AclToken, Identities, SecretHash};
+use crate::catalog::state::Catalog;
+
+/// Everything about access control.
+#[derive(Clone, Debug, Default)]
+pub(in crate::catalog) struct AclTables {
+    /// By accessor.
+    pub(in crate::catalog) tokens: OrdMap<UuidText, Arc<AclToken>>,
+    /// Which token has a secret.
+    pub(in crate::catalog) secrets: OrdMap<SecretHash, UuidText>,
+    pub(in crate::catalog) policies: OrdMap<UuidText, Arc<AclPolicy>>,
+    /// Which policy has a folded name.
+    pub(in crate::catalog) policy_names: OrdMap<String, UuidText>,
+    pub(in crate::catalog) roles: OrdMap<UuidText, Arc<AclRole>>,
+    /// Which role has a folded name.
+    pub(in crate::catalog) role_names: OrdMap<String, UuidText>,
+    /// By folded name.
+    pub(in crate::catalog) methods: OrdMap<String, Arc<AuthMethod>>,
+    pub(in crate::catalog) bindings: OrdMap<UuidText, Arc<BindingRule>>,
+    /// At an agent that is no server: what the servers say that tokens grant.
+    pub(in crate::catalog) held: OrdMap<SecretHash, Arc<Grants>>,
+}
+
+impl AclTables {
+    /// About how many bytes all rows have, without making them.
+    pub(in crate::catalog) fn stored_bytes(&self) -> usize {
+        let rows = self.tokens.len() + self.policies.len() + self.roles.len();
+        let rows = rows + self.methods.len() + self.bindings.len();
+        let rules = |policy: &Arc<AclPolicy>| policy.text.len() + RULE_BYTES * policy.rules.len();
+        let remarks = self.tokens.values().map(|token| token.description.len());
+        let configs = self.methods.values().map(|method| method.config.len());
+        ROW_BYTES * rows
+            + self.policies.values().map(rules).chain(configs).chain(remarks).sum::<usize>()
+    }
+}
+
+impl Catalog {
+    /// All tokens, in the order in which they were created.
+    #[must_use]
+    pub fn acl_tokens(&self) -> Vec<Arc<AclToken>> {
+        let anonymous = AclToken::anonymous();
+        let is_stored = self.acl.tokens.contains_key(&anonymous.accessor);
+        let built_in = (!is_stored).then_some(anonymous);
+        let mut tokens: Vec<_> =
+            built_in.into_iter().chain(self.acl.tokens.values().cloned()).collect();
+        tokens.sort_by_key(|token| token.create_revision);
+        tokens
+    }
+
+    #[must_use]
+    pub fn acl_token(&self, accessor: &UuidText) -> Option<Arc<AclToken>> {
+        let stored = self.acl.tokens.get(accessor).cloned();
+        stored.or_else(|| Some(AclToken::anonymous()).filter(|token| token.accessor == *accessor))
+    }
+
+    /// The token that has a secret.
+    #[must_use]
+    pub fn acl_token_of(&self, secret: SecretHash) -> Option<Arc<AclToken>> {
+        let stored = self.acl.secrets.get(&secret).and_then(|id| self.acl.tokens.get(id)).cloned();
+        let anonymous = || {
+            let anonymous = AclToken::anonymous();
+            let is_asked = SecretHash::of(anonymous.secret.as_str()) == secret;
+            is_asked.then_some(anonymous)
+        };
+        stored.or_else(anonymous)
+    }
+
+    /// All policies, by id.
+    #[must_use]
+    pub fn acl_policies(&self) -> Vec<Arc<AclPolicy>> {
+        let built_in = std::iter::once(AclPolicy::global_management());
+        built_in.chain(self.acl.policies.values().cloned()).collect()
+    }
+
+    #[must_use]
+    pub fn acl_policy(&self, id: &UuidText) -> Option<Arc<AclPolicy>> {
+        let stored = self.acl.policies.get(id).cloned();
+        stored.or_else(|| Some(AclPolicy::global_management()).filter(|policy| policy.id == *id))
+    }
+
+    /// The policy with a name, in any case of letters.
+    #[must_use]
+    pub fn acl_policy_named(&self, name: &str) -> Option<Arc<AclPolicy>> {
+        let folded = name.to_lowercase();
+        let stored = self.acl.policy_names.get(&folded).and_then(|id| self.acl.policies.get(id));
+        let built_in = || Some(AclPolicy::global_management()).filter(|p| p.name == folded);
+        stored.cloned().or_else(built_in)
+    }
+
+    /// All roles, by id.
+    pub fn acl_roles(&self) -> impl Iterator<Item = &Arc<AclRole>> {
+        self.acl.roles.values()
+    }
+
+    #[must_use]
+    pub fn acl_role(&self, id: &UuidText) -> Option<&Arc<AclRole>> {
+        self.acl.roles.get(id)
+    }
+
+    /// The role with a name, in any case of letters.
+    #[must_use]
+    pub fn acl_role_named(&self, name: &str) -> Option<&Arc<AclRole>> {
+        self.acl.role_names.get(&name.to_lowercase()).and_then(|id| self.acl.roles.get(id))
+    }
+
+    /// All auth methods, by name.
+    pub fn auth_methods(&self) -> impl Iterator<Item = &Arc<AuthMethod>> {
+        self.acl.methods.values()
+    }
+
+    /// The auth method with a name, in any case of letters.
+    #[must_use]
+    pub fn auth_method(&self, name: &str) -> Option<&Arc<AuthMethod>> {
+        self.acl.methods.get(&name.to_lowercase())
+    }
+
+    /// All binding rules, by id.
+    pub fn binding_rules(&self) -> impl Iterator<Item = &Arc<BindingRule>> {
+        self.acl.bindings.values()
+    }
+
+    #[must_use]
+    pub fn binding_rule(&self, id: &UuidText) -> Option<&Arc<BindingRule>> {
+        self.acl.bindings.get(id)
+    }
+
+    /// What the token with a secret grants; nothing where nobody has it.
+    #[must_use]
+    pub fn grants_by(&self, secret: SecretHash) -> Option<Arc<Grants>> {
+        let stored = || self.acl_token_of(secret).map(|token| Arc::new(self.grants_of(&token)));
+        self.acl.held.get(&secret).cloned().or_else(stored)
+    }
+
+    /// When that last changed. A policy or role that goes changes the tokens that had it.
+    pub(in crate::catalog) fn grants_revision(&self, secret: SecretHash) -> Revision {
+        let Some(token) = self.acl_token_of(secret) else { return Revision(0) };
+        let roles = token.roles.iter().filter_map(|id| self.acl.roles.get(id));
+        let (mut last, mut policies) = (token.modify_revision, token.policies.clone());
+        for role in roles {
+            last = last.max(role.modify_revision);
+            policies.extend(role.policies.iter().cloned());
+        }
+        let policies = policies.iter().filter_map(|id| self.acl.policies.get(id));
+        policies.map(|policy| policy.modify_revision).max().unwrap_or_default().max(last)
+    }
+
+    /// What a token grants.
+    #[must_use]
+    pub fn grants_of(&self, token: &AclToken) -> Grants {
+        let roles: Vec<&Arc<AclRole>> =
+            token.roles.iter().filter_map(|id| self.acl.roles.get(id)).collect();
+        let linked = roles.iter().flat_map(|role| &role.policies).chain(&token.policies);
+        let linked = linked.filter_map(|id| self.acl_policy(id));
+        let identities = roles.iter().map(|role| &role.identities).chain([&token.identities]);
+        let mut policies: Vec<Arc<AclPolicy>> = Vec::new();
+        for policy in linked.chain(identities.flat_map(Identities::policies)) {
+            if !policies.contains(&policy) {
+                policies.push(policy);
+            }
+        }
+        let legacy = token.legacy.as_ref();
+        Grants {
+            accessor: token.accessor.clone(),
+            policies,
+            rules: legacy.map(|legacy| legacy.rules.clone()).unwrap_or_default(),
+            is_management: legacy.is_some_and(|legacy| legacy.is_management),
+            expires: token.expires,
+        }
+    }
+
+    pub(in crate::catalog) fn put_acl_token(&mut self, token: &Arc<AclToken>) {
+        self.remove_acl_token(&token.accessor);
+        let hash = SecretHash::of(token.secret.as_str());
+        self.acl.secrets.insert(hash, token.accessor.clone());
+        self.acl.tokens.insert(token.accessor.clone(), Arc::clone(token));
+    }
+
+    pub(in crate::catalog) fn remove_acl_token(&mut self, accessor: &UuidText) {
+        if let Some(token) = self.acl.tokens.remove(accessor) {
+            self.acl.secrets.remove(&SecretHash::of(token.secret.as_str()));
+        }
+    }
+
+    pub(in crate::catalog) fn put_acl_policy(&mut self, policy: &Arc<AclPolicy>) {
+        self.remove_acl_policy(&policy.id);
+        self.acl.policy_names.insert(policy.name.to_lowercase(), policy.id.clone());
+        self.acl.policies.insert(policy.id.clone(), Arc::clone(policy));
+    }
+
+    pub(in crate::catalog) fn remove_acl_policy(&mut self, id: &UuidText) {
+        if let Some(policy) = self.acl.policies.remove(id) {
+            self.acl.policy_names.remove(&policy.name.to_lowercase());
+        }
+    }
+
+    pub(in crate::catalog) fn put_acl_role(&mut self, role: &Arc<AclRole>) {
+        self.remove_acl_role(&role.id);
+        self.acl.role_names.insert(role.name.to_lowercase(), role.id.clone());
+        self.acl.roles.insert(role.id.clone(), Arc::clone(role));
+    }
+
+    pub(in crate::catalog) fn remove_acl_role(&mut self, id: &UuidText) {
+        if let Some(role) = self.acl.roles.remove(id) {
+            self.acl.role_names.remove(&role.name.to_lowercase());
+        }
+    }
+
+    pub(in crate::catalog) fn put_auth_method(&mut self, method: &Arc<AuthMethod>) {
+        self.acl.methods.insert(method.folded_name(), Arc::clone(method));
+    }
+
+    pub(in crate::catalog) fn put_binding_rule(&mut self, rule: &Arc<BindingRule>) {
+        self.acl.bindings.insert(rule.id.clone(), Arc::clone(rule));
+    }
+
+    pub(in crate::catalog) fn audit_acl(&self, wrong: &mut Vec<String>) {
+        let AclTables {
+            tokens,
+            secrets,
+            policies,
+            policy_names,
+            roles,
+            role_names,
+            methods,
+            bindings,
+            held: _,
+        } = &self.acl;
+        let has_policies = |ids: &[UuidText]| ids.iter().all(|id| self.acl_policy(id).is_some());
+        for (accessor, token) in tokens {
+            let hash = SecretHash::of(token.secret.as_str());
+            if token.accessor != *accessor || secrets.get(&hash) != Some(accessor) {
+                wrong.push(format!("token {accessor} is not found by its secret"));
+            }
+            if !has_policies(&token.policies)
+                || !token.roles.iter().all(|id| roles.contains_key(id))
+            {
+                wrong.push(format!("token {accessor} names what is not there"));
+            }
+            if token.method.as_ref().is_some_and(|name| self.auth_method(name).is_none()) {
+                wrong.push(format!("token {accessor} outlives its auth method"));
+            }
+        }
+        for (id, policy) in policies {
+            if policy.id != *id || policy_names.get(&policy.name.to_lowercase()) != Some(id) {
+                wrong.push(format!("policy {id} is not found by its name"));
+            }
+        }
+        for (id, role) in roles {
+            if role.id != *id || role_names.get(&role.name.to_lowercase()) != Some(id) {
+                wrong.push(format!("role {id} is not found by its name"));
+            }
+            if !has_policies(&role.policies) {
+                wrong.push(format!("role {id} names what is not there"));
+            }
+        }
+        for (name, method) in methods {
+            if method.folded_name() != *name {
+                wrong.push(format!("auth method {name} is stored as {}", method.name));
+            }
+        }
+        for (id, rule) in bindings {
+            if rule.id != *id || self.auth_method(&rule.method).is_none() {
+                wrong.push(format!("binding rule {id} outlives its auth method"));
+            }
+        }
+        let lookups = [secrets.len(), policy_names.len(), role_names.len()];
+        if lookups != [tokens.len(), policies.len(), roles.len()] {
+            wrong.push("lookups of access control hold what is gone".to_owned());
+        }
+    }
+}
+
+/// About what a token, policy, role, auth method or binding rule has besides its rules.
+const ROW_BYTES: usize = 300;
+
+/// About what a rule has.
+const RULE_BYTES: usize = 40;

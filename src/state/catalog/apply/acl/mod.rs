@@ -1,0 +1,171 @@
+//! Access control: tokens, policies and roles are put in place and deleted.
+
+pub(super) mod auth_method;
+
+use std::sync::Arc;
+
+use lictor_base::model::number::Revision;
+use lictor_base::model::uuid_text::UuidText;
+
+use crate::acl::stored::{AclPolicy, AclRole, AclToken, SecretHash};
+use crate::catalog::command::AclBootstrap;
+use crate::catalog::reply::{Changes, Reject, Reply, Topic};
+use crate::catalog::row::RowKey;
+use crate::catalog::state::Catalog;
+
+/// Puts a token in place. Of two with one secret, the first stays.
+pub(super) fn put_token(
+    catalog: &mut Catalog,
+    revision: Revision,
+    token: &AclToken,
+    changes: &mut Changes,
+) -> Reply {
+    let owner = catalog.acl_token_of(SecretHash::of(token.secret.as_str()));
+    if owner.is_some_and(|owner| owner.accessor != token.accessor) {
+        return Reply::Rejected(Reject::AclSecretTaken);
+    }
+    if let Some(method) = token.method.as_ref().filter(|name| catalog.auth_method(name).is_none()) {
+        return Reply::Rejected(Reject::AuthMethodUnknown(method.clone()));
+    }
+    let before = catalog.acl.tokens.get(&token.accessor);
+    let create_revision = before.map_or(revision, |before| before.create_revision);
+    let mut token = AclToken { create_revision, modify_revision: revision, ..token.clone() };
+    // Policies and roles may have gone since the client named them.
+    token.policies.retain(|id| catalog.acl_policy(id).is_some());
+    token.roles.retain(|id| catalog.acl.roles.contains_key(id));
+    catalog.put_acl_token(&Arc::new(token.clone()));
+    note(catalog, revision, RowKey::AclToken(token.accessor), changes);
+    Reply::Done(revision)
+}
+
+/// Stores the first token that may do everything, once.
+pub(super) fn bootstrap(
+    catalog: &mut Catalog,
+    revision: Revision,
+    bootstrap: &AclBootstrap,
+    changes: &mut Changes,
+) -> Reply {
+    let last = catalog.tables.acl_bootstrapped;
+    if last != bootstrap.after {
+        return Reply::Rejected(Reject::AclBootstrapped(last));
+    }
+    let reply = put_token(catalog, revision, &bootstrap.token, changes);
+    if matches!(reply, Reply::Done(_)) {
+        catalog.tables.acl_bootstrapped = revision;
+    }
+    reply
+}
+
+pub(super) fn delete_token(
+    catalog: &mut Catalog,
+    revision: Revision,
+    accessor: &UuidText,
+    changes: &mut Changes,
+) -> Reply {
+    if catalog.acl.tokens.contains_key(accessor) {
+        catalog.remove_acl_token(accessor);
+        note(catalog, revision, RowKey::AclToken(accessor.clone()), changes);
+    }
+    Reply::Done(revision)
+}
+
+pub(super) fn put_policy(
+    catalog: &mut Catalog,
+    revision: Revision,
+    policy: &AclPolicy,
+    changes: &mut Changes,
+) -> Reply {
+    if catalog.acl_policy_named(&policy.name).is_some_and(|named| named.id != policy.id) {
+        let name = policy.name.clone();
+        return Reply::Rejected(Reject::AclNameTaken { kind: "Policy".to_owned(), name });
+    }
+    let before = catalog.acl.policies.get(&policy.id);
+    let create_revision = before.map_or(revision, |before| before.create_revision);
+    let policy = AclPolicy { create_revision, modify_revision: revision, ..policy.clone() };
+    catalog.put_acl_policy(&Arc::new(policy.clone()));
+    note(catalog, revision, RowKey::AclPolicy(policy.id), changes);
+    Reply::Done(revision)
+}
+
+/// Deletes a policy, also from the tokens and roles that have it.
+pub(super) fn delete_policy(
+    catalog: &mut Catalog,
+    revision: Revision,
+    id: &UuidText,
+    changes: &mut Changes,
+) -> Reply {
+    if !catalog.acl.policies.contains_key(id) {
+        return Reply::Done(revision);
+    }
+    catalog.remove_acl_policy(id);
+    note(catalog, revision, RowKey::AclPolicy(id.clone()), changes);
+    let roles = catalog.acl.roles.values().filter(|role| role.policies.contains(id));
+    for mut role in roles.map(|role| AclRole::clone(role)).collect::<Vec<_>>() {
+        role.policies.retain(|policy| policy != id);
+        put_role(catalog, revision, &role, changes);
+    }
+    unlink(catalog, revision, |token| &mut token.policies, id, changes);
+    Reply::Done(revision)
+}
+
+pub(super) fn put_role(
+    catalog: &mut Catalog,
+    revision: Revision,
+    role: &AclRole,
+    changes: &mut Changes,
+) -> Reply {
+    if catalog.acl_role_named(&role.name).is_some_and(|named| named.id != role.id) {
+        let name = role.name.clone();
+        return Reply::Rejected(Reject::AclNameTaken { kind: "Role".to_owned(), name });
+    }
+    let before = catalog.acl.roles.get(&role.id);
+    let create_revision = before.map_or(revision, |before| before.create_revision);
+    let mut role = AclRole { create_revision, modify_revision: revision, ..role.clone() };
+    role.policies.retain(|id| catalog.acl_policy(id).is_some());
+    catalog.put_acl_role(&Arc::new(role.clone()));
+    note(catalog, revision, RowKey::AclRole(role.id), changes);
+    Reply::Done(revision)
+}
+
+/// Deletes a role, also from the tokens that have it.
+pub(super) fn delete_role(
+    catalog: &mut Catalog,
+    revision: Revision,
+    id: &UuidText,
+    changes: &mut Changes,
+) -> Reply {
+    if catalog.acl.roles.contains_key(id) {
+        catalog.remove_acl_role(id);
+        note(catalog, revision, RowKey::AclRole(id.clone()), changes);
+        unlink(catalog, revision, |token| &mut token.roles, id, changes);
+    }
+    Reply::Done(revision)
+}
+
+/// Takes an id out of a list of all tokens.
+fn unlink(
+    catalog: &mut Catalog,
+    revision: Revision,
+    list: fn(&mut AclToken) -> &mut Vec<UuidText>,
+    id: &UuidText,
+    changes: &mut Changes,
+) {
+    let tokens: Vec<AclToken> = catalog.acl.tokens.values().map(|t| AclToken::clone(t)).collect();
+    for mut token in tokens {
+        let ids = list(&mut token);
+        if ids.contains(id) {
+            ids.retain(|other| other != id);
+            put_token(catalog, revision, &token, changes);
+        }
+    }
+}
+
+/// Says that something of access control changed.
+fn note(catalog: &mut Catalog, revision: Revision, row: RowKey, changes: &mut Changes) {
+    catalog.tables.acl = revision;
+    changes.rows.insert(row);
+    changes.topics.insert(Topic::Acl);
+}
+
+#[cfg(test)]
+mod tests;

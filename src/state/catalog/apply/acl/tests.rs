@@ -1,0 +1,56 @@
+//! What goes with an auth method.
+
+use lictor_base::model::number::Revision;
+use lictor_base::model::time::Now;
+
+use crate::acl::auth_method::BindingKind;
+use crate::catalog::apply::apply;
+use crate::catalog::command::{AclLogin, AuthMethodDelete, Command};
+use crate::catalog::fixture::acl::{id, method, rule, token};
+use crate::catalog::{Catalog, Reject, Reply};
+
+#[test]
+fn who_logged_in_is_out_with_the_auth_method() {
+    let mut catalog = Catalog::default();
+    let mut run = |command: Command| {
+        let revision = Revision(catalog.tables().applied.0 + 1);
+        let reply = apply(&mut catalog, revision, Now(0), &command).0;
+        let left = [
+            catalog.acl_tokens().iter().filter(|token| !token.is_anonymous()).count(),
+            catalog.binding_rules().count(),
+            catalog.auth_methods().count(),
+        ];
+        (reply.is_done(), left)
+    };
+    let unknown = |name: &str| Err(Reject::AuthMethodUnknown(name.to_owned()));
+    let by = |number, name| Command::AclTokenSet(Box::new(token(number, number, name)));
+    let set = |name| Command::AuthMethodSet(Box::new(method(name)));
+    let bind = |number, name| Command::BindingRuleSet(Box::new(rule(id(number), name)));
+    assert_eq!(run(by(1, Some("sso"))), (unknown("sso"), [0, 0, 0]));
+    assert_eq!(run(bind(1, "sso")), (unknown("sso"), [0, 0, 0]));
+    assert_eq!(run(set("SSO")), (Ok(true), [0, 0, 1]));
+    assert_eq!(run(set("other")), (Ok(true), [0, 0, 2]));
+    let login = |method| {
+        let login = AclLogin { token: token(1, 1, Some("sso")), method: Revision(method) };
+        Command::AclLogin(Box::new(login))
+    };
+    let changed = Err(Reject::AuthMethodChanged("sso".to_owned()));
+    assert_eq!(run(login(2)), (changed, [0, 0, 2]));
+    assert_eq!(run(login(3)), (Ok(true), [1, 0, 2]));
+    assert_eq!(run(by(2, Some("other"))), (Ok(true), [2, 0, 2]));
+    assert_eq!(run(by(3, None)), (Ok(true), [3, 0, 2]));
+    assert_eq!(run(bind(1, "sso")), (Ok(true), [3, 1, 2]));
+    assert_eq!(run(bind(2, "other")), (Ok(true), [3, 2, 2]));
+    let delete = AuthMethodDelete { name: "Sso".to_owned() };
+    assert_eq!(run(Command::AuthMethodDelete(delete)), (Ok(true), [2, 1, 1]));
+}
+
+/// What a newer version binds is kept, and gives nothing.
+#[test]
+fn a_binding_of_a_kind_that_is_not_known_can_be_read() {
+    let bytes = rmp_serde::to_vec_named("policy").unwrap();
+    assert_eq!(rmp_serde::from_slice::<BindingKind>(&bytes).unwrap(), BindingKind::Unknown);
+    let reply = Reply::Rejected(Reject::AuthMethodUnknown("m".to_owned()));
+    let bytes = rmp_serde::to_vec_named(&reply).unwrap();
+    assert_eq!(rmp_serde::from_slice::<Reply>(&bytes).unwrap(), reply);
+}

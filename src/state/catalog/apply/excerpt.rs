@@ -1,0 +1,143 @@
+//! Excerpts in the catalog of an agent that is no server: they take the place of Commands there.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use lictor_base::model::name::NodeName;
+use lictor_base::model::node::Node;
+use lictor_base::model::number::Revision;
+use lictor_base::model::service::Service;
+
+use crate::acl::Grants;
+use crate::acl::stored::SecretHash;
+use crate::catalog::apply::registration::{
+    note_node, note_services, remove_check, remove_node, remove_service, store_check,
+};
+use crate::catalog::excerpt::NodeExcerpt;
+use crate::catalog::reply::{Changes, Topic};
+use crate::catalog::state::Catalog;
+
+/// Puts a node with all that is held about it in the place of what was there; nothing where nothing is held any more.
+/// `revision` is the agent's own and above all before it, since two servers may tell parts of one change. Nodes,
+/// services and checks keep the revisions that the servers gave them.
+pub fn put_node(
+    catalog: &mut Catalog,
+    revision: Revision,
+    name: &NodeName,
+    after: Option<&NodeExcerpt>,
+) -> Changes {
+    let mut changes = Changes::default();
+    match after.filter(|after| !is_renamed(catalog, &after.node)) {
+        Some(after) => replace(catalog, revision, after, &mut changes),
+        None => remove_node(catalog, revision, name, &mut changes),
+    }
+    catalog.tables.applied = catalog.tables.applied.max(revision);
+    changes
+}
+
+/// Puts what a token grants in the place of what was known of it; nothing where nobody has the secret.
+pub fn put_grants(
+    catalog: &mut Catalog,
+    revision: Revision,
+    secret: SecretHash,
+    grants: Option<&Arc<Grants>>,
+) -> Changes {
+    match grants {
+        Some(grants) => catalog.acl.held.insert(secret, Arc::clone(grants)),
+        None => catalog.acl.held.remove(&secret),
+    };
+    catalog.tables.acl = revision;
+    catalog.tables.applied = catalog.tables.applied.max(revision);
+    Changes { topics: [Topic::Acl].into(), ..Changes::default() }
+}
+
+/// Counts on without a change, so that whoever compares revisions looks again.
+pub fn skip_to(catalog: &mut Catalog, revision: Revision) {
+    catalog.tables.applied = catalog.tables.applied.max(revision);
+}
+
+fn replace(catalog: &mut Catalog, revision: Revision, after: &NodeExcerpt, changes: &mut Changes) {
+    let name = &after.node.name;
+    remove_missing(catalog, revision, after, changes);
+    put_machine(catalog, revision, &after.node, changes);
+    for service in &after.services {
+        put_service(catalog, revision, name, service, changes);
+    }
+    for check in &after.checks {
+        let entry = catalog.nodes.get(name);
+        let before = entry.and_then(|entry| entry.checks.get(&check.id)).cloned();
+        if before.as_ref() == Some(check) {
+            continue;
+        }
+        if before.is_some_and(|before| before.service != check.service) {
+            remove_check(catalog, revision, name, &check.id, changes);
+        }
+        store_check(catalog, revision, check, changes);
+    }
+}
+
+/// Removes services and checks that the node does not have any more, and services that have another name now.
+fn remove_missing(
+    catalog: &mut Catalog,
+    revision: Revision,
+    after: &NodeExcerpt,
+    changes: &mut Changes,
+) {
+    let name = &after.node.name;
+    let Some(before) = catalog.nodes.get(name).cloned() else { return };
+    let services: BTreeSet<_> =
+        after.services.iter().map(|service| (&service.id, &service.name)).collect();
+    for service in before.services.values() {
+        if !services.contains(&(&service.id, &service.name)) {
+            remove_service(catalog, revision, name, &service.id, changes);
+        }
+    }
+    let checks: BTreeSet<_> = after.checks.iter().map(|check| &check.id).collect();
+    for id in before.checks.keys().filter(|id| !checks.contains(id)) {
+        remove_check(catalog, revision, name, id, changes);
+    }
+}
+
+fn put_machine(catalog: &mut Catalog, revision: Revision, node: &Arc<Node>, changes: &mut Changes) {
+    if catalog.nodes.get(&node.name).is_some_and(|entry| entry.node == *node) {
+        return;
+    }
+    // The machine had another name before.
+    if let Some(old) = namesake(catalog, node).map(|old| old.name.clone()) {
+        remove_node(catalog, revision, &old, changes);
+    }
+    catalog.put_node(node, revision);
+    catalog.tables.nodes = revision;
+    changes.topics.insert(Topic::Nodes);
+    note_node(catalog, &node.name, changes);
+    note_services(catalog, &node.name, None, changes);
+}
+
+/// Whether a machine has another name since: an excerpt that is about to be renewed may still have the old one.
+fn is_renamed(catalog: &Catalog, node: &Node) -> bool {
+    namesake(catalog, node).is_some_and(|other| node.modify_revision < other.modify_revision)
+}
+
+/// The machine under its other name.
+fn namesake<'c>(catalog: &'c Catalog, node: &Node) -> Option<&'c Arc<Node>> {
+    let name = catalog.node_ids.get(&node.id).filter(|name| **name != node.name)?;
+    catalog.nodes.get(name).map(|entry| &entry.node)
+}
+
+fn put_service(
+    catalog: &mut Catalog,
+    revision: Revision,
+    node: &NodeName,
+    service: &Arc<Service>,
+    changes: &mut Changes,
+) {
+    let entry = catalog.nodes.get(node);
+    if entry.and_then(|entry| entry.services.get(&service.id)) == Some(service) {
+        return;
+    }
+    catalog.put_service(node, service, revision);
+    catalog.tables.services = revision;
+    changes.topics.insert(Topic::Services);
+    note_node(catalog, node, changes);
+    note_services(catalog, node, Some(&service.id), changes);
+}

@@ -1,0 +1,309 @@
+//! Command: what is to be done, complete with everything that `apply` may not find out for itself.
+//!
+//! The encoding is MessagePack with field names, part of the log's format: a field may be added with a
+//! default, and a variant may be added, since an older peer reads it as [`Command::Unknown`] and changes
+//! nothing. Neither may be renamed.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use lictor_base::model::address::Address;
+use lictor_base::model::autopilot::Autopilot;
+use lictor_base::model::check::ForeignDefinition;
+use lictor_base::model::coordinate::Coordinate;
+use lictor_base::model::health::Status;
+use lictor_base::model::name::{CheckId, Key, KeyPrefix, NodeName, ServiceId};
+use lictor_base::model::node::Meta;
+use lictor_base::model::number::Revision;
+use lictor_base::model::prepared_query::{PreparedQuery, PreparedQueryId};
+use lictor_base::model::service::Service;
+use lictor_base::model::session::{Session, SessionId};
+use lictor_base::model::uuid_text::UuidText;
+use serde::{Deserialize, Serialize};
+
+use crate::acl::auth_method::{AuthMethod, BindingRule};
+use crate::acl::stored::{AclPolicy, AclRole, AclToken};
+use crate::catalog::operation::Operation;
+
+/// A change to the catalog, as it is replicated.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "op", rename_all = "snake_case")]
+pub enum Command {
+    /// Puts a node, one of its services and some of its checks in place.
+    Register(Box<Registration>),
+    /// The same, but a node that is there stays as it is: said by who knows less of it than its agent.
+    Welcome(Box<Registration>),
+    /// Takes a node, a service or a check away.
+    Deregister(Deregistration),
+    /// Puts a value under a key.
+    KvSet(KvSet),
+    /// Puts a value under a key and takes its lock.
+    KvAcquire(KvLock),
+    /// Puts a value under a key and gives its lock back.
+    KvRelease(KvLock),
+    /// Takes a key away.
+    KvDelete(KvDelete),
+    /// Takes all keys away that begin with a text.
+    KvDeleteTree(KvDeleteTree),
+    /// Begins a session. Its revisions are ignored.
+    SessionCreate(Box<Session>),
+    SessionDestroy(SessionDestroy),
+    /// Does several things together or none of them, in their order.
+    Transact(Transaction),
+    /// Forgets deletions up to a revision.
+    ReapTombstones(ReapTombstones),
+    /// Says where a node is in the network.
+    UpdateCoordinate(Box<CoordinateUpdate>),
+    /// Changes what the leader does with servers by itself.
+    AutopilotSet(AutopilotSet),
+    /// Sets a part of a backup aside.
+    StagePart(StagePart),
+    /// Puts the backup whose parts were set aside in the place of everything.
+    Restore(Restore),
+    /// Forgets the parts of a restore that nobody goes on with.
+    DropStaged(DropStaged),
+    /// Stores a prepared query under a new id.
+    PreparedQueryCreate(Box<PreparedQuery>),
+    /// Puts a prepared query in the place of the one with its id.
+    PreparedQueryUpdate(Box<PreparedQuery>),
+    /// Takes a prepared query away.
+    PreparedQueryDelete(PreparedQueryDelete),
+    /// Stores the first token that may do everything.
+    AclBootstrap(Box<AclBootstrap>),
+    /// Puts a token in place.
+    AclTokenSet(Box<AclToken>),
+    /// Stores the token of who logged in.
+    AclLogin(Box<AclLogin>),
+    AclTokenDelete(AclDelete),
+    /// Puts a policy in place.
+    AclPolicySet(Box<AclPolicy>),
+    AclPolicyDelete(AclDelete),
+    /// Puts a role in place.
+    AclRoleSet(Box<AclRole>),
+    AclRoleDelete(AclDelete),
+    /// Puts an auth method in place.
+    AuthMethodSet(Box<AuthMethod>),
+    /// Deletes an auth method, its binding rules and its tokens.
+    AuthMethodDelete(AuthMethodDelete),
+    /// Puts a binding rule in place.
+    BindingRuleSet(Box<BindingRule>),
+    /// Deletes a binding rule.
+    BindingRuleDelete(AclDelete),
+    /// A newer peer's command; changes nothing here.
+    #[serde(other)]
+    Unknown,
+}
+
+/// What `/v1/catalog/register` and an agent's synchronisation state.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Registration {
+    pub node: NodeName,
+    /// What is known of the machine; without it the node must exist and is left as it is.
+    #[serde(default)]
+    pub machine: Option<RegisteredMachine>,
+    /// One service. Its revisions are ignored.
+    #[serde(default)]
+    pub service: Option<Service>,
+    #[serde(default)]
+    pub checks: Vec<CheckState>,
+}
+
+/// What a registration says of the machine.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RegisteredMachine {
+    /// Its UUID; empty if it has none.
+    #[serde(default)]
+    pub id: String,
+    /// Where it is reached.
+    pub address: Address,
+    #[serde(default)]
+    pub tagged_addresses: BTreeMap<String, String>,
+    #[serde(default)]
+    pub meta: Meta,
+}
+
+/// What a registration says of a check.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct CheckState {
+    /// Unique on its node.
+    pub id: CheckId,
+    #[serde(default)]
+    pub name: String,
+    pub status: Status,
+    #[serde(default)]
+    pub notes: String,
+    /// What the last run printed.
+    #[serde(default)]
+    pub output: String,
+    /// The service that it is about; without one, the node.
+    #[serde(default)]
+    pub service_id: Option<ServiceId>,
+    /// The kind of probe.
+    #[serde(default)]
+    pub kind: String,
+    /// How it is done, for programs that do it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub definition: Option<Box<ForeignDefinition>>,
+}
+
+/// What is taken away.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Deregistration {
+    pub node: NodeName,
+    pub target: DeregistrationTarget,
+}
+
+/// How much of a node is taken away.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DeregistrationTarget {
+    /// The node with all that is on it.
+    Node,
+    /// One service with its checks.
+    Service(ServiceId),
+    Check(CheckId),
+}
+
+/// Where a node is.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct CoordinateUpdate {
+    pub node: NodeName,
+    /// The network segment in which it measured; empty for the one that all are in.
+    #[serde(default)]
+    pub segment: String,
+    pub coordinate: Coordinate,
+}
+
+/// A value and what must be true for it to be stored.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct KvSet {
+    pub key: Key,
+    pub value: Bytes,
+    /// A number that the client chose.
+    #[serde(default)]
+    pub flags: u64,
+    /// Check-and-set: the revision that the key must have, 0 for "must not exist".
+    #[serde(default)]
+    pub cas: Option<Revision>,
+}
+
+/// A value that is stored by who holds the lock of its key: from now on, or until now.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct KvLock {
+    pub key: Key,
+    pub value: Bytes,
+    /// A number that the client chose.
+    #[serde(default)]
+    pub flags: u64,
+    /// Whose lock it is.
+    pub session: SessionId,
+}
+
+/// A key, and what must be true for it to be deleted.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct KvDelete {
+    pub key: Key,
+    /// Check-and-set: the revision that the key must have.
+    #[serde(default)]
+    pub cas: Option<Revision>,
+}
+
+/// The beginning of all keys to delete; empty for all.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct KvDeleteTree {
+    pub prefix: KeyPrefix,
+}
+
+/// A session to end.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct SessionDestroy {
+    pub id: SessionId,
+    /// Whether nobody renewed it in time, rather than that a client ends it.
+    #[serde(default)]
+    pub is_expired: bool,
+}
+
+/// What is done together, at most [`lictor_base::model::limits::TRANSACTION_OPERATIONS_MAX`] steps.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Transaction {
+    /// The steps, in their order.
+    pub operations: Vec<Operation>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ReapTombstones {
+    /// Up to this one, itself included.
+    pub revision: Revision,
+}
+
+/// Settings, and what must be true for them to be stored.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct AutopilotSet {
+    pub settings: Autopilot,
+    /// Check-and-set: the revision that they must have, 0 for "there must be none".
+    #[serde(default)]
+    pub cas: Option<Revision>,
+}
+
+/// A part of a backup. One command cannot carry a whole one, so it is set aside in the catalog part by part
+/// until [`Restore`] says that it is whole: nobody sees it before, and whoever replays the log, or is sent the
+/// state in between, gets the same parts.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StagePart {
+    /// Which restore; drawn by who restores.
+    pub restore: String,
+    /// Its place, from 0; part 0 takes the place of whatever was set aside before.
+    pub number: u32,
+    /// A piece of the backup's bytes.
+    pub bytes: Bytes,
+}
+
+/// A restore whose parts are all set aside.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Restore {
+    pub restore: String,
+    /// How many parts there must be.
+    pub parts: u32,
+}
+
+/// A restore that is given up.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct DropStaged {
+    pub restore: String,
+}
+
+/// A prepared query to delete.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PreparedQueryDelete {
+    pub id: PreparedQueryId,
+}
+
+/// The first token that may do everything.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct AclBootstrap {
+    pub token: AclToken,
+    /// The revision of the last such token, which is lost; zero where there was none.
+    #[serde(default)]
+    pub after: Revision,
+}
+
+/// The token of who logged in, and what must be true for it to be stored.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct AclLogin {
+    pub token: AclToken,
+    /// The revision of the auth method that said who he is: it must still have it.
+    pub method: Revision,
+}
+
+/// An auth method to delete.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct AuthMethodDelete {
+    /// Its name, in any case of letters.
+    pub name: String,
+}
+
+/// A token, policy, role or binding rule to delete.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct AclDelete {
+    pub id: UuidText,
+}

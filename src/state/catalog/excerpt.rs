@@ -1,0 +1,134 @@
+//! Catalog → an excerpt about one service or node, for an agent that has no catalog of its own.
+
+use std::sync::Arc;
+
+use lictor_base::model::check::Check;
+use lictor_base::model::name::{NodeName, ServiceName};
+use lictor_base::model::node::Node;
+use lictor_base::model::number::Revision;
+use lictor_base::model::service::Service;
+use serde::{Deserialize, Serialize};
+
+use crate::acl::Grants;
+use crate::acl::stored::SecretHash;
+use crate::catalog::state::{Catalog, NodeEntry, ServiceEntry};
+
+/// What an excerpt is about. Agents and servers of other versions exchange it: variants may be added, and an older server
+/// refuses them.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ExcerptKey {
+    /// All instances of a service, with their nodes and checks. Texts of the checks are left out.
+    Service(ServiceName),
+    /// A node with all that is on it.
+    Node(NodeName),
+    /// What the token with this secret grants.
+    Token(SecretHash),
+}
+
+/// What a catalog says of a service, node or token.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Excerpt {
+    /// When something of it last changed.
+    pub revision: Revision,
+    /// The nodes that it is on, by name; none where it does not exist.
+    #[serde(default)]
+    pub nodes: Vec<NodeExcerpt>,
+    /// Further ones, that are as they were in the excerpt which the agent has.
+    #[serde(default)]
+    pub unchanged: Vec<NodeName>,
+    /// What a token grants; nothing where nobody has the secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grants: Option<Arc<Grants>>,
+    /// Whether it is too large to be followed, and the nodes were left out.
+    #[serde(default)]
+    pub is_too_large: bool,
+}
+
+/// A node, as far as an excerpt is about it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeExcerpt {
+    pub node: Arc<Node>,
+    #[serde(default)]
+    pub services: Vec<Arc<Service>>,
+    /// Checks of the machine and of these instances.
+    #[serde(default)]
+    pub checks: Vec<Arc<Check>>,
+}
+
+impl Catalog {
+    /// When that which an excerpt is about last changed. At least 1, since zero is for an agent that has no excerpt,
+    /// and the log begins with the names of the servers: no Command has revision 1.
+    #[must_use]
+    pub fn excerpt_revision(&self, key: &ExcerptKey) -> Revision {
+        let revision = match key {
+            ExcerptKey::Service(name) => self.service_revision(name.folded()),
+            ExcerptKey::Node(name) => self.node_revision(name.folded()),
+            ExcerptKey::Token(secret) => self.grants_revision(*secret),
+        };
+        revision.max(Revision(1))
+    }
+
+    /// Makes an excerpt for an agent that has the one of revision `known`; zero for one that has none.
+    #[must_use]
+    pub fn excerpt(&self, key: &ExcerptKey, known: Revision) -> Excerpt {
+        let revision = self.excerpt_revision(key);
+        // A restore replaces everything, also by what is older, and a cluster that began anew counts from the start.
+        let is_comparable = self.tables().restored <= known && known <= revision;
+        let known = if is_comparable { known } else { Revision(0) };
+        let mut excerpt = Excerpt { revision, ..Excerpt::default() };
+        match key {
+            ExcerptKey::Service(name) => {
+                if let Some(service) = self.service(name.folded()) {
+                    self.add_instances(&mut excerpt, service, known);
+                }
+            }
+            ExcerptKey::Node(name) => {
+                excerpt.nodes.extend(self.node(name.folded()).map(whole));
+            }
+            ExcerptKey::Token(secret) => excerpt.grants = self.grants_by(*secret),
+        }
+        excerpt
+    }
+
+    fn add_instances(&self, excerpt: &mut Excerpt, service: &ServiceEntry, known: Revision) {
+        for ((name, _), instance) in &service.instances {
+            let checks = instance.service_checks.iter().map(without_texts);
+            if let Some(last) = excerpt.nodes.last_mut().filter(|last| last.node.name == *name) {
+                last.services.push(Arc::clone(&instance.service));
+                last.checks.extend(checks);
+                continue;
+            }
+            // Whatever comes, goes or changes on a node changes the revision of the node.
+            if self.node_revision(name.folded()) <= known {
+                if excerpt.unchanged.last() != Some(name) {
+                    excerpt.unchanged.push(name.clone());
+                }
+                continue;
+            }
+            excerpt.nodes.push(NodeExcerpt {
+                node: Arc::clone(&instance.node),
+                services: vec![Arc::clone(&instance.service)],
+                checks: instance.node_checks.iter().map(without_texts).chain(checks).collect(),
+            });
+        }
+    }
+}
+
+fn whole(entry: &Arc<NodeEntry>) -> NodeExcerpt {
+    NodeExcerpt {
+        node: Arc::clone(&entry.node),
+        services: entry.services.values().cloned().collect(),
+        checks: entry.checks.values().cloned().collect(),
+    }
+}
+
+/// A check without what only people and the node's own agent read: that is most of its bytes.
+fn without_texts(check: &Arc<Check>) -> Arc<Check> {
+    if check.output.is_empty() && check.notes.is_empty() && check.definition.is_none() {
+        return Arc::clone(check);
+    }
+    let mut check = (**check).clone();
+    (check.output, check.notes, check.definition) = (String::new(), String::new(), None);
+    Arc::new(check)
+}

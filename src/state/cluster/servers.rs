@@ -1,0 +1,178 @@
+//! Cluster × Members → the health of each server, and the id by which clients know it.
+
+use lictor_base::model::autopilot::Autopilot;
+use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::name::NodeName;
+
+use crate::catalog::View;
+use crate::cluster::{Cluster, RaftPeer};
+
+/// The health of all servers, as one of them sees it (autopilot).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServerHealth {
+    /// Whether each of [`Cluster::peers`] is healthy, in the same order.
+    pub peers: Vec<bool>,
+    /// Whether all are healthy and at least one votes.
+    pub is_healthy: bool,
+    /// How many voters may fail while the rest can still commit writes.
+    pub failure_tolerance: usize,
+}
+
+impl Cluster {
+    /// The health of the servers, seen from the one on node `own`. A server is healthy if it works, is alive in the
+    /// gossip, has heard the leader within the time that `settings` allow, and is not too far behind this one's log.
+    #[must_use]
+    pub fn health(&self, own: &NodeName, members: &[Member], settings: &Autopilot) -> ServerHealth {
+        // On a slow network the leader says something less often than the settings ask for.
+        let contact_max = settings.last_contact_threshold.max(2 * self.heartbeat);
+        let is_alive = |node: &NodeName| {
+            let member = members.iter().find(|member| member.name == *node);
+            member.is_some_and(|member| member.status == MemberStatus::Alive)
+        };
+        let hears = self.is_leader || self.last_contact <= contact_max;
+        let own_works = self.is_sound && self.leader.is_some() && hears;
+        let works = |peer: &RaftPeer| {
+            if peer.node == *own {
+                return own_works;
+            }
+            let report = self.reports.iter().find(|report| report.id == peer.id);
+            report.is_some_and(|report| {
+                let behind = self.last_log.saturating_sub(report.last_log);
+                report.is_sound
+                    && report.last_contact <= contact_max
+                    && behind <= settings.max_trailing_logs
+            })
+        };
+        let healthy = |peer: &RaftPeer| works(peer) && is_alive(&peer.node);
+        let healthy: Vec<bool> = self.peers.iter().map(healthy).collect();
+        let voters = self.peers.iter().filter(|peer| peer.is_voter).count();
+        let well = self.peers.iter().zip(&healthy).filter(|(peer, well)| peer.is_voter && **well);
+        let majority = voters / 2 + 1;
+        ServerHealth {
+            failure_tolerance: well.count().saturating_sub(majority),
+            is_healthy: 0 < voters && healthy.iter().all(|healthy| *healthy),
+            peers: healthy,
+        }
+    }
+}
+
+impl RaftPeer {
+    /// The id by which clients know a server: its node's UUID, or its number in Raft if the catalog does not have the
+    /// node. `own` is this machine's node and UUID.
+    #[must_use]
+    pub fn client_id(&self, view: &View, own: (&NodeName, &str)) -> String {
+        let (own_node, own_id) = own;
+        let known = view.node(self.node.folded()).map(|entry| entry.node.id.as_str());
+        match known.filter(|id| !id.is_empty()) {
+            Some(id) => id.to_owned(),
+            None if self.node == *own_node => own_id.to_owned(),
+            None => self.id.to_string(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::cluster::PeerReport;
+
+    /// A sound cluster of voters `n1`, `n2`, … that this server leads.
+    fn cluster(voters: u64) -> Cluster {
+        let peer = |id| RaftPeer {
+            id,
+            node: NodeName::new(&format!("n{id}")).unwrap(),
+            address: SocketAddr::from(([127, 0, 0, 1], 8300)),
+            is_voter: true,
+        };
+        let peers = (1..=voters).map(peer).collect();
+        Cluster { peers, leader: Some(1), is_leader: true, is_sound: true, ..Cluster::default() }
+    }
+
+    /// What `n1` says of it, where its gossip knows it so.
+    fn check(cluster: &Cluster, status: MemberStatus, healthy: &[bool], failure_tolerance: usize) {
+        let own = NodeName::new("n1").unwrap();
+        let (address, port, tags) = ([127, 0, 0, 1].into(), 8301, Arc::default());
+        let members = [Member { name: own.clone(), address, port, tags, status }];
+        let health = cluster.health(&own, &members, &Autopilot::default());
+        let is_healthy = !healthy.is_empty() && !healthy.contains(&false);
+        let expected = ServerHealth { peers: healthy.to_vec(), is_healthy, failure_tolerance };
+        assert_eq!(health, expected, "{cluster:?}");
+    }
+
+    #[test]
+    fn a_server_is_healthy_that_works_hears_the_leader_and_is_alive() {
+        check(&cluster(0), MemberStatus::Alive, &[], 0);
+        check(&cluster(1), MemberStatus::Alive, &[true], 0);
+        check(&cluster(1), MemberStatus::Failed, &[false], 0);
+        check(&cluster(2), MemberStatus::Alive, &[true, false], 0);
+        let unsound = Cluster { is_sound: false, ..cluster(1) };
+        check(&unsound, MemberStatus::Alive, &[false], 0);
+        let leaderless = Cluster { leader: None, is_leader: false, ..cluster(1) };
+        check(&leaderless, MemberStatus::Alive, &[false], 0);
+        let last_contact = Duration::from_millis(200);
+        let hears = Cluster { leader: Some(2), is_leader: false, last_contact, ..cluster(1) };
+        check(&hears, MemberStatus::Alive, &[true], 0);
+        let last_contact = Duration::from_millis(201);
+        check(&Cluster { last_contact, ..hears }, MemberStatus::Alive, &[false], 0);
+    }
+
+    #[test]
+    fn a_leader_knows_the_health_of_others_by_their_reports() {
+        let own = NodeName::new("n1").unwrap();
+        let member = |name: &str| Member {
+            name: NodeName::new(name).unwrap(),
+            address: [127, 0, 0, 1].into(),
+            port: 8301,
+            tags: Arc::default(),
+            status: MemberStatus::Alive,
+        };
+        let members = [member("n1"), member("n2")];
+        let report = PeerReport {
+            id: 2,
+            last_contact: Duration::from_millis(200),
+            last_log: 750,
+            last_log_term: 1,
+            is_sound: true,
+            unchanged_for: Duration::ZERO,
+            pace: 1,
+            is_disk_full: false,
+        };
+        let late = Duration::from_millis(201);
+        for (report, is_healthy) in [
+            (report.clone(), true),
+            (PeerReport { id: 3, ..report.clone() }, false),
+            (PeerReport { last_contact: late, ..report.clone() }, false),
+            (PeerReport { last_log: 749, ..report.clone() }, false),
+            (PeerReport { is_sound: false, ..report }, false),
+        ] {
+            let cluster = Cluster { last_log: 1_000, reports: vec![report], ..cluster(2) };
+            let health = cluster.health(&own, &members, &Autopilot::default());
+            assert_eq!(health.peers, [true, is_healthy], "{cluster:?}");
+        }
+    }
+
+    #[test]
+    fn a_cluster_tolerates_the_loss_of_voters_beyond_a_majority() {
+        let mut cluster = cluster(3);
+        // All three are this node, so that all are well.
+        cluster.peers.iter_mut().for_each(|peer| peer.node = NodeName::new("n1").unwrap());
+        check(&cluster, MemberStatus::Alive, &[true, true, true], 1);
+        cluster.peers[2].is_voter = false;
+        check(&cluster, MemberStatus::Alive, &[true, true, true], 0);
+    }
+
+    #[test]
+    fn a_server_is_known_by_its_nodes_uuid_or_by_its_number() {
+        let (view, own) = (View::default(), NodeName::new("n1").unwrap());
+        let ids = cluster(2)
+            .peers
+            .iter()
+            .map(|peer| peer.client_id(&view, (&own, "uuid")))
+            .collect::<Vec<_>>();
+        assert_eq!(ids, ["uuid", "2"]);
+    }
+}

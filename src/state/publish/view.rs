@@ -1,0 +1,96 @@
+//! Applied commands → an immutable View for all readers: one pointer swap for each batch.
+
+use std::sync::{Arc, Mutex};
+
+use crate::catalog::View;
+use crate::catalog::reply::{Changes, EndedSession, Topic};
+use crate::publish::wait::{Waiter, Waiters};
+use arc_swap::{ArcSwap, Guard};
+use lictor_base::model::limits::ENDED_SESSIONS_KEPT_MAX;
+use lictor_base::model::lock::lock;
+
+/// Makes a connected [`Publisher`] and [`Reader`]. Until the first View is published, readers see one that is not ready.
+#[must_use]
+pub fn publisher() -> (Publisher, Reader) {
+    let shared = Arc::new(Publication {
+        current: ArcSwap::from_pointee(View::unready()),
+        waiters: Waiters::default(),
+        ended: Mutex::default(),
+    });
+    (Publisher { shared: Arc::clone(&shared) }, Reader { shared })
+}
+
+/// What both ends share.
+struct Publication {
+    current: ArcSwap<View>,
+    waiters: Waiters,
+    /// Sessions that ended while they held locks, until the log reports them.
+    ended: Mutex<Vec<EndedSession>>,
+}
+
+/// Publishes Views. There is one, and the part that applies commands owns it.
+pub struct Publisher {
+    shared: Arc<Publication>,
+}
+
+impl Publisher {
+    /// Publishes a View, then wakes the waiters for these topics.
+    pub fn publish<'a>(&self, view: View, topics: impl IntoIterator<Item = &'a Topic>) {
+        self.shared.current.store(Arc::new(view));
+        self.shared.waiters.wake(topics);
+    }
+
+    /// Publishes a View, then wakes the waiters for whatever changed.
+    pub fn publish_changes(&self, view: View, changes: &Changes) {
+        if !changes.ended.is_empty() {
+            let mut ended = lock(&self.shared.ended);
+            let room = ENDED_SESSIONS_KEPT_MAX.saturating_sub(ended.len());
+            ended.extend(changes.ended.iter().take(room).cloned());
+        }
+        if changes.is_everything { self.replace(view) } else { self.publish(view, &changes.topics) }
+    }
+
+    /// Publishes a View that replaces everything, as after a restore, and wakes all waiters.
+    pub fn replace(&self, view: View) {
+        self.shared.current.store(Arc::new(view));
+        self.shared.waiters.wake_all();
+    }
+}
+
+/// Reads the published View; clones read the same one.
+#[derive(Clone)]
+pub struct Reader {
+    shared: Arc<Publication>,
+}
+
+impl Reader {
+    /// The newest View, without a lock. Hold it for one answer, not across an `await`: it keeps old state in memory.
+    #[must_use]
+    pub fn load(&self) -> Guard<Arc<View>> {
+        self.shared.current.load()
+    }
+
+    /// The newest View, for uses that need it across an `await`.
+    #[must_use]
+    pub fn load_full(&self) -> Arc<View> {
+        self.shared.current.load_full()
+    }
+
+    /// Registers a waiter for these topics. Do so *before* you load the View: otherwise a change between the two is
+    /// missed.
+    pub fn waiter(&self, topics: Vec<Topic>) -> Waiter {
+        self.shared.waiters.register(topics)
+    }
+
+    /// Removes and returns the sessions that ended while they held locks, since the last call.
+    #[must_use = "no later call returns them again"]
+    pub fn take_ended(&self) -> Vec<EndedSession> {
+        std::mem::take(&mut *lock(&self.shared.ended))
+    }
+
+    /// How many blocking queries wait.
+    #[must_use]
+    pub fn waiter_count(&self) -> usize {
+        self.shared.waiters.count()
+    }
+}

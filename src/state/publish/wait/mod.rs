@@ -1,0 +1,212 @@
+//! Changed topics → wake-ups of the blocking queries that watch them. The cost grows with the number of watchers of those
+//! topics, not with the size of the catalog.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use lictor_base::model::lock::lock;
+use lictor_base::model::name::{Key, KeyPrefix};
+use tokio::sync::Notify;
+
+use crate::catalog::reply::Topic;
+
+/// All registered [`Waiter`]s; clones share them.
+#[derive(Clone, Default)]
+pub(in crate::publish) struct Waiters {
+    /// Locked only to add, remove or wake waiters, never while one waits.
+    registry: Arc<Mutex<Registry>>,
+}
+
+#[derive(Default)]
+struct Registry {
+    /// The id of the next waiter.
+    next: u64,
+    /// By topic and id. Ordered, so that the keys below a prefix are neighbours.
+    topics: BTreeMap<Topic, BTreeMap<u64, Arc<Notify>>>,
+    /// Length of a prefix → the number of waiters for prefixes of that length. A changed key is looked up only at
+    /// these lengths.
+    prefix_lengths: BTreeMap<usize, usize>,
+    count: usize,
+}
+
+/// Waits for a change of any of its topics; a drop ends the registration.
+#[must_use = "a waiter that is not awaited only costs memory"]
+pub struct Waiter {
+    waiters: Waiters,
+    id: u64,
+    topics: Vec<Topic>,
+    notify: Arc<Notify>,
+}
+
+impl Waiter {
+    /// Returns as soon as one of the topics has changed since the registration or the last return.
+    pub async fn changed(&mut self) {
+        self.notify.notified().await;
+    }
+}
+
+impl Drop for Waiter {
+    fn drop(&mut self) {
+        self.waiters.lock().remove(self.id, &self.topics);
+    }
+}
+
+impl Waiters {
+    pub(in crate::publish) fn register(&self, topics: Vec<Topic>) -> Waiter {
+        let notify = Arc::new(Notify::new());
+        let id = self.lock().add(&topics, &notify);
+        Waiter { waiters: self.clone(), id, topics, notify }
+    }
+
+    pub(in crate::publish) fn wake<'a>(&self, topics: impl IntoIterator<Item = &'a Topic>) {
+        for topic in topics {
+            match topic {
+                Topic::Key(key) => {
+                    let registry = self.lock();
+                    registry.wake(topic);
+                    registry.wake_prefixes(key.as_bytes());
+                }
+                Topic::KeyTree(prefix) => self.wake_tree(prefix),
+                Topic::Nodes
+                | Topic::Node(_)
+                | Topic::Coordinates
+                | Topic::NodeCoordinates(_)
+                | Topic::Services
+                | Topic::Service(_)
+                | Topic::Checks
+                | Topic::KeyPrefix(_)
+                | Topic::Sessions
+                | Topic::NodeSessions(_)
+                | Topic::Session(_)
+                | Topic::Restore
+                | Topic::PreparedQueries
+                | Topic::PreparedQuery(_)
+                | Topic::Acl => self.lock().wake(topic),
+            }
+        }
+    }
+
+    /// Wakes the waiters for keys and prefixes below this one, and for prefixes above it.
+    fn wake_tree(&self, prefix: &KeyPrefix) {
+        self.lock().wake_prefixes(prefix.as_bytes());
+        // An empty prefix is no key: then all keys are below it, and these stand between the checks and the
+        // prefixes.
+        let keys = Key::new(prefix)
+            .map_or(Bound::Excluded(Topic::Checks), |key| Bound::Included(Topic::Key(key)));
+        let prefixes = Bound::Included(Topic::KeyPrefix(prefix.clone()));
+        for start in [keys, prefixes] {
+            let mut next = Some(start);
+            while let Some(start) = next {
+                // Releases the lock between portions, so that new waiters can register. They already see the new
+                // View.
+                next = self.lock().wake_below(prefix.as_bytes(), start);
+            }
+        }
+    }
+
+    pub(in crate::publish) fn wake_all(&self) {
+        for notify in self.lock().topics.values().flat_map(BTreeMap::values) {
+            // `notify_one` keeps a permit for a waiter that is not awaiting at this moment.
+            notify.notify_one();
+        }
+    }
+
+    pub(in crate::publish) fn count(&self) -> usize {
+        self.lock().count
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Registry> {
+        lock(&self.registry)
+    }
+}
+
+impl Registry {
+    fn add(&mut self, topics: &[Topic], notify: &Arc<Notify>) -> u64 {
+        let id = self.next;
+        self.next += 1;
+        self.count += 1;
+        for topic in topics {
+            self.topics.entry(topic.clone()).or_default().insert(id, Arc::clone(notify));
+            if let Topic::KeyPrefix(prefix) = topic {
+                *self.prefix_lengths.entry(prefix.as_bytes().len()).or_default() += 1;
+            }
+        }
+        id
+    }
+
+    fn remove(&mut self, id: u64, topics: &[Topic]) {
+        self.count -= 1;
+        for topic in topics {
+            if let Some(waiting) = self.topics.get_mut(topic) {
+                waiting.remove(&id);
+                if waiting.is_empty() {
+                    self.topics.remove(topic);
+                }
+            }
+            let Topic::KeyPrefix(prefix) = topic else { continue };
+            if let Some(count) = self.prefix_lengths.get_mut(&prefix.as_bytes().len()) {
+                *count -= 1;
+                if *count == 0 {
+                    self.prefix_lengths.remove(&prefix.as_bytes().len());
+                }
+            }
+        }
+    }
+
+    fn wake(&self, topic: &Topic) {
+        for notify in self.topics.get(topic).into_iter().flat_map(BTreeMap::values) {
+            notify.notify_one();
+        }
+    }
+
+    /// Wakes up to [`WOKEN_AT_ONCE_MAX`] waiters for keys and prefixes that begin with `prefix`, and returns where the
+    /// next portion starts.
+    fn wake_below(&self, prefix: &[u8], start: Bound<Topic>) -> Option<Bound<Topic>> {
+        let below =
+            self.topics.range((start, Bound::Unbounded)).take_while(|(topic, _)| match topic {
+                Topic::Key(key) => key.starts_with(prefix),
+                Topic::KeyPrefix(longer) => longer.as_bytes().starts_with(prefix),
+                Topic::Nodes
+                | Topic::Node(_)
+                | Topic::Coordinates
+                | Topic::NodeCoordinates(_)
+                | Topic::Services
+                | Topic::Service(_)
+                | Topic::Checks
+                | Topic::KeyTree(_)
+                | Topic::Sessions
+                | Topic::NodeSessions(_)
+                | Topic::Session(_)
+                | Topic::Restore
+                | Topic::PreparedQueries
+                | Topic::PreparedQuery(_)
+                | Topic::Acl => false,
+            });
+        let mut count = 0;
+        for (topic, waiting) in below {
+            for notify in waiting.values() {
+                notify.notify_one();
+            }
+            count += waiting.len();
+            if WOKEN_AT_ONCE_MAX <= count {
+                return Some(Bound::Excluded(topic.clone()));
+            }
+        }
+        None
+    }
+
+    fn wake_prefixes(&self, key: &[u8]) {
+        for length in self.prefix_lengths.keys() {
+            if let Some(prefix) = key.get(..*length) {
+                self.wake(&Topic::KeyPrefix(KeyPrefix::new(prefix)));
+            }
+        }
+    }
+}
+
+/// Waiters that are woken before the lock is released. Waiters for one topic are never split, so it may be more.
+const WOKEN_AT_ONCE_MAX: usize = 256;
+
+#[cfg(test)]
+mod tests;
