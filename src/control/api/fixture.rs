@@ -319,9 +319,7 @@ impl Server {
 
     /// Sends a request that comes from an address.
     pub async fn send_from(&self, client: [u8; 4], request: Request<Body>) -> Response<Body> {
-        self.router
-            .respond(request, Caller { client: client.into(), wait_handle: None, agent: None })
-            .await
+        self.router.respond(request, Caller { client: client.into(), agent: None }).await
     }
 }
 

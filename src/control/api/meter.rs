@@ -21,8 +21,7 @@ use crate::api::request::call::Call;
 #[derive(Default)]
 pub(in crate::api) struct Times([OnceLock<Histogram>; COUNTED.len()]);
 
-/// A request that is under way; its time counts when this goes. One that is given up counts too, be it that its client
-/// went, or that another one waited for it.
+/// A request that is under way; its time counts when this goes. One that is given up counts too.
 pub(in crate::api) struct Timed {
     histogram: Histogram,
     begun: Instant,

@@ -84,7 +84,6 @@ use crate::agent::Agent;
 use crate::api::endpoint::acl::Verifiers;
 use crate::api::endpoint::snapshot::Gate;
 use crate::api::fault::Fault;
-use crate::api::read::wait_handle::WaitHandle;
 use crate::api::relay::{Area, Datacenters, Relay, RelayingAgent};
 use crate::api::request::call::Call;
 
@@ -256,8 +255,6 @@ pub struct Services {
 pub struct Caller {
     /// The client that is connected.
     pub client: IpAddr,
-    /// Lets an equal blocking query wait in its place, where it may.
-    pub wait_handle: Option<Arc<WaitHandle>>,
     /// The agent that passes the request on for a client of its own, if one does.
     pub agent: Option<Arc<RelayingAgent>>,
 }

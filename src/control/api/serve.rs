@@ -71,9 +71,6 @@ pub(in crate::api) fn serve_request(
 ) -> impl Future<Output = Response> + use<> {
     let (head, body) = request.into_parts();
     let rules = caller.rules(api);
-    if let Some(handle) = &caller.wait_handle {
-        handle.note_rules(&rules);
-    }
     let takes_gzip = gzip::is_asked_for(&head.headers);
     let client = caller.client.to_canonical();
     let (body, leftover) = leftover::lend(&head.headers, body);

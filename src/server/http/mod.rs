@@ -27,8 +27,8 @@ use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
+use crate::server::http::conversation::converse;
 pub(in crate::server) use crate::server::http::conversation::without_wait;
-use crate::server::http::conversation::{SharedWaits, converse};
 use crate::server::sockets::SocketListener;
 
 /// What all listeners serve.
@@ -36,8 +36,6 @@ use crate::server::sockets::SocketListener;
 pub(in crate::server) struct Hall {
     api: Arc<dyn Respond>,
     clients: Arc<Clients>,
-    /// Blocking queries, so that equal ones share an answer.
-    shared_waits: Arc<SharedWaits>,
     /// Largest head of a request, in bytes.
     head_bytes_max: usize,
     stop: CancellationToken,
@@ -52,7 +50,7 @@ impl Hall {
         stop: &CancellationToken,
     ) -> Self {
         let (clients, stop) = (Arc::clone(clients), stop.clone());
-        Self { api, clients, shared_waits: Arc::default(), head_bytes_max, stop }
+        Self { api, clients, head_bytes_max, stop }
     }
 }
 

@@ -67,10 +67,7 @@ fn hall() -> Hall {
 pub(super) struct TestApi(pub(super) Router);
 
 impl Respond for TestApi {
-    fn respond(&self, mut request: Request, caller: Caller) -> Responding {
-        if let Some(handle) = caller.wait_handle {
-            request.extensions_mut().insert(handle);
-        }
+    fn respond(&self, request: Request, _: Caller) -> Responding {
         let responding = self.0.clone().oneshot(request);
         Box::pin(async { responding.await.unwrap_or_else(|never| match never {}) })
     }

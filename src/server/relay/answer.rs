@@ -122,7 +122,7 @@ async fn serve(
 
 fn answer(api: &dyn Respond, peer: SocketAddr, mut request: Request<Incoming>) -> Responding {
     let agent = Arc::new(RelayingAgent::take(request.headers_mut()));
-    let caller = Caller { client: peer.ip(), wait_handle: None, agent: Some(agent) };
+    let caller = Caller { client: peer.ip(), agent: Some(agent) };
     api.respond(request.map(Body::new), caller)
 }
 

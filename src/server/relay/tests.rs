@@ -301,7 +301,7 @@ async fn no_agent_asks_for_what_is_about_another_one_alone() {
     let server = leader();
     let agent =
         Some(Arc::new(lictor_control::api::relay::RelayingAgent::take(&mut HeaderMap::new())));
-    let caller = Caller { client: [10, 0, 0, 7].into(), wait_handle: None, agent };
+    let caller = Caller { client: [10, 0, 0, 7].into(), agent };
     let request = Request::put("/v1/agent/leave").body(Body::empty()).unwrap();
     let refused: Response = server.router.respond(request, caller).await;
     assert_eq!(refused.status(), StatusCode::FORBIDDEN);

@@ -92,7 +92,7 @@ impl Line {
             }
             Self::Health => &[(Figure::Rate, Limit::TimesConsul(4.0)), (Figure::Cpu, Limit::None)],
             Self::Watch150 | Self::Watch150Disk => {
-                &[(Figure::Wake, Limit::PartOfConsul(1.0 / 3.0))]
+                &[(Figure::Wake, Limit::PartOfConsul(1.0))]
             }
             Self::Watch10k => &[
                 (Figure::Wake, Limit::AtMost(250.0)),

@@ -410,7 +410,7 @@ mod files {
         absent_indexes acl acl_disabled acl_habits acl_legacy acl_login address_spelling agent_check_kinds
         agent_check_numbers agent_checks agent_health agent_host agent_maintenance agent_members
         agent_metrics agent_monitor agent_register agent_self agent_service_hash agent_services
-        agent_tag_override agent_tokens bad_http bad_json bad_txn blocking_coalesced blocking_kv
+        agent_tag_override agent_tokens bad_http bad_json bad_txn blocking_equal blocking_kv
         blocking_nodes blocking_queries blocking_reports blocking_service cached catalog_odd_values
         catalog_reads catalog_register consistency coordinates cross_site cross_site_all dns_explain events
         filter_bad filter_endpoints filter_instances filter_nodes hand_written hand_written_ours health_reads

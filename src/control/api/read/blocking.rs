@@ -14,7 +14,6 @@ use crate::api::Api;
 use crate::api::answer::{Index, json_bytes};
 use crate::api::fault::Fault;
 use crate::api::meter::count_read;
-use crate::api::read::wait_handle::Expected;
 use crate::api::request::cache_control::{CacheControl, CacheUse};
 use crate::api::request::call::{Call, Freshness, ReadOptions};
 
@@ -100,22 +99,14 @@ pub(in crate::api) async fn read_part(
         let changed = async {
             let mut seen = None;
             loop {
-                let looked_at = {
+                {
                     // Let go before the wait: a View keeps old state alive.
                     let view = api.services.reader.load();
                     if has_news(&view, block.index, &revision_of, scope, &body_of, &mut seen)? {
-                        if let Some(handle) = &block.wait_handle {
-                            handle.note_change(view.revision());
-                        }
                         return Ok(());
                     }
-                    view.revision()
-                };
-                let expected = Expected { consistency, seen };
-                match &block.wait_handle {
-                    Some(handle) => handle.changed(expected, looked_at, &mut waiter).await,
-                    None => waiter.changed().await,
                 }
+                waiter.changed().await;
             }
         };
         wait_for(api, block.wait, changed).await?;

@@ -2,8 +2,6 @@
 
 pub(in crate::api) mod blocking;
 
-pub mod wait_handle;
-
 pub(in crate::api) mod topics;
 
 pub(in crate::api) mod find;

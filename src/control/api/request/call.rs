@@ -19,7 +19,6 @@ use serde::Serialize;
 
 use crate::api::answer::to_bytes;
 use crate::api::fault::Fault;
-use crate::api::read::wait_handle::WaitHandle;
 use crate::api::relay::RelayingAgent;
 use crate::api::request::cache_control::CacheControl;
 use crate::api::request::filter::{Filter, Shape};
@@ -49,8 +48,6 @@ pub(in crate::api) struct Call {
     takes_unprintable: bool,
     /// Whether `?cached` counts.
     takes_cached: bool,
-    /// Lets an equal query wait in its place, where it may.
-    wait_handle: Option<Arc<WaitHandle>>,
     /// The View in which the caller's rights changed while this query waited, if they did.
     pub(in crate::api) rights_changed_in: Option<Revision>,
     /// The agent that passes the request on for its client, if one does.
@@ -83,8 +80,6 @@ pub(in crate::api) struct Block {
     pub index: Revision,
     /// At most so long.
     pub wait: Duration,
-    /// Lets an equal query wait in its place, where it may.
-    pub wait_handle: Option<Arc<WaitHandle>>,
     /// The View in which the caller's rights changed during the wait: the answer may be another one since then.
     pub rights_changed_in: Option<Revision>,
 }
@@ -103,9 +98,6 @@ impl Call {
             }
             decided => decided?,
         };
-        if let Some(handle) = &caller.wait_handle {
-            handle.note_authorizer(&acl);
-        }
         let rules = caller.rules(api);
         let accepted = head.headers.get(header::ACCEPT);
         Ok(Self {
@@ -118,7 +110,6 @@ impl Call {
             is_filtered: AtomicBool::new(false),
             takes_unprintable: rules.takes_unprintable,
             takes_cached: rules.takes_cached,
-            wait_handle: caller.wait_handle,
             rights_changed_in: None,
             agent: caller.agent,
             params,
@@ -339,16 +330,10 @@ impl Call {
         Ok((0 < index).then(|| Block {
             index: Revision(index),
             wait,
-            wait_handle: self.wait_handle(),
             rights_changed_in: self.rights_changed_in,
         }))
     }
 
-    /// Lets an equal query wait in its place; nothing where the answer depends on who asks, or when.
-    fn wait_handle(&self) -> Option<Arc<WaitHandle>> {
-        let is_own = self.params.has("near") || self.may_be_cached();
-        self.wait_handle.clone().filter(|_| !is_own)
-    }
 
     /// How long a blocking query waits at most, if it says so.
     fn wait(&self, options: &ApiOptions) -> Result<Option<Duration>, Fault> {

@@ -3,8 +3,7 @@
 //! hyper has two buffers of 8 KiB for each connection, and what it read of a head lives for as long as its request
 //! does. Blocking queries wait for minutes, thousands of them at a time, so that hyper's connection is let go while one
 //! waits, and only the stream is kept. A new one writes the answer: it reads a head that stands for the one that was
-//! read already. Where equal queries wait, one writes the answer to all clients ([`mod@coalesce`]), and there is no new
-//! one. Before the first request, and between two that wait, there is none either: thousands may ask at once.
+//! read already. Before the first request, and between two that wait, there is none either: thousands may ask at once.
 //!
 //! Invariants
 //! - Nothing is lost that hyper has not written: it is let go only when all of that has left.
@@ -13,8 +12,6 @@
 mod pause;
 
 mod waiting;
-
-mod coalesce;
 
 use std::convert::Infallible;
 use std::future::{Ready, poll_fn, ready};
@@ -40,7 +37,6 @@ use lictor_control::api::answer::holding::hold;
 use lictor_control::api::router::{Respond, Responding};
 use lictor_control::api::{Caller, Endless};
 
-pub(super) use crate::server::http::conversation::coalesce::SharedWaits;
 use crate::server::http::conversation::pause::{Pause, PauseReason};
 pub(in crate::server) use crate::server::http::conversation::waiting::without_wait;
 use crate::server::http::conversation::waiting::{Waiting, WaitingSlot, may_wait};
@@ -203,7 +199,7 @@ impl Service<Request<Incoming>> for Conversation {
             self.answer_later(request)
         } else {
             let arriving = |body| Body::new(IncomingBody { body, phase: Arc::clone(&self.phase) });
-            let caller = Caller { client: self.client, wait_handle: None, agent: None };
+            let caller = Caller { client: self.client, agent: None };
             self.api.respond(request.map(arriving), caller)
         };
         Either::Right(Served { responding, phase: Arc::clone(&self.phase) })

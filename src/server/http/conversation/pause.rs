@@ -1,17 +1,16 @@
 //! A connection that pauses → the same, when there is something to do for it.
 
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Mutex;
-use std::time::Duration;
+use std::task::{Context, Poll};
 
 use axum::http::{HeaderValue, header};
 use lictor_base::model::limits::HTTP_IDLE_TIMEOUT;
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 use tokio::time::timeout;
 
 use crate::server::http::conversation::Conversation;
-use crate::server::http::conversation::coalesce::Ending;
-use crate::server::http::conversation::coalesce::stream::poll_heard;
 use crate::server::http::conversation::waiting::Waiting;
 use crate::server::http::patience::Patient;
 use crate::server::http::{Hall, HttpStream};
@@ -37,52 +36,58 @@ impl<S: HttpStream> Pause<S> {
     /// Waits for what ends it; nothing where that is the connection's end.
     pub(super) async fn end(self, hall: &Hall) -> Option<(Patient<S>, Conversation)> {
         let Self { mut stream, mut conversation, mut ahead, reason } = self;
-        let mut answered = None;
-        if let PauseReason::Waits(mut waiting) = reason {
-            let ending;
-            (stream, ending) = waiting.query.end(stream, &mut ahead, hall).await?;
-            match ending {
-                Ending::Answered(mut response) => {
-                    if hall.stop.is_cancelled() {
-                        // hyper would say so, had it known of the request.
-                        let close = HeaderValue::from_static("close");
-                        response.headers_mut().insert(header::CONNECTION, close);
-                    }
-                    conversation.answer = Mutex::new(Some(response));
-                    ahead.splice(0..0, waiting.stand_in);
-                    stream.put_back(ahead);
-                    return Some((stream, conversation));
+        match reason {
+            PauseReason::Waits(Waiting { mut responding, stand_in }) => {
+                let answered = poll_fn(|context| match responding.as_mut().poll(context) {
+                    Poll::Ready(response) => Poll::Ready(Some(response)),
+                    Poll::Pending => match poll_heard(&mut stream, &mut ahead, context) {
+                        Poll::Ready(false) => Poll::Ready(None),
+                        Poll::Ready(true) | Poll::Pending => Poll::Pending,
+                    },
+                });
+                let mut response = answered.await?;
+                if hall.stop.is_cancelled() {
+                    // hyper would say so, had it known of the request.
+                    let close = HeaderValue::from_static("close");
+                    response.headers_mut().insert(header::CONNECTION, close);
                 }
-                Ending::Written(unwritten, others) => {
-                    conversation.phase.wait();
-                    drop(waiting);
-                    // The other tasks are not kept for as long as this client takes to read.
-                    answered = others.filter(|_| unwritten.is_empty());
-                    stream.write_all(&unwritten).await.ok()?;
+                conversation.answer = Mutex::new(Some(response));
+                ahead.splice(0..0, stand_in);
+            }
+            PauseReason::Idle => {
+                let heard = poll_fn(|context| poll_heard(&mut stream, &mut ahead, context));
+                let heard = hall.stop.run_until_cancelled(timeout(HTTP_IDLE_TIMEOUT, heard)).await;
+                if heard != Some(Ok(true)) {
+                    return None;
                 }
             }
-        }
-        let heard = async {
-            let mut heard = poll_fn(|context| poll_heard(&mut stream, &mut ahead, context));
-            if let Some(answered) = answered {
-                // Clients that read their answers need the processor first.
-                let heard = timeout(CLEANUP_DELAY, &mut heard).await;
-                drop(answered);
-                if let Ok(is_heard) = heard {
-                    return is_heard;
-                }
-            }
-            heard.await
-        };
-        let heard = timeout(HTTP_IDLE_TIMEOUT, heard);
-        let is_heard = hall.stop.run_until_cancelled(heard).await.is_some_and(|h| h == Ok(true));
-        if !is_heard {
-            return None;
         }
         stream.put_back(ahead);
         Some((stream, conversation))
     }
 }
 
-/// How long the tasks of answered queries sleep before they are woken to free what their wait needed.
-const CLEANUP_DELAY: Duration = Duration::from_millis(5);
+/// Waits until the client sends something, which is kept in `ahead`, or closes the connection; whether it sent something.
+/// Reads nothing where `ahead` holds something already.
+fn poll_heard<S: HttpStream>(
+    stream: &mut Patient<S>,
+    ahead: &mut Vec<u8>,
+    context: &mut Context<'_>,
+) -> Poll<bool> {
+    if !ahead.is_empty() {
+        return Poll::Ready(true);
+    }
+    // TLS took more of the last answer than has left.
+    if let Poll::Ready(Err(_)) = Pin::new(&mut *stream).poll_flush(context) {
+        return Poll::Ready(false);
+    }
+    let mut bytes = [0; HEARD_BYTES];
+    let mut heard = ReadBuf::new(&mut bytes);
+    Pin::new(stream).poll_read(context, &mut heard).map(|_| {
+        ahead.extend_from_slice(heard.filled());
+        !ahead.is_empty()
+    })
+}
+
+/// Bytes that are read at a time to find out whether a client sends something.
+const HEARD_BYTES: usize = 64;

@@ -1,4 +1,4 @@
-//! Request coalescing: what clients receive, and how often the server looks for a change.
+//! What clients receive whose connections are taken apart while their queries wait.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -8,12 +8,8 @@ use axum::{Extension, Router};
 use lictor_base::accept::Clients;
 use lictor_base::model::limits::HTTP_HEAD_BYTES_MAX;
 use lictor_base::model::number::Revision;
-use lictor_control::api::Rules;
-use lictor_control::api::read::wait_handle::{Expected, WaitHandle};
-use lictor_state::acl::Authorizer;
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
-use lictor_state::cluster::Consistency;
 use lictor_state::publish::{Publisher, Reader, publisher};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::task::JoinSet;
@@ -21,8 +17,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::server::http::CLIENT_METRICS;
-use crate::server::http::conversation::coalesce::group::{Participant, RequestDigest};
-use crate::server::http::conversation::coalesce::stream::SharedStream;
 use crate::server::http::tests::TestApi;
 
 /// A server with a number that clients wait for at `/watch`, as they do for a key.
@@ -93,7 +87,6 @@ impl Watched {
 
 /// Waits for the number to change, as the API does for a key.
 async fn watch(
-    Extension(handle): Extension<Arc<WaitHandle>>,
     Extension(reader): Extension<Reader>,
     Extension(sight): Extension<Arc<Sight>>,
 ) -> String {
@@ -104,13 +97,9 @@ async fn watch(
     };
     let before = look();
     let changed = async {
-        let expected = Expected { consistency: Consistency::Lease, seen: None };
-        let mut now = before;
-        while now == before {
-            handle.changed(expected, now, &mut waiter).await;
-            now = look();
+        while look() == before {
+            waiter.changed().await;
         }
-        handle.note_change(now);
     };
     let is_late = tokio::time::timeout(WAIT, changed).await.is_err();
     let padding = "x".repeat(sight.padding.load(Ordering::Relaxed));
@@ -133,75 +122,39 @@ async fn hear(client: &mut DuplexStream) -> String {
     String::from_utf8(answer).unwrap()
 }
 
-/// Clients of equal queries that get the number: all of them, and in the same bytes.
+/// Checks that each client gets an answer that ends with this text.
 async fn all_hear(clients: &mut [DuplexStream], expected: &str) {
-    let first = hear(&mut clients[0]).await;
-    assert!(first.starts_with("HTTP/1.1 200 OK\r\n") && first.ends_with(expected), "{first}");
-    for client in &mut clients[1..] {
-        assert_eq!(hear(client).await, first);
+    for client in clients {
+        let answer = hear(client).await;
+        assert!(
+            answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.ends_with(expected),
+            "{answer}"
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_looks_for_all_who_ask_the_same() {
-    let mut watched = Watched::new();
-    // More than are told at once.
-    let mut clients = watched.ask_all(600).await;
-    assert_eq!(watched.looks(), 600);
-    for round in 1..=3 {
-        // Once for whether there is news, once for the answer.
-        assert_eq!(watched.change().await, 2);
-        all_hear(&mut clients, &format!(" {round} news.")).await;
-        for client in &mut clients {
-            send(client, "").await;
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn one_that_is_alone_hears_the_same_words() {
-    let mut watched = Watched::new();
-    let mut alone = watched.ask("", 1_000).await;
-    watched.change().await;
-    let expected = hear(&mut alone).await;
-    watched.sight.number.store(0, Ordering::Relaxed);
-    let mut clients = watched.ask_all(3).await;
-    watched.change().await;
-    for client in &mut clients {
-        assert_eq!(undated(&hear(client).await), undated(&expected));
-    }
-}
-
-/// An answer without the time of its making.
-fn undated(answer: &str) -> String {
-    answer.lines().filter(|line| !line.starts_with("date: ")).collect()
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_next_one_looks_where_the_first_goes() {
+async fn query_of_a_closed_connection_ends() {
     let mut watched = Watched::new();
     let mut clients = watched.ask_all(10).await;
-    for gone in 1..=7 {
-        // The first of them is awake; that the last one goes changes nothing.
-        drop(clients.remove(0));
-        drop(clients.pop());
-        tokio::time::sleep(MOMENT).await;
-        if gone == 4 {
-            break;
-        }
-    }
+    clients.truncate(1);
+    tokio::time::sleep(MOMENT).await;
     assert_eq!(watched.change().await, 2);
     all_hear(&mut clients, " 1 news.").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_while_the_first_goes_is_not_lost() {
+async fn every_change_reaches_every_client() {
     let mut watched = Watched::new();
-    let mut clients = watched.ask_all(5).await;
-    drop(clients.remove(0));
-    // Its task has not found out yet.
-    watched.change().await;
-    all_hear(&mut clients, " 1 news.").await;
+    let mut clients = watched.ask_all(60).await;
+    for round in 1..=3 {
+        // Once for whether there is news, once for the answer.
+        assert_eq!(watched.change().await, 2 * clients.len());
+        all_hear(&mut clients, &format!(" {round} news.")).await;
+        for client in &mut clients {
+            send(client, "").await;
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -212,12 +165,12 @@ async fn each_waits_no_longer_than_its_own_time() {
     let mut later = watched.ask_all(2).await;
     tokio::time::sleep(WAIT / 2).await;
     assert!(hear(&mut first).await.ends_with(" 0 late."));
-    assert_eq!(watched.change().await, 2);
+    assert_eq!(watched.change().await, 4);
     all_hear(&mut later, " 1 news.").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_sleeps_hears_when_its_time_is_over() {
+async fn expired_wait_returns() {
     let mut watched = Watched::new();
     let mut clients = watched.ask_all(3).await;
     tokio::time::sleep(WAIT).await;
@@ -227,40 +180,8 @@ async fn who_sleeps_hears_when_its_time_is_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_head_is_another_question() {
-    let mut watched = Watched::new();
-    let mut clients = watched.ask_all(2).await;
-    for header in ["X-Consul-Token: a\r\n", "X-Consul-Token: b\r\n", "Accept: */*\r\n"] {
-        clients.push(watched.ask(header, 1_000).await);
-    }
-    // Four groups.
-    assert_eq!(watched.change().await, 8);
-    for client in &mut clients {
-        assert!(hear(client).await.ends_with(" 1 news."));
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn who_hangs_up_after_its_answer_waits_alone() {
-    let mut watched = Watched::new();
-    for (header, looks) in [
-        ("", 2),
-        ("Connection: Keep-Alive\r\n", 2),
-        ("Connection: close\r\n", 4),
-        ("Connection: keep-alive\r\nConnection: close\r\n", 4),
-    ] {
-        let mut clients = [watched.ask(header, 1_000).await, watched.ask(header, 1_000).await];
-        assert_eq!(watched.change().await, looks, "{header}");
-        for client in &mut clients {
-            assert!(hear(client).await.ends_with(" news."));
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn slow_readers_hear_all_of_it_and_delay_nobody() {
     let mut watched = Watched::new();
-    // The first one tells the others.
     let mut slow = [watched.ask("", 1_000).await, watched.ask("", 1_000).await];
     let mut quick = watched.ask_all(3).await;
     watched.sight.padding.store(10_000, Ordering::Relaxed);
@@ -268,7 +189,6 @@ async fn slow_readers_hear_all_of_it_and_delay_nobody() {
     watched.change().await;
     all_hear(&mut quick, " 1 news.").await;
     all_hear(&mut slow, " 1 news.").await;
-    // As much as is not told, since each has to have room for its own.
     for client in slow.iter_mut().chain(&mut quick) {
         send(client, "").await;
     }
@@ -279,7 +199,7 @@ async fn slow_readers_hear_all_of_it_and_delay_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_sent_ahead_is_answered_after_what_was_told() {
+async fn pipelined_requests_are_answered_in_order() {
     let mut watched = Watched::new();
     let mut clients = watched.ask_all(3).await;
     for client in &mut clients {
@@ -301,40 +221,7 @@ async fn what_is_sent_ahead_is_answered_after_what_was_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_query_accepts_only_an_answer_that_it_would_make_itself() {
-    let waits = Arc::<SharedWaits>::default();
-    let (_publisher, reader) = publisher();
-    let expected = Expected { consistency: Consistency::Lease, seen: Some(1) };
-    let request = Request::get("/watch?index=1").body(()).unwrap();
-    let rules = [Arc::new(Rules::default()), Arc::new(Rules::default())];
-    let acls = [Authorizer::allow_all(), Authorizer::deny_all()];
-    let (mut members, mut handles) = (Vec::new(), Vec::new());
-    // The first one finds something in View 6, by the first rules and for somebody who may see all.
-    for (looked_at, rule, acl) in [(5, 0, 0), (6, 0, 0), (7, 0, 0), (6, 1, 0), (6, 0, 1)] {
-        let handle = Arc::<WaitHandle>::default();
-        handle.note_rules(&rules[rule]);
-        handle.note_authorizer(&acls[acl]);
-        let mut waiter = reader.waiter(vec![Topic::Nodes]);
-        let changed = handle.changed(expected, Revision(looked_at), &mut waiter);
-        assert!(futures_util::poll!(std::pin::pin!(changed)).is_pending());
-        let (client, server) = tokio::io::duplex(1_000);
-        let stream = Arc::new(SharedStream::new(Patient::new(server, Arc::default())));
-        let participant = Participant { handle: Arc::clone(&handle), client: stream.clone() };
-        let digest = RequestDigest::of(&request).unwrap();
-        members.push((waits.join(digest, expected, participant), stream, client));
-        handles.push(handle);
-    }
-    handles[0].note_change(Revision(6));
-    let mut members = members.into_iter();
-    let others = members.next().unwrap().0.end_group();
-    drop(others.answer(&"answer".into(), &handles[0].found_change().unwrap()).await);
-    let is_answered = |stream: Arc<SharedStream<_>>| stream.take_back().unwrap().1.is_some();
-    let answered: Vec<bool> = members.map(|(_, stream, _)| is_answered(stream)).collect();
-    assert_eq!(answered, [true, false, false, false]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_stop_has_each_answer_for_itself() {
+async fn answer_during_a_stop_closes_the_connection() {
     let mut watched = Watched::new();
     let mut clients = watched.ask_all(3).await;
     watched.sight.number.fetch_add(1, Ordering::Relaxed);

@@ -9,10 +9,9 @@ use axum::body::Body;
 use axum::http::{Method, Request, Response, Uri, Version, header};
 use hyper::body::Incoming;
 use lictor_base::model::lock::lock;
-use lictor_control::api::router::Respond;
+use lictor_control::api::Caller;
+use lictor_control::api::router::{Respond, Responding};
 use percent_encoding::percent_decode_str;
-
-use crate::server::http::conversation::coalesce::BlockingQuery;
 
 /// The place of the one request of a connection that waits. Its connection polls it there; whoever takes it does so
 /// from then on.
@@ -25,7 +24,7 @@ pub(super) struct WaitingSlot {
 
 /// A request that has to wait.
 pub(super) struct Waiting {
-    pub(super) query: BlockingQuery,
+    pub(super) responding: Responding,
     /// A head that is answered as its own would be.
     pub(super) stand_in: Vec<u8>,
 }
@@ -43,7 +42,7 @@ impl WaitingSlot {
     pub(super) fn poll(&self, context: &mut Context<'_>) -> Poll<Response<Body>> {
         // Out of its place meanwhile, so that a panic leaves nothing behind.
         let Some(mut waiting) = self.take() else { return Poll::Pending };
-        let polled = waiting.query.poll(context);
+        let polled = waiting.responding.as_mut().poll(context);
         if polled.is_pending() {
             self.put(waiting);
         }
@@ -60,7 +59,8 @@ impl Waiting {
     /// Begins to answer a client's request.
     pub(super) fn new(api: &dyn Respond, client: IpAddr, request: Request<Incoming>) -> Self {
         let stand_in = stand_in(&request);
-        Self { query: BlockingQuery::new(api, client, request), stand_in }
+        let caller = Caller { client, agent: None };
+        Self { responding: api.respond(request.map(Body::new), caller), stand_in }
     }
 }
 
