@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use time::UtcDateTime;
 
 /// A moment, in milliseconds since 1970-01-01T00:00:00Z. Only the shells read clocks; everything else
 /// is handed one of these.
@@ -27,30 +28,15 @@ impl Now {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
 
-    /// Its date and its time of day, in UTC and whole seconds: `2026-11-23` and `16:12:50`.
+    /// Its date and its time of day, in UTC and whole seconds: `2026-11-23` and `16:12:50`. The year 9999 is the last.
     #[must_use]
     pub fn date_and_time(self) -> (String, String) {
-        let seconds = self.0 / 1_000;
-        let (year, month, day) = civil(seconds / 86_400);
-        let (hour, minute, second) = (seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60);
+        let seconds = i64::try_from(self.0 / 1_000).unwrap_or(i64::MAX);
+        let moment = UtcDateTime::from_unix_timestamp(seconds).unwrap_or(UtcDateTime::MAX);
+        let (year, month, day) = (moment.year(), u8::from(moment.month()), moment.day());
+        let (hour, minute, second) = moment.as_hms();
         (format!("{year:04}-{month:02}-{day:02}"), format!("{hour:02}:{minute:02}:{second:02}"))
     }
-}
-
-/// Year, month and day of a day counted from 1970-01-01, in the Gregorian calendar. Years are counted from
-/// March here, so that a leap day is a year's last.
-fn civil(days: u64) -> (u64, u64, u64) {
-    let days = days + DAYS_0000_03_01_TO_1970_01_01;
-    let era = days / DAYS_PER_ERA;
-    let day_of_era = days % DAYS_PER_ERA;
-    let leap_days = |day: u64| day / 1_460 + day / 146_096;
-    let year_of_era = (day_of_era + day_of_era / 36_524 - leap_days(day_of_era)) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    let year = era * 400 + year_of_era + u64::from(month <= 2);
-    (year, month, day)
 }
 
 /// Why a text is no duration.
@@ -193,12 +179,6 @@ fn write_decimal(
     let fraction = format!("{rest:0width$}");
     write!(out, "{whole}.{}{unit}", fraction.trim_end_matches('0'))
 }
-
-/// Days from the calendar's March 1 of year 0 to 1970-01-01.
-const DAYS_0000_03_01_TO_1970_01_01: u64 = 719_468;
-
-/// Days in 400 years.
-const DAYS_PER_ERA: u64 = 146_097;
 
 #[cfg(test)]
 mod tests;
