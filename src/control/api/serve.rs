@@ -133,7 +133,7 @@ fn answer(api: &Api, route: &Route, head: &Parts, caller: Caller, body: Body) ->
         let relayed = relay(way, relayed_head(&agent, caller.client, head), body);
         return Box::pin(relayed.map(IntoResponse::into_response));
     }
-    let tokens = &api.services.tokens;
+    let (route, tokens) = (route.path, &api.services.tokens);
     let is_blocking = tokens.are_enabled()
         && head.method == Method::GET
         && head.uri.query().is_some_and(|query| query.contains("index="));
@@ -142,20 +142,20 @@ fn answer(api: &Api, route: &Route, head: &Parts, caller: Caller, body: Body) ->
         let (api, head, handle) = (api.clone(), head.clone(), Arc::clone(handle));
         return Box::pin(async move {
             if is_blocking {
-                return answer_as_allowed(&api, &head, &handle, &caller).await;
+                return answer_as_allowed(&api, route, &head, &handle, &caller).await;
             }
-            match look_up_call(&api, &head, caller).await {
+            match look_up_call(&api, route, &head, caller).await {
                 Ok(call) => handle(api.clone(), call, body).await,
                 Err(fault) => fault.into_response(),
             }
         });
     }
-    match Call::new(api, head, caller.clone()) {
+    match Call::new(api, route, head, caller.clone()) {
         Ok(call) => handle(api.clone(), call, body),
         Err(Fault::Token(TokenFault::Unknown)) => {
             let (api, head, handle) = (api.clone(), head.clone(), Arc::clone(handle));
             Box::pin(async move {
-                match catch_up(&api, &head, caller).await {
+                match catch_up(&api, route, &head, caller).await {
                     Ok(call) => handle(api.clone(), call, body).await,
                     Err(fault) => fault.into_response(),
                 }
@@ -166,28 +166,38 @@ fn answer(api: &Api, route: &Route, head: &Parts, caller: Caller, body: Body) ->
 }
 
 /// Reads a call whose token nobody has, as far as this server knows. Another one may have stored it a moment ago.
-async fn catch_up(api: &Api, head: &Parts, caller: Caller) -> Result<Call, Fault> {
+async fn catch_up(
+    api: &Api,
+    route: &'static str,
+    head: &Parts,
+    caller: Caller,
+) -> Result<Call, Fault> {
     // Without a leader, what is known here is the answer.
     let _ = api.services.propose.barrier(Consistency::Lease).await;
-    Call::new(api, head, caller)
+    Call::new(api, route, head, caller)
 }
 
 /// Reads a call, once it is known what its token grants.
-async fn look_up_call(api: &Api, head: &Parts, caller: Caller) -> Result<Call, Fault> {
+async fn look_up_call(
+    api: &Api,
+    route: &'static str,
+    head: &Parts,
+    caller: Caller,
+) -> Result<Call, Fault> {
     if !needs_no_token(head.uri.path())
         && let Some(looked_up) = api.services.tokens.look_up(&principal_of(head))
     {
         match looked_up.await {
             // At a server, the news may be under way from another one.
             Err(TokenFault::Unknown) if api.options.is_server => {
-                let caught_up = catch_up(api, head, caller).await;
+                let caught_up = catch_up(api, route, head, caller).await;
                 return caught_up.map_err(|_| TokenFault::Unknown.into());
             }
             answered => answered?,
         }
     }
-    match Call::new(api, head, caller.clone()) {
-        Err(Fault::Token(TokenFault::Unknown)) => catch_up(api, head, caller).await,
+    match Call::new(api, route, head, caller.clone()) {
+        Err(Fault::Token(TokenFault::Unknown)) => catch_up(api, route, head, caller).await,
         read => read,
     }
 }
@@ -195,6 +205,7 @@ async fn look_up_call(api: &Api, head: &Parts, caller: Caller) -> Result<Call, F
 /// Answers a blocking query; at once, as soon as its token may do something else from then on.
 async fn answer_as_allowed(
     api: &Api,
+    route: &'static str,
     head: &Parts,
     handle: &Arc<Handle>,
     caller: &Caller,
@@ -205,7 +216,7 @@ async fn answer_as_allowed(
         // Before the token is looked at, so that no change is missed between the two.
         let mut acls = reader.waiter(vec![Topic::Acl]);
         let mut elsewhere = tokens.elsewhere_changed();
-        let mut call = match look_up_call(api, head, caller.clone()).await {
+        let mut call = match look_up_call(api, route, head, caller.clone()).await {
             Ok(call) => call,
             Err(fault) => return fault.into_response(),
         };

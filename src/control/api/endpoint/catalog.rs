@@ -26,19 +26,30 @@ use crate::api::request::call::{Call, check_datacenter};
 use crate::api::request::filter::Shape;
 use crate::api::request::select::{InstanceSelection, NodeSelection};
 use crate::api::request::vet::vet_catalog;
+use crate::api::router::{Routes, get, put};
+
+pub(in crate::api) fn routes() -> Routes {
+    Routes::default()
+        .route("/v1/catalog/register", put(register))
+        .route("/v1/catalog/deregister", put(deregister))
+        .route("/v1/catalog/datacenters", get(datacenters))
+        .route("/v1/catalog/nodes", get(nodes))
+        .route("/v1/catalog/services", get(services))
+        .route("/v1/catalog/service/", get(service))
+        .route("/v1/catalog/connect/", get(connect))
+        .route("/v1/catalog/gateway-services/", get(gateway_services))
+        .route("/v1/catalog/node/", get(node))
+        .route("/v1/catalog/node-services/", get(node_services))
+}
 
 /// Puts a node, a service and checks in place.
-pub(in crate::api) async fn register(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
+async fn register(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     let body = read_json(body).await?;
     propose(&api, &call, registration::register(&body)?, body).await
 }
 
 /// Takes a node, a service or a check away.
-pub(in crate::api) async fn deregister(
-    api: Api,
-    call: Call,
-    body: Body,
-) -> Result<Response, Fault> {
+async fn deregister(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     let body = read_json(body).await?;
     propose(&api, &call, registration::deregister(&body)?, body).await
 }
@@ -58,12 +69,12 @@ async fn propose(
 }
 
 /// The datacenters: this one, then the nearest.
-pub(in crate::api) async fn datacenters(api: Api, call: Call) -> Result<Response, Fault> {
+async fn datacenters(api: Api, call: Call) -> Result<Response, Fault> {
     let areas = api.datacenters();
     json(call.pretty, &areas.iter().map(|area| area.datacenter.folded()).collect::<Vec<_>>())
 }
 
-pub(in crate::api) async fn nodes(api: Api, call: Call) -> Result<Response, Fault> {
+async fn nodes(api: Api, call: Call) -> Result<Response, Fault> {
     let options = call.discovery_options(&api.options)?;
     let selection = NodeSelection::new(&call);
     let filter = call.filter(Shape::NODE)?;
@@ -86,7 +97,7 @@ pub(in crate::api) async fn nodes(api: Api, call: Call) -> Result<Response, Faul
 }
 
 /// All service names with the tags that any of their instances carries. A filter is about the instances.
-pub(in crate::api) async fn services(api: Api, call: Call) -> Result<Response, Fault> {
+async fn services(api: Api, call: Call) -> Result<Response, Fault> {
     let options = call.discovery_options(&api.options)?;
     let selection = NodeSelection::new(&call);
     let filter = call.filter(Shape::CATALOG_SERVICE)?;
@@ -120,10 +131,10 @@ pub(in crate::api) async fn services(api: Api, call: Call) -> Result<Response, F
 }
 
 /// The instances of a service, whatever their health.
-pub(in crate::api) async fn service(api: Api, call: Call) -> Result<Response, Fault> {
+async fn service(api: Api, call: Call) -> Result<Response, Fault> {
     let options = call.discovery_options(&api.options)?;
     let selection = InstanceSelection::new(&call);
-    let named = named_service(&call, "/v1/catalog/service/")?;
+    let named = named_service(&call)?;
     let filter = call.filter(Shape::CATALOG_SERVICE)?;
     let datacenter = api.options.datacenter.folded();
     let found = api.services.reader.load().service(&named.folded).cloned();
@@ -146,24 +157,23 @@ pub(in crate::api) async fn service(api: Api, call: Call) -> Result<Response, Fa
 }
 
 /// The mesh's instances of a service: none.
-pub(in crate::api) async fn connect(api: Api, call: Call) -> Result<Response, Fault> {
-    no_mesh(&api, &call, "/v1/catalog/connect/", Shape::CATALOG_SERVICE).await
+async fn connect(api: Api, call: Call) -> Result<Response, Fault> {
+    no_mesh(&api, &call, Shape::CATALOG_SERVICE).await
 }
 
 /// The services behind a gateway of the mesh: none.
-pub(in crate::api) async fn gateway_services(api: Api, call: Call) -> Result<Response, Fault> {
-    no_mesh(&api, &call, "/v1/catalog/gateway-services/", Shape::CATALOG_SERVICE).await
+async fn gateway_services(api: Api, call: Call) -> Result<Response, Fault> {
+    no_mesh(&api, &call, Shape::CATALOG_SERVICE).await
 }
 
 /// The empty list that stands where the mesh's instances of a service would.
 pub(in crate::api) async fn no_mesh(
     api: &Api,
     call: &Call,
-    prefix: &str,
     shape: Shape,
 ) -> Result<Response, Fault> {
     let options = call.discovery_options(&api.options)?;
-    let named = named_service(call, prefix)?;
+    let named = named_service(call)?;
     call.filter(shape)?;
     let subject = ReadTopics {
         topics: named.topics.clone(),
@@ -174,9 +184,9 @@ pub(in crate::api) async fn no_mesh(
 }
 
 /// A node and its services by id; `null` for an unknown one.
-pub(in crate::api) async fn node(api: Api, call: Call) -> Result<Response, Fault> {
+async fn node(api: Api, call: Call) -> Result<Response, Fault> {
     let datacenter = api.options.datacenter.folded();
-    node_with_services(&api, &call, "/v1/catalog/node/", |node| {
+    node_with_services(&api, &call, |node| {
         let shown = node.map(|(node, services)| NodeServicesJson::new(node, services, datacenter));
         call.body(&shown)
     })
@@ -184,23 +194,20 @@ pub(in crate::api) async fn node(api: Api, call: Call) -> Result<Response, Fault
 }
 
 /// A node and its services in a list.
-pub(in crate::api) async fn node_services(api: Api, call: Call) -> Result<Response, Fault> {
+async fn node_services(api: Api, call: Call) -> Result<Response, Fault> {
     let datacenter = api.options.datacenter.folded();
-    node_with_services(&api, &call, "/v1/catalog/node-services/", |node| {
-        call.body(&NodeServiceListJson::new(node, datacenter))
-    })
-    .await
+    node_with_services(&api, &call, |node| call.body(&NodeServiceListJson::new(node, datacenter)))
+        .await
 }
 
 /// Answers with a node and those of its services that stay.
 async fn node_with_services(
     api: &Api,
     call: &Call,
-    prefix: &str,
     body_of: impl Fn(Option<(&Node, Vec<ServiceJson<'_>>)>) -> Result<Vec<u8>, Fault>,
 ) -> Result<Response, Fault> {
     let options = call.discovery_options(&api.options)?;
-    let named = named_node(call, prefix, |text| node_name(api, text))?;
+    let named = named_node(call, |text| node_name(api, text))?;
     let filter = call.filter(Shape::SERVICE)?;
     let subject = ReadTopics {
         topics: named.topics.clone(),

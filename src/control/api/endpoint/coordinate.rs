@@ -58,7 +58,7 @@ async fn nodes(api: Api, call: Call) -> Result<Response, Fault> {
 
 /// Where one node is.
 async fn node(api: Api, call: Call) -> Result<Response, Fault> {
-    let text = call.under("/v1/coordinate/node/")?;
+    let text = call.rest()?;
     let options = call.read_options(&api.options)?;
     let Ok(name) = NodeName::new(&text) else { return Ok(not_found(HeaderMap::new())) };
     let topics = vec![Topic::NodeCoordinates(name.clone())];

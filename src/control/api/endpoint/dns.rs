@@ -12,11 +12,16 @@ use crate::api::fault::Fault;
 use crate::api::relay::ask_server;
 use crate::api::request::call::Call;
 use crate::api::request::guard::Permission as _;
+use crate::api::router::{Routes, get};
+
+pub(in crate::api) fn routes() -> Routes {
+    Routes::default().route("/v1/dns/explain", get(explain))
+}
 
 /// The five stations of a query for `?name=` and `?type=`, A unless stated. `?transport=` is udp or tcp, `?size=`
 /// the UDP size that the client offers, 0 for none and no EDNS, `?dnssec` that it
 /// wants DNSSEC records, and `?client=` the address that it asks from.
-pub(in crate::api) async fn explain(api: Api, call: Call) -> Result<Response, Fault> {
+async fn explain(api: Api, call: Call) -> Result<Response, Fault> {
     call.check_datacenter(&api.options)?;
     call.acl.agent_read(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
     let enquiry = enquiry(&call)?;

@@ -25,7 +25,7 @@ pub(in crate::api) fn routes() -> Routes {
 
 async fn fire(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     call.check_datacenter(&api.options)?;
-    let name = call.named("/v1/event/fire/", "Missing name")?;
+    let name = call.named("Missing name")?;
     call.acl.event_write(&name).or_lack("event:write", name.as_str())?;
     let stated = |key| call.params.first(key).unwrap_or_default();
     let audience = Audience::new(stated("node"), stated("service"), stated("tag"));

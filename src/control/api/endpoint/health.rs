@@ -17,11 +17,22 @@ use crate::api::read::near;
 use crate::api::request::call::Call;
 use crate::api::request::filter::Shape;
 use crate::api::request::select::{InstanceSelection, NodeSelection};
+use crate::api::router::{Routes, get};
+
+pub(in crate::api) fn routes() -> Routes {
+    Routes::default()
+        .route("/v1/health/node/", get(node))
+        .route("/v1/health/checks/", get(checks))
+        .route("/v1/health/service/", get(service))
+        .route("/v1/health/state/", get(state))
+        .route("/v1/health/connect/", get(connect))
+        .route("/v1/health/ingress/", get(ingress))
+}
 
 /// The checks of a node, those of its services included.
-pub(in crate::api) async fn node(api: Api, call: Call) -> Result<Response, Fault> {
+async fn node(api: Api, call: Call) -> Result<Response, Fault> {
     let options = call.discovery_options(&api.options)?;
-    let named = named_node(&call, "/v1/health/node/", |name| name)?;
+    let named = named_node(&call, |name| name)?;
     let filter = call.filter(Shape::CHECK)?;
     let subject = ReadTopics {
         topics: named.topics.clone(),
@@ -39,10 +50,10 @@ pub(in crate::api) async fn node(api: Api, call: Call) -> Result<Response, Fault
 }
 
 /// The checks of a service's instances, without those of their nodes.
-pub(in crate::api) async fn checks(api: Api, call: Call) -> Result<Response, Fault> {
+async fn checks(api: Api, call: Call) -> Result<Response, Fault> {
     let options = call.discovery_options(&api.options)?;
     let selection = NodeSelection::new(&call);
-    let named = named_service(&call, "/v1/health/checks/")?;
+    let named = named_service(&call)?;
     let filter = call.filter(Shape::CHECK)?;
     let subject = ReadTopics {
         topics: named.topics.clone(),
@@ -63,10 +74,10 @@ pub(in crate::api) async fn checks(api: Api, call: Call) -> Result<Response, Fau
 }
 
 /// The instances of a service with their node and checks.
-pub(in crate::api) async fn service(api: Api, call: Call) -> Result<Response, Fault> {
+async fn service(api: Api, call: Call) -> Result<Response, Fault> {
     let options = call.discovery_options(&api.options)?;
     let selection = InstanceSelection::with_health(&call)?;
-    let named = named_service(&call, "/v1/health/service/")?;
+    let named = named_service(&call)?;
     let filter = call.filter(Shape::INSTANCE)?;
     let datacenter = api.options.datacenter.folded();
     let found = api.services.reader.load().service(&named.folded).cloned();
@@ -88,9 +99,9 @@ pub(in crate::api) async fn service(api: Api, call: Call) -> Result<Response, Fa
 }
 
 /// All checks that say a word.
-pub(in crate::api) async fn state(api: Api, call: Call) -> Result<Response, Fault> {
+async fn state(api: Api, call: Call) -> Result<Response, Fault> {
     let options = call.discovery_options(&api.options)?;
-    let word = call.named("/v1/health/state/", "Missing check state")?;
+    let word = call.named("Missing check state")?;
     let selection = NodeSelection::new(&call);
     let filter = call.filter(Shape::CHECK)?;
     let subject = ReadTopics {
@@ -110,13 +121,13 @@ pub(in crate::api) async fn state(api: Api, call: Call) -> Result<Response, Faul
 }
 
 /// The mesh's instances of a service: none.
-pub(in crate::api) async fn connect(api: Api, call: Call) -> Result<Response, Fault> {
-    no_mesh(&api, &call, "/v1/health/connect/", Shape::INSTANCE).await
+async fn connect(api: Api, call: Call) -> Result<Response, Fault> {
+    no_mesh(&api, &call, Shape::INSTANCE).await
 }
 
 /// The instances behind an ingress gateway: none.
-pub(in crate::api) async fn ingress(api: Api, call: Call) -> Result<Response, Fault> {
-    no_mesh(&api, &call, "/v1/health/ingress/", Shape::INSTANCE).await
+async fn ingress(api: Api, call: Call) -> Result<Response, Fault> {
+    no_mesh(&api, &call, Shape::INSTANCE).await
 }
 
 /// The state that every check has.

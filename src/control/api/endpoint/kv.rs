@@ -24,10 +24,15 @@ use crate::api::request::body::read_value;
 use crate::api::request::call::{Call, ReadOptions};
 use crate::api::request::guard::Permission as _;
 use crate::api::request::params::parse_number;
+use crate::api::router::{self, Routes};
+
+pub(in crate::api) fn routes() -> Routes {
+    Routes::default().route("/v1/kv/", router::get(get).put(put).delete(delete))
+}
 
 /// One entry, the entries below a prefix (`recurse`), or their keys (`keys`).
-pub(in crate::api) async fn get(api: Api, call: Call) -> Result<Response, Fault> {
-    let path = call.bytes_under(PREFIX)?;
+async fn get(api: Api, call: Call) -> Result<Response, Fault> {
+    let path = call.rest_bytes()?;
     if call.params.has("keys") {
         return keys(&api, &call, call.read_options(&api.options)?, &path).await;
     }
@@ -129,8 +134,8 @@ fn up_to<'a>(key: &'a [u8], prefix_bytes: usize, separator: Option<&str>) -> &'a
 }
 
 /// Puts a value under a key.
-pub(in crate::api) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    let key = parse_key(&call.bytes_under(PREFIX)?)?;
+async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
+    let key = parse_key(&call.rest_bytes()?)?;
     call.acl.key_write(&key).or_lack("key:write", &key)?;
     call.check_datacenter(&api.options)?;
     refuse_together(&call, &["cas", "acquire", "release"])?;
@@ -153,10 +158,10 @@ pub(in crate::api) async fn put(api: Api, call: Call, body: Body) -> Result<Resp
 }
 
 /// Takes a key away, or all below a prefix (`recurse`).
-pub(in crate::api) async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
+async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
     call.check_datacenter(&api.options)?;
     refuse_together(&call, &["recurse", "cas"])?;
-    let path = call.bytes_under(PREFIX)?;
+    let path = call.rest_bytes()?;
     if call.params.has("recurse") {
         call.acl.key_write_prefix(&path).or_lack("key:write", &path)?;
         let prefix = KeyPrefix::new(path);
@@ -205,5 +210,3 @@ const TREE_AT_ONCE_BYTES_MAX: usize = 256 * 1024;
 
 /// And so is one of fewer entries.
 const TREE_AT_ONCE_ENTRIES_MAX: usize = 1024;
-
-const PREFIX: &str = "/v1/kv/";

@@ -68,7 +68,7 @@ async fn no_intention(_: Api, _: Call) -> Result<Response, Fault> {
 
 /// The configuration entries of a kind, or one of them.
 async fn entries(api: Api, call: Call) -> Result<Response, Fault> {
-    let path = call.under("/v1/config/")?;
+    let path = call.rest()?;
     match path.split_once('/') {
         None => answer_unchanging::<[u8; 0]>(&api, &call, &[]).await,
         Some((kind, name)) => {

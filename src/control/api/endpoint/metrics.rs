@@ -12,9 +12,14 @@ use crate::api::fault::Fault;
 use crate::api::json::Number;
 use crate::api::request::call::Call;
 use crate::api::request::guard::Permission as _;
+use crate::api::router::{Routes, get};
 use crate::api::{Api, Metric, MetricsSnapshot, MetricsSpan, Sample};
 
-pub(in crate::api) async fn metrics(api: Api, call: Call) -> Result<Response, Fault> {
+pub(in crate::api) fn routes() -> Routes {
+    Routes::default().route("/v1/agent/metrics", get(metrics))
+}
+
+async fn metrics(api: Api, call: Call) -> Result<Response, Fault> {
     call.acl.agent_read(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
     let program = &api.services.program;
     if call.params.first("format") == Some("prometheus") {

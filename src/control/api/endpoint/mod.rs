@@ -1,4 +1,4 @@
-//! Who answers where: a file for each family of paths. [`crate::api::routes`] lists the paths.
+//! Who answers where: a file for each family of paths. Its function `routes` lists them.
 
 pub(in crate::api) mod status;
 

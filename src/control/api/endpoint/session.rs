@@ -32,7 +32,7 @@ pub(in crate::api) fn routes() -> Routes {
         .route("/v1/session/list", get(list))
 }
 
-pub(in crate::api) async fn create(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
+async fn create(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     let body = read_json(body).await?;
     call.check_datacenter(&api.options)?;
     let id = SessionId::from_bits(Uuid::new_v4().as_u128());
@@ -44,8 +44,8 @@ pub(in crate::api) async fn create(api: Api, call: Call, body: Body) -> Result<R
 }
 
 /// Ends a session. One that is not there has ended already.
-pub(in crate::api) async fn destroy(api: Api, call: Call) -> Result<Response, Fault> {
-    let id = named_id(&call, "/v1/session/destroy/")?.1;
+async fn destroy(api: Api, call: Call) -> Result<Response, Fault> {
+    let id = named_id(&call)?.1;
     call.check_datacenter(&api.options)?;
     let Some(id) = id else { return json(call.pretty, &true) };
     if !call.acl.allows_all() {
@@ -58,8 +58,8 @@ pub(in crate::api) async fn destroy(api: Api, call: Call) -> Result<Response, Fa
 }
 
 /// Gives a session its whole TTL again.
-pub(in crate::api) async fn renew(api: Api, call: Call) -> Result<Response, Fault> {
-    let (text, id) = named_id(&call, "/v1/session/renew/")?;
+async fn renew(api: Api, call: Call) -> Result<Response, Fault> {
+    let (text, id) = named_id(&call)?;
     call.check_datacenter(&api.options)?;
     let unknown = || Fault::NotFound(format!("Session id '{text}' not found"));
     let id = id.ok_or_else(unknown)?;
@@ -74,8 +74,8 @@ pub(in crate::api) async fn renew(api: Api, call: Call) -> Result<Response, Faul
 }
 
 /// One session, in a list; an empty one for an unknown session.
-pub(in crate::api) async fn info(api: Api, call: Call) -> Result<Response, Fault> {
-    let (_, id) = named_id(&call, "/v1/session/info/")?;
+async fn info(api: Api, call: Call) -> Result<Response, Fault> {
+    let (_, id) = named_id(&call)?;
     let options = call.read_options(&api.options)?;
     let Some(id) = id else { return nobodys(&api, &call, options).await };
     let topics = vec![Topic::Session(id)];
@@ -84,8 +84,8 @@ pub(in crate::api) async fn info(api: Api, call: Call) -> Result<Response, Fault
 }
 
 /// The sessions of a node.
-pub(in crate::api) async fn node(api: Api, call: Call) -> Result<Response, Fault> {
-    let text = call.named("/v1/session/node/", "Missing node name")?;
+async fn node(api: Api, call: Call) -> Result<Response, Fault> {
+    let text = call.named("Missing node name")?;
     let options = call.read_options(&api.options)?;
     let Ok(node) = NodeName::new(&text) else {
         // A text that is no legal name is no node's.
@@ -97,7 +97,7 @@ pub(in crate::api) async fn node(api: Api, call: Call) -> Result<Response, Fault
     answer(&call, index, view.sessions_on(&node))
 }
 
-pub(in crate::api) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
+async fn list(api: Api, call: Call) -> Result<Response, Fault> {
     let options = call.read_options(&api.options)?;
     let revision = |view: &View| view.tables().sessions;
     let (view, index) = read(&api, options, vec![Topic::Sessions], revision).await?;
@@ -124,8 +124,8 @@ pub(in crate::api) fn session_id(text: &str) -> Result<SessionId, Fault> {
 }
 
 /// What the path names, and the id that it is; nothing where no session can have it.
-fn named_id(call: &Call, prefix: &str) -> Result<(String, Option<SessionId>), Fault> {
-    let text = call.named(prefix, "Missing session")?;
+fn named_id(call: &Call) -> Result<(String, Option<SessionId>), Fault> {
+    let text = call.named("Missing session")?;
     let id = parse_id(&text)?;
     Ok((text, id))
 }

@@ -6,16 +6,21 @@ use crate::api::Api;
 use crate::api::answer::json;
 use crate::api::fault::Fault;
 use crate::api::request::call::Call;
+use crate::api::router::{Routes, get};
+
+pub(in crate::api) fn routes() -> Routes {
+    Routes::default().route("/v1/status/leader", get(leader)).route("/v1/status/peers", get(peers))
+}
 
 /// The leader's RPC address; empty without a leader.
-pub(in crate::api) async fn leader(api: Api, call: Call) -> Result<Response, Fault> {
+async fn leader(api: Api, call: Call) -> Result<Response, Fault> {
     call.read_options(&api.options)?;
     let leader = api.services.propose.cluster().leader_address();
     json(call.pretty, &leader.map(|address| address.to_string()).unwrap_or_default())
 }
 
 /// The RPC addresses of all peers.
-pub(in crate::api) async fn peers(api: Api, call: Call) -> Result<Response, Fault> {
+async fn peers(api: Api, call: Call) -> Result<Response, Fault> {
     call.read_options(&api.options)?;
     let peers = api.services.propose.cluster().peers;
     json(call.pretty, &peers.iter().map(|peer| peer.address.to_string()).collect::<Vec<_>>())

@@ -18,9 +18,14 @@ use crate::api::read::blocking::read;
 use crate::api::request::body::read_transaction;
 use crate::api::request::call::{Call, ReadOptions};
 use crate::api::request::vet::vet_operations;
+use crate::api::router::{Routes, put};
+
+pub(in crate::api) fn routes() -> Routes {
+    Routes::default().route("/v1/txn", put(transact))
+}
 
 /// Does the operations of a body.
-pub(in crate::api) async fn transact(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
+async fn transact(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     let options = call.read_options(&api.options)?;
     let body = read_transaction(body, api.options.txn_bytes_max).await?;
     let mut failures = Vec::new();

@@ -42,7 +42,7 @@ async fn nodes(api: Api, call: Call) -> Result<Response, Fault> {
 
 /// One node, with its services and checks.
 async fn node(api: Api, call: Call) -> Result<Response, Fault> {
-    let named = named_node(&call, "/v1/internal/ui/node/", |name| name)?;
+    let named = named_node(&call, |name| name)?;
     let options = call.read_options(&api.options)?;
     let topics = named.topics.clone();
     let (view, index) =
@@ -81,16 +81,15 @@ async fn services(api: Api, call: Call) -> Result<Response, Fault> {
 
 /// What a service is connected with: nothing, without a mesh.
 async fn topology(_: Api, call: Call) -> Result<Response, Fault> {
-    let name = call.named("/v1/internal/ui/service-topology/", "Missing service name")?;
+    let name = call.named("Missing service name")?;
     permit(ServiceName::new(&name).is_ok_and(|name| call.acl.service_read(&name)))?;
     list(&call, &TopologyJson::default())
 }
 
 /// The services behind a gateway of the mesh: none.
 async fn gateway_services(api: Api, call: Call) -> Result<Response, Fault> {
-    let prefix = "/v1/internal/ui/gateway-services-nodes/";
-    call.named(prefix, "Missing gateway name")?;
-    no_mesh(&api, &call, prefix, Shape::CATALOG_SERVICE).await
+    call.named("Missing gateway name")?;
+    no_mesh(&api, &call, Shape::CATALOG_SERVICE).await
 }
 
 /// Answers with JSON that is made of nodes, services and checks. Consul does not say here how fresh it is.

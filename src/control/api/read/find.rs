@@ -18,25 +18,24 @@ pub(in crate::api) struct NamedTarget {
     pub topics: Vec<Topic>,
 }
 
-/// The service behind `prefix` in the path.
+/// The service that the path names.
 ///
 /// # Errors
 /// [`Fault`], where none is named.
-pub(in crate::api) fn named_service(call: &Call, prefix: &str) -> Result<NamedTarget, Fault> {
-    let (folded, topics) = service_topics(&call.named(prefix, "Missing service name")?);
+pub(in crate::api) fn named_service(call: &Call) -> Result<NamedTarget, Fault> {
+    let (folded, topics) = service_topics(&call.named("Missing service name")?);
     Ok(NamedTarget { folded, topics })
 }
 
-/// The node behind `prefix` in the path. `resolve` makes a name of what stands there.
+/// The node that the path names. `resolve` makes a name of what stands there.
 ///
 /// # Errors
 /// [`Fault`], where none is named.
 pub(in crate::api) fn named_node(
     call: &Call,
-    prefix: &str,
     resolve: impl FnOnce(String) -> String,
 ) -> Result<NamedTarget, Fault> {
-    let (folded, topics) = node_topics(&resolve(call.named(prefix, "Missing node name")?));
+    let (folded, topics) = node_topics(&resolve(call.named("Missing node name")?));
     Ok(NamedTarget { folded, topics })
 }
 

@@ -32,6 +32,8 @@ pub(in crate::api) struct Call {
     /// Where it comes from.
     pub client: IpAddr,
     path: Box<str>,
+    /// The path of the route that answers, with which `path` begins.
+    route: &'static str,
     /// Whether JSON is indented.
     pub pretty: bool,
     /// Whether plain text is liked better than anything else.
@@ -89,7 +91,12 @@ impl Call {
     ///
     /// # Errors
     /// [`Fault::Invalid`], where its query string cannot be decoded; [`Fault::Token`], where its token opens nothing.
-    pub(in crate::api) fn new(api: &Api, head: &Parts, caller: Caller) -> Result<Self, Fault> {
+    pub(in crate::api) fn new(
+        api: &Api,
+        route: &'static str,
+        head: &Parts,
+        caller: Caller,
+    ) -> Result<Self, Fault> {
         let params = Params::parse(head.uri.query().unwrap_or_default())?;
         let principal = principal_in(&params, &head.headers);
         let acl = match api.services.tokens.authorizer(&principal) {
@@ -112,6 +119,7 @@ impl Call {
             takes_cached: rules.takes_cached,
             rights_changed_in: None,
             agent: caller.agent,
+            route,
             params,
             principal,
             acl,
@@ -127,26 +135,26 @@ fn client_address(headers: &HeaderMap, connected: IpAddr) -> IpAddr {
 }
 
 impl Call {
-    /// What stands in the path behind `prefix`, decoded; may be empty and may hold slashes. A slash too many in front
+    /// What stands in the path behind the route, decoded; may be empty and may hold slashes. A slash too many in front
     /// of it is no part of it.
     ///
     /// # Errors
     /// [`Fault::Invalid`], where it cannot be decoded or holds control characters, which Consul refuses
     /// in paths too unless `disable_http_unprintable_char_filter` is set.
-    pub(in crate::api) fn under(&self, prefix: &str) -> Result<String, Fault> {
-        self.text(self.behind(prefix).trim_start_matches('/'))
+    pub(in crate::api) fn rest(&self) -> Result<String, Fault> {
+        self.text(self.behind_route().trim_start_matches('/'))
     }
 
-    /// As [`Call::under`], of any bytes.
+    /// As [`Call::rest`], of any bytes.
     ///
     /// # Errors
     /// [`Fault::Invalid`], where it cannot be decoded or holds control characters.
-    pub(in crate::api) fn bytes_under(&self, prefix: &str) -> Result<Vec<u8>, Fault> {
-        self.decode(self.behind(prefix))
+    pub(in crate::api) fn rest_bytes(&self) -> Result<Vec<u8>, Fault> {
+        self.decode(self.behind_route())
     }
 
-    fn behind(&self, prefix: &str) -> &str {
-        self.path.strip_prefix(prefix).unwrap_or_default()
+    fn behind_route(&self) -> &str {
+        self.path.strip_prefix(self.route).unwrap_or_default()
     }
 
     fn text(&self, piece: &str) -> Result<String, Fault> {
@@ -163,9 +171,9 @@ impl Call {
         Ok(bytes)
     }
 
-    /// A name, as [`Call::under`], refused with `missing` where none stands there.
-    pub(in crate::api) fn named(&self, prefix: &str, missing: &str) -> Result<String, Fault> {
-        let name = self.under(prefix)?;
+    /// A name, as [`Call::rest`], refused with `missing` where none stands there.
+    pub(in crate::api) fn named(&self, missing: &str) -> Result<String, Fault> {
+        let name = self.rest()?;
         if name.is_empty() { Err(Fault::Invalid(missing.to_owned())) } else { Ok(name) }
     }
 
@@ -327,13 +335,12 @@ impl Call {
         let index = if index.starts_with('+') { None } else { index.parse().ok() };
         let index = index.ok_or_else(|| Fault::Invalid("Invalid index".to_owned()))?;
         let wait = wait.min(options.wait_max);
-        Ok((0 < index).then(|| Block {
+        Ok((0 < index).then_some(Block {
             index: Revision(index),
             wait,
             rights_changed_in: self.rights_changed_in,
         }))
     }
-
 
     /// How long a blocking query waits at most, if it says so.
     fn wait(&self, options: &ApiOptions) -> Result<Option<Duration>, Fault> {

@@ -23,7 +23,7 @@ pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fa
         .map_err(|fault| Fault::Invalid(format!("Bad request: Request decode failed: {fault}")))?;
     let secret = Object::root(&value, "api.AgentToken")?.text("Token")?;
     let secret = (!secret.is_empty()).then(|| TokenSecret::new(secret));
-    let word = call.under("/v1/agent/token/")?;
+    let word = call.rest()?;
     let unknown = || Fault::NotFound(format!("Token {word:?} is unknown"));
     let token = OwnToken::from_word(&word).ok_or_else(unknown)?;
     // What it grants is known before the agent uses it.

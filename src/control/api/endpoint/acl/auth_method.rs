@@ -31,7 +31,7 @@ pub(super) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
 
 pub(super) async fn one(api: Api, call: Call) -> Result<Response, Fault> {
     let (view, index) = read_acl(&api, &call).await?;
-    match view.auth_method(&call.named(PREFIX, MISSING)?) {
+    match view.auth_method(&call.named(MISSING)?) {
         Some(method) => index.answer(&call, &AuthMethodJson::new(method, secrecy(&call))),
         None => Ok(not_found(HeaderMap::new())),
     }
@@ -44,7 +44,7 @@ pub(super) async fn create(api: Api, call: Call, body: Body) -> Result<Response,
 
 pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
-    let name = call.under(PREFIX)?;
+    let name = call.rest()?;
     let mut stated = read_auth_method(body).await?;
     if stated.name.is_empty() {
         stated.name.clone_from(&name);
@@ -58,7 +58,7 @@ pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fa
 
 pub(super) async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
-    let name = call.named(PREFIX, MISSING)?;
+    let name = call.named(MISSING)?;
     api.change(&call, Command::AuthMethodDelete(AuthMethodDelete { name })).await?;
     json(call.pretty, &true)
 }
@@ -110,7 +110,5 @@ async fn store(api: &Api, call: &Call, stated: StatedAuthMethod) -> Result<Respo
     let stored = stored.ok_or(Fault::Reject(Reject::AuthMethodUnknown(name)))?;
     json(call.pretty, &AuthMethodJson::new(stored, Secrecy::Shown))
 }
-
-const PREFIX: &str = "/v1/acl/auth-method/";
 
 const MISSING: &str = "Bad request: Missing auth method name";

@@ -35,7 +35,7 @@ pub(super) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
 
 pub(super) async fn one(api: Api, call: Call) -> Result<Response, Fault> {
     let (view, index) = read_acl(&api, &call).await?;
-    let id = parse_id("binding rule", &call.named(PREFIX, MISSING)?)?;
+    let id = parse_id("binding rule", &call.named(MISSING)?)?;
     match view.binding_rule(&id) {
         Some(rule) => index.answer(&call, &BindingRuleJson::new(rule)),
         None => Ok(not_found(HeaderMap::new())),
@@ -53,7 +53,7 @@ pub(super) async fn create(api: Api, call: Call, body: Body) -> Result<Response,
 
 pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
-    let path = call.under(PREFIX)?;
+    let path = call.rest()?;
     if path.is_empty() {
         return create(api, call, body).await;
     }
@@ -76,7 +76,7 @@ pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fa
 
 pub(super) async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
-    let id = parse_id("binding rule", &call.named(PREFIX, MISSING)?)?;
+    let id = parse_id("binding rule", &call.named(MISSING)?)?;
     api.change(&call, Command::BindingRuleDelete(AclDelete { id })).await?;
     json(call.pretty, &true)
 }
@@ -195,8 +195,6 @@ fn parse_selector(method_kind: &str, selector: &str) -> Result<Filter, FilterFau
     let shape = if method_kind == "kubernetes" { Shape::SERVICE_ACCOUNT } else { Shape::CLAIMS };
     if selector.trim().is_empty() { Ok(Filter::NONE) } else { Filter::parse(selector, shape) }
 }
-
-const PREFIX: &str = "/v1/acl/binding-rule/";
 
 const MISSING: &str = "Bad request: Missing binding rule ID";
 

@@ -42,7 +42,7 @@ pub(super) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
 /// A token, for who knows its secret.
 pub(super) async fn info(api: Api, call: Call) -> Result<Response, Fault> {
     check_enabled(&api)?;
-    let secret = call.named("/v1/acl/info/", MISSING)?;
+    let secret = call.named(MISSING)?;
     let options = call.read_options(&api.options)?;
     let (view, index) = read(&api, options, vec![Topic::Acl], |view| view.tables().acl).await?;
     let token = view.acl_token_of(SecretHash::of(&secret));
@@ -67,7 +67,7 @@ pub(super) async fn update(api: Api, call: Call, body: Body) -> Result<Response,
 
 pub(super) async fn clone(api: Api, call: Call) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
-    let before = find(&api, &call, "/v1/acl/clone/")?.ok_or(TokenFault::Unknown)?;
+    let before = find(&api, &call)?.ok_or(TokenFault::Unknown)?;
     let token = AclToken {
         accessor: new_id()?,
         secret: TokenSecret::new(new_id()?.as_str()),
@@ -78,7 +78,7 @@ pub(super) async fn clone(api: Api, call: Call) -> Result<Response, Fault> {
 
 pub(super) async fn destroy(api: Api, call: Call) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
-    if let Some(token) = find(&api, &call, "/v1/acl/destroy/")? {
+    if let Some(token) = find(&api, &call)? {
         if token.is_anonymous() {
             let text = "Delete operation not permitted on the anonymous token";
             return Err(Fault::Refused(text.to_owned()));
@@ -91,7 +91,7 @@ pub(super) async fn destroy(api: Api, call: Call) -> Result<Response, Fault> {
 
 /// The rules of a token, in today's language.
 pub(super) async fn translate(api: Api, call: Call) -> Result<Response, Fault> {
-    let accessor = call.named("/v1/acl/rules/translate/", "Bad request: Missing token ID")?;
+    let accessor = call.named("Bad request: Missing token ID")?;
     let (view, _) = read_acl(&api, &call).await?;
     let token = view.acl_token(&parse_id("token", &accessor)?).ok_or(TokenFault::Unknown)?;
     let legacy = token.legacy.as_ref().ok_or_else(|| {
@@ -101,8 +101,8 @@ pub(super) async fn translate(api: Api, call: Call) -> Result<Response, Fault> {
     Ok(text(axum::http::StatusCode::OK, &rules))
 }
 
-fn find(api: &Api, call: &Call, prefix: &str) -> Result<Option<Arc<AclToken>>, Fault> {
-    let secret = call.named(prefix, MISSING)?;
+fn find(api: &Api, call: &Call) -> Result<Option<Arc<AclToken>>, Fault> {
+    let secret = call.named(MISSING)?;
     Ok(api.services.reader.load().acl_token_of(SecretHash::of(&secret)))
 }
 

@@ -27,14 +27,14 @@ pub(super) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
 
 pub(super) async fn one(api: Api, call: Call) -> Result<Response, Fault> {
     let (view, index) = read_acl(&api, &call).await?;
-    let id = call.named(PREFIX, "Bad request: Missing policy ID")?;
+    let id = call.named("Bad request: Missing policy ID")?;
     let policy = view.acl_policy(&parse_id("policy", &id)?).ok_or_else(unknown)?;
     index.answer(&call, &PolicyJson::new(&policy))
 }
 
 pub(super) async fn named(api: Api, call: Call) -> Result<Response, Fault> {
     let (view, index) = read_acl(&api, &call).await?;
-    let name = call.named("/v1/acl/policy/name/", "Bad request: Missing policy Name")?;
+    let name = call.named("Bad request: Missing policy Name")?;
     let policy = view.acl_policy_named(&name).ok_or_else(unknown)?;
     index.answer(&call, &PolicyJson::new(&policy))
 }
@@ -53,7 +53,7 @@ pub(super) async fn create(api: Api, call: Call, body: Body) -> Result<Response,
 
 pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
-    let path = call.under(PREFIX)?;
+    let path = call.rest()?;
     if path.is_empty() {
         return create(api, call, body).await;
     }
@@ -72,7 +72,7 @@ pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fa
 
 pub(super) async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
-    let id = parse_id("policy", &call.named(PREFIX, "Bad request: Missing policy ID")?)?;
+    let id = parse_id("policy", &call.named("Bad request: Missing policy ID")?)?;
     if AclPolicy::global_management().id == id {
         let text = "Delete operation not permitted on the builtin global-management policy";
         return Err(Fault::Refused(text.to_owned()));
@@ -104,5 +104,3 @@ async fn store(
     let stored = api.services.reader.load().acl_policy(&id).ok_or_else(unknown)?;
     json(call.pretty, &PolicyJson::new(&stored))
 }
-
-const PREFIX: &str = "/v1/acl/policy/";

@@ -34,7 +34,7 @@ pub(super) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
 
 pub(super) async fn one(api: Api, call: Call) -> Result<Response, Fault> {
     let (view, index) = read_acl(&api, &call).await?;
-    let id = call.named(PREFIX, "Bad request: Missing role ID")?;
+    let id = call.named("Bad request: Missing role ID")?;
     match view.acl_role(&parse_id("role", &id)?) {
         Some(role) => index.answer(&call, &RoleJson::new(&view, role)),
         None => Ok(not_found(HeaderMap::new())),
@@ -43,7 +43,7 @@ pub(super) async fn one(api: Api, call: Call) -> Result<Response, Fault> {
 
 pub(super) async fn named(api: Api, call: Call) -> Result<Response, Fault> {
     let (view, index) = read_acl(&api, &call).await?;
-    let name = call.named("/v1/acl/role/name/", "Bad request: Missing role Name")?;
+    let name = call.named("Bad request: Missing role Name")?;
     match view.acl_role_named(&name) {
         Some(role) => index.answer(&call, &RoleJson::new(&view, role)),
         None => Ok(not_found(HeaderMap::new())),
@@ -59,7 +59,7 @@ pub(super) async fn create(api: Api, call: Call, body: Body) -> Result<Response,
 
 pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
-    let path = call.under(PREFIX)?;
+    let path = call.rest()?;
     if path.is_empty() {
         return create(api, call, body).await;
     }
@@ -74,7 +74,7 @@ pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fa
 
 pub(super) async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
-    let id = parse_id("role", &call.named(PREFIX, "Bad request: Missing role ID")?)?;
+    let id = parse_id("role", &call.named("Bad request: Missing role ID")?)?;
     api.change(&call, Command::AclRoleDelete(AclDelete { id })).await?;
     json(call.pretty, &true)
 }
@@ -103,5 +103,3 @@ async fn store(
     let stored = view.acl_role(&id).ok_or(TokenFault::Unknown)?;
     json(call.pretty, &RoleJson::new(&view, stored))
 }
-
-const PREFIX: &str = "/v1/acl/role/";

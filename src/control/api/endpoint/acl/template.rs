@@ -24,13 +24,13 @@ pub(super) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
 
 pub(super) async fn named(api: Api, call: Call) -> Result<Response, Fault> {
     permit_read(&api, &call)?;
-    json(call.pretty, &TemplateJson::new(find(&call, "/v1/acl/templated-policy/name/")?))
+    json(call.pretty, &TemplateJson::new(find(&call)?))
 }
 
 /// The policy that a template makes for a name.
 pub(super) async fn preview(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     permit_read(&api, &call)?;
-    let template = find(&call, "/v1/acl/templated-policy/preview/")?;
+    let template = find(&call)?;
     let name = read_variables(body).await?;
     let template = template.name().to_owned();
     let templated = vec![TemplatedPolicy { template, name, datacenters: Vec::new() }];
@@ -45,8 +45,8 @@ pub(super) async fn preview(api: Api, call: Call, body: Body) -> Result<Response
     json(call.pretty, &policies.first().map(PolicyJson::new))
 }
 
-fn find(call: &Call, prefix: &str) -> Result<PolicyTemplate, Fault> {
-    let name = call.named(prefix, "Bad request: Missing templated policy Name")?;
+fn find(call: &Call) -> Result<PolicyTemplate, Fault> {
+    let name = call.named("Bad request: Missing templated policy Name")?;
     let unknown = || Fault::Invalid(format!("Invalid templated policy Name: {name}"));
     PolicyTemplate::of(&name).ok_or_else(unknown)
 }

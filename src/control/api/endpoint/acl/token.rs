@@ -105,7 +105,7 @@ pub(super) async fn own(api: Api, call: Call) -> Result<Response, Fault> {
 
 pub(super) async fn one(api: Api, call: Call) -> Result<Response, Fault> {
     let (view, index) = read_acl(&api, &call).await?;
-    let accessor = call.named(PREFIX, MISSING)?;
+    let accessor = call.named(MISSING)?;
     let token = view.acl_token(&parse_id("token", &accessor)?).ok_or(TokenFault::Unknown)?;
     index.answer(&call, &TokenJson::new(&view, &token, secrecy(&call)))
 }
@@ -129,7 +129,7 @@ pub(super) async fn create(api: Api, call: Call, body: Body) -> Result<Response,
 /// Changes a token, or makes another one like it (`/clone`).
 pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
-    let path = call.under(PREFIX)?;
+    let path = call.rest()?;
     if path.is_empty() {
         return create(api, call, body).await;
     }
@@ -167,7 +167,7 @@ pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fa
 
 pub(super) async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
-    let id = parse_id("token", &call.named(PREFIX, MISSING)?)?;
+    let id = parse_id("token", &call.named(MISSING)?)?;
     if AclToken::anonymous().accessor == id {
         let text = "Delete operation not permitted on the anonymous token";
         return Err(Fault::Refused(text.to_owned()));
@@ -324,7 +324,5 @@ pub(super) fn show_stored(
 /// Whoever came first would get a token here that the operator knows nothing of.
 const BOOTSTRAP_THERE: &str =
     "Permission denied: create the first token in the primary datacenter, whose tokens count here";
-
-const PREFIX: &str = "/v1/acl/token/";
 
 const MISSING: &str = "Bad request: Missing token ID";

@@ -50,7 +50,7 @@ pub(in crate::api) async fn register(api: Api, call: Call, body: Body) -> Result
 
 /// States a check no more. One that is not there is gone already, as in Consul up to 1.10.
 pub(in crate::api) async fn deregister(api: Api, call: Call) -> Result<Response, Fault> {
-    let text = call.under("/v1/agent/check/deregister/")?;
+    let text = call.rest()?;
     if text.is_empty() {
         return Err(Fault::Refused("CheckID missing".to_owned()));
     }
@@ -64,22 +64,22 @@ pub(in crate::api) async fn deregister(api: Api, call: Call) -> Result<Response,
 
 /// Says that a TTL check passes.
 pub(in crate::api) async fn pass(api: Api, call: Call) -> Result<Response, Fault> {
-    note(&api, &call, "/v1/agent/check/pass/", Status::Passing).await
+    note(&api, &call, Status::Passing).await
 }
 
 /// Says that a TTL check warns.
 pub(in crate::api) async fn warn(api: Api, call: Call) -> Result<Response, Fault> {
-    note(&api, &call, "/v1/agent/check/warn/", Status::Warning).await
+    note(&api, &call, Status::Warning).await
 }
 
 /// Says that a TTL check is critical.
 pub(in crate::api) async fn fail(api: Api, call: Call) -> Result<Response, Fault> {
-    note(&api, &call, "/v1/agent/check/fail/", Status::Critical).await
+    note(&api, &call, Status::Critical).await
 }
 
 /// Says what a TTL check is, with an output of any length.
 pub(in crate::api) async fn update(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    let id = call.under("/v1/agent/check/update/")?;
+    let id = call.rest()?;
     let body = read_json(body).await?;
     let value = parse(&body)?;
     let root = Object::root(&value, "checkUpdate")?.only(&["Status", "Output"])?;
@@ -89,9 +89,9 @@ pub(in crate::api) async fn update(api: Api, call: Call, body: Body) -> Result<R
     speak(&api, &call, &id, status, root.text("Output")?).await
 }
 
-async fn note(api: &Api, call: &Call, prefix: &str, status: Status) -> Result<Response, Fault> {
+async fn note(api: &Api, call: &Call, status: Status) -> Result<Response, Fault> {
     let note = call.params.first("note").unwrap_or_default();
-    speak(api, call, &call.under(prefix)?, status, note).await
+    speak(api, call, &call.rest()?, status, note).await
 }
 
 async fn speak(

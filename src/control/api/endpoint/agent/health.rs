@@ -44,7 +44,7 @@ impl Verdict {
 
 /// The health of one service.
 pub(in crate::api) async fn by_id(api: Api, call: Call) -> Result<Response, Fault> {
-    let id = call.under("/v1/agent/health/service/id/")?;
+    let id = call.rest()?;
     if id.is_empty() {
         return Err(Fault::Refused("Bad request: Missing serviceID".to_owned()));
     }
@@ -63,7 +63,7 @@ pub(in crate::api) async fn by_id(api: Api, call: Call) -> Result<Response, Faul
 
 /// The health of all local services of a name: the worst of them decides.
 pub(in crate::api) async fn by_name(api: Api, call: Call) -> Result<Response, Fault> {
-    let name = call.under("/v1/agent/health/service/name/")?;
+    let name = call.rest()?;
     if name.is_empty() {
         return Err(Fault::Refused("Bad request: Missing service Name".to_owned()));
     }

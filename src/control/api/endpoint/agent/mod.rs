@@ -23,9 +23,38 @@ use crate::api::json::coordinate::CoordinateJson;
 use crate::api::request::call::{Call, parse_bool};
 use crate::api::request::filter::Shape;
 use crate::api::request::guard::Permission as _;
+use crate::api::router::{Routes, get, put};
+
+pub(in crate::api) fn routes() -> Routes {
+    Routes::default()
+        .route("/v1/agent/self", get(own))
+        .route("/v1/agent/members", get(members))
+        .route("/v1/agent/maintenance", put(maintenance))
+        .route("/v1/agent/reload", put(reload))
+        .route("/v1/agent/leave", put(leave))
+        .route("/v1/agent/host", get(host))
+        .route("/v1/agent/version", get(version))
+        .route("/v1/agent/monitor", get(monitor::monitor))
+        .route("/v1/agent/join/", put(join))
+        .route("/v1/agent/force-leave/", put(force_leave))
+        .route("/v1/agent/services", get(services::list))
+        .route("/v1/agent/service/register", put(services::register))
+        .route("/v1/agent/service/deregister/", put(services::deregister))
+        .route("/v1/agent/service/maintenance/", put(services::maintenance))
+        .route("/v1/agent/service/", get(services::one))
+        .route("/v1/agent/checks", get(checks::list))
+        .route("/v1/agent/check/register", put(checks::register))
+        .route("/v1/agent/check/deregister/", put(checks::deregister))
+        .route("/v1/agent/check/pass/", put(checks::pass))
+        .route("/v1/agent/check/warn/", put(checks::warn))
+        .route("/v1/agent/check/fail/", put(checks::fail))
+        .route("/v1/agent/check/update/", put(checks::update))
+        .route("/v1/agent/health/service/name/", get(health::by_name))
+        .route("/v1/agent/health/service/id/", get(health::by_id))
+}
 
 /// Who this agent is.
-pub(in crate::api) async fn own(api: Api, call: Call) -> Result<Response, Fault> {
+async fn own(api: Api, call: Call) -> Result<Response, Fault> {
     let options = &api.options;
     call.acl.agent_read(&options.node).or_lack("agent:read", options.node.as_str())?;
     let program = &api.services.program;
@@ -62,19 +91,19 @@ fn own_coordinate(view: &View, node: &NodeName) -> Coordinate {
 }
 
 /// Which machine this is.
-pub(in crate::api) async fn host(api: Api, call: Call) -> Result<Response, Fault> {
+async fn host(api: Api, call: Call) -> Result<Response, Fault> {
     call.acl.operator_read().or_lack("operator:read", "")?;
     json(call.pretty, &api.services.program.host())
 }
 
 /// Which version this is.
-pub(in crate::api) async fn version(api: Api, call: Call) -> Result<Response, Fault> {
+async fn version(api: Api, call: Call) -> Result<Response, Fault> {
     call.acl.agent_read(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
     json(call.pretty, &VersionJson::own())
 }
 
 /// Whom the gossip sees.
-pub(in crate::api) async fn members(api: Api, call: Call) -> Result<Response, Fault> {
+async fn members(api: Api, call: Call) -> Result<Response, Fault> {
     if call.params.stated("segment").is_some_and(|segment| segment != "_all") {
         let text = "Network segments are not supported in this version of lictor";
         return Err(Fault::Refused(text.to_owned()));
@@ -89,7 +118,7 @@ pub(in crate::api) async fn members(api: Api, call: Call) -> Result<Response, Fa
 }
 
 /// Takes the whole node out of the answers, or puts it back.
-pub(in crate::api) async fn maintenance(api: Api, call: Call) -> Result<Response, Fault> {
+async fn maintenance(api: Api, call: Call) -> Result<Response, Fault> {
     let reason = maintenance_reason(&call)?;
     call.acl.node_write(&api.options.node).or_lack("node:write", api.options.node.as_str())?;
     api.services.agent.set_node_maintenance(reason).await?;
@@ -97,22 +126,22 @@ pub(in crate::api) async fn maintenance(api: Api, call: Call) -> Result<Response
 }
 
 /// Reads the configuration again.
-pub(in crate::api) async fn reload(api: Api, call: Call) -> Result<Response, Fault> {
+async fn reload(api: Api, call: Call) -> Result<Response, Fault> {
     call.acl.agent_write(&api.options.node).or_lack("agent:write", api.options.node.as_str())?;
     api.services.program.reload().await.map_err(Fault::Refused)?;
     Ok(empty())
 }
 
-pub(in crate::api) async fn leave(api: Api, call: Call) -> Result<Response, Fault> {
+async fn leave(api: Api, call: Call) -> Result<Response, Fault> {
     call.acl.agent_write(&api.options.node).or_lack("agent:write", api.options.node.as_str())?;
     api.services.program.leave().await.map_err(Fault::Refused)?;
     Ok(empty())
 }
 
 /// Joins the pool of another agent.
-pub(in crate::api) async fn join(api: Api, call: Call) -> Result<Response, Fault> {
+async fn join(api: Api, call: Call) -> Result<Response, Fault> {
     call.acl.agent_write(&api.options.node).or_lack("agent:write", api.options.node.as_str())?;
-    let address = call.under("/v1/agent/join/")?;
+    let address = call.rest()?;
     let fault = |reason| Fault::Refused(format!("Failed to join {address}: {reason}"));
     let is_wan = call.params.has("wan");
     api.services.program.join(address.clone(), is_wan).await.map_err(fault)?;
@@ -120,9 +149,9 @@ pub(in crate::api) async fn join(api: Api, call: Call) -> Result<Response, Fault
 }
 
 /// Declares a failed member gone. One that is alive comes back at once, so nothing is done about it.
-pub(in crate::api) async fn force_leave(api: Api, call: Call) -> Result<Response, Fault> {
+async fn force_leave(api: Api, call: Call) -> Result<Response, Fault> {
     call.acl.operator_write().or_lack("operator:write", "")?;
-    let name = call.under("/v1/agent/force-leave/")?;
+    let name = call.rest()?;
     let program = &api.services.program;
     let mut members = program.members().into_iter().chain(program.servers());
     let member = members.find(|member| member.name.as_str() == name);

@@ -36,7 +36,7 @@ pub(in crate::api) async fn list(api: Api, call: Call) -> Result<Response, Fault
 
 /// One service, with a number that changes with its content. Who names the number in `hash` waits for another one.
 pub(in crate::api) async fn one(api: Api, call: Call) -> Result<Response, Fault> {
-    let text = call.under("/v1/agent/service/")?;
+    let text = call.rest()?;
     let block = call.hash_block(&api.options)?;
     let unknown = || Fault::NotFound(format!("unknown service ID: {text}"));
     let id = ServiceId::new(&text).map_err(|_| unknown())?;
@@ -93,7 +93,7 @@ pub(in crate::api) async fn register(api: Api, call: Call, body: Body) -> Result
 
 /// States a service no more. One that is not there is gone already, as in Consul up to 1.10.
 pub(in crate::api) async fn deregister(api: Api, call: Call) -> Result<Response, Fault> {
-    let text = call.under("/v1/agent/service/deregister/")?;
+    let text = call.rest()?;
     if text.is_empty() {
         return Err(Fault::Refused("ServiceID missing".to_owned()));
     }
@@ -107,7 +107,7 @@ pub(in crate::api) async fn deregister(api: Api, call: Call) -> Result<Response,
 
 /// Takes a service out of the answers, or puts it back.
 pub(in crate::api) async fn maintenance(api: Api, call: Call) -> Result<Response, Fault> {
-    let text = call.named("/v1/agent/service/maintenance/", "Missing service ID")?;
+    let text = call.named("Missing service ID")?;
     let reason = maintenance_reason(&call)?;
     let unknown = |_| Fault::Agent(AgentFault::UnknownService(text.clone()));
     let id = ServiceId::new(&text).map_err(unknown)?;

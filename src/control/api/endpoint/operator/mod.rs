@@ -15,6 +15,24 @@ use lictor_state::cluster::{Cluster, RaftPeer};
 
 use crate::api::Api;
 use crate::api::json::operator::ServerJson;
+use crate::api::router::{Routes, delete, get, post};
+
+pub(in crate::api) fn routes() -> Routes {
+    let (install, choose) = (keyring::install, keyring::choose);
+    let keyring = get(keyring::list).post(install).put(choose);
+    let keyring = keyring.delete(keyring::remove);
+    let autopilot = get(autopilot::settings).put(autopilot::set);
+    let transfer = raft::transfer_leader;
+    Routes::default()
+        .route("/v1/operator/raft/configuration", get(raft::configuration))
+        .route("/v1/operator/raft/peer", delete(raft::remove_peer))
+        .route("/v1/operator/raft/transfer-leader", post(transfer).put(transfer))
+        .route("/v1/operator/autopilot/configuration", autopilot)
+        .route("/v1/operator/autopilot/health", get(autopilot::health))
+        .route("/v1/operator/autopilot/state", get(autopilot::state))
+        .route("/v1/operator/usage", get(usage))
+        .route("/v1/operator/keyring", keyring)
+}
 
 /// The servers, in the order of the cluster's own list.
 pub(in crate::api) fn servers(api: &Api, cluster: &Cluster, view: &View) -> Vec<ServerJson> {

@@ -38,10 +38,10 @@ use crate::api::router::{Routes, get as on_get, refuse_method};
 pub(in crate::api) fn routes() -> Routes {
     Routes::default()
         .route("/v1/query", on_get(list).post(create))
-        .route(PREFIX, on_get(get).put(put).delete(delete))
+        .route("/v1/query/", on_get(get).put(put).delete(delete))
 }
 
-pub(in crate::api) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
+async fn list(api: Api, call: Call) -> Result<Response, Fault> {
     let options = call.read_options(&api.options)?;
     let revision = |view: &View| view.tables().prepared_queries;
     let (view, index) = read(&api, options, vec![Topic::PreparedQueries], revision).await?;
@@ -51,7 +51,7 @@ pub(in crate::api) async fn list(api: Api, call: Call) -> Result<Response, Fault
 }
 
 /// Stores a query under a new id.
-pub(in crate::api) async fn create(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
+async fn create(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     call.check_datacenter(&api.options)?;
     let stamp = Uuid::new_v4().to_string();
     let id = PreparedQueryId::new(&stamp).map_err(|fault| Fault::Bug(fault.to_string()))?;
@@ -68,8 +68,8 @@ pub(in crate::api) async fn create(api: Api, call: Call, body: Body) -> Result<R
 }
 
 /// One query, what comes of it (`/execute`), or what it means (`/explain`).
-pub(in crate::api) async fn get(api: Api, call: Call) -> Result<Response, Fault> {
-    let path = call.under(PREFIX)?;
+async fn get(api: Api, call: Call) -> Result<Response, Fault> {
+    let path = call.rest()?;
     match Verb::of(&path) {
         (name, Verb::Execute) => {
             let begun = Instant::now();
@@ -88,8 +88,8 @@ pub(in crate::api) async fn get(api: Api, call: Call) -> Result<Response, Fault>
 }
 
 /// Puts a query in the place of the one with the path's id.
-pub(in crate::api) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    let path = call.under(PREFIX)?;
+async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
+    let path = call.rest()?;
     let (id, verb) = Verb::of(&path);
     if verb == Verb::Execute && call.is_from_abroad() {
         return failover::execute_for(&api, &call, body).await;
@@ -114,8 +114,8 @@ pub(in crate::api) async fn put(api: Api, call: Call, body: Body) -> Result<Resp
 }
 
 /// Takes a query away.
-pub(in crate::api) async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
-    let path = call.under(PREFIX)?;
+async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
+    let path = call.rest()?;
     let (id, Verb::None) = Verb::of(&path) else { return Ok(only_read(&Method::DELETE)) };
     call.check_datacenter(&api.options)?;
     let id = PreparedQueryId::new(id).map_err(modified_id)?;
@@ -321,5 +321,3 @@ fn unreadable_id(fault: UuidFault) -> String {
 fn modified_id(fault: UuidFault) -> Fault {
     Fault::Refused(format!("Prepared Query lookup failed: {}", unreadable_id(fault)))
 }
-
-const PREFIX: &str = "/v1/query/";

@@ -13,8 +13,14 @@ use std::sync::Arc;
 use lictor_base::model::limits::SNAPSHOTS_MADE_MAX;
 use tokio::sync::Semaphore;
 
-pub(in crate::api) use self::restore::restore;
-pub(in crate::api) use self::save::save;
+use crate::api::router::{Routes, get};
+
+use self::restore::restore;
+use self::save::save;
+
+pub(in crate::api) fn routes() -> Routes {
+    Routes::default().route("/v1/snapshot", get(save).put(restore))
+}
 
 /// How many snapshots may be under way.
 #[derive(Clone)]
