@@ -1,5 +1,8 @@
+use std::collections::BTreeSet;
+
 use super::*;
 use crate::api::fixture::server;
+use crate::api::router::{RouteMatch, Router};
 
 /// Which endpoint answers at a path.
 fn check(path: &str, expected: &str) {
@@ -38,5 +41,26 @@ fn a_path_of_any_text_is_cut_where_others_are() {
         ("\u{1f980}\u{1f980}////", "\u{1f980}"),
     ] {
         assert_eq!(cut(path, 6), expected, "{path}");
+    }
+}
+
+impl Router {
+    /// The path of each route with each of its methods.
+    pub(in crate::api) fn endpoints(&self) -> BTreeSet<(&str, &str)> {
+        let mut all = BTreeSet::new();
+        for found in self.routes.0.values() {
+            if let RouteMatch::Route(route) = found {
+                all.extend(route.methods.0.iter().map(|(method, _)| (route.path, method.as_str())));
+            }
+        }
+        all
+    }
+
+    /// The path of the route that answers at a path.
+    pub(in crate::api) fn route_of(&self, path: &str) -> Option<&str> {
+        match self.find(path)? {
+            RouteMatch::Route(route) => Some(route.path),
+            RouteMatch::LacksSlash => None,
+        }
     }
 }
