@@ -11,11 +11,12 @@ use lictor_base::model::limits::KEY_SHOWN_CHARS_MAX;
 use lictor_base::model::time::DurationFault;
 
 use crate::check::{self, CheckContext};
-use crate::definition_keys::{CHECK, SERVICE};
 use crate::json;
+use crate::probe::CHECK;
 use crate::read::Notes;
 use crate::schema::{self, Author, Misfit, SchemaFlaw, Table};
 use crate::service;
+use crate::service::SERVICE;
 use crate::unicode::mend;
 use crate::value::{Kind, Value};
 

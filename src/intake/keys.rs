@@ -1,11 +1,12 @@
 //! The keys of a configuration: all that the documentation of Consul lists, from 0.7 to 1.22, and lictor's own.
 //!
 //! A key of another version must not keep an agent from starting, so that no key ever leaves these tables. Those of
-//! the objects in it stand in `stanza_keys`, `telemetry` and `definition_keys`; `tests/config/versions` lists which
+//! the objects in it stand in `stanza_keys`, `telemetry`, `service` and `probe`; `tests/config/versions` lists which
 //! version documents which, and what becomes of it here.
 
-use crate::definition_keys::{CHECK, SERVICE};
+use crate::probe::CHECK;
 use crate::schema::{Effect, KnownKey, Naming, Table, Type};
+use crate::service::SERVICE;
 use crate::stanza_keys::{
     ACL, ADDRESSES, ADVERTISE_ADDRS, AUTOPILOT, CACHE, DNS_CONFIG, GOSSIP, HTTP_CONFIG, LIMITS,
     PERFORMANCE, PORTS, RAFT_LOGSTORE, RPC, TLS, UI_CONFIG, UNIX_SOCKETS, WATCH,

@@ -42,8 +42,6 @@ mod keys;
 
 mod stanza_keys;
 
-mod definition_keys;
-
 mod sources;
 
 mod read;
@@ -103,6 +101,7 @@ pub use self::keys::takes_effect;
 pub use self::log::{LogLevel, LogPath, LogRotation, LogSettings};
 pub use self::mesh::{MeshFault, mesh};
 pub use self::network::private_ips;
+pub use self::probe::probe_to_json;
 pub use self::sources::{FlagSetting, Language, Sources};
 pub use self::unicode::mend;
 pub use self::zones::{LoadedZones, RefusedZone, load_zone, load_zones};

@@ -1,4 +1,4 @@
-//! Canonical Value → Probe: what a check does to find out.
+//! Canonical Value ⇄ Probe: the keys that state each kind of check, how they are read, and how they are written.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,10 +7,12 @@ use lictor_base::model::definition::{Probe, Timing, Tls};
 use lictor_base::model::limits::{CHECK_INTERVAL_MIN_MS, KEY_SHOWN_CHARS_MAX, UNIT_NAME_BYTES_MAX};
 use lictor_base::model::name::{NodeName, ServiceId};
 use lictor_base::model::time::GoDuration;
+use serde_json::{Value as Json, json};
 
 use crate::fault::Fault;
+use crate::keys::{idle, ignored, works};
 use crate::read::{self, Notes};
-use crate::schema::Author;
+use crate::schema::{Author, Naming, Table, Type};
 use crate::value::{Kind, Value};
 
 /// Reads what a check does. What is wrong is noted; `None` where it does nothing.
@@ -222,6 +224,118 @@ fn invalid(notes: &mut Notes, value: &Value, key: &str, text: &str, hint: &str) 
     let fault = Fault::at(read::place(value, key), text).hint(hint);
     notes.problem(fault, format!("Invalid check: {text}"));
 }
+
+/// The keys that state a probe in the body of a request, in Consul's spelling.
+#[must_use]
+pub fn probe_to_json(probe: &Probe) -> Json {
+    match probe {
+        Probe::Ttl { ttl } => json!({ "TTL": GoDuration(*ttl).to_string() }),
+        Probe::Http { url, method, header, body, tls_skip_verify, disable_redirects, timing } => {
+            timed(
+                json!({
+                    "HTTP": url,
+                    "Method": method,
+                    "Header": header,
+                    "Body": body,
+                    "TLSSkipVerify": tls_skip_verify,
+                    "DisableRedirects": disable_redirects,
+                }),
+                *timing,
+            )
+        }
+        // Only an agent makes these, and only for itself.
+        Probe::Maintenance => json!({}),
+        Probe::Tcp { address, timing } => timed(json!({ "TCP": address }), *timing),
+        Probe::Udp { address, timing } => timed(json!({ "UDP": address }), *timing),
+        Probe::Grpc { address, service, tls, timing } => {
+            let slash = if service.is_empty() { "" } else { "/" };
+            let target = format!("{address}{slash}{service}");
+            let body = json!({ "GRPC": target, "GRPCUseTLS": tls.is_some() });
+            timed(encrypted(body, tls.as_ref()), *timing)
+        }
+        Probe::H2Ping { address, tls, timing } => {
+            let body = json!({ "H2PING": address, "H2PingUseTLS": tls.is_some() });
+            timed(encrypted(body, tls.as_ref()), *timing)
+        }
+        Probe::Docker { container, args, timing } => {
+            timed(json!({ "DockerContainerID": container, "Args": args }), *timing)
+        }
+        Probe::OsService { name, timing } => timed(json!({ "OSService": name }), *timing),
+        Probe::Script { args, timing } => timed(json!({ "Args": args }), *timing),
+        Probe::Alias { node, service } => json!({
+            "AliasNode": node.as_ref().map(NodeName::as_str).unwrap_or_default(),
+            "AliasService": service.as_ref().map(ServiceId::as_str).unwrap_or_default(),
+        }),
+    }
+}
+
+fn encrypted(mut body: Json, tls: Option<&Tls>) -> Json {
+    if let (Json::Object(map), Some(tls)) = (&mut body, tls) {
+        map.insert("TLSSkipVerify".to_owned(), json!(tls.skip_verify));
+        // Stated only where it is: older agents do not know it.
+        if let Some(name) = &tls.server_name {
+            map.insert("TLSServerName".to_owned(), json!(name));
+        }
+    }
+    body
+}
+
+fn timed(mut body: Json, timing: Timing) -> Json {
+    if let Json::Object(map) = &mut body {
+        map.insert("Interval".to_owned(), json!(GoDuration(timing.interval).to_string()));
+        map.insert("Timeout".to_owned(), json!(GoDuration(timing.timeout).to_string()));
+    }
+    body
+}
+
+/// The keys of a check, in files and in HTTP bodies.
+pub(crate) static CHECK: Table = Table {
+    naming: Naming::Loose,
+    keys: &[
+        works("id", Type::Text),
+        works("check_id", Type::Text),
+        works("name", Type::Text),
+        works("notes", Type::Text),
+        works("service_id", Type::Text),
+        works("token", Type::Text),
+        works("status", Type::Text),
+        works("args", Type::Texts),
+        works("script_args", Type::Texts),
+        works("script", Type::Text),
+        works("shell", Type::Text),
+        works("http", Type::Text),
+        works("header", Type::MapOfTexts),
+        works("method", Type::Text),
+        works("body", Type::Text),
+        works("disable_redirects", Type::Bool),
+        works("tls_skip_verify", Type::Bool),
+        works("tls_server_name", Type::Text),
+        works("tcp", Type::Text),
+        idle("tcp_use_tls", Type::Bool),
+        works("udp", Type::Text),
+        works("ttl", Type::Duration),
+        works("interval", Type::Duration),
+        works("timeout", Type::Duration),
+        works("alias_node", Type::Text),
+        works("alias_service", Type::Text),
+        works("success_before_passing", Type::Integer),
+        works("failures_before_warning", Type::Integer),
+        works("failures_before_critical", Type::Integer),
+        works("output_max_size", Type::Integer),
+        works("deregister_critical_service_after", Type::Duration),
+        works("docker_container_id", Type::Text),
+        works("grpc", Type::Text),
+        works("grpc_use_tls", Type::Bool),
+        works("h2ping", Type::Text),
+        works("h2ping_use_tls", Type::Bool),
+        works("os_service", Type::Text),
+        ignored("namespace"),
+        ignored("partition"),
+        ignored("proxy_http"),
+        ignored("proxy_grpc"),
+        ignored("exposed_port"),
+    ],
+};
 
 /// The keys that name what a check does by the clock, in the order in which Consul looks at them.
 const TIMED_KEYS: [&str; 8] =

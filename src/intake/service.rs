@@ -15,10 +15,12 @@ use lictor_base::model::service::{TaggedAddress, TagsFault, parse_tags};
 
 use crate::check::{self, CheckContext};
 use crate::fault::Fault;
+use crate::keys::{ignored, works};
 use crate::mesh::to_json;
 use crate::network;
+use crate::probe::CHECK;
 use crate::read::{self, Notes};
-use crate::schema::Author;
+use crate::schema::{Author, Naming, Table, Type};
 use crate::value::{Kind, Value};
 
 /// Reads a service. What is wrong is noted; `None` where no definition can be made of it.
@@ -279,3 +281,51 @@ fn checks(
     }
     definitions
 }
+
+/// The keys of a service, in files and in HTTP bodies.
+pub(crate) static SERVICE: Table = Table {
+    naming: Naming::Loose,
+    keys: &[
+        works("id", Type::Text),
+        works("name", Type::Text),
+        works("tags", Type::Texts),
+        works("tag", Type::Text),
+        works("address", Type::Text),
+        works("tagged_addresses", Type::MapOfObjects(&TAGGED_ADDRESS)),
+        works("meta", Type::Map),
+        works("port", Type::Integer),
+        works("ports", Type::Objects(&PORT)),
+        works("check", Type::Object(&CHECK)),
+        works("checks", Type::Objects(&CHECK)),
+        works("token", Type::Text),
+        works("weights", Type::Object(&WEIGHTS)),
+        works("enable_tag_override", Type::Bool),
+        works("kind", Type::Text),
+        works("proxy", Type::Any),
+        works("connect", Type::Any),
+        ignored("proxy_destination"),
+        ignored("socket_path"),
+        ignored("namespace"),
+        ignored("partition"),
+        ignored("locality"),
+        ignored("peer_name"),
+    ],
+};
+
+/// One of several ports of a service.
+static PORT: Table = Table {
+    naming: Naming::Loose,
+    keys: &[works("name", Type::Text), works("port", Type::Integer), works("default", Type::Bool)],
+};
+
+/// An address of a service for one network.
+static TAGGED_ADDRESS: Table = Table {
+    naming: Naming::Loose,
+    keys: &[works("address", Type::Text), works("port", Type::Integer)],
+};
+
+/// Weights of a service by its health.
+static WEIGHTS: Table = Table {
+    naming: Naming::Loose,
+    keys: &[works("passing", Type::Integer), works("warning", Type::Integer)],
+};

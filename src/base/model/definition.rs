@@ -222,6 +222,12 @@ impl Probe {
         matches!(self, Self::Script { .. } | Self::Docker { .. })
     }
 
+    /// Whether a run starts a process on this machine.
+    #[must_use]
+    pub fn starts_process(&self) -> bool {
+        matches!(self, Self::Script { .. } | Self::OsService { .. })
+    }
+
     /// How long a client's report counts, for a check that clients report to.
     #[must_use]
     pub fn ttl(&self) -> Option<Duration> {

@@ -5,9 +5,10 @@ use std::path::Path;
 
 use fs_err as fs;
 
-use crate::definition_keys::{CHECK, SERVICE};
 use crate::keys::CONFIG;
+use crate::probe::CHECK;
 use crate::schema::{Effect, Table, Type};
+use crate::service::SERVICE;
 use crate::tests::show;
 use crate::{FlagSetting, Sources};
 

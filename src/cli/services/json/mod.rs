@@ -1,8 +1,9 @@
 //! A definition → the body of `/v1/agent/service/register`, in Consul's spelling.
 
-use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition, Timing, Tls};
-use lictor_base::model::name::{NodeName, ServiceId, Tag};
+use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
+use lictor_base::model::name::Tag;
 use lictor_base::model::time::GoDuration;
+use lictor_intake::probe_to_json;
 use serde_json::{Map, Value, json};
 
 /// A service with its checks.
@@ -59,7 +60,7 @@ fn check(check: &CheckDefinition) -> Value {
             check.deregister_after.map(|after| json!(GoDuration(after).to_string())),
         ),
     ];
-    let probe = probe(&check.probe);
+    let probe = probe_to_json(&check.probe);
     if let (Value::Object(body), Value::Object(probe)) = (&mut body, probe) {
         body.extend(probe);
         for (key, value) in stated {
@@ -67,67 +68,6 @@ fn check(check: &CheckDefinition) -> Value {
                 body.insert(key.to_owned(), value);
             }
         }
-    }
-    body
-}
-
-fn probe(probe: &Probe) -> Value {
-    match probe {
-        Probe::Ttl { ttl } => json!({ "TTL": GoDuration(*ttl).to_string() }),
-        Probe::Http { url, method, header, body, tls_skip_verify, disable_redirects, timing } => {
-            timed(
-                json!({
-                    "HTTP": url,
-                    "Method": method,
-                    "Header": header,
-                    "Body": body,
-                    "TLSSkipVerify": tls_skip_verify,
-                    "DisableRedirects": disable_redirects,
-                }),
-                *timing,
-            )
-        }
-        // Only an agent makes these, and only for itself.
-        Probe::Maintenance => json!({}),
-        Probe::Tcp { address, timing } => timed(json!({ "TCP": address }), *timing),
-        Probe::Udp { address, timing } => timed(json!({ "UDP": address }), *timing),
-        Probe::Grpc { address, service, tls, timing } => {
-            let slash = if service.is_empty() { "" } else { "/" };
-            let target = format!("{address}{slash}{service}");
-            let body = json!({ "GRPC": target, "GRPCUseTLS": tls.is_some() });
-            timed(encrypted(body, tls.as_ref()), *timing)
-        }
-        Probe::H2Ping { address, tls, timing } => {
-            let body = json!({ "H2PING": address, "H2PingUseTLS": tls.is_some() });
-            timed(encrypted(body, tls.as_ref()), *timing)
-        }
-        Probe::Docker { container, args, timing } => {
-            timed(json!({ "DockerContainerID": container, "Args": args }), *timing)
-        }
-        Probe::OsService { name, timing } => timed(json!({ "OSService": name }), *timing),
-        Probe::Script { args, timing } => timed(json!({ "Args": args }), *timing),
-        Probe::Alias { node, service } => json!({
-            "AliasNode": node.as_ref().map(NodeName::as_str).unwrap_or_default(),
-            "AliasService": service.as_ref().map(ServiceId::as_str).unwrap_or_default(),
-        }),
-    }
-}
-
-fn encrypted(mut body: Value, tls: Option<&Tls>) -> Value {
-    if let (Value::Object(map), Some(tls)) = (&mut body, tls) {
-        map.insert("TLSSkipVerify".to_owned(), json!(tls.skip_verify));
-        // Stated only where it is: older agents do not know it.
-        if let Some(name) = &tls.server_name {
-            map.insert("TLSServerName".to_owned(), json!(name));
-        }
-    }
-    body
-}
-
-fn timed(mut body: Value, timing: Timing) -> Value {
-    if let Value::Object(map) = &mut body {
-        map.insert("Interval".to_owned(), json!(GoDuration(timing.interval).to_string()));
-        map.insert("Timeout".to_owned(), json!(GoDuration(timing.timeout).to_string()));
     }
     body
 }

@@ -45,18 +45,7 @@ pub(in crate::agent) enum Lane {
 impl Lane {
     /// What runs of a probe take.
     pub(in crate::agent) fn of(probe: &Probe) -> Self {
-        match probe {
-            Probe::Script { .. } | Probe::OsService { .. } => Self::Script,
-            Probe::Http { .. }
-            | Probe::Tcp { .. }
-            | Probe::Udp { .. }
-            | Probe::Grpc { .. }
-            | Probe::H2Ping { .. }
-            | Probe::Docker { .. }
-            | Probe::Ttl { .. }
-            | Probe::Alias { .. }
-            | Probe::Maintenance => Self::Socket,
-        }
+        if probe.starts_process() { Self::Script } else { Self::Socket }
     }
 }
 
