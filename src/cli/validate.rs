@@ -56,7 +56,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
                 remarks.extend(loaded.disabled.iter().map(|fault| format!("warning: {fault}")));
                 let certificates = tls::examine(&loaded.config).map_err(tls::refused)?;
                 remarks.extend(certificates.iter().map(|text| format!("warning: {text}")));
-                zones_dir = zones_dir.or(loaded.config.zones_dir);
+                zones_dir = zones_dir.or(loaded.config.settings.zones_dir);
             }
             Err(fault) => faults.extend(fault.faults),
         }

@@ -23,12 +23,14 @@ use crate::encryption::GossipEncryption;
 use crate::http::{HttpAddress, HttpConfig, UnixSockets};
 use crate::join::JoinSettings;
 use crate::log::{LogLevel, LogSettings};
+use crate::settings::Settings;
 
 /// Everything that was configured, defaults filled in, typed and checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// `-dev`: a server of its own that keeps nothing on disk.
     pub dev: bool,
+    pub settings: Settings,
     /// Whether this agent is a server.
     pub server: bool,
     /// Whether this server makes itself leader of a new cluster.
@@ -60,8 +62,6 @@ pub struct Config {
     pub encryption: Option<GossipEncryption>,
     /// How connections are encrypted.
     pub tls: TlsConfig,
-    /// How long a write or a read waits for a leader (`performance.rpc_hold_timeout`).
-    pub leader_hold: Duration,
     /// How many times as long heartbeats and elections take at least (`performance.raft_multiplier`).
     pub raft_multiplier: u32,
     /// `dns_config`.
@@ -92,46 +92,23 @@ pub struct Config {
     pub forward: ForwardConfig,
     /// Which clients may ask DNS.
     pub dns_access: Access,
-    /// A folder of zone files.
-    pub zones_dir: Option<PathBuf>,
     /// What is logged, how and where to.
     pub log: LogSettings,
-    /// Where the process id is written.
-    pub pid_file: Option<PathBuf>,
-    /// Whether anybody may register script checks.
-    pub enable_script_checks: bool,
-    /// Whether files may define script checks.
-    pub enable_local_script_checks: bool,
-    /// How long a change of output alone may wait before the catalog is told.
-    pub check_update_interval: Duration,
     /// Kept check output, in bytes, at least 1.
     pub check_output_max_size: usize,
-    /// Whether checks keep no output.
-    pub discard_check_output: bool,
-    /// Whether the agent reads changed files again by itself (`auto_reload_config`).
-    pub auto_reload: bool,
     pub limits: Limits,
     /// Wait of a blocking query that does not set one.
     pub default_query_time: Duration,
     /// Longest wait of a blocking query.
     pub max_query_time: Duration,
-    /// For how long the leader may be silent while reads of the catalog that do not say how fresh they have to be are
-    /// answered from what is here; zero for asking the leader.
-    pub discovery_max_stale: Duration,
     /// Whether SIGTERM leaves the cluster: clients do, servers do not.
     pub leave_on_terminate: bool,
-    /// Whether nodes and instances of other datacenters are told with their `wan` addresses.
-    pub translate_wan_addrs: bool,
     /// Whether SIGINT ends without leaving: servers do, clients do not.
     pub skip_leave_on_interrupt: bool,
     /// Whether the web UI was asked for.
     pub ui: bool,
     /// Shortest session TTL.
     pub session_ttl_min: Duration,
-    /// Whether `exec` is refused.
-    pub disable_remote_exec: bool,
-    /// Whether nobody is told where this agent is in the network.
-    pub disable_coordinates: bool,
     /// For how long Prometheus is to find what is not counted any more. What was counted is never forgotten, so that
     /// only zero means something: that Prometheus is not answered.
     pub prometheus_retention_time: Option<Duration>,
@@ -205,6 +182,7 @@ impl Config {
         let datacenter = datacenter.expect("`dc1` is a name");
         Self {
             dev,
+            settings: Settings::read(None),
             server: dev,
             bootstrap: dev,
             bootstrap_expect: 0,
@@ -221,7 +199,6 @@ impl Config {
             join_wan: JoinSettings::default(),
             encryption: None,
             tls: TlsConfig::default(),
-            leader_hold: Duration::from_secs(7),
             raft_multiplier: 1,
             dns: DnsSettings::default(),
             acl: AclConfig::default(),
@@ -236,15 +213,8 @@ impl Config {
             ports: Ports::default(),
             dns_access: Access::default(),
             forward: ForwardConfig::default(),
-            zones_dir: None,
             log: LogSettings::of(if dev { LogLevel::Debug } else { LogLevel::Info }),
-            pid_file: None,
-            enable_script_checks: false,
-            enable_local_script_checks: false,
-            check_update_interval: Duration::from_secs(300),
             check_output_max_size: CHECK_OUTPUT_BYTES_MAX,
-            discard_check_output: false,
-            auto_reload: false,
             limits: Limits {
                 http_max_conns_per_client: 200,
                 rpc_max_conns_per_client: RPC_CONNECTIONS_PER_CLIENT_MAX,
@@ -253,15 +223,11 @@ impl Config {
             },
             default_query_time: Duration::from_millis(BLOCKING_WAIT_DEFAULT_MS),
             max_query_time: Duration::from_millis(BLOCKING_WAIT_MAX_MS),
-            discovery_max_stale: Duration::ZERO,
             leave_on_terminate: !dev,
-            translate_wan_addrs: false,
             skip_leave_on_interrupt: dev,
             ui: dev,
             session_ttl_min: SESSION_TTL_MIN,
             autopilot: Autopilot::default(),
-            disable_remote_exec: true,
-            disable_coordinates: false,
             prometheus_retention_time: None,
             metric_names: MetricNames::default(),
             services: Vec::new(),
@@ -278,7 +244,7 @@ impl Config {
             datacenter: self.datacenter.clone(),
             node: node.clone(),
             is_recursive: !self.forward.recursors.is_empty(),
-            translate_wan_addrs: self.translate_wan_addrs,
+            translate_wan_addrs: self.settings.translate_wan_addrs,
             access: self.dns_access.clone(),
             settings: self.dns.clone(),
         }

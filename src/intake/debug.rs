@@ -21,6 +21,7 @@ impl Config {
     #[must_use]
     pub fn debug_json(&self) -> Value {
         let parts = [
+            self.settings.to_json(),
             self.cluster_json(),
             self.join_json(),
             self.tls_json(),
@@ -73,7 +74,6 @@ impl Config {
             "NodeMeta": self.node_meta,
             "NodeName": self.node_name.as_ref().map(NodeName::as_str),
             "NonVotingServer": self.read_replica,
-            "RPCHoldTimeout": shown(self.leader_hold),
             "SerfPortLAN": port(self.ports.serf_lan),
             "SerfPortWAN": port(self.ports.serf_wan),
             "ServerMode": self.server,
@@ -162,17 +162,9 @@ impl Config {
             "ACLEnableTokenPersistence": self.acl.keeps_tokens,
             "ACLTokenTTL": shown(self.acl.token_ttl),
             "ACLsEnabled": self.acl.enabled,
-            "AutoReloadConfig": self.auto_reload,
             "CheckOutputMaxSize": self.check_output_max_size,
-            "DiscardCheckOutput": self.discard_check_output,
-            "CheckUpdateInterval": shown(self.check_update_interval),
             "ChecksCount": self.checks.len(),
             "DefaultQueryTime": shown(self.default_query_time),
-            "DiscoveryMaxStale": shown(self.discovery_max_stale),
-            "DisableCoordinates": self.disable_coordinates,
-            "DisableRemoteExec": self.disable_remote_exec,
-            "EnableLocalScriptChecks": self.enable_local_script_checks,
-            "EnableRemoteScriptChecks": self.enable_script_checks,
             "EnableUI": self.ui,
             "AllowWriteHTTPFrom": self.http.writers,
             "HTTPBlockEndpoints": self.http.blocked,
@@ -185,7 +177,6 @@ impl Config {
             "KVMaxValueSize": self.limits.kv_max_value_size,
             "TxnMaxReqLen": self.limits.txn_max_req_len,
             "LeaveOnTerm": self.leave_on_terminate,
-            "TranslateWANAddrs": self.translate_wan_addrs,
             "Logging": {
                 "LogFilePath": self.log.file.as_ref().map_or("", |file| &file.stated),
                 "LogJSON": self.log.json,
@@ -195,7 +186,6 @@ impl Config {
                 "LogRotateMaxFiles": self.log.rotation.files_max.unwrap_or(0),
             },
             "MaxQueryTime": shown(self.max_query_time),
-            "PidFile": path(self.pid_file.as_ref()),
             "ServicesCount": self.services.len(),
             "SessionTTLMin": shown(self.session_ttl_min),
             "SkipLeaveOnInt": self.skip_leave_on_interrupt,
@@ -203,7 +193,6 @@ impl Config {
             "UnixSocketGroup": number(self.unix_sockets.group, 10),
             "UnixSocketMode": number(self.unix_sockets.mode, 8),
             "UnixSocketUser": number(self.unix_sockets.user, 10),
-            "ZonesDir": path(self.zones_dir.as_ref()),
         })
     }
 

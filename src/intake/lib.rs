@@ -38,6 +38,8 @@ mod repeats;
 
 mod schema;
 
+mod settings;
+
 mod keys;
 
 mod stanza_keys;
@@ -102,6 +104,7 @@ pub use self::log::{LogLevel, LogPath, LogRotation, LogSettings};
 pub use self::mesh::{MeshFault, mesh};
 pub use self::network::private_ips;
 pub use self::probe::probe_to_json;
+pub use self::settings::Settings;
 pub use self::sources::{FlagSetting, Language, Sources};
 pub use self::unicode::mend;
 pub use self::zones::{LoadedZones, RefusedZone, load_zone, load_zones};

@@ -1,18 +1,11 @@
-//! The keys of the objects that a configuration holds, each object a table.
+//! The keys of the objects that a configuration holds, each object a table; `settings/rows.rs` adds its keys to them.
 
 use crate::keys::{idle, ignored, works};
 use crate::schema::{Naming, Table, Type};
 
 pub(crate) static ADDRESSES: Table = Table {
     naming: Naming::AnyCase,
-    keys: &[
-        works("dns", Type::Text),
-        works("http", Type::Text),
-        works("https", Type::Text),
-        idle("grpc", Type::Text),
-        idle("rpc", Type::Text),
-        ignored("grpc_tls"),
-    ],
+    keys: &[idle("grpc", Type::Text), idle("rpc", Type::Text), ignored("grpc_tls")],
 };
 
 pub(crate) static ADVERTISE_ADDRS: Table = Table {
@@ -23,13 +16,7 @@ pub(crate) static ADVERTISE_ADDRS: Table = Table {
 pub(crate) static PORTS: Table = Table {
     naming: Naming::AnyCase,
     keys: &[
-        works("dns", Type::Integer),
-        works("http", Type::Integer),
-        works("https", Type::Integer),
         idle("grpc", Type::Integer),
-        works("server", Type::Integer),
-        works("serf_lan", Type::Integer),
-        works("serf_wan", Type::Integer),
         idle("rpc", Type::Integer),
         ignored("grpc_tls"),
         ignored("sidecar_min_port"),
@@ -41,18 +28,11 @@ pub(crate) static PORTS: Table = Table {
     ],
 };
 
-pub(crate) static UNIX_SOCKETS: Table = Table {
-    naming: Naming::AnyCase,
-    keys: &[works("user", Type::Text), works("group", Type::Text), works("mode", Type::Text)],
-};
-
 pub(crate) static PERFORMANCE: Table = Table {
     naming: Naming::AnyCase,
     keys: &[
-        works("raft_multiplier", Type::Integer),
         // A leaving server finishes what it was asked, and others take the rest.
         ignored("leave_drain_time"),
-        works("rpc_hold_timeout", Type::Duration),
         ignored("enable_xds_load_balancing"),
         ignored("grpc_keepalive_interval"),
         ignored("grpc_keepalive_timeout"),
@@ -90,64 +70,18 @@ pub(crate) static CACHE: Table = Table {
     keys: &[idle("entry_fetch_max_burst", Type::Integer), idle("entry_fetch_rate", Type::Number)],
 };
 
-pub(crate) static AUTOPILOT: Table = Table {
-    naming: Naming::AnyCase,
-    keys: &[
-        works("cleanup_dead_servers", Type::Bool),
-        works("last_contact_threshold", Type::Duration),
-        works("max_trailing_logs", Type::Integer),
-        works("min_quorum", Type::Integer),
-        works("server_stabilization_time", Type::Duration),
-        works("disable_upgrade_migration", Type::Bool),
-        works("redundancy_zone_tag", Type::Text),
-        works("upgrade_version_tag", Type::Text),
-    ],
-};
-
 pub(crate) static DNS_CONFIG: Table = Table {
     naming: Naming::AnyCase,
     keys: &[
-        works("node_ttl", Type::Duration),
-        works("service_ttl", Type::Map),
-        works("only_passing", Type::Bool),
-        works("udp_answer_limit", Type::Integer),
-        works("max_udp_size", Type::Integer),
-        works("a_record_limit", Type::Integer),
-        works("enable_truncate", Type::Bool),
-        works("disable_compression", Type::Bool),
-        works("enable_additional_node_meta_txt", Type::Bool),
-        works("soa", Type::Object(&SOA)),
-        works("allow_stale", Type::Bool),
-        works("max_stale", Type::Duration),
-        works("allow_clients", Type::Texts),
-        works("deny_clients", Type::Texts),
-        works("enable_identity", Type::Bool),
-        works("recursor_timeout", Type::Duration),
-        works("recursor_strategy", Type::Text),
         idle("use_cache", Type::Bool),
         idle("cache_max_age", Type::Duration),
         ignored("prefer_namespace"),
     ],
 };
 
-static SOA: Table = Table {
-    naming: Naming::AnyCase,
-    keys: &[
-        works("refresh", Type::Integer),
-        works("retry", Type::Integer),
-        works("expire", Type::Integer),
-        works("min_ttl", Type::Integer),
-    ],
-};
-
 pub(crate) static HTTP_CONFIG: Table = Table {
     naming: Naming::AnyCase,
     keys: &[
-        works("block_endpoints", Type::Texts),
-        works("response_headers", Type::Map),
-        works("allow_write_http_from", Type::Texts),
-        works("use_cache", Type::Bool),
-        works("max_header_bytes", Type::Integer),
         // Texts, since zero and less mean "no limit" to Consul.
         idle("read_timeout", Type::Text),
         idle("read_header_timeout", Type::Text),
@@ -173,14 +107,10 @@ pub(crate) static UI_CONFIG: Table = Table {
 pub(crate) static LIMITS: Table = Table {
     naming: Naming::AnyCase,
     keys: &[
-        works("http_max_conns_per_client", Type::Integer),
-        works("kv_max_value_size", Type::Integer),
         idle("https_handshake_timeout", Type::Duration),
         idle("rpc_handshake_timeout", Type::Duration),
         idle("rpc_rate", Type::Number),
         idle("rpc_max_burst", Type::Integer),
-        works("rpc_max_conns_per_client", Type::Integer),
-        works("txn_max_req_len", Type::Integer),
         idle("rpc_client_timeout", Type::Duration),
         idle("request_limits", Type::Object(&REQUEST_LIMITS)),
     ],
@@ -250,34 +180,43 @@ pub(crate) static WATCH: Table = Table {
 pub(crate) static ACL: Table = Table {
     naming: Naming::AnyCase,
     keys: &[
-        works("enabled", Type::Bool),
-        works("default_policy", Type::Text),
-        works("down_policy", Type::Text),
         idle("policy_ttl", Type::Duration),
-        works("token_ttl", Type::Duration),
         idle("role_ttl", Type::Duration),
-        works("enable_token_persistence", Type::Bool),
-        works("enable_key_list_policy", Type::Bool),
         idle("enable_token_replication", Type::Bool),
         idle("disabled_ttl", Type::Duration),
-        works("dns_reads_all", Type::Bool),
         ignored("msp_disable_bootstrap"),
         works("tokens", Type::Object(&ACL_TOKENS)),
     ],
 };
 
-static ACL_TOKENS: Table = Table {
+static ACL_TOKENS: Table =
+    Table { naming: Naming::AnyCase, keys: &[ignored("managed_service_provider")] };
+
+pub(crate) static TELEMETRY: Table = Table {
     naming: Naming::AnyCase,
     keys: &[
-        works("master", Type::Text),
-        works("initial_management", Type::Text),
-        works("agent", Type::Text),
-        works("default", Type::Text),
-        works("agent_master", Type::Text),
-        works("agent_recovery", Type::Text),
-        works("replication", Type::Text),
-        works("config_file_service_registration", Type::Text),
-        works("dns", Type::Text),
-        ignored("managed_service_provider"),
+        idle("circonus_api_app", Type::Text),
+        idle("circonus_api_token", Type::Text),
+        idle("circonus_api_url", Type::Text),
+        idle("circonus_broker_id", Type::Text),
+        idle("circonus_broker_select_tag", Type::Text),
+        idle("circonus_check_display_name", Type::Text),
+        idle("circonus_check_force_metric_activation", Type::Text),
+        idle("circonus_check_id", Type::Text),
+        idle("circonus_check_instance_id", Type::Text),
+        idle("circonus_check_search_tag", Type::Text),
+        idle("circonus_check_tags", Type::Text),
+        idle("circonus_submission_interval", Type::Text),
+        idle("circonus_submission_url", Type::Text),
+        idle("certificate", Type::Any),
+        idle("disable_compat_1.9", Type::Bool),
+        ignored("disable_per_tenancy_usage_metrics"),
+        idle("dogstatsd_addr", Type::Text),
+        idle("dogstatsd_tags", Type::Texts),
+        idle("enable_host_metrics", Type::Bool),
+        idle("retry_failed_connection", Type::Bool),
+        idle("statsd_address", Type::Text),
+        idle("statsite_address", Type::Text),
+        idle("statsite_prefix", Type::Text),
     ],
 };

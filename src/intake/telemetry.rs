@@ -1,4 +1,4 @@
-//! Canonical Value → what `telemetry` says, and its keys.
+//! Canonical Value → what `telemetry` says.
 
 use std::time::Duration;
 
@@ -6,9 +6,7 @@ use lictor_base::model::metric_names::MetricNames;
 use lictor_base::model::time::parse_duration;
 
 use crate::build::{note, set};
-use crate::keys::{idle, ignored, works};
 use crate::read::{self, Notes};
-use crate::schema::{Naming, Table, Type};
 use crate::value::Value;
 
 /// For how long Prometheus is to find what is not counted any more; zero where it is to find nothing, and nothing
@@ -56,39 +54,3 @@ const FILTER: &str = "prefix_filter";
 
 /// Whether and for how long Prometheus is answered.
 const RETENTION: &str = "prometheus_retention_time";
-
-/// The keys of `telemetry`.
-pub(crate) static TELEMETRY: Table = Table {
-    naming: Naming::AnyCase,
-    keys: &[
-        // A text, since a negative duration means something here.
-        works(RETENTION, Type::Text),
-        idle("circonus_api_app", Type::Text),
-        idle("circonus_api_token", Type::Text),
-        idle("circonus_api_url", Type::Text),
-        idle("circonus_broker_id", Type::Text),
-        idle("circonus_broker_select_tag", Type::Text),
-        idle("circonus_check_display_name", Type::Text),
-        idle("circonus_check_force_metric_activation", Type::Text),
-        idle("circonus_check_id", Type::Text),
-        idle("circonus_check_instance_id", Type::Text),
-        idle("circonus_check_search_tag", Type::Text),
-        idle("circonus_check_tags", Type::Text),
-        idle("circonus_submission_interval", Type::Text),
-        idle("circonus_submission_url", Type::Text),
-        idle("certificate", Type::Any),
-        idle("disable_compat_1.9", Type::Bool),
-        works("disable_hostname", Type::Bool),
-        ignored("disable_per_tenancy_usage_metrics"),
-        idle("dogstatsd_addr", Type::Text),
-        idle("dogstatsd_tags", Type::Texts),
-        idle("enable_host_metrics", Type::Bool),
-        works("filter_default", Type::Bool),
-        works("metrics_prefix", Type::Text),
-        works(FILTER, Type::Texts),
-        idle("retry_failed_connection", Type::Bool),
-        idle("statsd_address", Type::Text),
-        idle("statsite_address", Type::Text),
-        idle("statsite_prefix", Type::Text),
-    ],
-};

@@ -135,7 +135,7 @@ impl CatalogAccess {
             held.clone(),
             identity.node.clone(),
             move || known.load().to_vec(),
-            config.leader_hold,
+            config.settings.leader_hold,
         );
         let writer = tokens.clone();
         let servers = servers.writing_as(move |principal| writer.writer(principal));
@@ -197,7 +197,7 @@ impl CatalogAccess {
         Some(Arc::new(ServerRelay::new(
             Tcp(self.tls.clone()),
             route,
-            config.leader_hold,
+            config.settings.leader_hold,
             stop.clone(),
         )))
     }

@@ -114,7 +114,8 @@ pub fn run(sources: &Sources) -> Result<ExitCode, ServerFault> {
         runtime.block_on(async {
             let mut signals = AgentSignals::take().map_err(ServerFault::Runtime)?;
             // Before anybody hears that the agent is ready, and changes a file.
-            let file_watch = loaded.config.auto_reload.then(|| FileWatch::new(sources.clone()));
+            let file_watch =
+                loaded.config.settings.auto_reload.then(|| FileWatch::new(sources.clone()));
             let running = tokio::select! {
                 // Whoever signals while a long log is read back does not want to wait. Nothing is lost by it:
                 // a start changes nothing that a kill at the same moment would not leave behind as well.

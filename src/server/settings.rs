@@ -62,7 +62,7 @@ pub(in crate::server) fn raft_options(
         transport: Arc::clone(&calls.transport),
         address: calls.own,
         bootstrap: config.bootstrap || config.bootstrap_expect == 1,
-        leader_hold: config.leader_hold,
+        leader_hold: config.settings.leader_hold,
         pace_min: config.raft_multiplier,
         clock: clock::now,
     }
@@ -75,11 +75,12 @@ pub(in crate::server) fn agent_options(
     checks_running: ChecksRunning,
     seed: u64,
 ) -> AgentOptions {
-    let scripts = match (config.enable_script_checks, config.enable_local_script_checks) {
-        (true, _) => ScriptPolicy::Everywhere,
-        (false, true) => ScriptPolicy::LocalFiles,
-        (false, false) => ScriptPolicy::Never,
-    };
+    let scripts =
+        match (config.settings.enable_script_checks, config.settings.enable_local_script_checks) {
+            (true, _) => ScriptPolicy::Everywhere,
+            (false, true) => ScriptPolicy::LocalFiles,
+            (false, false) => ScriptPolicy::Never,
+        };
     AgentOptions {
         node: identity.node.clone(),
         machine: machine(config, identity),
@@ -88,10 +89,10 @@ pub(in crate::server) fn agent_options(
         scripts,
         docker_host: std::env::var("DOCKER_HOST").unwrap_or_default(),
         check_output_bytes_max: config.check_output_max_size,
-        discard_check_output: config.discard_check_output,
-        check_update_interval: config.check_update_interval,
+        discard_check_output: config.settings.discard_check_output,
+        check_update_interval: config.settings.check_update_interval,
         checks_running,
-        runs_remote_jobs: !config.disable_remote_exec,
+        runs_remote_jobs: !config.settings.disable_remote_exec,
         seed,
     }
 }
@@ -203,7 +204,7 @@ pub(in crate::server) fn api_options(config: &Config, identity: &Identity) -> Ap
         datacenter: config.datacenter.clone(),
         is_server: config.server,
         pretty: config.dev,
-        translate_wan_addrs: config.translate_wan_addrs,
+        translate_wan_addrs: config.settings.translate_wan_addrs,
         kv_value_bytes_max: config.limits.kv_max_value_size,
         // A transaction has room for the largest value, whatever its own limit says.
         txn_bytes_max: config.limits.txn_max_req_len.max(config.limits.kv_max_value_size),
@@ -211,8 +212,8 @@ pub(in crate::server) fn api_options(config: &Config, identity: &Identity) -> Ap
         wait_max: config.max_query_time,
         session_ttl_min: config.session_ttl_min,
         primary_datacenter: config.primary_datacenter().cloned(),
-        discovery_stale_max: Some(config.discovery_max_stale).filter(|age| !age.is_zero()),
-        tells_coordinate: !config.disable_coordinates,
+        discovery_stale_max: Some(config.settings.discovery_max_stale).filter(|age| !age.is_zero()),
+        tells_coordinate: !config.settings.disable_coordinates,
         answers_prometheus: config.prometheus_retention_time != Some(Duration::ZERO),
     }
 }

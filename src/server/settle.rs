@@ -31,7 +31,7 @@ pub(in crate::server) async fn settle(
         let topics =
             vec![Topic::Node(node.clone()), Topic::NodeCoordinates(node.clone()), Topic::Acl];
         let mut changed = reader.waiter(topics);
-        let tells_coordinates = config.server && !config.disable_coordinates;
+        let tells_coordinates = config.server && !config.settings.disable_coordinates;
         let first_token = config.acl.tokens.initial_management.as_ref();
         let first_token = first_token.filter(|_| config.server && config.acl.enabled);
         let first_token = first_token.map(|secret| SecretHash::of(secret.as_str()));

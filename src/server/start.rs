@@ -71,7 +71,7 @@ async fn start_parts(
 ) -> Result<Running, ServerFault> {
     let files = OpenFiles::claim();
     let metrics = Metrics::install(config.metric_names.clone());
-    let pid_file = config.pid_file.as_deref().map(PidFile::write).transpose()?;
+    let pid_file = config.settings.pid_file.as_deref().map(PidFile::write).transpose()?;
     let mut rng = generator();
     let calls = ServerCalls::new(identity.advertised, &sockets.cluster, tls.clone());
     let (stops, seed) = (Stops::default(), rng.u64(..));
@@ -183,7 +183,7 @@ pub(in crate::server) fn spawn_catalog_tasks(
     tasks: &mut JoinSet<()>,
 ) {
     let CatalogAccess { reader, propose, keeper, .. } = catalog.clone();
-    if !config.disable_coordinates {
+    if !config.settings.disable_coordinates {
         let place = NetworkPosition {
             node: node.clone(),
             members: members.clone(),

@@ -334,7 +334,7 @@ pub(super) fn make_folder() -> TempDir {
 pub(super) fn agent_config(node: NodeName, id: String) -> Config {
     let mut config = Config::new(false);
     (config.node_name, config.node_id) = (Some(node), Some(id));
-    config.disable_coordinates = true;
+    config.settings.disable_coordinates = true;
     config.ports.serf_wan = None;
     config
 }

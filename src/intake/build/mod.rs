@@ -26,13 +26,14 @@ use crate::log;
 use crate::network;
 use crate::read::{self, Notes};
 use crate::service;
+use crate::settings::Settings;
 use crate::telemetry;
 use crate::tls;
 use crate::value::Value;
 
 /// Reads a merged document. What is wrong is noted.
 pub(crate) fn config(notes: &mut Notes, dev: bool, root: &Value) -> Config {
-    let mut config = Config::new(dev);
+    let mut config = Config { settings: Settings::read(Some(root)), ..Config::new(dev) };
     identity(notes, root, &mut config);
     network::read(notes, root, &mut config);
     config.dns = dns::settings(notes, root);
@@ -114,32 +115,21 @@ fn datacenter(notes: &mut Notes, root: &Value, config: &mut Config) {
 
 fn behaviour(notes: &mut Notes, root: &Value, config: &mut Config) {
     config.data_dir = path(root, "data_dir");
-    config.zones_dir = path(root, "zones_dir");
-    config.pid_file = path(root, "pid_file");
     log::settings(notes, root, &mut config.log);
     // Servers stay members when they are stopped, for they come back; Consul's defaults.
     config.leave_on_terminate = !config.server;
     config.skip_leave_on_interrupt = config.server;
     set(&mut config.leave_on_terminate, read::flag(root, "leave_on_terminate"));
-    set(&mut config.translate_wan_addrs, read::flag(root, "translate_wan_addrs"));
     set(&mut config.skip_leave_on_interrupt, read::flag(root, "skip_leave_on_interrupt"));
-    set(&mut config.enable_script_checks, read::flag(root, "enable_script_checks"));
-    set(&mut config.enable_local_script_checks, read::flag(root, "enable_local_script_checks"));
-    set(&mut config.disable_coordinates, read::flag(root, "disable_coordinates"));
-    set(&mut config.disable_remote_exec, read::flag(root, "disable_remote_exec"));
-    set(&mut config.discard_check_output, read::flag(root, "discard_check_output"));
-    set(&mut config.auto_reload, read::flag(root, "auto_reload_config"));
     set(&mut config.ui, read::flag(root, "ui"));
     let ui_config = root.entry("ui_config").and_then(|ui| read::flag(ui, "enabled"));
     set(&mut config.ui, ui_config);
 }
 
 fn bounds(notes: &mut Notes, root: &Value, config: &mut Config) {
-    set(&mut config.check_update_interval, read::duration(root, "check_update_interval"));
     set(&mut config.session_ttl_min, positive(notes, root, "session_ttl_min"));
     set(&mut config.default_query_time, positive(notes, root, "default_query_time"));
     set(&mut config.max_query_time, positive(notes, root, "max_query_time"));
-    set(&mut config.discovery_max_stale, read::duration(root, "discovery_max_stale"));
     let size = read::bounded(notes, root, "check_output_max_size", 1..=CHECK_OUTPUT_SETTING_MAX);
     set(&mut config.check_output_max_size, size.and_then(|size| usize::try_from(size).ok()));
     let Some(limits) = root.entry("limits") else { return };
@@ -193,7 +183,8 @@ fn definitions(notes: &mut Notes, root: &Value, config: &mut Config) {
 
 /// Notes a check that runs a program where none may run. The file alone is right: a flag of the agent may allow it.
 fn may_run(notes: &mut Notes, config: &Config, check: &CheckDefinition, place: &Place) {
-    let is_allowed = config.enable_script_checks || config.enable_local_script_checks;
+    let is_allowed =
+        config.settings.enable_script_checks || config.settings.enable_local_script_checks;
     if is_allowed || !check.probe.is_program() {
         return;
     }
@@ -280,19 +271,18 @@ fn servers(notes: &mut Notes, root: &Value, config: &mut Config) {
         // Waiting for one server is not waiting.
         config.bootstrap = true;
     }
-    if let Some(performance) = root.entry("performance") {
-        set(&mut config.leader_hold, read::duration(performance, "rpc_hold_timeout"));
-        if let Some(stated) = read::integer(performance, "raft_multiplier") {
-            let used = stated.clamp(1, RAFT_MULTIPLIER_MAX);
-            // 0 asks for the default.
-            if !(0..=RAFT_MULTIPLIER_MAX).contains(&stated) {
-                let text = format!(
-                    "`raft_multiplier` is {stated}, taken for {used}: it goes from 1 to {RAFT_MULTIPLIER_MAX}"
-                );
-                notes.warn(read::place(performance, "raft_multiplier"), text);
-            }
-            set(&mut config.raft_multiplier, u32::try_from(used).ok());
+    if let Some(performance) = root.entry("performance")
+        && let Some(stated) = read::integer(performance, "raft_multiplier")
+    {
+        let used = stated.clamp(1, RAFT_MULTIPLIER_MAX);
+        // 0 asks for the default.
+        if !(0..=RAFT_MULTIPLIER_MAX).contains(&stated) {
+            let text = format!(
+                "`raft_multiplier` is {stated}, taken for {used}: it goes from 1 to {RAFT_MULTIPLIER_MAX}"
+            );
+            notes.warn(read::place(performance, "raft_multiplier"), text);
         }
+        set(&mut config.raft_multiplier, u32::try_from(used).ok());
     }
     config.join = join::settings(notes, root, config.bootstrap || config.dev);
     config.join_wan = join::settings_wan(notes, root);

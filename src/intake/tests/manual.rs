@@ -1,16 +1,48 @@
 //! The manual has every key, with its type.
 
 use std::collections::BTreeMap;
+use std::fmt::Write as _;
 use std::path::Path;
 
+use expect_test::expect_file;
 use fs_err as fs;
 
 use crate::keys::CONFIG;
 use crate::probe::CHECK;
 use crate::schema::{Effect, Table, Type};
 use crate::service::SERVICE;
+use crate::settings::{Counts, ROWS};
 use crate::tests::show;
 use crate::{FlagSetting, Sources};
+
+/// `cargo golden` writes them.
+#[test]
+fn tables_of_the_configuration_page_are_made_of_the_rows() {
+    let page = page("configuration");
+    let (mut section, mut paragraphs) = ("", Vec::new());
+    for paragraph in page.split("\n\n") {
+        section = paragraph.strip_prefix("## ").unwrap_or(section);
+        let mut rows = ROWS.iter().filter(|row| row.section == section).peekable();
+        if !paragraph.starts_with("| key | type |") || rows.peek().is_none() {
+            paragraphs.push(paragraph.to_owned());
+            continue;
+        }
+        let mut table = paragraph.lines().take(2).collect::<Vec<_>>().join("\n");
+        let has_reload = table.contains("| reload |");
+        for row in rows {
+            let reload = match row.counts {
+                Counts::Restart if !has_reload => "",
+                Counts::Restart => " no |",
+                Counts::Reload => " yes |",
+                Counts::ReloadOfTls => " TLS only |",
+            };
+            let (key, holds, default) = (row.key, word(row.holds), row.default);
+            write!(table, "\n| `{key}` | {holds} | {default} |{reload}{} |", row.meaning).unwrap();
+        }
+        paragraphs.push(table);
+    }
+    expect_file!["../../cli/manual/configuration.md"].assert_eq(&paragraphs.join("\n\n"));
+}
 
 #[test]
 fn the_page_of_the_configuration_has_every_key() {

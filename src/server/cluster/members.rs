@@ -74,7 +74,7 @@ impl Members {
             allowed: join.allowed.clone(),
             timing: Timing { failed_kept: join.reconnect_timeout, ..timing },
             file,
-            is_located: !config.disable_coordinates,
+            is_located: !config.settings.disable_coordinates,
             seal: seal(kind, config),
             seed,
             generation: clock::now().0,

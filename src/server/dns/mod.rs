@@ -98,7 +98,7 @@ impl Dns {
         let (questions_max, seed) = (files.forwarded_questions, rng.u64(..));
         let forwarder = Forwarder::new(&config.forward, listeners, questions_max, seed).await?;
         let forwarder = Arc::new(forwarder);
-        let zone_files = ZoneFiles::default().read(config.zones_dir.clone()).await;
+        let zone_files = ZoneFiles::default().read(config.settings.zones_dir.clone()).await;
         let (dns, zones) = (config.dns(node), zone_files.zones());
         let tokens = Arc::clone(tokens);
         let front =
@@ -128,7 +128,7 @@ impl Dns {
     /// Answers by a new configuration, and from zone files as they are now.
     pub(in crate::server) async fn reload(&mut self, config: &Config, node: &NodeName) {
         let zone_files = std::mem::take(&mut self.zone_files);
-        self.zone_files = zone_files.read(config.zones_dir.clone()).await;
+        self.zone_files = zone_files.read(config.settings.zones_dir.clone()).await;
         self.front.configure(config.dns(node), self.zone_files.zones());
     }
 

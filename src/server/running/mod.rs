@@ -303,7 +303,7 @@ fn changed_for_next_start(before: &Config, after: &Config) -> Vec<String> {
     fixed.dns.clone_from(&before.dns);
     fixed.dns_access.clone_from(&before.dns_access);
     fixed.forward.clone_from(&before.forward);
-    fixed.zones_dir.clone_from(&before.zones_dir);
+    fixed.settings.copy_reloadable(&before.settings);
     fixed.domain.clone_from(&before.domain);
     fixed.tls.clone_from(&before.tls);
     fixed.alt_domain.clone_from(&before.alt_domain);

@@ -57,7 +57,7 @@ impl KnownDatacenters {
         tls: Tls,
         stop: CancellationToken,
     ) -> Self {
-        let (own, hold) = (config.datacenter.clone(), config.leader_hold);
+        let (own, hold) = (config.datacenter.clone(), config.settings.leader_hold);
         let JoinSettings { start, retry, .. } = &config.join_wan;
         let joins_others = !start.is_empty() || !retry.is_empty();
         let primary = config.primary_datacenter().map(|name| (name.clone(), new_route()));
