@@ -2,7 +2,7 @@
 
 use lictor_base::model::autopilot::Autopilot;
 use lictor_base::model::number::Revision;
-use lictor_state::catalog::command::AutopilotSet;
+use lictor_state::catalog::apply::AutopilotSet;
 use lictor_state::catalog::{Command, View};
 
 /// What to propose so that the catalog has settings: those of the leader's configuration, unless an operator or

@@ -2,90 +2,28 @@
 
 use std::time::Duration;
 
-use lictor_state::catalog::Command;
+use lictor_state::catalog::apply::CommandMetrics;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{RaftMetrics, ServerState};
 
 use crate::raft::types::TypeConfig;
 
-/// The metrics of one kind of command.
-#[derive(Clone, Copy)]
-pub(in crate::raft) struct CommandMetrics {
-    /// The time until a command is agreed on and applied. Only what Consul has an endpoint for has such a name.
-    proposed: Option<&'static str>,
-    /// The time in which the catalog takes it.
-    applied: &'static str,
-    /// The operation, where one name stands for several.
-    operation: &'static str,
+/// Measures a proposal, whatever came of it.
+pub(in crate::raft) fn time_proposal(names: CommandMetrics, took: Duration) {
+    if let Some(name) = names.proposed {
+        metrics::histogram!(name).record(milliseconds(took));
+    }
 }
 
-impl CommandMetrics {
-    /// The metrics of a command.
-    pub(in crate::raft) fn of(command: &Command) -> Option<Self> {
-        let kvs = |operation| (Some("consul.kvs.apply"), "consul.fsm.kvs", operation);
-        let session = |operation| (Some("consul.session.apply"), "consul.fsm.session", operation);
-        let query = |operation| {
-            (Some("consul.prepared-query.apply"), "consul.fsm.prepared-query", operation)
-        };
-        let acl = |applied, operation| (None, applied, operation);
-        let (proposed, applied, operation) = match command {
-            Command::Register(_) | Command::Welcome(_) => {
-                (Some("consul.catalog.register"), "consul.fsm.register", "")
-            }
-            Command::Deregister(_) => {
-                (Some("consul.catalog.deregister"), "consul.fsm.deregister", "")
-            }
-            Command::KvSet(set) => kvs(if set.cas.is_some() { "cas" } else { "set" }),
-            Command::KvAcquire(_) => kvs("lock"),
-            Command::KvRelease(_) => kvs("unlock"),
-            Command::KvDelete(delete) => {
-                kvs(if delete.cas.is_some() { "delete-cas" } else { "delete" })
-            }
-            Command::KvDeleteTree(_) => kvs("delete-tree"),
-            Command::SessionCreate(_) => session("create"),
-            Command::SessionDestroy(_) => session("destroy"),
-            Command::Transact(_) => (Some("consul.txn.apply"), "consul.fsm.txn", ""),
-            Command::ReapTombstones(_) => (None, "consul.fsm.tombstone", "reap"),
-            Command::UpdateCoordinate(_) => (None, "consul.fsm.coordinate.batch-update", ""),
-            Command::AutopilotSet(_) => (None, "consul.fsm.autopilot", ""),
-            Command::PreparedQueryCreate(_) => query("create"),
-            Command::PreparedQueryUpdate(_) => query("update"),
-            Command::PreparedQueryDelete(_) => query("delete"),
-            Command::AclBootstrap(_) | Command::AclTokenSet(_) | Command::AclLogin(_) => {
-                acl("consul.fsm.acl.token", "upsert")
-            }
-            Command::AclTokenDelete(_) => acl("consul.fsm.acl.token", "delete"),
-            Command::AclPolicySet(_) => acl("consul.fsm.acl.policy", "upsert"),
-            Command::AclPolicyDelete(_) => acl("consul.fsm.acl.policy", "delete"),
-            Command::AclRoleSet(_) => acl("consul.fsm.acl.role", "upsert"),
-            Command::AclRoleDelete(_) => acl("consul.fsm.acl.role", "delete"),
-            Command::AuthMethodSet(_) => acl("consul.fsm.acl.authmethod", "upsert"),
-            Command::AuthMethodDelete(_) => acl("consul.fsm.acl.authmethod", "delete"),
-            Command::BindingRuleSet(_) => acl("consul.fsm.acl.bindingrule", "upsert"),
-            Command::BindingRuleDelete(_) => acl("consul.fsm.acl.bindingrule", "delete"),
-            Command::Restore(_) => (None, "consul.raft.fsm.restore", ""),
-            Command::StagePart(_) | Command::DropStaged(_) | Command::Unknown => return None,
-        };
-        Some(Self { proposed, applied, operation })
-    }
-
-    /// Measures a proposal, whatever came of it.
-    pub(in crate::raft) fn time_proposal(self, took: Duration) {
-        if let Some(name) = self.proposed {
-            metrics::histogram!(name).record(milliseconds(took));
-        }
-    }
-
-    /// Measures the catalog's part.
-    pub(in crate::raft) fn time_apply(self, took: Duration) {
-        metrics::histogram!("consul.raft.fsm.apply").record(milliseconds(took));
-        let applied = match self.operation {
-            "" => metrics::histogram!(self.applied),
-            operation => metrics::histogram!(self.applied, "op" => operation),
-        };
-        applied.record(milliseconds(took));
-    }
+/// Measures the catalog's part.
+pub(in crate::raft) fn time_apply(names: CommandMetrics, took: Duration) {
+    metrics::histogram!("consul.raft.fsm.apply").record(milliseconds(took));
+    let applied = match names.operation {
+        "" => metrics::histogram!(names.applied),
+        operation => metrics::histogram!(names.applied, "op" => operation),
+    };
+    applied.record(milliseconds(took));
 }
 
 /// Measures how long a leader's entries took to the disk, and how many they were.

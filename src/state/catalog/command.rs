@@ -1,4 +1,4 @@
-//! Command: what is to be done, complete with everything that `apply` may not find out for itself.
+//! What Commands carry, complete with everything that `apply` may not find out for itself.
 //!
 //! The encoding is MessagePack with field names, part of the log's format: a field may be added with a
 //! default, and a variant may be added, since an older peer reads it as [`Command::Unknown`] and changes
@@ -8,91 +8,21 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use lictor_base::model::address::Address;
-use lictor_base::model::autopilot::Autopilot;
 use lictor_base::model::check::ForeignDefinition;
 use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::health::Status;
 use lictor_base::model::name::{CheckId, Key, KeyPrefix, NodeName, ServiceId};
 use lictor_base::model::node::Meta;
 use lictor_base::model::number::Revision;
-use lictor_base::model::prepared_query::{PreparedQuery, PreparedQueryId};
+use lictor_base::model::prepared_query::PreparedQueryId;
 use lictor_base::model::service::Service;
-use lictor_base::model::session::{Session, SessionId};
+use lictor_base::model::session::SessionId;
 use lictor_base::model::uuid_text::UuidText;
 use serde::{Deserialize, Serialize};
 
-use crate::acl::auth_method::{AuthMethod, BindingRule};
-use crate::acl::stored::{AclPolicy, AclRole, AclToken};
+use crate::acl::stored::AclToken;
+pub use crate::catalog::apply::Command;
 use crate::catalog::operation::Operation;
-
-/// A change to the catalog, as it is replicated.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(tag = "op", rename_all = "snake_case")]
-pub enum Command {
-    /// Puts a node, one of its services and some of its checks in place.
-    Register(Box<Registration>),
-    /// The same, but a node that is there stays as it is: said by who knows less of it than its agent.
-    Welcome(Box<Registration>),
-    /// Takes a node, a service or a check away.
-    Deregister(Deregistration),
-    /// Puts a value under a key.
-    KvSet(KvSet),
-    /// Puts a value under a key and takes its lock.
-    KvAcquire(KvLock),
-    /// Puts a value under a key and gives its lock back.
-    KvRelease(KvLock),
-    /// Takes a key away.
-    KvDelete(KvDelete),
-    /// Takes all keys away that begin with a text.
-    KvDeleteTree(KvDeleteTree),
-    /// Begins a session. Its revisions are ignored.
-    SessionCreate(Box<Session>),
-    SessionDestroy(SessionDestroy),
-    /// Does several things together or none of them, in their order.
-    Transact(Transaction),
-    /// Forgets deletions up to a revision.
-    ReapTombstones(ReapTombstones),
-    /// Says where a node is in the network.
-    UpdateCoordinate(Box<CoordinateUpdate>),
-    /// Changes what the leader does with servers by itself.
-    AutopilotSet(AutopilotSet),
-    /// Sets a part of a backup aside.
-    StagePart(StagePart),
-    /// Puts the backup whose parts were set aside in the place of everything.
-    Restore(Restore),
-    /// Forgets the parts of a restore that nobody goes on with.
-    DropStaged(DropStaged),
-    /// Stores a prepared query under a new id.
-    PreparedQueryCreate(Box<PreparedQuery>),
-    /// Puts a prepared query in the place of the one with its id.
-    PreparedQueryUpdate(Box<PreparedQuery>),
-    /// Takes a prepared query away.
-    PreparedQueryDelete(PreparedQueryDelete),
-    /// Stores the first token that may do everything.
-    AclBootstrap(Box<AclBootstrap>),
-    /// Puts a token in place.
-    AclTokenSet(Box<AclToken>),
-    /// Stores the token of who logged in.
-    AclLogin(Box<AclLogin>),
-    AclTokenDelete(AclDelete),
-    /// Puts a policy in place.
-    AclPolicySet(Box<AclPolicy>),
-    AclPolicyDelete(AclDelete),
-    /// Puts a role in place.
-    AclRoleSet(Box<AclRole>),
-    AclRoleDelete(AclDelete),
-    /// Puts an auth method in place.
-    AuthMethodSet(Box<AuthMethod>),
-    /// Deletes an auth method, its binding rules and its tokens.
-    AuthMethodDelete(AuthMethodDelete),
-    /// Puts a binding rule in place.
-    BindingRuleSet(Box<BindingRule>),
-    /// Deletes a binding rule.
-    BindingRuleDelete(AclDelete),
-    /// A newer peer's command; changes nothing here.
-    #[serde(other)]
-    Unknown,
-}
 
 /// What `/v1/catalog/register` and an agent's synchronisation state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -106,6 +36,15 @@ pub struct Registration {
     pub service: Option<Service>,
     #[serde(default)]
     pub checks: Vec<CheckState>,
+}
+
+impl Registration {
+    pub(in crate::catalog) fn describe(&self) -> String {
+        match &self.service {
+            Some(service) => format!("register service `{}` on node `{}`", service.id, self.node),
+            None => format!("register node `{}`", self.node),
+        }
+    }
 }
 
 /// What a registration says of the machine.
@@ -151,6 +90,19 @@ pub struct CheckState {
 pub struct Deregistration {
     pub node: NodeName,
     pub target: DeregistrationTarget,
+}
+
+impl Deregistration {
+    pub(in crate::catalog) fn describe(&self) -> String {
+        let node = &self.node;
+        match &self.target {
+            DeregistrationTarget::Node => format!("deregister node `{node}`"),
+            DeregistrationTarget::Service(id) => {
+                format!("deregister service `{id}` on node `{node}`")
+            }
+            DeregistrationTarget::Check(id) => format!("deregister check `{id}` on node `{node}`"),
+        }
+    }
 }
 
 /// How much of a node is taken away.
@@ -234,15 +186,6 @@ pub struct Transaction {
 pub struct ReapTombstones {
     /// Up to this one, itself included.
     pub revision: Revision,
-}
-
-/// Settings, and what must be true for them to be stored.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct AutopilotSet {
-    pub settings: Autopilot,
-    /// Check-and-set: the revision that they must have, 0 for "there must be none".
-    #[serde(default)]
-    pub cas: Option<Revision>,
 }
 
 /// A part of a backup. One command cannot carry a whole one, so it is set aside in the catalog part by part

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use lictor_base::model::autopilot::{Autopilot, AutopilotEntry};
+use lictor_base::model::autopilot::Autopilot;
 use lictor_base::model::kv::KvPair;
 use lictor_base::model::name::{Key, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Revision;
@@ -228,12 +228,6 @@ impl Catalog {
     pub fn node_session_revision(&self, node: &NodeName) -> Revision {
         let begun = self.sessions_on(node).map(|session| session.modify_revision).max();
         begun.unwrap_or_default().max(self.tables.session_extinction)
-    }
-
-    /// What the leader does with servers by itself.
-    #[must_use]
-    pub fn autopilot(&self) -> Option<&Arc<AutopilotEntry>> {
-        self.autopilot.as_ref()
     }
 
     /// The same, or the defaults where nothing was decided yet.

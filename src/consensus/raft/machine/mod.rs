@@ -28,7 +28,7 @@ use tokio::time::Instant;
 use crate::raft::machine::keeper::Keeper;
 use crate::raft::machine::state::Replica;
 pub use crate::raft::machine::state::Saved;
-use crate::raft::meter::CommandMetrics;
+use crate::raft::meter::time_apply;
 use crate::raft::types::{Entry, LogId, StoredMembership, TypeConfig};
 
 /// The state machine that openraft drives; it lives in one task and needs no lock.
@@ -98,8 +98,8 @@ impl StateMachine {
                 let (catalog, now) = (&mut self.state.catalog, proposal.at());
                 let begun = Instant::now();
                 let (reply, changes) = apply(catalog, revision, now, proposal.command());
-                if let Some(names) = CommandMetrics::of(proposal.command()) {
-                    names.time_apply(begun.elapsed());
+                if let Some(names) = proposal.command().metrics() {
+                    time_apply(names, begun.elapsed());
                 }
                 self.state.position.follow(revision, self.state.catalog.tables().applied);
                 portion.changes.merge(changes);

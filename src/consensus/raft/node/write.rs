@@ -14,7 +14,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 
 use crate::raft::health::refusal;
-use crate::raft::meter::CommandMetrics;
+use crate::raft::meter::time_proposal;
 use crate::raft::node::RaftNode;
 use crate::raft::node::consensus::Consensus;
 use crate::raft::node::order::{LeaderOrder, Performed};
@@ -47,11 +47,11 @@ impl RaftNode {
         principal: &Principal,
         command: Command,
     ) -> Result<Reply, ProposeFault> {
-        let (names, begun) = (CommandMetrics::of(&command), Instant::now());
+        let (names, begun) = (command.metrics(), Instant::now());
         metrics::counter!("consul.client.rpc").increment(1);
         let result = self.agree_on(principal, command).await;
         if let Some(names) = names {
-            names.time_proposal(begun.elapsed());
+            time_proposal(names, begun.elapsed());
         }
         result
     }

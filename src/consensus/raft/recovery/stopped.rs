@@ -8,8 +8,6 @@ use std::path::{Path, PathBuf};
 
 use fs_err::{self as fs, File};
 use lictor_base::model::time::Now;
-use lictor_state::catalog::Command;
-use lictor_state::catalog::command::DeregistrationTarget;
 use lictor_state::cluster::RaftPeer;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
@@ -196,7 +194,7 @@ impl LostEntry {
         let (at, what) = match &entry.payload {
             EntryPayload::Blank => (Now::default(), "a new leader".to_owned()),
             EntryPayload::Membership(servers) => (Now::default(), format!("servers {servers}")),
-            EntryPayload::Normal(proposal) => (proposal.at(), describe(proposal.command())),
+            EntryPayload::Normal(proposal) => (proposal.at(), proposal.command().describe()),
         };
         Self { position: position(entry.log_id), at, what }
     }
@@ -204,56 +202,6 @@ impl LostEntry {
 
 fn position(id: LogId) -> LogPosition {
     LogPosition { term: id.leader_id.term, index: id.index }
-}
-
-/// A command without its values, which may be secret.
-fn describe(command: &Command) -> String {
-    match command {
-        Command::Register(it) | Command::Welcome(it) => match &it.service {
-            Some(service) => format!("register service `{}` on node `{}`", service.id, it.node),
-            None => format!("register node `{}`", it.node),
-        },
-        Command::Deregister(it) => match &it.target {
-            DeregistrationTarget::Node => format!("deregister node `{}`", it.node),
-            DeregistrationTarget::Service(id) => {
-                format!("deregister service `{id}` on node `{}`", it.node)
-            }
-            DeregistrationTarget::Check(id) => {
-                format!("deregister check `{id}` on node `{}`", it.node)
-            }
-        },
-        Command::KvSet(it) => format!("set key `{}`", it.key),
-        Command::KvAcquire(it) => format!("lock key `{}`", it.key),
-        Command::KvRelease(it) => format!("unlock key `{}`", it.key),
-        Command::KvDelete(it) => format!("delete key `{}`", it.key),
-        Command::KvDeleteTree(it) => {
-            format!("delete keys below `{}`", String::from_utf8_lossy(it.prefix.as_bytes()))
-        }
-        Command::SessionCreate(it) => format!("create session {}", it.id),
-        Command::SessionDestroy(it) => format!("destroy session {}", it.id),
-        Command::Transact(it) => format!("a transaction of {} operations", it.operations.len()),
-        Command::ReapTombstones(_) => "forget old deletions".to_owned(),
-        Command::UpdateCoordinate(it) => format!("coordinate of node `{}`", it.node),
-        Command::AutopilotSet(_) => "change the settings of autopilot".to_owned(),
-        Command::StagePart(_) | Command::DropStaged(_) => "a part of a restore".to_owned(),
-        Command::Restore(_) => "restore a snapshot".to_owned(),
-        Command::PreparedQueryCreate(_) => "create a prepared query".to_owned(),
-        Command::PreparedQueryUpdate(_) => "change a prepared query".to_owned(),
-        Command::PreparedQueryDelete(_) => "delete a prepared query".to_owned(),
-        Command::AclBootstrap(_) | Command::AclTokenSet(_) | Command::AclLogin(_) => {
-            "store a token".to_owned()
-        }
-        Command::AclTokenDelete(_) => "delete a token".to_owned(),
-        Command::AclPolicySet(_) => "store a policy".to_owned(),
-        Command::AclPolicyDelete(_) => "delete a policy".to_owned(),
-        Command::AclRoleSet(_) => "store a role".to_owned(),
-        Command::AclRoleDelete(_) => "delete a role".to_owned(),
-        Command::AuthMethodSet(_) => "store an auth method".to_owned(),
-        Command::AuthMethodDelete(_) => "delete an auth method".to_owned(),
-        Command::BindingRuleSet(_) => "store a binding rule".to_owned(),
-        Command::BindingRuleDelete(_) => "delete a binding rule".to_owned(),
-        Command::Unknown => "a command of a newer version".to_owned(),
-    }
 }
 
 /// Locks the data dir of a server that does not run, without changing it.

@@ -32,36 +32,7 @@ pub(in crate::api) fn vet_catalog(
         Command::Welcome(registration) => vet_registration(acl, view, registration, true),
         Command::Deregister(deregistration) => vet_deregistration(acl, view, deregistration),
         // Every other Command has a door of its own, which asks for itself.
-        Command::KvSet(_)
-        | Command::KvAcquire(_)
-        | Command::KvRelease(_)
-        | Command::KvDelete(_)
-        | Command::KvDeleteTree(_)
-        | Command::SessionCreate(_)
-        | Command::SessionDestroy(_)
-        | Command::Transact(_)
-        | Command::ReapTombstones(_)
-        | Command::UpdateCoordinate(_)
-        | Command::AutopilotSet(_)
-        | Command::StagePart(_)
-        | Command::Restore(_)
-        | Command::DropStaged(_)
-        | Command::PreparedQueryCreate(_)
-        | Command::PreparedQueryUpdate(_)
-        | Command::PreparedQueryDelete(_)
-        | Command::AclBootstrap(_)
-        | Command::AclTokenSet(_)
-        | Command::AclLogin(_)
-        | Command::AclTokenDelete(_)
-        | Command::AclPolicySet(_)
-        | Command::AclPolicyDelete(_)
-        | Command::AclRoleSet(_)
-        | Command::AclRoleDelete(_)
-        | Command::AuthMethodSet(_)
-        | Command::AuthMethodDelete(_)
-        | Command::BindingRuleSet(_)
-        | Command::BindingRuleDelete(_)
-        | Command::Unknown => Err(Fault::Denied),
+        _ => Err(Fault::Denied),
     }
 }
 

@@ -2,13 +2,30 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::autopilot::AutopilotEntry;
+use lictor_base::model::autopilot::{Autopilot, AutopilotEntry};
 use lictor_base::model::number::Revision;
+use serde::{Deserialize, Serialize};
 
-use crate::catalog::command::AutopilotSet;
 use crate::catalog::reply::{Changes, Reply};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
+
+/// Settings, and what must be true for them to be stored.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct AutopilotSet {
+    pub settings: Autopilot,
+    /// Check-and-set: the revision that they must have, 0 for "there must be none".
+    #[serde(default)]
+    pub cas: Option<Revision>,
+}
+
+impl Catalog {
+    /// What the leader does with servers by itself.
+    #[must_use]
+    pub fn autopilot(&self) -> Option<&Arc<AutopilotEntry>> {
+        self.autopilot.as_ref()
+    }
+}
 
 /// Puts settings in place. Those that are there already keep their revision.
 pub(super) fn set(

@@ -4,6 +4,8 @@
 //! The maps of the catalog change in `catalog/edit.rs` (nodes, services, checks) and `catalog/edit_locks.rs` (keys,
 //! sessions, locks).
 
+mod list;
+
 mod kv;
 
 mod session;
@@ -25,11 +27,22 @@ mod acl;
 mod excerpt;
 
 use lictor_base::model::number::Revision;
+use lictor_base::model::prepared_query::PreparedQuery;
+use lictor_base::model::session::Session;
 use lictor_base::model::time::Now;
 
+pub use self::autopilot::AutopilotSet;
 pub use self::excerpt::{put_grants, put_node, skip_to};
+pub use self::list::CommandMetrics;
+use self::list::{applied, commands, kvs, timed};
+use crate::acl::auth_method::{AuthMethod, BindingRule};
+use crate::acl::stored::{AclPolicy, AclRole, AclToken};
 use crate::catalog::apply::acl::auth_method;
-use crate::catalog::command::Command;
+use crate::catalog::command::{
+    AclBootstrap, AclDelete, AclLogin, AuthMethodDelete, CoordinateUpdate, Deregistration,
+    DropStaged, KvDelete, KvDeleteTree, KvLock, KvSet, PreparedQueryDelete, ReapTombstones,
+    Registration, Restore, SessionDestroy, StagePart, Transaction,
+};
 use crate::catalog::reply::{Changes, Reply};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
@@ -47,56 +60,203 @@ pub fn apply(
     let mut changes = Changes::default();
     catalog.tables.clock = now;
     session::forget_lock_delays(catalog, &mut changes);
-    let reply = decide(catalog, revision, command, &mut changes);
+    let reply = command.decide(catalog, revision, &mut changes);
     // A backup that was restored may be ahead of the log; whoever counts goes on from there.
     catalog.tables.applied = catalog.tables.applied.max(revision);
     changes.rows.insert(RowKey::Tables);
     (reply, changes)
 }
 
-/// What a command does to the tables.
-fn decide(
-    catalog: &mut Catalog,
-    revision: Revision,
-    command: &Command,
-    changes: &mut Changes,
-) -> Reply {
-    match command {
-        Command::Register(it) => registration::register(catalog, revision, it, changes),
-        Command::Welcome(it) => registration::welcome(catalog, revision, it, changes),
-        Command::Deregister(it) => registration::deregister(catalog, revision, it, changes),
-        Command::KvSet(it) => kv::set(catalog, revision, it, changes),
-        Command::KvAcquire(it) => kv::acquire(catalog, revision, it, changes),
-        Command::KvRelease(it) => kv::release(catalog, revision, it, changes),
-        Command::KvDelete(it) => kv::delete(catalog, revision, it, changes),
-        Command::KvDeleteTree(it) => kv::delete_tree(catalog, revision, it, changes),
-        Command::ReapTombstones(it) => kv::reap_tombstones(catalog, revision, it, changes),
-        Command::SessionCreate(it) => session::create(catalog, revision, it, changes),
-        Command::SessionDestroy(it) => session::destroy(catalog, revision, it, changes),
-        Command::UpdateCoordinate(it) => coordinates::update(catalog, revision, it, changes),
-        Command::AutopilotSet(it) => autopilot::set(catalog, revision, it, changes),
-        Command::StagePart(it) => restore::stage(catalog, revision, it, changes),
-        Command::Restore(it) => restore::restore(catalog, revision, it, changes),
-        Command::DropStaged(it) => restore::drop_staged(catalog, revision, it, changes),
-        Command::Transact(it) => transaction::transact(catalog, revision, &it.operations, changes),
-        Command::PreparedQueryCreate(it) => prepared_query::create(catalog, revision, it, changes),
-        Command::PreparedQueryUpdate(it) => prepared_query::update(catalog, revision, it, changes),
-        Command::PreparedQueryDelete(it) => prepared_query::delete(catalog, revision, it, changes),
-        Command::AclBootstrap(it) => acl::bootstrap(catalog, revision, it, changes),
-        Command::AclTokenSet(it) => acl::put_token(catalog, revision, it, changes),
-        Command::AclLogin(it) => auth_method::log_in(catalog, revision, it, changes),
-        Command::AclTokenDelete(it) => acl::delete_token(catalog, revision, &it.id, changes),
-        Command::AclPolicySet(it) => acl::put_policy(catalog, revision, it, changes),
-        Command::AclPolicyDelete(it) => acl::delete_policy(catalog, revision, &it.id, changes),
-        Command::AclRoleSet(it) => acl::put_role(catalog, revision, it, changes),
-        Command::AclRoleDelete(it) => acl::delete_role(catalog, revision, &it.id, changes),
-        Command::AuthMethodSet(it) => auth_method::put(catalog, revision, it, changes),
-        Command::AuthMethodDelete(it) => auth_method::delete(catalog, revision, &it.name, changes),
-        Command::BindingRuleSet(it) => auth_method::put_rule(catalog, revision, it, changes),
-        Command::BindingRuleDelete(it) => {
-            auth_method::delete_rule(catalog, revision, &it.id, changes)
-        }
-        Command::Unknown => Reply::Done(revision),
+// For each Command: the function that applies it, its metrics, and how `operator recover` shows it.
+commands! {
+    |it|
+    /// Puts a node, one of its services and some of its checks in place.
+    Register(Box<Registration>) {
+        rule: registration::register(it),
+        metrics: timed("consul.catalog.register", "consul.fsm.register", ""),
+        shown: it.describe(),
+    }
+    /// The same, but a node that is there stays as it is: said by who knows less of it than its agent.
+    Welcome(Box<Registration>) {
+        rule: registration::welcome(it),
+        metrics: timed("consul.catalog.register", "consul.fsm.register", ""),
+        shown: it.describe(),
+    }
+    /// Takes a node, a service or a check away.
+    Deregister(Deregistration) {
+        rule: registration::deregister(it),
+        metrics: timed("consul.catalog.deregister", "consul.fsm.deregister", ""),
+        shown: it.describe(),
+    }
+    /// Puts a value under a key.
+    KvSet(KvSet) {
+        rule: kv::set(it),
+        metrics: kvs(if it.cas.is_some() { "cas" } else { "set" }),
+        shown: format!("set key `{}`", it.key),
+    }
+    /// Puts a value under a key and takes its lock.
+    KvAcquire(KvLock) {
+        rule: kv::acquire(it),
+        metrics: kvs("lock"),
+        shown: format!("lock key `{}`", it.key),
+    }
+    /// Puts a value under a key and gives its lock back.
+    KvRelease(KvLock) {
+        rule: kv::release(it),
+        metrics: kvs("unlock"),
+        shown: format!("unlock key `{}`", it.key),
+    }
+    /// Takes a key away.
+    KvDelete(KvDelete) {
+        rule: kv::delete(it),
+        metrics: kvs(if it.cas.is_some() { "delete-cas" } else { "delete" }),
+        shown: format!("delete key `{}`", it.key),
+    }
+    /// Takes all keys away that begin with a text.
+    KvDeleteTree(KvDeleteTree) {
+        rule: kv::delete_tree(it),
+        metrics: kvs("delete-tree"),
+        shown: format!("delete keys below `{}`", String::from_utf8_lossy(it.prefix.as_bytes())),
+    }
+    /// Begins a session. Its revisions are ignored.
+    SessionCreate(Box<Session>) {
+        rule: session::create(it),
+        metrics: timed("consul.session.apply", "consul.fsm.session", "create"),
+        shown: format!("create session {}", it.id),
+    }
+    SessionDestroy(SessionDestroy) {
+        rule: session::destroy(it),
+        metrics: timed("consul.session.apply", "consul.fsm.session", "destroy"),
+        shown: format!("destroy session {}", it.id),
+    }
+    /// Does several things together or none of them, in their order.
+    Transact(Transaction) {
+        rule: transaction::transact(&it.operations),
+        metrics: timed("consul.txn.apply", "consul.fsm.txn", ""),
+        shown: format!("a transaction of {} operations", it.operations.len()),
+    }
+    /// Forgets deletions up to a revision.
+    ReapTombstones(ReapTombstones) {
+        rule: kv::reap_tombstones(it),
+        metrics: applied("consul.fsm.tombstone", "reap"),
+        shown: "forget old deletions",
+    }
+    /// Says where a node is in the network.
+    UpdateCoordinate(Box<CoordinateUpdate>) {
+        rule: coordinates::update(it),
+        metrics: applied("consul.fsm.coordinate.batch-update", ""),
+        shown: format!("coordinate of node `{}`", it.node),
+    }
+    /// Changes what the leader does with servers by itself.
+    AutopilotSet(AutopilotSet) {
+        rule: autopilot::set(it),
+        metrics: applied("consul.fsm.autopilot", ""),
+        shown: "change the settings of autopilot",
+    }
+    /// Sets a part of a backup aside.
+    StagePart(StagePart) {
+        rule: restore::stage(it),
+        metrics: None,
+        shown: "a part of a restore",
+    }
+    /// Puts the backup whose parts were set aside in the place of everything.
+    Restore(Restore) {
+        rule: restore::restore(it),
+        metrics: applied("consul.raft.fsm.restore", ""),
+        shown: "restore a snapshot",
+    }
+    /// Forgets the parts of a restore that nobody goes on with.
+    DropStaged(DropStaged) {
+        rule: restore::drop_staged(it),
+        metrics: None,
+        shown: "a part of a restore",
+    }
+    /// Stores a prepared query under a new id.
+    PreparedQueryCreate(Box<PreparedQuery>) {
+        rule: prepared_query::create(it),
+        metrics: timed("consul.prepared-query.apply", "consul.fsm.prepared-query", "create"),
+        shown: "create a prepared query",
+    }
+    /// Puts a prepared query in the place of the one with its id.
+    PreparedQueryUpdate(Box<PreparedQuery>) {
+        rule: prepared_query::update(it),
+        metrics: timed("consul.prepared-query.apply", "consul.fsm.prepared-query", "update"),
+        shown: "change a prepared query",
+    }
+    /// Takes a prepared query away.
+    PreparedQueryDelete(PreparedQueryDelete) {
+        rule: prepared_query::delete(it),
+        metrics: timed("consul.prepared-query.apply", "consul.fsm.prepared-query", "delete"),
+        shown: "delete a prepared query",
+    }
+    /// Stores the first token that may do everything.
+    AclBootstrap(Box<AclBootstrap>) {
+        rule: acl::bootstrap(it),
+        metrics: applied("consul.fsm.acl.token", "upsert"),
+        shown: "store a token",
+    }
+    /// Puts a token in place.
+    AclTokenSet(Box<AclToken>) {
+        rule: acl::put_token(it),
+        metrics: applied("consul.fsm.acl.token", "upsert"),
+        shown: "store a token",
+    }
+    /// Stores the token of who logged in.
+    AclLogin(Box<AclLogin>) {
+        rule: auth_method::log_in(it),
+        metrics: applied("consul.fsm.acl.token", "upsert"),
+        shown: "store a token",
+    }
+    AclTokenDelete(AclDelete) {
+        rule: acl::delete_token(&it.id),
+        metrics: applied("consul.fsm.acl.token", "delete"),
+        shown: "delete a token",
+    }
+    /// Puts a policy in place.
+    AclPolicySet(Box<AclPolicy>) {
+        rule: acl::put_policy(it),
+        metrics: applied("consul.fsm.acl.policy", "upsert"),
+        shown: "store a policy",
+    }
+    AclPolicyDelete(AclDelete) {
+        rule: acl::delete_policy(&it.id),
+        metrics: applied("consul.fsm.acl.policy", "delete"),
+        shown: "delete a policy",
+    }
+    /// Puts a role in place.
+    AclRoleSet(Box<AclRole>) {
+        rule: acl::put_role(it),
+        metrics: applied("consul.fsm.acl.role", "upsert"),
+        shown: "store a role",
+    }
+    AclRoleDelete(AclDelete) {
+        rule: acl::delete_role(&it.id),
+        metrics: applied("consul.fsm.acl.role", "delete"),
+        shown: "delete a role",
+    }
+    /// Puts an auth method in place.
+    AuthMethodSet(Box<AuthMethod>) {
+        rule: auth_method::put(it),
+        metrics: applied("consul.fsm.acl.authmethod", "upsert"),
+        shown: "store an auth method",
+    }
+    /// Deletes an auth method, its binding rules and its tokens.
+    AuthMethodDelete(AuthMethodDelete) {
+        rule: auth_method::delete(&it.name),
+        metrics: applied("consul.fsm.acl.authmethod", "delete"),
+        shown: "delete an auth method",
+    }
+    /// Puts a binding rule in place.
+    BindingRuleSet(Box<BindingRule>) {
+        rule: auth_method::put_rule(it),
+        metrics: applied("consul.fsm.acl.bindingrule", "upsert"),
+        shown: "store a binding rule",
+    }
+    /// Deletes a binding rule.
+    BindingRuleDelete(AclDelete) {
+        rule: auth_method::delete_rule(&it.id),
+        metrics: applied("consul.fsm.acl.bindingrule", "delete"),
+        shown: "delete a binding rule",
     }
 }
 

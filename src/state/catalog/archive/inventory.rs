@@ -1,6 +1,5 @@
 //! Catalog → how much of what is in it.
 
-use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
 /// How much there is of one kind.
@@ -18,7 +17,7 @@ pub struct KindCount {
 pub fn inventory(catalog: &Catalog) -> Vec<KindCount> {
     let mut kinds: Vec<KindCount> = Vec::new();
     for (key, value) in catalog.rows() {
-        let Some(name) = name_of(&key) else { continue };
+        let Some(name) = key.called() else { continue };
         let bytes = key.to_bytes().len() + value.len();
         match kinds.iter_mut().find(|kind| kind.name == name) {
             Some(kind) => {
@@ -29,26 +28,4 @@ pub fn inventory(catalog: &Catalog) -> Vec<KindCount> {
         }
     }
     kinds
-}
-
-/// What people call a row; nothing for those that only say when something changed.
-fn name_of(key: &RowKey) -> Option<&'static str> {
-    match key {
-        RowKey::Tables | RowKey::ServiceRevision(_) | RowKey::Staged(_) => None,
-        RowKey::Autopilot => Some("autopilot settings"),
-        RowKey::Node(_) => Some("nodes"),
-        RowKey::Coordinates(_) => Some("coordinates of nodes"),
-        RowKey::Service(..) => Some("services"),
-        RowKey::Check(..) => Some("checks"),
-        RowKey::Key(_) => Some("keys"),
-        RowKey::Tombstone(_) => Some("deleted keys"),
-        RowKey::PreparedQuery(_) => Some("prepared queries"),
-        RowKey::AclToken(_) => Some("tokens"),
-        RowKey::AclPolicy(_) => Some("policies"),
-        RowKey::AclRole(_) => Some("roles"),
-        RowKey::AuthMethod(_) => Some("auth methods"),
-        RowKey::BindingRule(_) => Some("binding rules"),
-        RowKey::Session(_) => Some("sessions"),
-        RowKey::LockDelay(_) => Some("lock delays"),
-    }
 }

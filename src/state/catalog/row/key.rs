@@ -5,75 +5,46 @@ use lictor_base::model::prepared_query::PreparedQueryId;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::uuid_text::UuidText;
 
-/// The identity of a row. The order of the variants is the order of loading: a service's node comes
-/// before it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum RowKey {
-    /// When the tables last changed.
-    Tables,
-    /// What the leader does with servers by itself.
-    Autopilot,
-    /// A policy of access control.
-    AclPolicy(UuidText),
-    /// A role of access control.
-    AclRole(UuidText),
-    AclToken(UuidText),
-    /// An auth method, by its folded name.
-    AuthMethod(String),
-    BindingRule(UuidText),
-    /// A node with its revision.
-    Node(NodeName),
-    /// Where a node is in the network.
-    Coordinates(NodeName),
-    PreparedQuery(PreparedQueryId),
-    Service(NodeName, ServiceId),
-    Check(NodeName, CheckId),
-    /// When a service last changed.
-    ServiceRevision(ServiceName),
-    Key(Key),
-    Tombstone(Key),
-    Session(SessionId),
-    /// Until when nobody may have the lock of a key.
-    LockDelay(Key),
-    /// A part of a backup that is about to be restored.
-    Staged(u32),
+/// The letter of a table, then the parts of a key with a zero byte between them.
+pub(super) fn join(letter: u8, parts: &[&dyn KeyPart]) -> Vec<u8> {
+    let mut bytes = vec![letter];
+    for (index, part) in parts.iter().enumerate() {
+        if 0 < index {
+            bytes.push(0);
+        }
+        part.append_to(&mut bytes);
+    }
+    bytes
 }
 
-impl RowKey {
-    /// The key's bytes. Sorting them sorts the rows into loading order.
-    #[must_use]
-    pub fn to_bytes(&self) -> Vec<u8> {
-        let session;
-        let (letter, first, second) = match self {
-            Self::Tables => (b'A', &[][..], None),
-            Self::Autopilot => (b'B', &[][..], None),
-            Self::Node(node) => (b'N', node.folded().as_bytes(), None),
-            Self::Coordinates(node) => (b'O', node.folded().as_bytes(), None),
-            Self::PreparedQuery(id) => (b'Q', id.as_str().as_bytes(), None),
-            Self::AclPolicy(id) => (b'C', id.as_str().as_bytes(), None),
-            Self::AclRole(id) => (b'D', id.as_str().as_bytes(), None),
-            Self::AclToken(id) => (b'E', id.as_str().as_bytes(), None),
-            Self::AuthMethod(name) => (b'F', name.as_bytes(), None),
-            Self::BindingRule(id) => (b'G', id.as_str().as_bytes(), None),
-            Self::Service(node, id) => (b'S', node.folded().as_bytes(), Some(id.folded())),
-            Self::Check(node, id) => (b'T', node.folded().as_bytes(), Some(id.folded())),
-            Self::ServiceRevision(name) => (b'U', name.folded().as_bytes(), None),
-            Self::Key(key) => (KEYS, key.as_bytes(), None),
-            Self::Tombstone(key) => (TOMBSTONES, key.as_bytes(), None),
-            Self::Session(id) => {
-                session = id.to_string();
-                (b'X', session.as_bytes(), None)
+/// What the key of a row may consist of.
+pub(super) trait KeyPart {
+    fn append_to(&self, bytes: &mut Vec<u8>);
+}
+
+macro_rules! key_parts {
+    ($($($type:ty),+ => $method:ident;)+) => {$($(
+        impl KeyPart for $type {
+            fn append_to(&self, bytes: &mut Vec<u8>) {
+                bytes.extend_from_slice(self.$method().as_ref());
             }
-            Self::LockDelay(key) => (b'Y', key.as_bytes(), None),
-            Self::Staged(number) => return [&[STAGED][..], &number.to_be_bytes()].concat(),
-        };
-        let mut bytes = vec![letter];
-        bytes.extend_from_slice(first);
-        if let Some(second) = second {
-            bytes.push(0);
-            bytes.extend_from_slice(second.as_bytes());
         }
-        bytes
+    )+)+};
+}
+
+key_parts! {
+    NodeName, ServiceId, ServiceName, CheckId => folded;
+    UuidText, PreparedQueryId => as_str;
+    Key, String => as_bytes;
+    SessionId => to_string;
+    u32 => to_be_bytes;
+}
+
+/// Whether each letter comes after the one before it.
+pub(super) const fn ascend(letters: &[u8]) -> bool {
+    match letters {
+        [first, rest @ ..] => !matches!(rest, [second, ..] if *second <= *first) && ascend(rest),
+        [] => true,
     }
 }
 

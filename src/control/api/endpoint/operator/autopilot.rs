@@ -10,7 +10,7 @@ use lictor_base::model::member::Member;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_state::catalog::Command;
-use lictor_state::catalog::command::AutopilotSet;
+use lictor_state::catalog::apply::AutopilotSet;
 use lictor_state::cluster::{Cluster, PeerReport, RaftPeer};
 
 use crate::api::Api;

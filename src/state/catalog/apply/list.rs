@@ -1,0 +1,79 @@
+//! The list of Commands in `apply/mod.rs` → the enum, and all that differs between its variants.
+
+macro_rules! commands {
+    (|$it:ident| $(
+        $(#[$doc:meta])*
+        $name:ident($payload:ty) {
+            rule: $module:ident::$rule:ident($argument:expr),
+            metrics: $metrics:expr,
+            shown: $shown:expr,
+        }
+    )+) => {
+        /// A change to the catalog, as it is replicated; [`crate::catalog::command`] has the rules of its encoding.
+        #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+        #[serde(tag = "op", rename_all = "snake_case")]
+        pub enum Command {
+            $($(#[$doc])* $name($payload),)+
+            /// A newer peer's command; changes nothing here.
+            #[serde(other)]
+            Unknown,
+        }
+
+        #[allow(unused_variables, reason = "most metrics and texts do not depend on the payload")]
+        impl Command {
+            fn decide(&self, catalog: &mut Catalog, revision: Revision, changes: &mut Changes) -> Reply {
+                match self {
+                    $(Self::$name($it) => $module::$rule(catalog, revision, $argument, changes),)+
+                    Self::Unknown => Reply::Done(revision),
+                }
+            }
+
+            /// The names under which its times are measured, if they are.
+            #[must_use]
+            pub fn metrics(&self) -> Option<CommandMetrics> {
+                match self {
+                    $(Self::$name($it) => $metrics.into(),)+
+                    Self::Unknown => None,
+                }
+            }
+
+            /// Says what it does, without its values, which may be secret.
+            #[must_use]
+            pub fn describe(&self) -> String {
+                match self {
+                    $(Self::$name($it) => $shown.into(),)+
+                    Self::Unknown => "a command of a newer version".to_owned(),
+                }
+            }
+        }
+    };
+}
+
+pub(super) use commands;
+
+/// The metrics of one kind of command.
+#[derive(Clone, Copy)]
+pub struct CommandMetrics {
+    /// The time until a command is agreed on and applied. Only what Consul has an endpoint for has such a name.
+    pub proposed: Option<&'static str>,
+    /// The time in which the catalog takes it.
+    pub applied: &'static str,
+    /// The operation, where one name stands for several.
+    pub operation: &'static str,
+}
+
+pub(super) fn timed(
+    proposed: &'static str,
+    applied: &'static str,
+    operation: &'static str,
+) -> CommandMetrics {
+    CommandMetrics { proposed: Some(proposed), applied, operation }
+}
+
+pub(super) fn applied(applied: &'static str, operation: &'static str) -> CommandMetrics {
+    CommandMetrics { proposed: None, applied, operation }
+}
+
+pub(super) fn kvs(operation: &'static str) -> CommandMetrics {
+    timed("consul.kvs.apply", "consul.fsm.kvs", operation)
+}

@@ -1,0 +1,251 @@
+//! The list of all replicated tables, in the order of their letters. That is the order of loading: a service's node comes
+//! before it.
+//!
+//! | field | says |
+//! |---|---|
+//! | `letter` | the first byte of each stored key; data dirs depend on it |
+//! | `called` | what `snapshot inspect` calls the rows; nothing for bookkeeping |
+//! | `keys` | all rows that the table has, in order |
+//! | `value` | what is stored of one row; `?` where the row is gone |
+//! | `load` | how a stored value gets back into the catalog; `?` where its node is missing |
+
+use std::sync::Arc;
+
+use lictor_base::model::check::Check;
+use lictor_base::model::name::{CheckId, Key, NodeName, ServiceId, ServiceName};
+use lictor_base::model::node::Node;
+use lictor_base::model::number::Revision;
+use lictor_base::model::prepared_query::PreparedQueryId;
+use lictor_base::model::service::Service;
+use lictor_base::model::session::SessionId;
+use lictor_base::model::time::Now;
+use lictor_base::model::uuid_text::UuidText;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::command::StagePart;
+use crate::catalog::coordinates::NodeCoordinates;
+use crate::catalog::row::key::{KEYS, STAGED, TOMBSTONES, join};
+use crate::catalog::row::{RowFault, encode, load};
+use crate::catalog::state::Catalog;
+
+tables! {
+    |catalog|
+    /// When the tables last changed.
+    Tables {
+        letter: b'A',
+        called: None,
+        keys: [RowKey::Tables],
+        value: catalog.tables,
+        load: |tables| catalog.tables = tables,
+    }
+    /// What the leader does with servers by itself.
+    Autopilot {
+        letter: b'B',
+        called: Some("autopilot settings"),
+        keys: [RowKey::Autopilot],
+        value: catalog.autopilot.as_ref()?,
+        load: |entry| catalog.autopilot = Some(Arc::new(entry)),
+    }
+    AclPolicy(id: UuidText) {
+        letter: b'C',
+        called: Some("policies"),
+        keys: catalog.acl.policies.keys().cloned().map(RowKey::AclPolicy),
+        value: catalog.acl.policies.get(id)?,
+        load: |policy| catalog.put_acl_policy(&Arc::new(policy)),
+    }
+    AclRole(id: UuidText) {
+        letter: b'D',
+        called: Some("roles"),
+        keys: catalog.acl.roles.keys().cloned().map(RowKey::AclRole),
+        value: catalog.acl.roles.get(id)?,
+        load: |role| catalog.put_acl_role(&Arc::new(role)),
+    }
+    AclToken(id: UuidText) {
+        letter: b'E',
+        called: Some("tokens"),
+        keys: catalog.acl.tokens.keys().cloned().map(RowKey::AclToken),
+        value: catalog.acl.tokens.get(id)?,
+        load: |token| catalog.put_acl_token(&Arc::new(token)),
+    }
+    /// An auth method, by its folded name.
+    AuthMethod(name: String) {
+        letter: b'F',
+        called: Some("auth methods"),
+        keys: catalog.acl.methods.keys().cloned().map(RowKey::AuthMethod),
+        value: catalog.acl.methods.get(name)?,
+        load: |method| catalog.put_auth_method(&Arc::new(method)),
+    }
+    BindingRule(id: UuidText) {
+        letter: b'G',
+        called: Some("binding rules"),
+        keys: catalog.acl.bindings.keys().cloned().map(RowKey::BindingRule),
+        value: catalog.acl.bindings.get(id)?,
+        load: |rule| catalog.put_binding_rule(&Arc::new(rule)),
+    }
+    /// A node with its revision.
+    Node(name: NodeName) {
+        letter: b'N',
+        called: Some("nodes"),
+        keys: catalog.nodes.keys().cloned().map(RowKey::Node),
+        value: {
+            let entry = catalog.nodes.get(name)?;
+            NodeRow { node: (*entry.node).clone(), revision: entry.revision }
+        },
+        load: |NodeRow { node, revision }| catalog.put_node(&Arc::new(node), revision),
+    }
+    /// Where a node is in the network.
+    Coordinates(node: NodeName) {
+        letter: b'O',
+        called: Some("coordinates of nodes"),
+        keys: catalog.coordinates.keys().cloned().map(RowKey::Coordinates),
+        value: CoordinatesRow { node: folded(node)?, known: (**catalog.coordinates.get(node)?).clone() },
+        load: |CoordinatesRow { node, known }| {
+            let name = catalog.nodes.get(&node)?.node.name.clone();
+            catalog.coordinates.insert(name, Arc::new(known))
+        },
+    }
+    PreparedQuery(id: PreparedQueryId) {
+        letter: b'Q',
+        called: Some("prepared queries"),
+        keys: catalog.prepared.keys().cloned().map(RowKey::PreparedQuery),
+        value: catalog.prepared_query(id)?,
+        load: |query| catalog.put_prepared(&Arc::new(query)),
+    }
+    Service(node: NodeName, id: ServiceId) {
+        letter: b'S',
+        called: Some("services"),
+        keys: catalog.nodes.iter().flat_map(|(node, entry)| {
+            entry.services.keys().map(|id| RowKey::Service(node.clone(), id.clone()))
+        }),
+        value: {
+            let service = catalog.nodes.get(node)?.services.get(id)?;
+            ServiceRow { node: folded(node)?, service: (**service).clone() }
+        },
+        load: |ServiceRow { node, mut service }| {
+            catalog.nodes.get(&node)?;
+            catalog.share_service(&mut service);
+            catalog.put_service(&node, &Arc::new(service), Revision(0));
+        },
+    }
+    Check(node: NodeName, id: CheckId) {
+        letter: b'T',
+        called: Some("checks"),
+        keys: catalog.nodes.iter().flat_map(|(node, entry)| {
+            entry.checks.keys().map(|id| RowKey::Check(node.clone(), id.clone()))
+        }),
+        value: catalog.nodes.get(node)?.checks.get(id)?,
+        load: |mut check @ Check { .. }| {
+            catalog.nodes.get(&check.node)?;
+            catalog.share_check(&mut check);
+            catalog.put_check(&Arc::new(check), Revision(0));
+        },
+    }
+    /// When a service last changed.
+    ServiceRevision(name: ServiceName) {
+        letter: b'U',
+        called: None,
+        keys: catalog.services.keys().cloned().map(RowKey::ServiceRevision),
+        value: {
+            let entry = catalog.services.get(name)?;
+            NamedRevision { name: entry.name.as_str().to_owned(), revision: entry.revision }
+        },
+        load: |NamedRevision { name, revision }| {
+            let name = ServiceName::new(&name).ok()?;
+            let entry = Arc::make_mut(catalog.services.get_mut(&name)?);
+            // The first instance that was loaded need not be the one that named the service.
+            (entry.name, entry.revision) = (name, revision);
+        },
+    }
+    Key(key: Key) {
+        letter: KEYS,
+        called: Some("keys"),
+        keys: catalog.kv.keys().cloned().map(RowKey::Key),
+        value: catalog.kv.get(key)?,
+        load: |pair| catalog.put_pair(&Arc::new(pair)),
+    }
+    Tombstone(key: Key) {
+        letter: TOMBSTONES,
+        called: Some("deleted keys"),
+        keys: catalog.tombstones.keys().cloned().map(RowKey::Tombstone),
+        value: TombstoneRow { name: key.clone(), revision: *catalog.tombstones.get(key)? },
+        load: |TombstoneRow { name, revision }| catalog.tombstones.insert(name, revision),
+    }
+    Session(id: SessionId) {
+        letter: b'X',
+        called: Some("sessions"),
+        keys: catalog.sessions.keys().copied().map(RowKey::Session),
+        value: catalog.sessions.get(id)?,
+        load: |session| catalog.put_session(&Arc::new(session)),
+    }
+    /// Until when nobody may have the lock of a key.
+    LockDelay(key: Key) {
+        letter: b'Y',
+        called: Some("lock delays"),
+        keys: catalog.lock_delays.keys().cloned().map(RowKey::LockDelay),
+        value: LockDelayRow { key: key.clone(), until: *catalog.lock_delays.get(key)? },
+        load: |LockDelayRow { key, until }| catalog.delay_lock(&key, until),
+    }
+    /// A part of a backup that is about to be restored.
+    Staged(number: u32) {
+        letter: STAGED,
+        called: None,
+        keys: catalog.staged.iter().flat_map(|staged| staged.parts.keys().copied().map(RowKey::Staged)),
+        value: {
+            let staged = catalog.staged.as_ref()?;
+            let bytes = staged.parts.get(number)?.clone();
+            StagePart { restore: staged.restore.clone(), number: *number, bytes }
+        },
+        load: |part| catalog.put_part(&part)?,
+    }
+}
+
+/// The name that rows have for their node: a node that is spelled anew must not change them.
+fn folded(node: &NodeName) -> Option<NodeName> {
+    NodeName::new(node.folded()).ok()
+}
+
+/// A node as it is stored.
+#[derive(Serialize, Deserialize)]
+struct NodeRow {
+    node: Node,
+    /// When anything on it last changed.
+    revision: Revision,
+}
+
+/// Where a node is, as it is stored.
+#[derive(Serialize, Deserialize)]
+struct CoordinatesRow {
+    /// Its folded name.
+    node: NodeName,
+    known: NodeCoordinates,
+}
+
+/// A service instance as it is stored.
+#[derive(Serialize, Deserialize)]
+struct ServiceRow {
+    node: NodeName,
+    service: Service,
+}
+
+/// A revision under a name, as it is stored: the value carries the name's spelling.
+#[derive(Serialize, Deserialize)]
+struct NamedRevision {
+    name: String,
+    revision: Revision,
+}
+
+/// A tombstone as it is stored.
+#[derive(Serialize, Deserialize)]
+struct TombstoneRow {
+    name: Key,
+    /// When it was deleted.
+    revision: Revision,
+}
+
+/// A lock delay as it is stored.
+#[derive(Serialize, Deserialize)]
+struct LockDelayRow {
+    /// The key whose lock it is.
+    key: Key,
+    until: Now,
+}
