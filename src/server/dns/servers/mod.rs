@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::Record;
 use lictor_base::model::dns_config::STALE_AGE_MIN;
 use lictor_base::model::limits::{FIRST_EXCERPT_TIMEOUT, SERVED_ANSWERS_BYTES_MAX};
@@ -106,7 +105,6 @@ fn stale(mut told: Told, at: Instant) -> Told {
     let sections = [&mut told.answers, &mut told.authorities, &mut told.additionals];
     let records = sections.into_iter().flatten();
     records.for_each(|record: &mut Record| record.ttl = 0);
-    debug_assert_eq!(told.rcode, ResponseCode::NoError, "only answers with records are kept");
     Told { stale: Some(at.elapsed()), ..told }
 }
 
