@@ -184,7 +184,7 @@ fn an_agent_that_starts_without_its_servers_tells_what_it_knew() {
 }
 
 #[test]
-fn who_died_a_moment_ago_can_be_removed() {
+fn server_that_died_a_moment_ago_can_be_removed() {
     let cluster = Cluster::of(&["-servers=1", "-clients=1"]);
     let [server, client] = &cluster.servers()[..] else { panic!("two agents") };
     cluster.dev(&["stop", "-kill", &client.name]);

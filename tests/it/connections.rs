@@ -208,7 +208,7 @@ fn requests_that_are_sent_ahead_are_answered_in_order() {
 }
 
 #[test]
-fn who_asks_first_whether_to_send_is_told() {
+fn expect_100_continue_is_answered() {
     let agent = Agent::dev().start();
     let head = |length| {
         format!(

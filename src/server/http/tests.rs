@@ -232,7 +232,7 @@ async fn requests_that_wait_are_answered_one_after_another() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_sends_nothing_more_is_answered() {
+async fn half_closed_connection_is_answered() {
     let mut tasks = JoinSet::new();
     for request in [
         "GET / HTTP/1.1\r\nHost: x\r\n\r\n",
@@ -293,7 +293,7 @@ async fn half_a_request_keeps_no_place_when_its_client_is_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_goes_is_not_waited_for() {
+async fn closed_connection_is_not_waited_for() {
     let mut tasks = JoinSet::new();
     let mut client = open(&mut tasks);
     client.write_all(b"GET /wait?index=1 HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn who_gives_up_hears_why() {
+    fn giving_up_returns_the_last_fault() {
         let mut tries = 0;
         let attempt = || {
             tries += 1;

@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_sleeps_until_the_next_is_noted() {
+    async fn waiter_sleeps_until_the_next_is_noted() {
         let renewals = Renewals::default();
         renewals.note(session(1));
         renewals.noted().await;

@@ -91,9 +91,7 @@ impl Line {
                 &[(Figure::Rate, Limit::TimesConsul(3.0)), (Figure::Cpu, Limit::None)]
             }
             Self::Health => &[(Figure::Rate, Limit::TimesConsul(4.0)), (Figure::Cpu, Limit::None)],
-            Self::Watch150 | Self::Watch150Disk => {
-                &[(Figure::Wake, Limit::PartOfConsul(1.0))]
-            }
+            Self::Watch150 | Self::Watch150Disk => &[(Figure::Wake, Limit::PartOfConsul(1.0))],
             Self::Watch10k => &[
                 (Figure::Wake, Limit::AtMost(250.0)),
                 (Figure::WatcherMemory, Limit::AtMost(100.0)),

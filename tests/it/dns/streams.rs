@@ -58,7 +58,7 @@ fn idle_connections_delay_nobody() {
 }
 
 #[test]
-fn who_connects_too_often_throws_out_only_oneself() {
+fn client_with_too_many_connections_loses_only_its_own() {
     // With so many files DNS has room for 200 connections, and one address may have half of them.
     let agent = with_files(2_392).start();
     let mut others: Vec<TcpStream> =
@@ -98,7 +98,7 @@ fn a_stop_closes_idle_connections_and_waits_for_none() {
 }
 
 #[test]
-fn who_does_not_read_delays_nobody() {
+fn client_that_does_not_read_delays_nobody() {
     let (agent, _dir) = start_with_many(200);
     let question = query("big.service.consul", "SRV", &QueryOptions::default(), 7).unwrap();
     let ask_until_full = |_| {

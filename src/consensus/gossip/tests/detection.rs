@@ -26,7 +26,7 @@ fn slowest(count: usize, condition: Condition, is_missed: bool) -> Duration {
 }
 
 #[test]
-fn who_is_gone_is_known_within_seconds() {
+fn dead_member_is_detected_within_seconds() {
     for (count, condition, is_missed, longest_ms) in [
         (5, Condition::Killed, true, 2_000),
         (5, Condition::Killed, false, 3_500),
@@ -44,7 +44,7 @@ fn who_is_gone_is_known_within_seconds() {
 }
 
 #[test]
-fn who_is_stopped_for_three_seconds_stays_alive() {
+fn member_stopped_for_three_seconds_stays_alive() {
     for seed in 0..20 {
         let mut network = pool(seed, 5);
         network.run(Duration::from_millis(seed * 37));
@@ -62,7 +62,7 @@ fn who_is_stopped_for_three_seconds_stays_alive() {
 }
 
 #[test]
-fn who_restarts_at_once_stays_alive() {
+fn member_that_restarts_at_once_stays_alive() {
     for seed in 0..10 {
         let mut network = pool(seed, 3);
         network.agents[1].condition = Condition::Killed;

@@ -65,7 +65,7 @@ fn all_find_each_other_that_restart_at_once() {
 }
 
 #[test]
-fn who_leaves_is_told_apart_from_who_fails() {
+fn leave_is_told_apart_from_failure() {
     let mut network = pool(1, 5);
     network.call(1, Membership::leave);
     let has_left = |network: &Network| network.all_see(1, Some(MemberStatus::Left));
@@ -74,7 +74,7 @@ fn who_leaves_is_told_apart_from_who_fails() {
 }
 
 #[test]
-fn whoever_has_said_goodbye_has_left_for_all() {
+fn member_that_announced_its_leave_has_left_for_all() {
     for (seed, loss_percent) in (0..20).zip([0, 20].into_iter().cycle()) {
         let mut network = pool(seed, 7);
         network.run(Duration::from_secs(5));
@@ -89,7 +89,7 @@ fn whoever_has_said_goodbye_has_left_for_all() {
 }
 
 #[test]
-fn who_missed_a_change_hears_of_it_later() {
+fn member_that_missed_a_change_hears_of_it_later() {
     for seed in 0..5 {
         let mut network = pool(seed, 5);
         let name = network.agents[1].name.clone();
@@ -109,7 +109,7 @@ fn who_missed_a_change_hears_of_it_later() {
 }
 
 #[test]
-fn who_is_not_found_for_three_days_is_forgotten() {
+fn member_not_found_for_three_days_is_forgotten() {
     let mut network = pool(1, 2);
     network.run(Duration::from_secs(5));
     network.agents[1].condition = Condition::Off;

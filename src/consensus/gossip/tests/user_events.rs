@@ -44,7 +44,7 @@ fn an_event_reaches_all_others_once() {
 }
 
 #[test]
-fn who_joins_later_hears_nothing_old() {
+fn new_member_gets_no_old_events() {
     for seed in 0..20 {
         let mut network = Network::new(seed, 4);
         for id in 0..5 {

@@ -113,7 +113,7 @@ fn check(catalog: &mut Catalog, members: &[Member], expected: &Expect) {
 }
 
 #[test]
-fn whoever_is_alive_is_registered() {
+fn live_member_is_registered() {
     check(
         &mut Catalog::default(),
         &[
@@ -167,7 +167,7 @@ fn failing_and_coming_back_only_turn_serf_health() {
 }
 
 #[test]
-fn whoever_left_goes() {
+fn member_that_left_is_removed() {
     let mut catalog = Catalog::default();
     register(&mut catalog, "left", "l", &["serfHealth"]);
     register(&mut catalog, "leaving", "lg", &["serfHealth"]);
@@ -190,7 +190,7 @@ fn whoever_left_goes() {
 }
 
 #[test]
-fn whoever_the_pool_forgot_goes_once_the_pool_is_known() {
+fn forgotten_member_is_removed_once_the_pool_is_known() {
     let mut catalog = Catalog::default();
     register(&mut catalog, "alive", "a", &["serfHealth"]);
     register(&mut catalog, "forgotten", "f", &["serfHealth"]);

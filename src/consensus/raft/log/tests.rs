@@ -259,7 +259,7 @@ fn a_log_is_rewritten_for_its_garbage_only() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_for_a_disk_that_does_not_answer_is_told() {
+async fn write_to_a_stalled_disk_gets_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let OpenLog { disk, meta, extent, .. } = DataDir::open(dir.path()).unwrap().open_log().unwrap();
     let (open, opened) = mpsc::channel();

@@ -146,7 +146,7 @@ async fn a_sole_voter_leads_at_once_and_reads_its_own_write() {
 }
 
 #[tokio::test]
-async fn who_may_not_found_a_cluster_waits_unready() {
+async fn server_that_may_not_found_a_cluster_waits_unready() {
     let (publisher, reader) = publisher();
     let options = RaftOptions { bootstrap: false, ..options(None) };
     let node = start(options, publisher).await.unwrap();

@@ -416,7 +416,7 @@ async fn a_write_is_seen_by_who_made_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_sees_an_instance_go_sees_the_one_that_took_its_place() {
+async fn agent_that_sees_an_instance_go_sees_the_one_that_took_its_place() {
     let world = World::new();
     world.register("own", "web", "passing");
     let agent = world.agent(None, Now(0));

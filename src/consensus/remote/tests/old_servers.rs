@@ -51,7 +51,7 @@ async fn a_cluster_that_began_anew_is_followed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_saw_an_instance_go_believes_no_server_that_still_has_it() {
+async fn agent_that_saw_an_instance_go_believes_no_server_that_still_has_it() {
     let world = World::new();
     world.register("n1", "web", "passing");
     let agent = world.agent(None, Now(0));

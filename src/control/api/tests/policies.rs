@@ -233,7 +233,7 @@ async fn a_service_may_be_registered_where_the_node_stays_as_it_is() {
 }
 
 #[tokio::test]
-async fn who_writes_a_node_may_take_all_of_it_away() {
+async fn writer_of_a_node_may_take_all_of_it_away() {
     let rules = RuleSet::new(DefaultPolicy::Deny).exact(Named::Node, "n1", Access::Write);
     let lines = [
         r#"PUT /v1/catalog/deregister {"Node":"n1","ServiceID":"db"}"#,

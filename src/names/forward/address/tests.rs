@@ -19,7 +19,7 @@ fn place(listeners: &[&str], system: &[&str]) -> ResolverContext {
 }
 
 #[test]
-fn who_listens_is_no_recursor() {
+fn own_address_is_no_recursor() {
     // Listener, recursor, whether the recursor is the listener.
     let cases = [
         ("127.0.0.1:53", "127.0.0.1:53", true),

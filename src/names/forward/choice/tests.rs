@@ -22,7 +22,7 @@ fn order(choice: &Choice, seconds: u64) -> Vec<u16> {
 }
 
 #[test]
-fn who_failed_is_asked_last_for_longer_each_time() {
+fn failed_recursor_is_asked_last_for_longer_each_time() {
     let mut choice = three(Strategy::Sequential);
     assert_eq!(order(&choice, 0), [1, 2, 3]);
     choice.failed(address(1), Now(0));
@@ -60,7 +60,7 @@ fn at_random_all_are_first_and_nobody_who_failed() {
 }
 
 #[test]
-fn who_forwards_to_us_is_left_out_until_it_does_not() {
+fn recursor_that_forwards_to_us_is_left_out_until_it_does_not() {
     let mut choice = three(Strategy::Sequential);
     assert!(!choice.is_loop());
     assert!(choice.leads(address(2), Path::Loop), "this is news");

@@ -55,7 +55,7 @@ fn everybody_sees_lines_at_a_level_of_their_own() {
 }
 
 #[test]
-fn who_does_not_read_delays_nobody_and_is_told_what_is_missing() {
+fn client_that_does_not_read_delays_nobody_and_is_told_what_is_missing() {
     let monitors = Monitors::default();
     watched(&monitors, || {
         let mut slow = monitors.watch(LogLevel::Info, false).unwrap();
@@ -73,7 +73,7 @@ fn who_does_not_read_delays_nobody_and_is_told_what_is_missing() {
 }
 
 #[test]
-fn who_goes_makes_room() {
+fn closed_connection_makes_room() {
     let monitors = Monitors::default();
     // Under a subscriber, as in the program: without one, who comes and goes here would have events of other threads
     // held for what nobody is interested in.

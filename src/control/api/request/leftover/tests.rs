@@ -41,7 +41,7 @@ async fn a_long_or_late_rest_ends_the_connection_and_says_so() {
 }
 
 #[tokio::test]
-async fn who_waits_to_be_told_to_go_on_is_not_and_hears_of_the_end() {
+async fn refused_request_gets_no_100_continue_and_closes() {
     let headers =
         HeaderMap::from_iter([(header::EXPECT, HeaderValue::from_static("100-continue"))]);
     let (body, leftover) = lend(&headers, Body::from_stream(stream::poll_fn(told)));

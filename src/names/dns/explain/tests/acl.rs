@@ -194,7 +194,7 @@ fn what_the_token_may_not_see_is_not_there() {
 }
 
 #[test]
-fn who_asks_why_is_told_of_no_instance_that_he_may_not_see() {
+fn explanation_omits_instances_hidden_from_the_caller() {
     let mut world = World::new();
     let viewer = RuleSet::new(DefaultPolicy::Deny)
         .exact(Named::Service, "web", Access::Read)

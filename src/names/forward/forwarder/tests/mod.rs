@@ -216,7 +216,7 @@ async fn a_flood_of_wrong_replies_leads_to_tcp() {
 }
 
 #[tokio::test]
-async fn who_stumbles_over_edns_is_asked_without() {
+async fn recursor_that_stumbles_over_edns_is_asked_without() {
     check(
         PATIENT,
         &[(&[&[PlainCode(ResponseCode::FormErr)], &[Answer]], &[&[Silence]])],
@@ -345,7 +345,7 @@ async fn equal_questions_are_asked_once() {
 }
 
 #[tokio::test]
-async fn who_goes_away_ends_no_fetch() {
+async fn client_that_leaves_ends_no_fetch() {
     let recursors = start(&[(&[&[Answer]], &[&[Silence]])]).await;
     let forwarder = forwarder(&config(&recursors, PATIENT), terms());
     let gone = forwarder.fetch(ask("www.example.")).now_or_never();

@@ -51,7 +51,7 @@ async fn an_error_leads_to_the_next_one() {
 }
 
 #[tokio::test]
-async fn who_is_silent_or_late_loses_to_the_next_one() {
+async fn silent_or_late_recursor_loses_to_the_next_one() {
     // The query is sent again at half time, so each is heard twice. Its late answer meets a closed port.
     check(
         IMPATIENT,

@@ -152,7 +152,7 @@ async fn what_is_no_query_ends_the_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_says_nothing_is_not_waited_for() {
+async fn silent_client_is_not_waited_for() {
     check(vec![], &["10s no query came"]).await;
     check(vec![Pass(9), Ask(&["a"])], &["9s a", "19s no query came"]).await;
     // While it waits for us it is not idle.
@@ -161,7 +161,7 @@ async fn who_says_nothing_is_not_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_never_ends_a_message_is_not_waited_for() {
+async fn unfinished_message_is_not_waited_for() {
     let late = "5s the rest of a message did not come in time";
     let byte = || [Raw(vec![0]), Pass(1)];
     check((0..60).flat_map(|_| byte()).collect(), &["1s what came was no query"]).await;
@@ -174,7 +174,7 @@ async fn who_never_ends_a_message_is_not_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_gives_way_and_who_is_answered_does_not() {
+async fn idle_connection_gives_way_and_a_busy_one_does_not() {
     let crowd = |first| vec![Ask(first), Pass(1), Crowd];
     check(crowd(&["a"]), &["0s a", "1s another connection needed its place"]).await;
     let half = vec![Ask(&["a"]), Raw(vec![0]), Pass(1), Crowd];
@@ -193,7 +193,7 @@ async fn a_full_house_is_less_patient() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_burdens_a_server_that_holds_much_is_hung_up_on() {
+async fn client_that_burdens_a_server_that_holds_much_is_hung_up_on() {
     let places = Arc::new(Places::new(8, 8));
     let [other, seat] = [(), ()].map(|()| places.take(LOCALHOST).unwrap());
     assert!(other.hold(DNS_TCP_HELD_BYTES_MAX));

@@ -29,7 +29,7 @@ fn is_wanted(seat: &Seat) -> bool {
 }
 
 #[test]
-fn who_waits_longest_leaves() {
+fn longest_idle_connection_leaves() {
     check(&[], &[], A, Ok(None));
     check(&[A], &[], A, Ok(None));
     check(&[A, B, B], &[], C, Ok(None));
@@ -51,7 +51,7 @@ fn an_ipv6_network_is_one_client() {
 }
 
 #[test]
-fn who_worked_last_leaves_last() {
+fn last_active_connection_leaves_last() {
     let places = Arc::new(Places::new(2, 2));
     let seats = [take(&places, A).unwrap(), take(&places, A).unwrap()];
     seats.iter().for_each(Seat::rest);
@@ -65,7 +65,7 @@ fn who_worked_last_leaves_last() {
 }
 
 #[test]
-fn who_does_not_leave_is_not_waited_for_without_end() {
+fn connection_that_does_not_leave_is_not_waited_for_without_end() {
     let places = Arc::new(Places::new(8, 8));
     let take_waiting = || take(&places, A).inspect(Seat::rest);
     let seats: Vec<Seat> = std::iter::from_fn(take_waiting).collect();
@@ -87,7 +87,7 @@ fn places_run_out_at_three_quarters() {
 }
 
 #[test]
-fn who_holds_much_may_not_where_all_hold_too_much() {
+fn large_share_is_refused_once_the_total_is_exceeded() {
     let places = Arc::new(Places::new(8, 8));
     let [one, other] = [A, B].map(|address| take(&places, address).unwrap());
     let most = DNS_TCP_HELD_BYTES_MAX;

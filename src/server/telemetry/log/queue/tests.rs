@@ -22,7 +22,7 @@ impl Write for Gate {
 }
 
 #[test]
-fn who_logs_waits_for_nobody_and_what_is_dropped_is_counted() {
+fn logging_waits_for_nobody_and_what_is_dropped_is_counted() {
     let (came, lines) = channel();
     let (opener, open) = channel();
     let (mut queue, ends) = LogQueue::start(Gate { came, open }, 10);

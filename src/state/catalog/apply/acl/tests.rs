@@ -10,7 +10,7 @@ use crate::catalog::fixture::acl::{id, method, rule, token};
 use crate::catalog::{Catalog, Reject, Reply};
 
 #[test]
-fn who_logged_in_is_out_with_the_auth_method() {
+fn login_tokens_end_with_their_auth_method() {
     let mut catalog = Catalog::default();
     let mut run = |command: Command| {
         let revision = Revision(catalog.tables().applied.0 + 1);
