@@ -19,7 +19,8 @@
 //! Only [`lictor_state::catalog::apply::apply`] changes the catalog, only [`lictor_state::publish::Reader::load`] shows
 //! it to others, and only [`lictor_names::dns::respond`] makes DNS answers.
 //!
-//! A path without `.rs` is a folder, which begins with its `mod.rs`.
+//! A path without `.rs` is a folder, which begins with its `mod.rs`. `cli/manual/development.md` has the recipes for a new
+//! table, configuration key, kind of check and route.
 //!
 //! | to see how | read |
 //! |---|---|
@@ -29,6 +30,8 @@
 //! | a blocking query waits for a change | `control/api/read/blocking.rs`, `state/publish/wait` |
 //! | a health check runs | `control/agent/schedule`, `control/agent/probe` |
 //! | the result of a check reaches the catalog | `control/agent/sync` finds what differs, `control/agent/sync/task.rs` sends it |
+//! | a write at a follower reaches the leader | `consensus/raft/node/write.rs`, `consensus/raft/node/order.rs`; `state/cluster/attempt.rs` decides whether it is repeated |
+//! | a server comes to count as dead | `consensus/gossip/membership/failure.rs` finds it failed, `consensus/leader/reconcile` takes it out of DNS, `consensus/leader/servers` out of Raft; if it led, `consensus/raft/node/failover.rs` begins an election |
 //! | an agent that is no server comes to know a service | `names/dns/held.rs`, `consensus/remote/held.rs`, `consensus/remote/follow.rs` |
 //! | an agent that was cut off counts as alive again | `consensus/gossip/membership/reconnect.rs` |
 //! | a program runs on many nodes | `base/model/remote_job`, `cli/exec`, `control/agent/remote_job` |

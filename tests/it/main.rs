@@ -71,4 +71,6 @@ mod terminal;
 
 mod tidy;
 
+mod recipes;
+
 mod tls;

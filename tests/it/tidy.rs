@@ -125,9 +125,9 @@ const WORDS: &[&str] =
     &["FIXME", "XXX", "dbg!(", "todo!(", "unimplemented!(", "#[ignore", "#[should_panic"];
 
 /// A source file: its path from the root, and its text.
-struct Source {
-    path: String,
-    text: String,
+pub(crate) struct Source {
+    pub(crate) path: String,
+    pub(crate) text: String,
 }
 
 #[test]
@@ -398,7 +398,7 @@ fn ambiguous(map: &str, sources: &[Source]) -> Vec<String> {
 }
 
 /// What stands between backticks.
-fn quoted(line: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn quoted(line: &str) -> impl Iterator<Item = &str> {
     line.split('`').skip(1).step_by(2)
 }
 
@@ -416,7 +416,7 @@ fn defined_type(line: &str) -> Option<&str> {
 }
 
 /// Whether a file holds nothing but tests.
-fn is_test(source: &Source) -> bool {
+pub(crate) fn is_test(source: &Source) -> bool {
     let path = &source.path;
     let parts = ["/tests/", "tests.rs", "/fixture/", "/fixture.rs"];
     path.starts_with("tests/") || parts.iter().any(|part| path.contains(part))
@@ -511,7 +511,7 @@ fn numbered(text: &str) -> impl Iterator<Item = (usize, &str)> {
     text.lines().enumerate().map(|(index, line)| (index + 1, line))
 }
 
-fn sources(folder: &str) -> Vec<Source> {
+pub(crate) fn sources(folder: &str) -> Vec<Source> {
     let mut found = BTreeMap::new();
     let mut folders: Vec<PathBuf> = vec![root().join(folder)];
     while let Some(folder) = folders.pop() {
