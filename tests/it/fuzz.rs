@@ -74,6 +74,9 @@ fn a_target_that_fails_is_found() {
 #[test]
 fn the_corpora_stay_small() {
     let folders = files(&corpora());
+    for folder in &folders {
+        assert!(files(folder).len() <= INPUTS_MAX, "too many inputs in {}", folder.display());
+    }
     let sizes = folders.iter().flat_map(|folder| files(folder));
     let bytes: u64 = sizes.map(|path| fs::metadata(path).unwrap().len()).sum();
     assert!(bytes < CORPORA_BYTES_MAX, "{bytes} bytes: `cargo fuzz cmin` makes them smaller");
@@ -128,6 +131,9 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 
 /// Damaged copies that a target is run on.
 const COPIES: usize = 2_000;
+
+/// Inputs that stay of one target.
+const INPUTS_MAX: usize = 30;
 
 /// Bytes of all corpora.
 const CORPORA_BYTES_MAX: u64 = 1024 * 1024;

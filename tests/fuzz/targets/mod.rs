@@ -9,7 +9,8 @@
 //! cargo fuzz cmin -s none --fuzz-dir tests/fuzz --target-dir target/fuzz zone -- -use_counters=0
 //! ```
 //! The last line throws out of the corpus what leads nowhere new. No sanitizer is used: there is no `unsafe` here, and
-//! any toolchain will do. An input that made a target fail stays in the corpus, named after what was wrong.
+//! any toolchain will do. An input that made a target fail stays in the corpus, named after what was wrong. Of the
+//! others, those stay that reach the most code that no other one does, named after that code; thirty in all for a target.
 
 mod world;
 
