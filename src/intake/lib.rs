@@ -110,9 +110,13 @@ pub use self::unicode::mend;
 pub use self::zones::{LoadedZones, RefusedZone, load_zone, load_zones};
 
 use lictor_base::model::definition::ServiceDefinition;
+use lictor_state::catalog::archive::RuleParser;
 
 use self::read::Notes;
 use self::schema::Author;
+
+/// Reads the rules in a snapshot.
+pub const RULE_PARSER: RuleParser = RuleParser { policy: acl_rules, legacy: legacy_acl_rules };
 
 /// A configuration and what should be said about it.
 #[derive(Clone, Debug)]

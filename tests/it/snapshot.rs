@@ -274,7 +274,7 @@ fn snapshots_that_nobody_takes_hold_nothing_up() {
     assert!(1_000 < save(&agent).len());
 }
 
-/// Consul's own file, made by hand as it writes it: gzip, tar, sums, and a state that is not ours.
+/// Gzip, tar and sums are right, and the state is nobody's.
 #[test]
 fn a_file_of_another_make_is_called_so() {
     let dir = tempfile::tempdir().unwrap();
@@ -292,5 +292,5 @@ fn a_file_of_another_make_is_called_so() {
     let agent = Agent::dev().start();
     let (status, text) = agent.http("PUT", "/v1/snapshot", &bytes);
     let text = String::from_utf8_lossy(&text).into_owned();
-    assert!(status == 500 && text.starts_with("this is a snapshot of Consul"), "{text}");
+    assert!(status == 500 && text.contains("neither Consul nor lictor wrote it"), "{text}");
 }

@@ -39,6 +39,8 @@ pub mod service;
 
 pub mod check;
 
+pub mod copies;
+
 pub mod kv;
 
 pub mod session;

@@ -208,9 +208,9 @@ impl AgentClient {
     pub(super) fn upload(
         &self,
         request: &Request<'_>,
-        file: fs_err::File,
+        file: std::fs::File,
     ) -> Result<Vec<u8>, Fault> {
-        let body = tokio::fs::File::from_std(file.into_parts().0);
+        let body = tokio::fs::File::from_std(file);
         let http = self.prepare_with(request, body.into());
         self.block_on(self.gather(request, http))?.whole(request.doing)
     }

@@ -4,7 +4,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_state::acl::stored::{AclToken, SecretHash};
+use lictor_state::acl::stored::{AclToken, INITIAL_DESCRIPTION, SecretHash};
 use lictor_state::catalog::command::{AclBootstrap, AclDelete};
 use lictor_state::catalog::{Command, View};
 
@@ -20,7 +20,7 @@ pub fn initial_management(
         return None;
     }
     let token = AclToken {
-        description: "Initial Management Token".to_owned(),
+        description: INITIAL_DESCRIPTION.to_owned(),
         created: now,
         ..AclToken::new(accessor, secret.clone()).for_management()
     };

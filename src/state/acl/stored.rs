@@ -196,6 +196,12 @@ impl AclToken {
         Self { policies: vec![built_in(GLOBAL_MANAGEMENT)], ..self }
     }
 
+    /// Whether the leader made it, because its configuration states it.
+    #[must_use]
+    pub fn is_initial(&self) -> bool {
+        self.description == INITIAL_DESCRIPTION
+    }
+
     /// Whether it is that of those who show none.
     #[must_use]
     pub fn is_anonymous(&self) -> bool {
@@ -304,6 +310,9 @@ pub const ANONYMOUS_ACCESSOR: &str = "00000000-0000-0000-0000-000000000002";
 
 /// What a client shows that shows no token; Consul's.
 pub const ANONYMOUS_SECRET: &str = "anonymous";
+
+/// The description of the token that `acl.tokens.initial_management` states.
+pub const INITIAL_DESCRIPTION: &str = "Initial Management Token";
 
 /// The id of policies that nobody stored.
 const SYNTHETIC: &str = "00000000-0000-0000-0000-000000000000";

@@ -5,6 +5,7 @@
 //! nothing. Neither may be renamed.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::address::Address;
@@ -207,6 +208,9 @@ pub struct Restore {
     pub restore: String,
     /// How many parts there must be.
     pub parts: u32,
+    /// How long restored nodes wait for their agents, if not for the usual time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace: Option<Duration>,
 }
 
 /// A restore that is given up.

@@ -8,7 +8,7 @@
 //! - Every instance carries its node and checks, so a reader joins nothing.
 //! - [`Catalog::audit`] knows every invariant between the maps and is empty after every command.
 //!
-//! Words: a backup is the whole state as bytes, and an `Archive` the compressed, checksummed file around it that people
+//! Words: a backup is the whole state as bytes, and an `Archive` the compressed, checksummed snapshot that people
 //! keep. The parts of a backup that is being restored are `Staged` in the catalog until one Command puts all in place.
 //!
 //! An agent that is no server has a catalog of [`excerpt`]s only, and its [`View`] knows which.

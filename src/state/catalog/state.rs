@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
@@ -111,6 +112,9 @@ pub struct Tables {
     /// When that was proposed.
     #[serde(default)]
     pub restored_at: Now,
+    /// How long its nodes wait for their agents from then on, if not for the usual time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_grace: Option<Duration>,
 }
 
 /// A backup that is set aside until all its parts are there.

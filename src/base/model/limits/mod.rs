@@ -192,6 +192,9 @@ pub const SNAPSHOT_STATE_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
 /// What stands in a snapshot beside the state, in bytes each: its description, its list of checksums.
 pub const SNAPSHOT_TEXT_BYTES_MAX: u64 = 64 * 1024;
 
+/// One record of a snapshot, in bytes: several times the largest value of a key.
+pub const SNAPSHOT_RECORD_BYTES_MAX: u64 = 16 * 1024 * 1024;
+
 /// How many times larger a snapshot may be once it is unpacked, beyond [`SNAPSHOT_UNPACKED_BYTES_FREE`]: catalogs
 /// shrink to a tenth or a fiftieth, decompression bombs to a thousandth.
 pub const SNAPSHOT_RATIO_MAX: u64 = 200;

@@ -248,6 +248,7 @@ fn files() -> Vec<(&'static str, String)> {
         ("interface addresses that templates see", number(max::INTERFACE_ADDRESSES_MAX)),
         ("snapshot to restore, packed or unpacked", bytes(wide(max::SNAPSHOT_STATE_BYTES_MAX))),
         ("unpacked size, as a multiple of the packed size", number(wide(max::SNAPSHOT_RATIO_MAX))),
+        ("record of a snapshot", bytes(wide(max::SNAPSHOT_RECORD_BYTES_MAX))),
         ("snapshots taken at one time", number(max::SNAPSHOTS_MADE_MAX)),
         ("time for each 64 KiB of a snapshot", time(max::SNAPSHOT_PIECE_TIMEOUT)),
         ("time for a whole snapshot to restore", time(max::SNAPSHOT_BODY_TIMEOUT)),

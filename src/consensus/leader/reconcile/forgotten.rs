@@ -18,8 +18,8 @@ use crate::leader::reconcile::{CONSUL, has_check, remove_node, serf_health, stat
 /// Takes nodes away that once had an agent whom the gossip knows no more: renamed, or failed for so long
 /// that it was given up. Nodes that somebody registered by hand never had `serfHealth`, and stay.
 ///
-/// Nodes that came with a restored snapshot keep what they have for [`RESTORED_NODES_KEPT`], so that their agents can join
-/// this cluster.
+/// Nodes that came with a restored snapshot keep what they have for [`RESTORED_NODES_KEPT`] or as long as the restore
+/// said, so that their agents can join this cluster.
 ///
 /// `known_for` is how long this server has been in the pool: after a restart it first has to find the others again.
 #[must_use]
@@ -51,7 +51,8 @@ pub fn remove_forgotten(
 /// Until when a node is kept whose agent is not there; nothing for one that was registered since the last restore.
 fn awaited_until(tables: &Tables, entry: &NodeEntry) -> Option<Now> {
     let is_restored = entry.node.create_revision <= tables.restored;
-    is_restored.then(|| tables.restored_at.after(RESTORED_NODES_KEPT))
+    is_restored
+        .then(|| tables.restored_at.after(tables.restored_grace.unwrap_or(RESTORED_NODES_KEPT)))
 }
 
 /// Has the catalog say that a node waits for its agent. It was no server of this cluster.

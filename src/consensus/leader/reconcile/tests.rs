@@ -263,7 +263,7 @@ fn restore(saved: &Catalog) -> [Command; 2] {
     let (restore, bytes) = ("r".to_owned(), backup::encode(saved).into());
     [
         Command::StagePart(StagePart { restore: restore.clone(), number: 0, bytes }),
-        Command::Restore(Restore { restore, parts: 1 }),
+        Command::Restore(Restore { restore, parts: 1, grace: None }),
     ]
 }
 

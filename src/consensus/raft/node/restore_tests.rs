@@ -39,7 +39,7 @@ async fn stage(node: &RaftNode, bytes: &[u8]) -> u32 {
 }
 
 async fn restore(node: &RaftNode, parts: u32) -> Revision {
-    let restore = Restore { restore: "r".to_owned(), parts };
+    let restore = Restore { restore: "r".to_owned(), parts, grace: None };
     match node.propose(&Principal::Agent, Command::Restore(restore)).await.unwrap() {
         Reply::Done(revision) => revision,
         other => panic!("{other:?}"),

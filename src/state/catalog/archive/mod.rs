@@ -1,8 +1,8 @@
-//! Backup ⇄ the file that people keep, in the layout of Consul's snapshots: a gzip tar with `meta.json`,
-//! `state.bin` (the backup) and `SHA256SUMS`.
+//! Catalog ⇄ the file that people keep, which is a snapshot of Consul's: a gzip tar with `meta.json`, `state.bin`
+//! ([`mod@records`]) and `SHA256SUMS`. In snapshots of format 1, which are still read, `state.bin` is a backup.
 //!
-//! Behind it stands a seal: an empty gzip member, which every tool skips, whose comment is the SHA-256 of all bytes
-//! before it. Some bits of a gzip file mean nothing to those who unpack it, and so no checksum inside it can vouch
+//! Behind one of ours stands a seal: an empty gzip member, which every tool skips, whose comment is the SHA-256 of all
+//! bytes before it. Some bits of a gzip file mean nothing to those who unpack it, and so no checksum inside it can vouch
 //! for them; with the seal, a file that is cut at any byte or has any other bit is refused.
 //!
 //! Both ways go piece by piece: writing takes the memory of one row, reading that of the catalog that is read.
@@ -16,6 +16,8 @@ mod write;
 
 mod read;
 
+mod records;
+
 mod seal;
 
 mod inventory;
@@ -26,7 +28,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::inventory::{KindCount, inventory};
 pub use self::read::{Archive, ArchiveFault, read};
-pub use self::write::write;
+pub use self::records::{LeftOut, Provenance, RuleParser};
+pub use self::write::{pack, write};
 
 /// `meta.json`: what a snapshot says about itself, under Consul's names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,11 +7,13 @@ use lictor_base::model::limits::{
     SNAPSHOT_RATIO_MAX, SNAPSHOT_STATE_BYTES_MAX, SNAPSHOT_TEXT_BYTES_MAX,
     SNAPSHOT_UNPACKED_BYTES_FREE,
 };
+use lictor_base::model::number::Revision;
 use sha2::{Digest, Sha256};
 
+use crate::catalog::archive::records::{self, Provenance, RuleParser};
 use crate::catalog::archive::seal::{Unsealing, hex};
 use crate::catalog::archive::{Description, META, STATE, SUMS};
-use crate::catalog::backup::{self, BackupFault};
+use crate::catalog::backup;
 use crate::catalog::state::Catalog;
 
 /// What is in a snapshot.
@@ -20,6 +22,7 @@ pub struct Archive {
     /// What it says about itself.
     pub description: Description,
     pub catalog: Catalog,
+    pub provenance: Provenance,
 }
 
 /// Why a file is no snapshot that can be restored. Where Consul has a text for it, it begins so.
@@ -29,21 +32,19 @@ pub enum ArchiveFault {
     #[error("failed to decompress snapshot: {0}")]
     Gzip(&'static str),
     /// It cannot be unpacked.
-    #[error("failed to read snapshot file: failed to read or write snapshot data: {0}")]
+    #[error(
+        "failed to read snapshot file: failed to read or write snapshot data: {0}; copy the file again, or save a new one"
+    )]
     Data(io::Error),
     /// It is not made of what snapshots are made of.
     #[error("failed to read snapshot file: {0}")]
     Content(String),
     /// What is in it is not what was put in.
     #[error(
-        "failed to read snapshot file: failed checking integrity of snapshot: hash check failed for {0:?}"
+        "failed to read snapshot file: failed checking integrity of snapshot: hash check failed for {0:?}; copy the file \
+         again, or save a new one"
     )]
     Hash(&'static str),
-    #[error(
-        "this is a snapshot of Consul, whose format lictor does not read; move keys with `consul kv export` and \
-         `lictor kv import`, and let services register themselves anew"
-    )]
-    Foreign,
     /// Its seal is missing or broken.
     #[error(
         "failed to read snapshot file: it is not as it was written: cut short, changed, or packed anew by another \
@@ -52,23 +53,19 @@ pub enum ArchiveFault {
     Seal,
     /// The state in it does not hold together.
     #[error("failed to read snapshot file: {STATE}: {0}")]
-    Backup(BackupFault),
-    /// An invariant of the state is broken.
-    #[error("failed to read snapshot file: {STATE}: {0}")]
-    Audit(String),
+    State(String),
 }
 
-/// Reads a snapshot to its end. The bytes of the backup in it go to `sink` as they come; they are good only if this
-/// returns.
+/// Reads a snapshot of lictor's or Consul's to its end.
 ///
 /// # Errors
 /// [`ArchiveFault`], where anything is missing, was added or changed, or is too large.
-pub fn read(source: impl Read, sink: &mut dyn FnMut(&[u8])) -> Result<Archive, ArchiveFault> {
+pub fn read(source: impl Read, rules: RuleParser) -> Result<Archive, ArchiveFault> {
     let mut source = Unsealing::new(source);
     check_head(source.head().map_err(ArchiveFault::Data)?)?;
     let gzip = GzDecoder::new(BufReader::new(source));
     let mut tar = tar::Archive::new(Unpacking { gzip, count: 0 });
-    let content = read_files(&mut tar, sink)?;
+    let content = read_files(&mut tar, rules)?;
     // To the end of the gzip member, whose checksum stands there.
     let mut unpacking = tar.into_inner();
     io::copy(&mut unpacking, &mut io::sink()).map_err(ArchiveFault::Data)?;
@@ -76,7 +73,7 @@ pub fn read(source: impl Read, sink: &mut dyn FnMut(&[u8])) -> Result<Archive, A
     let is_sealed = source.buffer().is_empty()
         && source.into_inner().find_seal().map_err(ArchiveFault::Data)?;
     let archive = content.check()?;
-    if !is_sealed {
+    if !is_sealed && !archive.provenance.is_consuls {
         return Err(ArchiveFault::Seal);
     }
     Ok(archive)
@@ -96,15 +93,21 @@ fn check_head(head: &[u8]) -> Result<(), ArchiveFault> {
 #[derive(Default)]
 struct SnapshotFiles {
     meta: Option<Vec<u8>>,
-    /// The state, with size and SHA-256 of its bytes.
-    state: Option<(Result<Catalog, BackupFault>, u64, String)>,
+    state: Option<StateFile>,
     /// What the sums are said to be.
     sums: Option<Vec<u8>>,
 }
 
+struct StateFile {
+    /// A fault counts only once the sums say that the bytes are as they were written.
+    content: Result<(Catalog, Provenance), String>,
+    size: u64,
+    sum: String,
+}
+
 fn read_files<R: Read>(
     tar: &mut tar::Archive<R>,
-    sink: &mut dyn FnMut(&[u8]),
+    rules: RuleParser,
 ) -> Result<SnapshotFiles, ArchiveFault> {
     let mut content = SnapshotFiles::default();
     // Raw: no long names and no extended headers, which the library would gather in memory.
@@ -118,7 +121,7 @@ fn read_files<R: Read>(
                 if SNAPSHOT_STATE_BYTES_MAX < entry.size() {
                     return Err(too_large(STATE, SNAPSHOT_STATE_BYTES_MAX));
                 }
-                content.state = Some(state(&mut entry, sink)?);
+                content.state = Some(state(&mut entry, rules).map_err(ArchiveFault::Data)?);
             }
             _ => {
                 return Err(ArchiveFault::Content(format!("unexpected file {name:?} in snapshot")));
@@ -138,19 +141,23 @@ fn text(entry: &mut impl Read, name: &str) -> Result<Vec<u8>, ArchiveFault> {
     Ok(bytes)
 }
 
-/// The state, and what its bytes sum up to.
-fn state(
-    entry: &mut impl Read,
-    sink: &mut dyn FnMut(&[u8]),
-) -> Result<(Result<Catalog, BackupFault>, u64, String), ArchiveFault> {
-    let mut watched = CountedSource { source: entry, sink, hash: Sha256::new(), count: 0 };
-    let catalog = match backup::read(BufReader::new(&mut watched)) {
-        // Where the bytes give out, the archive is to blame, not what it holds.
-        Err(BackupFault::Io(fault)) => return Err(ArchiveFault::Data(fault)),
-        catalog => catalog,
+fn state(entry: &mut impl Read, rules: RuleParser) -> io::Result<StateFile> {
+    let mut counted = CountedSource { source: entry, hash: Sha256::new(), count: 0, fault: None };
+    let mut head = Vec::new();
+    counted.by_ref().take(backup::MAGIC.len() as u64).read_to_end(&mut head)?;
+    let mut whole = BufReader::new(head.chain(&mut counted));
+    let content = if head == backup::MAGIC {
+        let catalog = backup::read(whole).map_err(|fault| fault.to_string());
+        catalog.map(|catalog| (catalog, Provenance::default()))
+    } else {
+        records::load(&mut whole, rules)
     };
-    io::copy(&mut watched, &mut io::sink()).map_err(ArchiveFault::Data)?;
-    Ok((catalog, watched.count, hex(&watched.hash.finalize())))
+    // Where the bytes give out, the archive is to blame, not what it holds.
+    if let Some(fault) = counted.fault.take() {
+        return Err(io::Error::other(fault));
+    }
+    io::copy(&mut counted, &mut io::sink())?;
+    Ok(StateFile { content, size: counted.count, sum: hex(&counted.hash.finalize()) })
 }
 
 fn too_large(name: &str, bytes_max: u64) -> ArchiveFault {
@@ -162,7 +169,8 @@ impl SnapshotFiles {
     fn check(self) -> Result<Archive, ArchiveFault> {
         let missing = |name| ArchiveFault::Content(format!("file {name:?} is missing in snapshot"));
         let meta = self.meta.ok_or_else(|| missing(META))?;
-        let (catalog, size, state_sum) = self.state.ok_or_else(|| missing(STATE))?;
+        let StateFile { content, size, sum: state_sum } =
+            self.state.ok_or_else(|| missing(STATE))?;
         let sums = self.sums.ok_or_else(|| missing(SUMS))?;
         let sums = String::from_utf8_lossy(&sums);
         for (name, sum) in [(META, hex(&Sha256::digest(&meta))), (STATE, state_sum)] {
@@ -172,18 +180,17 @@ impl SnapshotFiles {
         }
         let description: Description = serde_json::from_slice(&meta)
             .map_err(|fault| ArchiveFault::Content(format!("failed to decode {META}: {fault}")))?;
-        let catalog = match catalog {
-            // The sums are right, so somebody wrote it like this.
-            Err(BackupFault::Format) => return Err(ArchiveFault::Foreign),
-            catalog => catalog.map_err(ArchiveFault::Backup)?,
-        };
-        if description.size != size || description.index < catalog.tables().applied.0 {
+        let (mut catalog, provenance) = content.map_err(ArchiveFault::State)?;
+        let indexes = catalog.tables.applied.0..INDEX_MAX;
+        if description.size != size || !indexes.contains(&description.index) {
             let text = format!("{META} does not describe {STATE}");
             return Err(ArchiveFault::Content(text));
         }
+        // Consul also counts entries of its log that changed no table.
+        catalog.tables.applied = Revision(description.index);
         match catalog.audit().first() {
-            None => Ok(Archive { description, catalog }),
-            Some(wrong) => Err(ArchiveFault::Audit(wrong.clone())),
+            None => Ok(Archive { description, catalog, provenance }),
+            Some(wrong) => Err(ArchiveFault::State(wrong.clone())),
         }
     }
 }
@@ -212,21 +219,25 @@ impl<R: Read> Read for Unpacking<R> {
     }
 }
 
-/// A source whose bytes are counted, summed and told.
-struct CountedSource<'a, R> {
+/// A source whose bytes are counted and summed.
+struct CountedSource<R> {
     source: R,
-    sink: &'a mut dyn FnMut(&[u8]),
+    /// Why the source failed, if it did.
+    fault: Option<String>,
     hash: Sha256,
     count: u64,
 }
 
-impl<R: Read> Read for CountedSource<'_, R> {
+impl<R: Read> Read for CountedSource<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let count = self.source.read(out)?;
+        let count =
+            self.source.read(out).inspect_err(|fault| self.fault = Some(fault.to_string()))?;
         let read = out.get(..count).unwrap_or_default();
         self.hash.update(read);
-        (self.sink)(read);
         self.count += u64::try_from(count).unwrap_or(u64::MAX);
         Ok(count)
     }
 }
+
+/// Revisions count on from the index of a snapshot, and must not run out.
+const INDEX_MAX: u64 = 1 << 63;

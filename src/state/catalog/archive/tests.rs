@@ -6,10 +6,13 @@ use expect_test::{Expect, expect};
 use fastrand::Rng;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use lictor_base::model::name::Datacenter;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 
+use crate::acl::stored::AclPolicy;
 use crate::catalog::apply::apply;
+use crate::catalog::archive::RuleParser;
 use crate::catalog::archive::seal::Sealing;
 use crate::catalog::archive::{
     Archive, ArchiveFault, ArchivedServer, Description, inventory, read, write,
@@ -20,7 +23,11 @@ use crate::catalog::{Catalog, Command};
 
 /// A catalog after random Commands.
 fn catalog(commands: u64) -> Catalog {
-    let mut rng = Rng::with_seed(5);
+    catalog_of(5, commands)
+}
+
+fn catalog_of(seed: u64, commands: u64) -> Catalog {
+    let mut rng = Rng::with_seed(seed);
     let mut catalog = Catalog::default();
     for revision in (1..=commands).map(Revision) {
         // A restore would count on from its own backup.
@@ -39,7 +46,14 @@ fn describe(catalog: &Catalog) -> Description {
 
 fn pack(catalog: &Catalog) -> Vec<u8> {
     let mut bytes = Vec::new();
-    write(catalog, describe(catalog), Now(1_795_578_639_576), &mut bytes).unwrap();
+    write(
+        catalog,
+        &Datacenter::new("dc1").unwrap(),
+        describe(catalog),
+        Now(1_795_578_639_576),
+        &mut bytes,
+    )
+    .unwrap();
     bytes
 }
 
@@ -72,8 +86,20 @@ fn pack_summed(meta: &[u8], state: &[u8]) -> Vec<u8> {
     pack_files(&[("meta.json", meta), ("state.bin", state), ("SHA256SUMS", sums.as_bytes())])
 }
 
+/// All random policies have the rules of the built-in one.
+pub(super) const RULES: RuleParser = RuleParser {
+    policy: |text| {
+        if text == "bad" {
+            Err("no rules".to_owned())
+        } else {
+            Ok(AclPolicy::global_management().rules.clone())
+        }
+    },
+    legacy: |_| Ok(Vec::new()),
+};
+
 fn open(bytes: &[u8]) -> Result<Archive, ArchiveFault> {
-    read(bytes, &mut |_| {})
+    read(bytes, RULES)
 }
 
 fn check(bytes: &[u8], expected: &Expect) {
@@ -82,13 +108,16 @@ fn check(bytes: &[u8], expected: &Expect) {
 
 #[test]
 fn a_snapshot_gives_the_same_catalog_back() {
-    for commands in [0, 1, 40, 200] {
-        let before = catalog(commands);
-        let mut backup = Vec::new();
-        let archive = read(&*pack(&before), &mut |bytes| backup.extend_from_slice(bytes)).unwrap();
-        assert!(before.rows().eq(archive.catalog.rows()), "{commands}");
-        assert_eq!(backup, encode(&before), "the bytes of the backup are told, {commands}");
-        let size = backup.len() as u64;
+    for seed in 0..100 {
+        let before = catalog_of(seed, seed * 3);
+        let archive = open(&pack(&before)).unwrap();
+        assert_eq!(before.rows().count(), archive.catalog.rows().count(), "{seed}");
+        for (key, row) in before.rows() {
+            let shown = |row: Vec<u8>| row.escape_ascii().to_string();
+            assert_eq!(archive.catalog.row(&key).map(shown), Some(shown(row)), "{seed}");
+        }
+        assert_eq!(archive.provenance.left_out, []);
+        let size = archive.description.size;
         assert_eq!(archive.description, Description { size, ..describe(&before) });
     }
 }
@@ -104,7 +133,7 @@ fn a_snapshot_may_come_byte_by_byte() {
         }
     }
     let before = catalog(60);
-    let archive = read(Drip(&pack(&before)), &mut |_| {}).unwrap();
+    let archive = read(Drip(&pack(&before)), RULES).unwrap();
     assert!(before.rows().eq(archive.catalog.rows()));
 }
 
@@ -122,7 +151,7 @@ fn other_programs_read_it_too() {
     }
     let names: Vec<&str> = files.iter().map(|(name, _)| name.as_str()).collect();
     assert_eq!(names, ["meta.json", "state.bin", "SHA256SUMS"]);
-    assert_eq!(files[1].1, encode(&before));
+    assert!(files[1].1.starts_with(b"\x82\xa9LastIndex\x28"));
     let meta = String::from_utf8(files[0].1.clone()).unwrap();
     let size = format!("\"Size\":{}}}", files[1].1.len());
     let meta = meta.replace(&size, "\"Size\":N}");
@@ -179,12 +208,13 @@ fn a_snapshot_that_was_packed_anew_is_refused() {
 }
 
 #[test]
-fn a_snapshot_of_consul_is_told_from_a_damaged_one() {
+fn state_of_another_program_is_told_from_a_damaged_one() {
     let meta = serde_json::to_vec(&describe(&Catalog::default())).unwrap();
     check(
         &pack_summed(&meta, b"\x82\xa5Index"),
-        &expect![[r"
-        this is a snapshot of Consul, whose format lictor does not read; move keys with `consul kv export` and `lictor kv import`, and let services register themselves anew"]],
+        &expect![
+            "failed to read snapshot file: state.bin: neither Consul nor lictor wrote it; save the snapshot again"
+        ],
     );
 }
 
@@ -214,7 +244,7 @@ fn contents_that_do_not_belong_together_are_refused() {
     check(
         &pack_files(&[("meta.json", b"{}"), ("state.bin", &state), ("SHA256SUMS", b"00  x\n")]),
         &expect![[
-            r#"failed to read snapshot file: failed checking integrity of snapshot: hash check failed for "meta.json""#
+            r#"failed to read snapshot file: failed checking integrity of snapshot: hash check failed for "meta.json"; copy the file again, or save a new one"#
         ]],
     );
     let mut damaged = state.clone();
@@ -242,7 +272,7 @@ fn what_unpacks_beyond_measure_is_refused() {
     check(
         &bytes,
         &expect![
-            "failed to read snapshot file: failed to read or write snapshot data: it unpacks to more than 200 times its size, which no snapshot does"
+            "failed to read snapshot file: failed to read or write snapshot data: it unpacks to more than 200 times its size, which no snapshot does; copy the file again, or save a new one"
         ],
     );
     let large = vec![b'x'; 64 * 1024 + 1];

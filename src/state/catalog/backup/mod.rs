@@ -1,4 +1,4 @@
-//! Catalog ⇄ bytes: a saved state, what Consul calls a snapshot.
+//! Catalog ⇄ bytes: the whole state as servers send it to each other, and as a restore carries it through the log.
 //!
 //! `LICTORB1`, then for each row a key length and a value length (u32, little endian), key and value; then
 //! two zero lengths and the CRC-32 of all before. Rows and their order are those of [`crate::catalog::row`].

@@ -8,6 +8,8 @@ mod save;
 
 mod restore;
 
+mod mistakes;
+
 use std::sync::Arc;
 
 use lictor_base::model::limits::SNAPSHOTS_MADE_MAX;

@@ -1,15 +1,19 @@
 //! A snapshot → the whole state: looked at while it arrives, then set aside in the catalog part by part, then put
 //! in place by one Command.
 
-use std::io;
+use std::io::{self, Read as _};
+use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
 use lictor_base::model::limits::{
     RESTORE_PART_BYTES, SNAPSHOT_BODY_TIMEOUT, SNAPSHOT_PIECE_TIMEOUT, SNAPSHOT_STATE_BYTES_MAX,
 };
-use lictor_state::catalog::archive::{self, Archive, ArchiveFault};
+use lictor_base::model::time::parse_duration;
+use lictor_intake::RULE_PARSER;
+use lictor_state::catalog::archive::{self, Archive, ArchiveFault, LeftOut, Provenance};
+use lictor_state::catalog::backup::BackupWriter;
 use lictor_state::catalog::command::{DropStaged, Restore, StagePart};
 use lictor_state::catalog::pieces::Pieces;
 use lictor_state::catalog::{Command, Reply};
@@ -19,6 +23,7 @@ use tokio::time::Instant;
 
 use crate::api::Api;
 use crate::api::answer::empty;
+use crate::api::endpoint::snapshot::mistakes::vet;
 use crate::api::fault::Fault;
 use crate::api::meter::time_since;
 use crate::api::request::call::Call;
@@ -31,6 +36,8 @@ pub(in crate::api) async fn restore(api: Api, call: Call, body: Body) -> Result<
     if call.params.has("stale") {
         return Err(Fault::Refused("stale not allowed for restore".to_owned()));
     }
+    let grace = call.params.stated("grace").map(parse_duration).transpose();
+    let grace = grace.map_err(|fault| Fault::Invalid(format!("Invalid grace: {fault}")))?;
     let busy = || Fault::Refused("another snapshot is being restored; try again".to_owned());
     let _permit = api.gate.restores.try_acquire().map_err(|_| busy())?;
     let (sender, receiver) = mpsc::channel(PIECES_HELD_MAX);
@@ -39,14 +46,15 @@ pub(in crate::api) async fn restore(api: Api, call: Call, body: Body) -> Result<
     let looked = look.await.map_err(|fault| Fault::Bug(fault.to_string()))?;
     // What ails the body is the reason for what ails the file.
     fed?;
-    let (archive, parts) = looked.map_err(|fault| Fault::Refused(fault.to_string()))?;
+    let ReadSnapshot { index, provenance, parts } =
+        looked.map_err(|fault| Fault::Refused(fault.to_string()))?;
+    if provenance.is_consuls && !call.params.has("force") {
+        vet(&provenance, &api.options.datacenter, &api.services.reader.load())?;
+    }
     let id = uuid::Uuid::new_v4().to_string();
-    let index = archive.description.index;
-    // Let go before the peers hold it too.
-    drop(archive);
     tracing::info!(index, parts = parts.len(), "restoring a snapshot");
     let begun = Instant::now();
-    let restored = replace(&api, &call, &id, parts).await;
+    let restored = replace(&api, &call, &id, parts, grace).await;
     if restored.is_err() {
         // Otherwise the leader clears away what is left, after a while.
         let command = Command::DropStaged(DropStaged { restore: id });
@@ -55,31 +63,35 @@ pub(in crate::api) async fn restore(api: Api, call: Call, body: Body) -> Result<
     restored?;
     time_since("consul.raft.restoreUserSnapshot", begun);
     tracing::info!(index, from = %call.client, "restored user snapshot");
-    Ok(empty())
+    let lines: Vec<String> =
+        provenance.left_out.iter().map(|left| format!("Left out: {left}\n")).collect();
+    for LeftOut { kind, count, reason, .. } in &provenance.left_out {
+        tracing::info!(kind, count, reason, "records of the snapshot were left out");
+    }
+    Ok(if lines.is_empty() { empty() } else { lines.concat().into_response() })
 }
 
-/// Reads a snapshot from pieces, and keeps the backup in it in parts as large as one Command carries.
-fn look(
-    mut receiver: mpsc::Receiver<io::Result<Bytes>>,
-) -> Result<(Archive, Vec<Bytes>), ArchiveFault> {
-    let mut parts: Vec<Bytes> = Vec::new();
-    let mut part: Vec<u8> = Vec::new();
+/// A snapshot that was found good.
+struct ReadSnapshot {
+    index: u64,
+    provenance: Provenance,
+    /// Its catalog as a backup, in parts as large as one Command carries.
+    parts: Vec<Bytes>,
+}
+
+/// Reads a snapshot from pieces. Its catalog is dropped here, before the servers make theirs of the parts.
+fn look(mut receiver: mpsc::Receiver<io::Result<Bytes>>) -> Result<ReadSnapshot, ArchiveFault> {
     let pieces = Pieces::new(std::iter::from_fn(|| receiver.blocking_recv()));
-    let archive = archive::read(pieces, &mut |mut bytes: &[u8]| {
-        while !bytes.is_empty() {
-            let room = RESTORE_PART_BYTES.saturating_sub(part.len());
-            let (fits, rest) = bytes.split_at(room.min(bytes.len()));
-            part.extend_from_slice(fits);
-            bytes = rest;
-            if RESTORE_PART_BYTES <= part.len() {
-                parts.push(std::mem::take(&mut part).into());
-            }
+    let Archive { description, catalog, provenance } = archive::read(pieces, RULE_PARSER)?;
+    let (mut backup, mut parts) = (BackupWriter::new(&catalog), Vec::new());
+    loop {
+        let mut part = Vec::with_capacity(RESTORE_PART_BYTES);
+        let read = backup.by_ref().take(RESTORE_PART_BYTES as u64).read_to_end(&mut part);
+        if read.map_err(ArchiveFault::Data)? == 0 {
+            return Ok(ReadSnapshot { index: description.index, provenance, parts });
         }
-    })?;
-    if !part.is_empty() {
         parts.push(part.into());
     }
-    Ok((archive, parts))
 }
 
 /// Hands a body over piece by piece, until nobody wants more of it.
@@ -116,14 +128,20 @@ async fn feed(api: &Api, body: Body, sender: mpsc::Sender<io::Result<Bytes>>) ->
 }
 
 /// Has the parts set aside everywhere, then put in place. One after the other: each follows on the one before.
-async fn replace(api: &Api, call: &Call, id: &str, parts: Vec<Bytes>) -> Result<(), Fault> {
+async fn replace(
+    api: &Api,
+    call: &Call,
+    id: &str,
+    parts: Vec<Bytes>,
+    grace: Option<Duration>,
+) -> Result<(), Fault> {
     let restore = || id.to_owned();
     let count = u32::try_from(parts.len()).unwrap_or(u32::MAX);
     for (number, bytes) in (0..).zip(parts) {
         done(api, call, Command::StagePart(StagePart { restore: restore(), number, bytes }))
             .await?;
     }
-    done(api, call, Command::Restore(Restore { restore: restore(), parts: count })).await
+    done(api, call, Command::Restore(Restore { restore: restore(), parts: count, grace })).await
 }
 
 async fn done(api: &Api, call: &Call, command: Command) -> Result<(), Fault> {

@@ -58,7 +58,8 @@ pub(in crate::api) async fn save(api: Api, call: Call) -> Result<Response, Fault
         let (begun, index) = (tokio::time::Instant::now(), view.revision().0);
         let _permit = permit;
         let mut pipe = BufWriter::with_capacity(SNAPSHOT_PIECE_BYTES, pipe);
-        let made = archive::write(&view, description, now, &mut pipe).and_then(|()| pipe.flush());
+        let made = archive::write(&view, &api.options.datacenter, description, now, &mut pipe)
+            .and_then(|()| pipe.flush());
         // Dropping the writer would write what it holds once more.
         let (mut pipe, _held) = pipe.into_parts();
         match made.and_then(|()| pipe.send(SentPart::End)) {

@@ -82,6 +82,7 @@ pub(super) fn restore(
         acl_bootstrapped,
         restored: revision,
         restored_at: now,
+        restored_grace: restore.grace,
     };
     // Every key that is not there counts as deleted by the restore.
     catalog.tombstones = OrdMap::new();

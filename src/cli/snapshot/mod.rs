@@ -1,11 +1,17 @@
 //! The whole state ⇄ a file.
 
+mod folder;
+
+use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use fs_err::os::unix::fs::OpenOptionsExt as _;
-use lictor_state::catalog::archive::{self, Archive, KindCount};
+use lictor_base::model::time::{GoDuration, parse_duration};
+use lictor_intake::RULE_PARSER;
+use lictor_state::catalog::archive::{self, Archive, KindCount, Provenance};
 use serde_json::json;
 
 use crate::cli::arguments::too_many;
@@ -22,11 +28,11 @@ pub(super) enum Verb {
         after_help = "lictor snapshot save backup.snap\nlictor snapshot save -stale backup.snap"
     )]
     Save(TransferFlags),
-    /// Replaces the whole state by a saved one
+    /// Replaces the whole state by a snapshot of lictor's or Consul's
     #[command(
         after_help = "lictor snapshot restore backup.snap\nlictor snapshot restore -http-addr 10.0.0.6:8500 backup.snap"
     )]
-    Restore(TransferFlags),
+    Restore(RestoreFlags),
     /// Shows what is in a file, without an agent
     #[command(
         after_help = "lictor snapshot inspect backup.snap\nlictor snapshot inspect -format json backup.snap"
@@ -43,6 +49,26 @@ pub(super) struct TransferFlags {
     /// Whom to ask.
     #[command(flatten)]
     client: ClientFlags,
+}
+
+/// `lictor snapshot restore`
+#[derive(Args)]
+pub(super) struct RestoreFlags {
+    #[command(flatten)]
+    options: RestoreOptions,
+    #[command(flatten)]
+    transfer: TransferFlags,
+}
+
+/// The flags of all commands that restore.
+#[derive(Args)]
+pub(super) struct RestoreOptions {
+    /// Restores a snapshot of Consul Enterprise, of another datacenter, or over what was written since the last restore
+    #[arg(long)]
+    force: bool,
+    /// How long restored nodes wait for their agents; 1h by default
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    grace: Option<Duration>,
 }
 
 /// `lictor snapshot inspect`
@@ -95,35 +121,51 @@ fn save_as(client: &AgentClient, path: &Path) -> Result<Archive, Fault> {
         .flush()
         .and_then(|()| unverified.sync_all())
         .map_err(refused("Error writing unverified snapshot file"))?;
-    open(path, "Error verifying snapshot file")
+    verify(open_file(path)?, "Error verifying snapshot file")
 }
 
-fn restore(flags: &TransferFlags, output: &mut Output) -> Result<(), Fault> {
-    let file = file_of(&flags.others)?;
-    let client = AgentClient::open_patient(&flags.client, output)?;
-    let opened = fs_err::File::open(file).map_err(refused("Error opening snapshot file"))?;
-    if Path::new(file).is_dir() {
-        let text = format!("Error opening snapshot file: `{file}` is a folder");
-        return Err(Fault::Refused(text));
-    }
-    client.upload(&Request::put("Error restoring snapshot", "/v1/snapshot", vec![]), opened)?;
+fn restore(flags: &RestoreFlags, output: &mut Output) -> Result<(), Fault> {
+    let file = file_of(&flags.transfer.others)?;
+    let client = AgentClient::open_patient(&flags.transfer.client, output)?;
+    upload(&client, open(Path::new(file), output)?, &flags.options, output)
+}
+
+/// Has the servers restore a snapshot, and says what they left out.
+pub(super) fn upload(
+    client: &AgentClient,
+    snapshot: File,
+    options: &RestoreOptions,
+    output: &mut Output,
+) -> Result<(), Fault> {
+    let mut request = Request::put("Error restoring snapshot", "/v1/snapshot", vec![]);
+    request.query.extend(options.force.then_some(("force", None)));
+    request.query.extend(options.grace.map(|time| ("grace", Some(GoDuration(time).to_string()))));
+    let left_out = client.upload(&request, snapshot)?;
+    String::from_utf8_lossy(&left_out).lines().for_each(|line| output.note(line));
     output.text("Restored snapshot")
 }
 
 fn inspect(flags: &InspectFlags, output: &mut Output) -> Result<(), Fault> {
     let file = file_of(&flags.others)?;
-    let Archive { description, catalog } = open(Path::new(file), "Error verifying snapshot")?;
+    let Archive { description, catalog, provenance } =
+        verify(open(Path::new(file), output)?, "Error verifying snapshot")?;
     let kinds = archive::inventory(&catalog);
     if flags.format == Layout::Json {
         let kinds = kinds
             .iter()
             .map(|kind| json!({ "Name": kind.name, "Count": kind.count, "Size": kind.bytes }));
+        let left_out = provenance.left_out.iter().map(|left| {
+            json!({ "Name": left.kind, "Count": left.count, "Reason": left.reason, "Examples": left.names })
+        });
         return output.json(&json!({
             "Meta": {
                 "ID": description.id, "Size": description.size, "Index": description.index,
                 "Term": description.term, "Version": description.version,
             },
             "Stats": kinds.collect::<Vec<_>>(),
+            "WrittenBy": if provenance.is_consuls { "Consul" } else { "lictor" },
+            "Datacenter": provenance.datacenter,
+            "LeftOut": left_out.collect::<Vec<_>>(),
         }));
     }
     let pair = |name: &str, value: &dyn std::fmt::Display| row(&[name, &value.to_string()]);
@@ -134,7 +176,31 @@ fn inspect(flags: &InspectFlags, output: &mut Output) -> Result<(), Fault> {
         pair("Term", &description.term),
         pair("Version", &description.version),
     ];
-    output.people(&meta.to_vec(), |meta| format!("{}\n\n{}", show(meta), show_kinds(&kinds)))
+    output.people(&meta.to_vec(), |meta| format!("{}\n\n{}", show(meta), show_kinds(&kinds)))?;
+    if provenance.is_consuls { show_provenance(&provenance, output) } else { Ok(()) }
+}
+
+fn show_provenance(provenance: &Provenance, output: &mut Output) -> Result<(), Fault> {
+    let edition = if provenance.is_enterprise { " Enterprise" } else { "" };
+    let place = provenance
+        .datacenter
+        .as_ref()
+        .map(|name| format!(" in the datacenter {name:?}"))
+        .unwrap_or_default();
+    output.text(&format!(
+        "\nConsul{edition} wrote this snapshot{place}. lictor takes all of the above."
+    ))?;
+    let rows = provenance
+        .left_out
+        .iter()
+        .map(|left| row(&[&left.kind, &left.count.to_string(), &left.why()]));
+    let rows: Vec<_> = rows.collect();
+    if rows.is_empty() {
+        return Ok(());
+    }
+    output.people(&rows, |rows| {
+        format!("\n{}", show_under(&["Left out", "Count", "Why"], rows.iter().cloned()))
+    })
 }
 
 fn show_kinds(kinds: &[KindCount]) -> String {
@@ -144,11 +210,21 @@ fn show_kinds(kinds: &[KindCount]) -> String {
     show_under(&["Kind", "Count", "Bytes"], rows)
 }
 
-/// Reads a snapshot, and so verifies it.
-fn open(path: &Path, doing: &str) -> Result<Archive, Fault> {
-    let file = fs_err::File::open(path).map_err(refused("Error opening snapshot file"))?;
-    let read = archive::read(file, &mut |_| {});
-    read.map_err(|fault| Fault::Refused(format!("{doing}: {fault}")))
+/// Opens a snapshot, or makes one of a folder of a Consul server.
+fn open(path: &Path, output: &mut Output) -> Result<File, Fault> {
+    if path.is_dir() {
+        folder::pack_newest(path, output).map_err(refused(OPENING))
+    } else {
+        open_file(path)
+    }
+}
+
+fn open_file(path: &Path) -> Result<File, Fault> {
+    fs_err::File::open(path).map(fs_err::File::into_file).map_err(refused(OPENING))
+}
+
+fn verify(file: File, doing: &str) -> Result<Archive, Fault> {
+    archive::read(file, RULE_PARSER).map_err(|fault| Fault::Refused(format!("{doing}: {fault}")))
 }
 
 fn file_of(others: &[String]) -> Result<&str, Fault> {
@@ -162,3 +238,5 @@ fn file_of(others: &[String]) -> Result<&str, Fault> {
 fn refused(doing: &str) -> impl Fn(std::io::Error) -> Fault {
     move |fault| Fault::Refused(format!("{doing}: {fault}"))
 }
+
+const OPENING: &str = "Error opening snapshot file";

@@ -1,0 +1,15 @@
+//! How the nodes are marked that `lictor import -follow` copies from another cluster.
+
+/// The key that the one copier holds the lock of. It writes the key every few seconds for as long as its source answers,
+/// with the milliseconds since 1970 as its flags.
+pub const COPIER_KEY: &str = "lictor/import";
+
+/// The key in the metadata of a copied node.
+pub const COPY_META: &str = "lictor-copy";
+
+/// The check of a copied node that says what its `serfHealth` says in the source. Under that id, the leader would take the
+/// node for one that has lost its agent.
+pub const COPY_CHECK: &str = "lictor-copy";
+
+/// The output of that check while the copy is up to date.
+pub const COPY_OUTPUT: &str = "its node is a copy by `lictor import -follow`";

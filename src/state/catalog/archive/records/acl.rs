@@ -1,0 +1,140 @@
+//! Tokens, policies, roles, auth methods and binding rules ⇄ Consul's structures.
+
+use std::time::Duration;
+
+use lictor_base::model::principal::TokenSecret;
+use lictor_base::model::time::Now;
+use lictor_base::model::uuid_text::UuidText;
+use rmpv::Value;
+use serde_json::Value as Json;
+
+use crate::acl::AclRule;
+use crate::acl::auth_method::{AuthMethod, BindingKind, BindingRule};
+use crate::acl::stored::{
+    AclPolicy, AclRole, AclToken, Identities, LegacyRules, NodeIdentity, ServiceIdentity,
+    TemplatedPolicy,
+};
+use crate::catalog::archive::records::packed::{Packed, entry, field, is_zero, map};
+
+record!(AclToken {
+    accessor: "AccessorID",
+    secret: "SecretID",
+    description: "Description",
+    policies: "Policies" as LinkedIds,
+    roles: "Roles" as LinkedIds,
+    identities: "",
+    is_local: "Local",
+    created: "CreateTime",
+    expires: "ExpirationTime" as Expiry,
+    method: "AuthMethod",
+    legacy: "" as LegacyFields,
+    create_revision: "CreateIndex",
+    modify_revision: "ModifyIndex",
+});
+
+record!(LegacyRules {
+    is_management: "Type" as TokenType,
+    text: "Rules",
+    rules: "" as ParsedLater,
+});
+
+record!(AclPolicy {
+    id: "ID",
+    name: "Name",
+    description: "Description",
+    text: "Rules",
+    rules: "" as ParsedLater,
+    datacenters: "Datacenters",
+    create_revision: "CreateIndex",
+    modify_revision: "ModifyIndex",
+});
+
+record!(AclRole {
+    id: "ID",
+    name: "Name",
+    description: "Description",
+    policies: "Policies" as LinkedIds,
+    identities: "",
+    create_revision: "CreateIndex",
+    modify_revision: "ModifyIndex",
+});
+
+record!(Identities {
+    services: "ServiceIdentities",
+    nodes: "NodeIdentities",
+    templated: "TemplatedPolicies",
+});
+
+record!(ServiceIdentity { service: "ServiceName", datacenters: "Datacenters" });
+
+record!(NodeIdentity { node: "NodeName", datacenter: "Datacenter" });
+
+record!(TemplatedPolicy {
+    template: "TemplateName",
+    name: "TemplateVariables" as TemplateVariables,
+    datacenters: "Datacenters",
+});
+
+record!(AuthMethod {
+    name: "Name",
+    kind: "Type",
+    display_name: "DisplayName",
+    description: "Description",
+    token_life: "MaxTokenTTL" as Milliseconds,
+    locality: "TokenLocality",
+    config: "Config" as JsonText,
+    create_revision: "CreateIndex",
+    modify_revision: "ModifyIndex",
+});
+
+record!(BindingRule {
+    id: "ID",
+    description: "Description",
+    method: "AuthMethod",
+    selector: "Selector",
+    kind: "BindType",
+    name: "BindName",
+    create_revision: "CreateIndex",
+    modify_revision: "ModifyIndex",
+});
+
+/// Policies or roles of a token. Consul looks their names up by itself.
+struct LinkedIds(Vec<UuidText>);
+
+/// Consul writes nil or the zero time for a token that does not expire.
+struct Expiry(Option<Now>);
+
+/// `Type` and `Rules`, which only tokens of the kind before Consul 1.4 have.
+struct LegacyFields(Option<LegacyRules>);
+
+/// Whether such a token may do everything.
+struct TokenType(bool);
+
+/// What a text of rules means. The loader parses it.
+struct ParsedLater(Vec<AclRule>);
+
+struct TemplateVariables(String);
+
+struct Milliseconds(u64);
+
+struct JsonText(String);
+
+packed! {
+    LinkedIds: |it| Value::Array(it.0.iter().map(|id| map([("ID", id.pack())])).collect()), |value| {
+        let links = value.as_array().into_iter().flatten();
+        links.map(|link| field(link, "ID")).collect::<Result<_, _>>().map(Self)
+    };
+    Expiry: |it| it.0.pack(), |value| Ok(Self(Some(Now::unpack(value)?).filter(|time| time.0 != 0)));
+    LegacyFields: |it| it.0.pack(), |token| {
+        let is_legacy = !is_zero(entry(token, "Type")) || !is_zero(entry(token, "Rules"));
+        is_legacy.then(|| LegacyRules::unpack(token)).transpose().map(Self)
+    };
+    TokenType: |it| if it.0 { "management" } else { "client" }, |value| Ok(Self(value.as_str() == Some("management")));
+    ParsedLater: |_it| Value::Nil, |_value| Ok(Self(Vec::new()));
+    TemplateVariables: |it| map([("Name", it.0.pack())]), |value| field(value, "Name").map(Self);
+    Milliseconds: |it| Duration::from_millis(it.0).pack(), |value| Ok(Self(u64::unpack(value)? / 1_000_000));
+    JsonText: |it| serde_json::from_str(&it.0).ok().filter(Json::is_object).pack(),
+        |value| Ok(Self(Json::unpack(value)?.to_string()));
+    TokenSecret: |it| it.as_str(), |value| Ok(Self::new(&Option::<String>::unpack(value)?.ok_or("it is empty")?));
+    BindingKind: |it| it.word(), |value| Ok(Self::of(&String::unpack(value)?).unwrap_or(Self::Unknown));
+}

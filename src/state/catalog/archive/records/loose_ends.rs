@@ -1,0 +1,55 @@
+//! A catalog that was read from records → the same without references to what is not there.
+
+use std::sync::Arc;
+
+use lictor_base::model::health::Status;
+use lictor_base::model::kv::KvPair;
+use lictor_base::model::session::{Session, SessionId};
+
+use crate::acl::stored::{AclRole, AclToken};
+use crate::catalog::archive::records::Provenance;
+use crate::catalog::state::Catalog;
+
+/// Ends sessions whose node or checks were left out, and lets go of what such sessions held.
+pub(super) fn drop_sessions(catalog: &mut Catalog, provenance: &mut Provenance) {
+    let nodes = catalog.nodes.clone();
+    let is_alive = |session: &Session| {
+        nodes.get(&session.node).is_some_and(|entry| {
+            let mut checks = session.check_ids().map(|id| entry.checks.get(id));
+            checks.all(|check| check.is_some_and(|check| check.status != Status::Critical))
+        })
+    };
+    for session in catalog.sessions.clone().values().filter(|session| !is_alive(session)) {
+        catalog.remove_session(session.id);
+        let reason = "their node or a check of theirs is critical or left out";
+        provenance.leave_out("sessions", reason, Some(format!("`{}`", session.name)));
+    }
+    let before = catalog.clone();
+    let is_gone = |id: &SessionId| !before.sessions.contains_key(id);
+    let keys = before.session_keys.iter().filter(|(id, _)| is_gone(id)).flat_map(|(_, keys)| keys);
+    for pair in keys.filter_map(|key| before.kv.get(key)) {
+        catalog.put_pair(&Arc::new(KvPair { session: None, ..KvPair::clone(pair) }));
+    }
+    for (_, query) in before.prepared_sessions.iter().filter(|(id, _)| is_gone(id)) {
+        catalog.remove_prepared(query);
+        provenance.leave_out("prepared queries", "their session is left out", None);
+    }
+}
+
+/// Consul keeps the links to deleted policies and roles, and hides them when it reads.
+pub(super) fn drop_links(catalog: &mut Catalog) {
+    let before = catalog.clone();
+    for role in before.acl.roles.values() {
+        let mut role = AclRole::clone(role);
+        role.policies.retain(|id| before.acl_policy(id).is_some());
+        catalog.put_acl_role(&Arc::new(role));
+    }
+    for token in before.acl.tokens.values() {
+        let mut token = AclToken::clone(token);
+        token.policies.retain(|id| before.acl_policy(id).is_some());
+        token.roles.retain(|id| before.acl_role(id).is_some());
+        // A global token may come from a method of the primary datacenter.
+        token.method.take_if(|name| before.auth_method(name).is_none());
+        catalog.put_acl_token(&Arc::new(token));
+    }
+}

@@ -1,0 +1,123 @@
+//! Keys, sessions, prepared queries, coordinates and the autopilot ⇄ Consul's structures.
+
+use std::time::Duration;
+
+use lictor_base::model::autopilot::{Autopilot, AutopilotEntry};
+use lictor_base::model::coordinate::{Coordinate, CoordinateNumbers};
+use lictor_base::model::kv::KvPair;
+use lictor_base::model::prepared_query::{
+    Failover, FailoverTarget, PreparedQuery, QueryTemplate, ServiceQuery, TemplateKind,
+};
+use lictor_base::model::session::{Behavior, ServiceCheck, Session};
+use rmpv::Value;
+
+use crate::catalog::archive::records::packed::{Packed, field, is_zero, map};
+
+record!(KvPair {
+    key: "Key",
+    value: "Value",
+    flags: "Flags",
+    lock_index: "LockIndex",
+    session: "Session",
+    create_revision: "CreateIndex",
+    modify_revision: "ModifyIndex",
+});
+
+record!(Session {
+    id: "ID",
+    name: "Name",
+    node: "Node",
+    node_checks: "NodeChecks",
+    service_checks: "ServiceChecks",
+    checks: "Checks",
+    lock_delay_ns: "LockDelay" as Nanoseconds,
+    behavior: "Behavior",
+    ttl: "TTL",
+    create_revision: "CreateIndex",
+    modify_revision: "ModifyIndex",
+});
+
+record!(ServiceCheck { id: "ID", namespace: "Namespace" });
+
+record!(PreparedQuery {
+    id: "ID",
+    name: "Name",
+    session: "Session",
+    token: "Token",
+    template: "Template",
+    service: "Service",
+    dns_ttl: "DNS" as DnsTtl,
+    create_revision: "CreateIndex",
+    modify_revision: "ModifyIndex",
+});
+
+record!(QueryTemplate { kind: "Type", regexp: "Regexp", remove_empty_tags: "RemoveEmptyTags" });
+
+record!(ServiceQuery {
+    service: "Service",
+    failover: "Failover",
+    only_passing: "OnlyPassing",
+    ignore_check_ids: "IgnoreCheckIDs",
+    near: "Near",
+    tags: "Tags",
+    node_meta: "NodeMeta",
+    service_meta: "ServiceMeta",
+    connect: "Connect",
+});
+
+record!(Failover { nearest_n: "NearestN", datacenters: "Datacenters", targets: "Targets" });
+
+record!(FailoverTarget { datacenter: "Datacenter", peer: "Peer" });
+
+record!(AutopilotEntry {
+    settings: "",
+    create_revision: "CreateIndex",
+    modify_revision: "ModifyIndex",
+});
+
+record!(Autopilot {
+    cleanup_dead_servers: "CleanupDeadServers",
+    last_contact_threshold: "LastContactThreshold",
+    max_trailing_logs: "MaxTrailingLogs",
+    min_quorum: "MinQuorum",
+    server_stabilization_time: "ServerStabilizationTime",
+    redundancy_zone_tag: "RedundancyZoneTag",
+    disable_upgrade_migration: "DisableUpgradeMigration",
+    upgrade_version_tag: "UpgradeVersionTag",
+});
+
+struct Nanoseconds(u64);
+
+struct DnsTtl(String);
+
+packed! {
+    Nanoseconds: |it| Duration::from_nanos(it.0).pack(), |value| Ok(Self(i64::unpack(value)?.try_into().unwrap_or(0)));
+    DnsTtl: |it| map([("TTL", it.0.pack())]), |value| field(value, "TTL").map(Self);
+    Behavior: |it| it.as_str(), |value| Ok(Self::from_word(&String::unpack(value)?).unwrap_or_default());
+    TemplateKind: |it| if *it == Self::None { "" } else { "name_prefix_match" },
+        |value| Ok(if is_zero(value) { Self::None } else { Self::NamePrefixMatch });
+}
+
+impl Packed for Coordinate {
+    fn pack(&self) -> Value {
+        let CoordinateNumbers { vec, error, adjustment, height } = self.numbers();
+        map([
+            ("Vec", vec.to_vec().pack()),
+            ("Error", error.pack()),
+            ("Adjustment", adjustment.pack()),
+            ("Height", height.pack()),
+        ])
+    }
+
+    fn unpack(value: &Value) -> Result<Self, String> {
+        let numbers = CoordinateNumbers {
+            vec: field::<Vec<f64>>(value, "Vec")?
+                .try_into()
+                .map_err(|_| "it has other dimensions")?,
+            error: field(value, "Error")?,
+            adjustment: field(value, "Adjustment")?,
+            height: field(value, "Height")?,
+        };
+        Self::new(&numbers).map_err(|fault| fault.to_string())
+    }
+}

@@ -1,0 +1,234 @@
+//! Our types ⇄ MessagePack values as Go writes them. One list of fields for each type serves both directions.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use lictor_base::model::address::Address;
+use lictor_base::model::name::{CheckId, Key, NodeName, ServiceId, ServiceName, Tag};
+use lictor_base::model::number::Revision;
+use lictor_base::model::prepared_query::PreparedQueryId;
+use lictor_base::model::session::SessionId;
+use lictor_base::model::time::Now;
+use lictor_base::model::uuid_text::UuidText;
+use rmpv::Value;
+use serde_json::Value as Json;
+
+/// Implements [`Packed`] for a struct. `field: "Name"` is an entry of the map, and `field: ""` has entries of its own in
+/// the same map. With `as Type`, the field is packed as that type, which wraps it.
+macro_rules! record {
+    ($type:ty { $($field:ident: $name:literal $(as $wrapper:ident)?),+ $(,)? }) => {
+        impl Packed for $type {
+            fn pack(&self) -> Value {
+                super::packed::map([$(($name, record!(@pack self.$field, $($wrapper)?))),+])
+            }
+
+            fn unpack(value: &Value) -> Result<Self, String> {
+                Ok(Self {$($field: super::packed::field(value, $name)$(.map(|$wrapper(it)| it))??),+})
+            }
+        }
+    };
+    (@pack $value:expr,) => { $value.pack() };
+    (@pack $value:expr, $wrapper:ident) => { $wrapper($value.clone()).pack() };
+}
+
+/// A type that stands in records.
+pub(super) trait Packed: Sized {
+    fn pack(&self) -> Value;
+
+    /// Nil stands for the zero of every type. The error says what is wrong, for people.
+    fn unpack(value: &Value) -> Result<Self, String>;
+}
+
+/// A map of these entries. One without a name is a map whose entries are taken over.
+pub(super) fn map<const N: usize>(entries: [(&str, Value); N]) -> Value {
+    let mut all = Vec::with_capacity(N);
+    for entry in entries {
+        match entry {
+            ("", Value::Map(inner)) => all.extend(inner),
+            ("", _) => {}
+            (name, value) => all.push((name.into(), value)),
+        }
+    }
+    Value::Map(all)
+}
+
+/// The value of a map's entry; nil where there is none.
+pub(super) fn entry<'a>(map: &'a Value, name: &str) -> &'a Value {
+    let found = map.as_map().and_then(|map| map.iter().find(|(key, _)| key.as_str() == Some(name)));
+    found.map_or(&Value::Nil, |(_, value)| value)
+}
+
+/// Unpacks an entry of a map, or for an empty name the map itself.
+pub(super) fn field<T: Packed>(map: &Value, name: &str) -> Result<T, String> {
+    if name.is_empty() {
+        return T::unpack(map);
+    }
+    T::unpack(entry(map, name)).map_err(|fault| format!("{name}: {fault}"))
+}
+
+/// Whether Go would call it the zero value.
+pub(super) fn is_zero(value: &Value) -> bool {
+    match value {
+        Value::Nil | Value::Boolean(false) => true,
+        Value::Array(items) => items.is_empty(),
+        Value::Map(entries) => entries.iter().all(|(_, value)| is_zero(value)),
+        _ => value.as_u64() == Some(0) || value.as_slice().is_some_and(<[u8]>::is_empty),
+    }
+}
+
+/// What a value was read as, or zero for nil.
+fn or_zero<T: Default>(value: &Value, read: Option<T>, expected: &str) -> Result<T, String> {
+    read.or_else(|| value.is_nil().then(T::default)).ok_or_else(|| format!("it is no {expected}"))
+}
+
+/// Implements [`Packed`] for types that are one value.
+macro_rules! packed {
+    ($($type:ty: |$it:ident| $pack:expr, |$value:ident| $unpack:expr;)+) => {$(
+        impl Packed for $type {
+            fn pack(&self) -> Value {
+                let $it = self;
+                $pack.into()
+            }
+
+            fn unpack($value: &Value) -> Result<Self, String> {
+                $unpack
+            }
+        }
+    )+};
+}
+
+packed! {
+    bool: |it| *it, |value| or_zero(value, value.as_bool(), "boolean");
+    u64: |it| *it, |value| or_zero(value, value.as_u64(), "number from 0 up");
+    i64: |it| *it, |value| or_zero(value, value.as_i64(), "whole number");
+    f64: |it| *it, |value| or_zero(value, value.as_f64(), "number");
+    // Consul takes any number as a port. As in the API, one that is no port counts as none.
+    u16: |it| *it, |value| Ok(Self::try_from(i64::unpack(value)?).unwrap_or(0));
+    Revision: |it| it.0, |value| u64::unpack(value).map(Self);
+    Duration: |it| i64::try_from(it.as_nanos()).unwrap_or(i64::MAX),
+        |value| Ok(Self::from_nanos(i64::unpack(value)?.try_into().unwrap_or(0)));
+    Bytes: |it| it.to_vec(), |value| raw(value).map(Self::copy_from_slice);
+    // The output of a check may be cut in the middle of a character.
+    String: |it| it.as_str(), |value| Ok(Self::from_utf8_lossy(raw(value)?).into_owned());
+    Key: |it| it.as_bytes(), |value| Self::new(raw(value)?).map_err(|fault| fault.to_string());
+    NodeName: |it| it.as_str(), |value| parse(value, Self::new);
+    ServiceId: |it| it.as_str(), |value| parse(value, Self::new);
+    ServiceName: |it| it.as_str(), |value| parse(value, Self::new);
+    CheckId: |it| it.as_str(), |value| parse(value, Self::new);
+    Tag: |it| it.as_str(), |value| parse(value, Self::new);
+    UuidText: |it| it.as_str(), |value| parse(value, Self::new);
+    PreparedQueryId: |it| it.as_str(), |value| parse(value, Self::new);
+    SessionId: |it| it.to_string(), |value| parse(value, Self::parse);
+    Address: |it| it.to_string(), |value| parse(value, Self::foreign);
+}
+
+/// Texts and bytes have one type in Consul's MessagePack.
+fn raw(value: &Value) -> Result<&[u8], String> {
+    or_zero(value, value.as_slice(), "text")
+}
+
+fn parse<T, E: ToString>(value: &Value, new: fn(&str) -> Result<T, E>) -> Result<T, String> {
+    new(&String::from_utf8_lossy(raw(value)?)).map_err(|fault| fault.to_string())
+}
+
+impl<T: Packed> Packed for Option<T> {
+    fn pack(&self) -> Value {
+        self.as_ref().map_or(Value::Nil, T::pack)
+    }
+
+    fn unpack(value: &Value) -> Result<Self, String> {
+        (!is_zero(value)).then(|| T::unpack(value)).transpose()
+    }
+}
+
+impl<T: Packed> Packed for Box<T> {
+    fn pack(&self) -> Value {
+        T::pack(self)
+    }
+
+    fn unpack(value: &Value) -> Result<Self, String> {
+        T::unpack(value).map(Self::new)
+    }
+}
+
+impl<T: Packed> Packed for Vec<T> {
+    fn pack(&self) -> Value {
+        if self.is_empty() { Value::Nil } else { Value::Array(self.iter().map(T::pack).collect()) }
+    }
+
+    fn unpack(value: &Value) -> Result<Self, String> {
+        or_zero(value, value.as_array().map(Vec::as_slice), "list")?.iter().map(T::unpack).collect()
+    }
+}
+
+impl<T: Packed> Packed for BTreeMap<String, T> {
+    fn pack(&self) -> Value {
+        let entries = self.iter().map(|(key, value)| (key.pack(), value.pack()));
+        if self.is_empty() { Value::Nil } else { Value::Map(entries.collect()) }
+    }
+
+    fn unpack(value: &Value) -> Result<Self, String> {
+        let entries = or_zero(value, value.as_map().map(Vec::as_slice), "map")?.iter();
+        entries.map(|(key, value)| Ok((String::unpack(key)?, T::unpack(value)?))).collect()
+    }
+}
+
+/// Go's `Time.MarshalBinary`: a version, seconds since the year 1, nanoseconds, and minutes from UTC, which are -1 for
+/// UTC itself. Go's zero time is our 0.
+impl Packed for Now {
+    fn pack(&self) -> Value {
+        let seconds = if self.0 == 0 { 0 } else { self.0 / 1_000 + SECONDS_UNTIL_1970 };
+        let nanos = (self.0 % 1_000) as u32 * 1_000_000;
+        [&[1][..], &seconds.to_be_bytes(), &nanos.to_be_bytes(), &[0xff; 2]].concat().into()
+    }
+
+    fn unpack(value: &Value) -> Result<Self, String> {
+        let read = || {
+            let [1 | 2, rest @ ..] = value.as_slice()? else { return None };
+            let (seconds, rest) = rest.split_first_chunk()?;
+            let seconds = u64::from_be_bytes(*seconds).saturating_sub(SECONDS_UNTIL_1970);
+            let ms = u32::from_be_bytes(*rest.first_chunk()?) / 1_000_000;
+            Some(Self(seconds.saturating_mul(1_000).saturating_add(ms.into())))
+        };
+        or_zero(value, read(), "time")
+    }
+}
+
+impl Packed for Json {
+    fn pack(&self) -> Value {
+        match self {
+            Self::Null => Value::Nil,
+            Self::Bool(truth) => truth.pack(),
+            Self::Number(number) => {
+                number.as_i64().map_or_else(|| number.as_f64().pack(), Value::from)
+            }
+            Self::String(text) => text.pack(),
+            Self::Array(items) => Value::Array(items.iter().map(Self::pack).collect()),
+            Self::Object(entries) => {
+                Value::Map(entries.iter().map(|(key, value)| (key.pack(), value.pack())).collect())
+            }
+        }
+    }
+
+    fn unpack(value: &Value) -> Result<Self, String> {
+        Ok(match value {
+            Value::Nil => Self::Null,
+            Value::Boolean(truth) => (*truth).into(),
+            // Go has read each number of a JSON document as a float, and writes whole ones without a fraction.
+            Value::Integer(_) | Value::F32(_) | Value::F64(_) => {
+                value.to_string().parse().unwrap_or_default()
+            }
+            Value::Array(_) => Vec::<Self>::unpack(value)?.into(),
+            Value::Map(entries) => {
+                let entry =
+                    |(key, value): &(_, _)| Ok((String::unpack(key)?, Self::unpack(value)?));
+                entries.iter().map(entry).collect::<Result<_, String>>()?
+            }
+            Value::String(_) | Value::Binary(_) | Value::Ext(..) => String::unpack(value)?.into(),
+        })
+    }
+}
+
+/// From the beginning of the year 1.
+const SECONDS_UNTIL_1970: u64 = 62_135_596_800;

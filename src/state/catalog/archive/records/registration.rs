@@ -1,0 +1,154 @@
+//! Nodes, services and checks ⇄ the parts of Consul's `RegisterRequest`.
+
+use lictor_base::model::check::{Check, CheckedService, ForeignDefinition};
+use lictor_base::model::health::Status;
+use lictor_base::model::mesh::Mesh;
+use lictor_base::model::node::{Meta, Node};
+use lictor_base::model::number::Weights;
+use lictor_base::model::service::{Service, TaggedAddress};
+use rmpv::Value;
+use serde_json::Value as Json;
+
+use crate::catalog::archive::records::consul_accepts::{self, either, guarded};
+use crate::catalog::archive::records::packed::{Packed, entry, field, is_zero, map};
+
+record!(Node {
+    name: "Node",
+    id: "" as NodeUuid,
+    address: "Address",
+    tagged_addresses: "TaggedAddresses",
+    meta: "NodeMeta",
+    create_revision: "CreateIndex",
+    modify_revision: "ModifyIndex",
+});
+
+record!(Service {
+    id: "ID",
+    name: "Service",
+    tags: "Tags",
+    address: "Address",
+    tagged_addresses: "TaggedAddresses",
+    meta: "" as ServiceMeta,
+    port: "Port",
+    weights: "Weights",
+    enable_tag_override: "EnableTagOverride",
+    mesh: "" as MeshFields,
+    create_revision: "CreateIndex",
+    modify_revision: "ModifyIndex",
+});
+
+record!(TaggedAddress { address: "Address", port: "Port" });
+
+record!(CheckedService { id: "ServiceID", name: "ServiceName", tags: "ServiceTags" });
+
+record!(ForeignDefinition {
+    http: "HTTP",
+    tls_skip_verify: "TLSSkipVerify",
+    header: "Header",
+    method: "Method",
+    body: "Body",
+    tcp: "TCP",
+    interval: "Interval",
+    timeout: "Timeout",
+    deregister_after: "DeregisterCriticalServiceAfter",
+    status: "LictorStatus",
+});
+
+struct NodeUuid(String);
+
+struct ServiceMeta(Meta);
+
+packed! {
+    NodeUuid: |it| guarded("ID", &it.0, consul_accepts::node_id(&it.0)), |node| either(node, "ID").map(Self);
+    ServiceMeta: |it| guarded("Meta", &it.0, consul_accepts::service_meta(&it.0)),
+        |service| either(service, "Meta").map(Self);
+    // Services from before Consul 1.2.3 have none.
+    Weights: |it| map([("Passing", it.passing.pack()), ("Warning", it.warning.pack())]),
+        |value| Ok(Self::new(field(value, "Passing")?, field(value, "Warning")?).unwrap_or_default());
+}
+
+impl Packed for Check {
+    fn pack(&self) -> Value {
+        map([
+            ("Node", self.node.pack()),
+            ("CheckID", self.id.pack()),
+            ("Name", self.name.pack()),
+            ("Status", self.word().into()),
+            ("Notes", self.notes.pack()),
+            ("Output", self.output.pack()),
+            ("", self.service.pack()),
+            ("Type", self.kind.pack()),
+            ("Definition", self.definition.pack()),
+            ("LictorSince", self.status_since.pack()),
+            ("CreateIndex", self.create_revision.pack()),
+            ("ModifyIndex", self.modify_revision.pack()),
+        ])
+    }
+
+    fn unpack(check: &Value) -> Result<Self, String> {
+        let word: String = field(check, "Status")?;
+        let mut definition: Option<Box<ForeignDefinition>> = field(check, "Definition")?;
+        let status = Status::from_word(&word).unwrap_or_else(|| {
+            definition.get_or_insert_default().status = word;
+            Status::Warning
+        });
+        let has_service = !is_zero(entry(check, "ServiceID"));
+        Ok(Self {
+            node: field(check, "Node")?,
+            id: field(check, "CheckID")?,
+            name: field(check, "Name")?,
+            status,
+            notes: field(check, "Notes")?,
+            output: field(check, "Output")?,
+            service: has_service.then(|| CheckedService::unpack(check)).transpose()?,
+            kind: field(check, "Type")?,
+            definition,
+            status_since: field(check, "LictorSince")?,
+            create_revision: field(check, "CreateIndex")?,
+            modify_revision: field(check, "ModifyIndex")?,
+        })
+    }
+}
+
+/// `Kind`, `Proxy` and `Connect` of a service.
+struct MeshFields(Option<Box<Mesh>>);
+
+impl Packed for MeshFields {
+    fn pack(&self) -> Value {
+        let Some(mesh) = &self.0 else { return Value::Nil };
+        let proxy = serde_json::from_str::<Json>(&mesh.proxy).ok().filter(consul_accepts::proxy);
+        map([
+            ("Kind", mesh.kind.pack()),
+            ("Proxy", proxy.pack()),
+            ("LictorProxy", mesh.proxy.pack()),
+            ("Connect", map([("Native", mesh.is_native.pack())])),
+        ])
+    }
+
+    fn unpack(service: &Value) -> Result<Self, String> {
+        let mut proxy: String = field(service, "LictorProxy")?;
+        if proxy.is_empty()
+            && let Some(mut stated) = field(service, "Proxy")?
+        {
+            omit_zeros(&mut stated);
+            proxy = stated.to_string();
+        }
+        let is_native = field(entry(service, "Connect"), "Native")?;
+        let mesh = Mesh { kind: field(service, "Kind")?, proxy, is_native };
+        Ok(Self((mesh != Mesh::default()).then(|| Box::new(mesh))))
+    }
+}
+
+/// Leaves out of a proxy's settings what Consul's API does not show. `Config` is the user's, and stays as it is.
+fn omit_zeros(value: &mut Json) {
+    match value {
+        Json::Object(entries) => entries.retain(|key, value| {
+            if key != "Config" {
+                omit_zeros(value);
+            }
+            value.is_object() || !is_zero(&value.pack())
+        }),
+        Json::Array(items) => items.iter_mut().for_each(omit_zeros),
+        _ => {}
+    }
+}

@@ -1,0 +1,182 @@
+//! Records as other versions and editions of Consul write them, and what is kept from Consul.
+
+use expect_test::{Expect, expect};
+use lictor_base::model::prepared_query::PreparedQuery;
+use serde_json::{Value as Json, json};
+
+use super::packed::Packed as _;
+use super::{consul_accepts, load};
+use crate::catalog::archive::inventory;
+use crate::catalog::archive::tests::RULES;
+
+/// A `state.bin` of lines `TYPE JSON`. `@` stands for most of a UUID.
+fn state(lines: &str) -> Vec<u8> {
+    let mut bytes = b"\x81\xa9LastIndex\x09".to_vec();
+    for line in lines.replace('@', "aaaaaaaa-0000-4000-8000-00000000000").lines() {
+        let (kind, record) = line.trim().split_once(' ').unwrap();
+        bytes.push(kind.parse().unwrap());
+        rmpv::encode::write_value(&mut bytes, &record.parse::<Json>().unwrap().pack()).unwrap();
+    }
+    bytes
+}
+
+fn show(mut bytes: &[u8]) -> String {
+    let (catalog, provenance) = match load(&mut bytes, RULES) {
+        Ok(loaded) => loaded,
+        Err(fault) => return fault,
+    };
+    assert_eq!(catalog.audit(), Vec::<String>::new());
+    let mut lines: Vec<_> =
+        inventory(&catalog).iter().map(|kind| format!("{} {}", kind.count, kind.name)).collect();
+    lines.extend(provenance.left_out.iter().map(|left| format!("left out {left}")));
+    lines.extend(provenance.is_enterprise.then(|| "Enterprise".to_owned()));
+    lines.extend((0 < catalog.tables.acl_bootstrapped.0).then(|| "bootstrapped".to_owned()));
+    lines.join("\n")
+}
+
+fn check(lines: &str, expected: &Expect) {
+    expected.assert_eq(&show(&state(lines)));
+}
+
+#[test]
+fn unknown_records_are_skipped_and_counted_without_their_secrets() {
+    let lines = r#"77 {"New": [1, {"x": null}]}
+        77 "protobuf"
+        31 {"Key": "server-management-token", "Value": "secret"}
+        14 {"PrivateKey": "secret"}
+        29 {"ChunkMap": {}}
+        29 {"ChunkMap": {"1": [{"Data": "secret"}]}}
+        2 {"Key": "after", "NewField": 1}"#;
+    check(
+        lines,
+        &expect![[r#"
+        1 keys
+        left out records of type 77 (2): this version of lictor does not know the type
+        left out notes of the servers (1): they belong to the old servers
+        left out records of the mesh's CA (1): lictor has no service mesh
+        left out pieces of large writes (1): Consul had not acknowledged these writes"#]],
+    );
+}
+
+#[test]
+fn other_namespaces_and_peers_replace_nothing() {
+    let lines = r#"0 {"Node": "n", "Address": "10.0.0.1", "Service": {"ID": "web", "Service": "web", "Namespace": "default"}}
+        0 {"Node": "n", "Service": {"ID": "web", "Service": "web", "Namespace": "team"}}
+        0 {"Node": "far", "Address": "10.0.0.2", "PeerName": "east"}
+        2 {"Key": "k", "Partition": "p"}
+        65 {"Name": "team"}"#;
+    check(
+        lines,
+        &expect![[r#"
+        1 nodes
+        1 services
+        left out services (1): lictor has one namespace and one partition: `web` of `team`
+        left out nodes (1): lictor has no cluster peering: `far` of `east`
+        left out keys (1): lictor has one namespace and one partition: `k` of `p`
+        left out namespaces (1): lictor has one namespace and one partition
+        Enterprise"#]],
+    );
+}
+
+#[test]
+fn old_versions_are_read() {
+    let lines = r#"0 {"Node": "n", "Address": "10.0.0.1", "Check": {"Node": "N", "CheckID": "c", "Status": "unknown"}}
+        3 {"ID": "@1", "Node": "n", "Checks": ["c"]}
+        4 {"ID": "anonymous", "Type": "client"}
+        4 {"ID": "any text", "Name": "old", "Type": "client", "Rules": "x"}
+        17 {"SecretID": "not upgraded yet", "AccessorID": "", "Type": "client"}
+        11 {"AllowBootstrap": false}"#;
+    check(
+        lines,
+        &expect![[r#"
+        3 tokens
+        1 nodes
+        1 checks
+        1 sessions
+        bootstrapped"#]],
+    );
+    check(
+        r#"4 {"ID": "root", "Type": "management"}"#,
+        &expect![[r#"
+        1 tokens
+        bootstrapped"#]],
+    );
+}
+
+const LOOSE_ENDS: &str = r#"17 {"AccessorID": "@1", "SecretID": "s", "Policies": [{"ID": "@2"}], "Roles": [{"ID": "@3"}], "AuthMethod": "gone"}
+    23 {"ID": "@4", "Name": "r", "Policies": [{"ID": "@2"}]}
+    0 {"Node": "n", "Address": "a", "Service": {"ID": "nameless"}}
+    0 {"Node": "n", "Check": {"Node": "n", "CheckID": "c", "ServiceID": "nameless", "ServiceName": "x"}}
+    3 {"ID": "@5", "Name": "s", "Node": "n", "NodeChecks": ["c"]}
+    2 {"Key": "lock", "Session": "@5"}
+    5 {"Key": "lock", "ModifyIndex": 3}
+    7 {"ID": "@6", "Session": "@5", "Service": {"Service": "web"}}"#;
+
+#[test]
+fn references_to_what_is_gone_are_dropped() {
+    check(
+        LOOSE_ENDS,
+        &expect![[r#"
+        1 roles
+        1 tokens
+        1 nodes
+        1 keys
+        left out services (1): lictor cannot hold them: `nameless` (Service: Service: a name must not be empty)
+        left out checks (1): lictor cannot hold them: `c` (its service is left out)
+        left out sessions (1): their node or a check of theirs is critical or left out: `s`
+        left out prepared queries (1): their session is left out"#]],
+    );
+}
+
+#[test]
+fn policy_that_cannot_be_read_refuses_the_snapshot() {
+    check(
+        r#"19 {"ID": "@1", "Name": "p", "Rules": "bad"}"#,
+        &expect!["record 1: `p` of the policies: no rules; correct it in Consul, and save again"],
+    );
+}
+
+#[test]
+fn bytes_that_are_no_records_are_refused() {
+    let huge = [&b"\xc6\xff\xff\xff\xff"[..], &vec![0; 17 << 20]].concat();
+    let tails =
+        [&b"\xc1"[..], b"\x81\xa3Ke", b"\x07", b"\xdd\xff\xff\xff\xff", &[0x91; 9_999], &huge];
+    let shown = tails.map(|tail| show(&[&state("")[..], &[2], tail].concat()));
+    expect![[r#"
+        record 1 cannot be read as MessagePack (no value begins with its first byte); save the snapshot again
+        record 1 cannot be read as MessagePack (Expected 3 bytes, read 2 bytes); save the snapshot again
+        record 1: it has the type of keys, but no fields; save the snapshot again
+        record 1 cannot be read as MessagePack (failed to fill whole buffer); save the snapshot again
+        record 1 cannot be read as MessagePack (depth limit exceeded); save the snapshot again
+        record 1 cannot be read as MessagePack (it is larger than 16777216 bytes); save the snapshot again"#]].assert_eq(&shown.join("\n"));
+}
+
+#[test]
+fn damaged_records_never_panic() {
+    let (mut rng, whole) = (fastrand::Rng::with_seed(1), state(LOOSE_ENDS));
+    let is_read = |_: &u32| {
+        let mut bytes = whole.clone();
+        bytes[rng.usize(..whole.len())] = rng.u8(..);
+        load(&mut &*bytes, RULES).is_ok()
+    };
+    assert!((1..2_000).contains(&(0..2_000).filter(is_read).count()));
+}
+
+#[test]
+fn templates_that_go_might_refuse_are_kept_from_consul() {
+    let accepts = |regexp: &str, service: &str| {
+        let query = json!({
+            "ID": "aaaaaaaa-0000-4000-8000-000000000001",
+            "Template": { "Type": "name_prefix_match", "Regexp": regexp },
+            "Service": { "Service": service },
+        });
+        consul_accepts::prepared_query(&PreparedQuery::unpack(&query.pack()).unwrap())
+    };
+    for regexp in ["", r"^geo-(.*?)-([^\-]+?)$", r"(?i)(?:\w{1,63})\.[a-z]+"] {
+        assert!(accepts(regexp, "${match(1)}-${name.suffix}"), "{regexp}");
+    }
+    for regexp in ["(?x)a", "(?<n>a)", r"\p{Emoji}", "a**", "a{1001}", "(a{40}){40,}", "[a[b]]"] {
+        assert!(!accepts(regexp, "web"), "{regexp}");
+    }
+    assert!(!accepts("", "${1 / 0}"));
+}
