@@ -90,11 +90,14 @@ mod build;
 
 mod zones;
 
+mod consul_dir;
+
 pub use self::acl::{AclConfig, AgentTokens, DownPolicy};
 pub use self::acl_rules::{acl_rules, legacy_acl_rules};
 pub use self::acl_translation::translate_acl_rules;
 pub use self::body::{DecodeFault, check_from_json, service_from_json};
 pub use self::config::{Addresses, Config, Limits, Ports};
+pub use self::consul_dir::read_consul_dir;
 pub use self::encryption::GossipEncryption;
 pub use self::fault::{Fault, LoadFault, Place};
 pub use self::http::{HttpAddress, HttpConfig, UnixSockets};

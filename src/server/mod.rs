@@ -58,6 +58,8 @@ mod debug_config;
 
 mod banner;
 
+mod takeover;
+
 mod notify;
 
 mod pid_file;
@@ -142,6 +144,12 @@ pub enum ServerFault {
     /// The configuration is wrong.
     #[error(transparent)]
     Load(#[from] LoadFault),
+    /// The data dir of Consul's agent cannot be read.
+    #[error(
+        "cannot take over from `import_dir`: {0}. Name the data dir of Consul's agent and let this user read it, or leave the \
+         setting out on a new machine"
+    )]
+    Takeover(String),
     /// No threads or no timers.
     #[error("the runtime cannot start")]
     Runtime(#[source] io::Error),

@@ -37,6 +37,7 @@ use crate::server::running::{Running, Stops};
 use crate::server::settings::{self, Identity};
 use crate::server::settle::settle;
 use crate::server::sockets::Sockets;
+use crate::server::takeover::Takeover;
 use crate::server::telemetry::catalog_log::CatalogLog;
 use crate::server::telemetry::log::{self, LogHandle};
 use crate::server::telemetry::metrics::Metrics;
@@ -91,7 +92,7 @@ async fn start_parts(
     )
     .await?;
     let options = settings::agent_options(&config, &identity, files.checks, rng.u64(..));
-    let agent = start_agent(options, &config, &reader, &propose, &stops.agent)?;
+    let agent = start_agent(options, &config, &reader, &propose, &stops.agent).await?;
     let (request_sender, requests) = mpsc::channel(REQUESTS_MAX);
     let own = Own { config: &config, identity: &identity, catalog: &catalog, dns: &dns };
     let cluster =
@@ -304,6 +305,7 @@ fn start_log(
 /// using the id that is stored there.
 fn identify(config: &Config) -> Result<(Option<DataDir>, Identity), ServerFault> {
     let data_dir = config.data_dir.as_deref().map(DataDir::open).transpose()?;
+    Takeover::due(config).map(|takeover| takeover.copy_identity()).transpose()?;
     let id = identity::node_id(config.node_id.as_deref(), config.data_dir.as_deref())?;
     let identity = Identity {
         node: identity::node_name(config.node_name.as_ref())?,
@@ -337,7 +339,7 @@ fn recover_node_id(
     Ok(Identity { id, is_new: false, ..identity })
 }
 
-fn start_agent(
+async fn start_agent(
     options: AgentOptions,
     config: &Config,
     reader: &Reader,
@@ -345,6 +347,9 @@ fn start_agent(
     stop: &CancellationToken,
 ) -> Result<Agent, ServerFault> {
     let files = settings::file_definitions(config);
+    if let Some(takeover) = Takeover::due(config) {
+        takeover.inherit(&options, &files).await?;
+    }
     let agent = Agent::start(options, files, reader.clone(), Arc::clone(propose), stop.clone())?;
     Ok(agent)
 }

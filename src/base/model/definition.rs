@@ -12,6 +12,7 @@ use crate::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
 use crate::model::node::Meta;
 use crate::model::number::Weights;
 use crate::model::service::TaggedAddress;
+use crate::model::time::Now;
 
 /// A service as its owner states it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,6 +95,25 @@ pub struct CheckDefinition {
     /// The ACL token to register with; empty for the agent's own.
     #[serde(default)]
     pub token: String,
+}
+
+/// What the agent that ran on this machine before kept on disk.
+#[derive(Debug)]
+pub struct Inheritance {
+    /// Services that were registered over HTTP, without their checks.
+    pub services: Vec<ServiceDefinition>,
+    pub checks: Vec<CheckDefinition>,
+    pub reports: Vec<TtlReport>,
+}
+
+/// What a client last reported to a TTL check.
+#[derive(Debug)]
+pub struct TtlReport {
+    pub check: CheckId,
+    pub status: Status,
+    pub output: String,
+    /// When the TTL is over.
+    pub until: Now,
 }
 
 /// What a check does to find out.

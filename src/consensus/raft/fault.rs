@@ -24,9 +24,8 @@ pub enum RaftFault {
         pid: String,
     },
     #[error(
-        "the data dir `{}` is one of Consul's, and stays as it is: choose another `-data-dir`. While Consul runs, \
-         `consul kv export > kv.json` writes its keys into a file for `lictor kv import @kv.json`; services and checks \
-         are read from the same files, and what was registered over HTTP has to be registered here again",
+        "the data dir `{}` is one of Consul's, and stays as it is: choose another `-data-dir`, and name this \
+         one as `import_dir`, so that the agent takes its services and checks over. `lictor help moving` has all steps",
         .0.display()
     )]
     Consul(PathBuf),

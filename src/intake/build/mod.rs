@@ -236,6 +236,9 @@ fn together(notes: &mut Notes, root: &Value, config: &mut Config) {
         config.bootstrap = config.server;
         // Whatever a file says: `-dev` keeps nothing on disk.
         config.data_dir = None;
+        if config.settings.import_dir.is_some() {
+            notes.warn(read::place(root, "import_dir"), "`import_dir` has no effect with `-dev`");
+        }
     }
 }
 

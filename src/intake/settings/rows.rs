@@ -33,6 +33,8 @@ settings! {
         "bootstrap_expect": Integer, "0", Restart;
         /// folder for the state
         "data_dir": Text, "required, except with `-dev`", Restart;
+        /// data dir of the Consul agent that this one [takes over from](moving.md), while `data_dir` is new
+        "import_dir": Text, "none", Restart => import_dir: Option<PathBuf>, "ImportDir";
         /// agents to join at the start, as `host` or `host:port`; without any of them it fails
         "start_join": Texts, "none", Restart;
         /// agents to join as soon as one answers, and whenever no other server is left

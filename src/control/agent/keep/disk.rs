@@ -88,7 +88,7 @@ pub(super) fn carry_out(writes: &[FileWrite]) -> Result<(), AgentFault> {
 
 /// What a file does not let us do; which one is in the text.
 #[expect(clippy::needless_pass_by_value, reason = "it is what `map_err` hands over")]
-fn storage(fault: io::Error) -> AgentFault {
+pub(super) fn storage(fault: io::Error) -> AgentFault {
     AgentFault::Storage(fault.to_string())
 }
 

@@ -10,6 +10,8 @@
 
 mod disk;
 
+pub(in crate::agent) mod inherit;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -94,6 +96,9 @@ enum KeptDefinition<S, C> {
     Check(C),
 }
 
+/// The folder in the data dir.
+const ROOT: &str = "agent";
+
 /// The format of these files.
 const VERSION: u32 = 1;
 
@@ -103,7 +108,7 @@ impl Keep {
     /// # Errors
     /// [`AgentFault::Storage`], where the folder cannot be made or listed.
     pub(in crate::agent) fn open(data_dir: Option<&Path>) -> Result<(Self, Kept), AgentFault> {
-        let root = data_dir.map(|data_dir| data_dir.join("agent"));
+        let root = data_dir.map(|data_dir| data_dir.join(ROOT));
         let mut keep = Self { root, numbers: OrdMap::new(), next: 1, is_littered: true };
         let mut kept = Kept::default();
         let Some(root) = keep.root.clone() else { return Ok((keep, kept)) };

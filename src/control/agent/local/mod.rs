@@ -272,7 +272,7 @@ fn keep_equal<T: PartialEq>(before: Option<&Arc<T>>, after: T) -> Arc<T> {
     }
 }
 
-fn check_scripts(
+pub(in crate::agent) fn check_scripts(
     definition: &CheckDefinition,
     origin: Origin,
     scripts: ScriptPolicy,

@@ -1,0 +1,75 @@
+//! `import_dir`: the data dir of the Consul agent that ran on this machine → a new data dir of ours.
+//!
+//! Consul's is only read, so that its agent can be started on it again.
+
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use fs_err as fs;
+use lictor_base::durable;
+use lictor_control::agent::{self, AgentOptions, FileDefinitions};
+use lictor_intake::Config;
+
+use crate::server::ServerFault;
+
+/// A takeover that has not happened yet.
+pub(in crate::server) struct Takeover<'a> {
+    source: &'a Path,
+    target: &'a Path,
+}
+
+impl<'a> Takeover<'a> {
+    /// Nothing where none is asked for, or this agent has run before.
+    pub(in crate::server) fn due(config: &'a Config) -> Option<Self> {
+        let (source, target) =
+            (config.settings.import_dir.as_deref()?, config.data_dir.as_deref()?);
+        agent::is_first_start(target).then_some(Self { source, target })
+    }
+
+    /// Copies the node's id, its tokens and its keys, whose files have the same form here. With its old id the node keeps
+    /// its sessions.
+    pub(in crate::server) fn copy_identity(&self) -> Result<(), ServerFault> {
+        let copy = || {
+            let mut names = fs::read_dir(self.source)?.flatten().map(|entry| entry.file_name());
+            if !names.any(|name| CONSULS_ENTRIES.iter().any(|known| name == *known)) {
+                let source = self.source.display();
+                return Err(io::Error::other(format!(
+                    "no Consul agent has kept anything in `{source}`"
+                )));
+            }
+            for name in ["node-id", "acl-tokens.json", "serf/local.keyring", "serf/remote.keyring"]
+            {
+                let bytes = match fs::read(self.source.join(name)) {
+                    Err(fault) if fault.kind() == ErrorKind::NotFound => continue,
+                    read => read?,
+                };
+                let target = self.target.join(name);
+                target.parent().map(fs::create_dir_all).transpose()?;
+                durable::replace(&target, &bytes)?;
+            }
+            Ok(())
+        };
+        copy().map_err(|fault| ServerFault::Takeover(fault.to_string()))
+    }
+
+    /// Takes the services and checks over, which completes the takeover.
+    pub(in crate::server) async fn inherit(
+        &self,
+        options: &AgentOptions,
+        files: &FileDefinitions,
+    ) -> Result<(), ServerFault> {
+        let mut warnings = Vec::new();
+        let read = lictor_intake::read_consul_dir(self.source, &mut warnings);
+        let inheritance = read.map_err(|fault| ServerFault::Takeover(fault.to_string()))?;
+        for warning in warnings {
+            tracing::warn!("{warning}");
+        }
+        let (services, checks) = (inheritance.services.len(), inheritance.checks.len());
+        agent::inherit(self.target, options, files, inheritance).await?;
+        tracing::info!(from = %self.source.display(), services, checks, "took over from Consul's agent");
+        Ok(())
+    }
+}
+
+/// A data dir of Consul's has at least one of these.
+const CONSULS_ENTRIES: [&str; 4] = ["node-id", "serf", "services", "checks"];
