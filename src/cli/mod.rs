@@ -1,8 +1,8 @@
 //! The human's side: arguments → a command → lines on stdout, an exit code, errors with a hint.
 //!
 //! Invariants: stdout carries data only, through one [`output::Output`]; every error is printed in one
-//! place ([`fault::report`]); exit codes are Consul's: 0 done, 1 refused or broken, 2 no member matched or a
-//! program failed, 127 no such command.
+//! place ([`fault::report`]); exit codes are Consul's: 0 done, 1 refused or broken, 2 no member matched, a
+//! program failed or two clusters differ, 127 no such command.
 //! Deliberately absent: knowledge of the catalog. Commands speak HTTP and DNS to an agent as anybody could.
 
 use std::ffi::OsString;
@@ -91,6 +91,8 @@ mod exec;
 
 mod snapshot;
 
+mod moving;
+
 mod operator;
 
 mod acl;
@@ -139,6 +141,11 @@ enum Noun {
     /// Lists datacenters, nodes and services
     #[command(subcommand)]
     Catalog(catalog::Verb),
+    /// Asks an old cluster and this one the same questions, and shows where they differ
+    #[command(
+        after_help = "lictor compare -old 10.0.0.5:8500\nlictor compare -old 10.0.0.5:8500 -service web -all"
+    )]
+    Compare(moving::compare::Flags),
     /// Says what may come next in a command line
     #[command(hide = true)]
     Complete(completion::Flags),
@@ -174,6 +181,11 @@ enum Noun {
     /// Explains a command or a topic
     #[command(after_help = "lictor help kv get\nlictor help connection")]
     Help(help::Flags),
+    /// Brings the data of a running Consul into this cluster
+    #[command(
+        after_help = "lictor import -from 10.0.0.5:8500\nlictor import -from 10.0.0.5:8500 -follow"
+    )]
+    Import(moving::import::Flags),
     /// Shows the agent's statistics
     #[command(after_help = "lictor info\nlictor info -format json")]
     Info(info::Flags),
@@ -279,6 +291,7 @@ fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, F
         Noun::Acl(verb) => acl::run(&verb, output)?,
         Noun::Agent(flags) => return agent::run(flags),
         Noun::Catalog(verb) => catalog::run(&verb, output)?,
+        Noun::Compare(flags) => moving::compare::run(&flags, output)?,
         Noun::Complete(flags) => completion::run(&flags, &tree, output)?,
         Noun::Completion(flags) => completion::script(&flags, output)?,
         Noun::Dev(flags) => dev::run(&flags, output)?,
@@ -288,6 +301,7 @@ fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, F
         Noun::ForceLeave(flags) => leave::force(&flags, output)?,
         Noun::Guard(flags) => guard::run(flags)?,
         Noun::Help(flags) => help::run(&flags, &tree, output)?,
+        Noun::Import(flags) => moving::import::run(&flags, output)?,
         Noun::Info(flags) => info::run(&flags, output)?,
         Noun::Join(flags) => join::run(&flags, output)?,
         Noun::Keygen(flags) => keygen::run(&flags, output)?,

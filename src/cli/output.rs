@@ -135,6 +135,13 @@ impl Output {
         self.aside(text);
     }
 
+    /// Text of ours in the place of the last such text, and only for a terminal. An empty one clears the line.
+    pub(super) fn progress(&mut self, text: &str) {
+        if self.stderr.is_terminal {
+            let _ = write!(self.stderr.sink, "\r{text:PROGRESS_WIDTH$}\r");
+        }
+    }
+
     /// Whether a terminal shows the data.
     pub(super) fn is_terminal(&self) -> bool {
         self.stdout.is_terminal
@@ -165,3 +172,6 @@ impl OutputStream {
         Cow::Borrowed(bytes)
     }
 }
+
+/// More characters than any line of progress has.
+const PROGRESS_WIDTH: usize = 60;

@@ -10,6 +10,7 @@ use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::health::Status;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_base::model::time::GoDuration;
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
 use lictor_consensus::leader::{self, SessionTimers, StagingClock, TombstoneClock};
@@ -102,6 +103,7 @@ impl Leading {
         let known_for = self.members.known_for();
         let forgotten = leader::remove_forgotten(&view, &members, known_for, clock::now());
         let tokens = self.tokens(&view);
+        let copies = date_copies(&view);
         drop(view);
         for command in autopilot.into_iter().chain(commands) {
             let member = member_of(&command);
@@ -111,7 +113,7 @@ impl Leading {
                 log_member_change(&member, status);
             }
         }
-        for command in forgotten.into_iter().chain(tokens) {
+        for command in forgotten.into_iter().chain(tokens).chain(copies) {
             self.send(command).await;
         }
         let took_ms = (clock::monotonic() - begun).as_secs_f64() * 1_000.0;
@@ -156,6 +158,15 @@ impl Leading {
             }
         }
     }
+}
+
+/// Has copies that nobody updates any more say so, and says it in the log.
+fn date_copies(view: &View) -> Vec<Command> {
+    let now = clock::now();
+    let Some((updated, commands)) = leader::date_copies(view, now) else { return Vec::new() };
+    let (nodes, age) = (commands.len(), GoDuration(now.since(updated)));
+    tracing::warn!(nodes, %age, "`lictor import -follow` no longer updates its copies; they stay as they are");
+    commands
 }
 
 /// The member whose health a command changes, with its new status.

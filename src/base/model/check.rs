@@ -121,7 +121,8 @@ pub fn agent_awaited(until: Now) -> String {
     format!("{AGENT_AWAITED} until {date}T{time}Z to join")
 }
 
-const AGENT_AWAITED: &str = "its node was restored from a snapshot, and its agent has";
+/// How that text begins.
+pub const AGENT_AWAITED: &str = "its node was restored from a snapshot, and its agent has";
 
 /// The critical check of a node in maintenance.
 pub const NODE_MAINTENANCE: &str = "_node_maintenance";

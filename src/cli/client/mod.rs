@@ -1,6 +1,7 @@
 //! Flags and environment → a connection to an agent → its answers, or faults in Consul's words.
 
 use std::cell::Cell;
+use std::io::{Seek as _, Write as _};
 use std::time::Duration;
 
 use clap::Args;
@@ -93,6 +94,8 @@ pub(super) struct HttpResponse {
     pub(super) code: u16,
     /// `X-Consul-Index`; 0 where there is none.
     pub(super) index: u64,
+    /// Whether `X-Consul-KnownLeader` says so.
+    pub(super) has_leader: bool,
     pub(super) body: Vec<u8>,
 }
 
@@ -192,6 +195,7 @@ impl AgentClient {
         let unreachable = |fault: reqwest::Error| self.unreachable(request.doing, &fault);
         self.runtime.block_on(async {
             let mut answer = self.prepare(request).send().await.map_err(unreachable)?;
+            self.note_headers(&answer);
             let code = answer.status().as_u16();
             if code != 200 {
                 let body = answer.bytes().await.map_err(unreachable)?;
@@ -202,6 +206,23 @@ impl AgentClient {
             }
             Ok(())
         })
+    }
+
+    /// Keeps an answer in a file without a name, which only this process can read. `progress` hears how many bytes came.
+    pub(super) fn download(
+        &self,
+        request: &Request<'_>,
+        mut progress: impl FnMut(usize),
+    ) -> Result<std::fs::File, Fault> {
+        let fault = |source| Fault::System { doing: "write a temporary file (TMPDIR)", source };
+        let (mut file, mut bytes) = (tempfile::tempfile().map_err(fault)?, 0);
+        self.follow(request, |piece| {
+            bytes += piece.len();
+            progress(bytes);
+            file.write_all(piece).map_err(fault)
+        })?;
+        file.rewind().map_err(fault)?;
+        Ok(file)
     }
 
     /// Asks with a file as the body, which is read while it is sent.
@@ -255,9 +276,9 @@ impl AgentClient {
         let mut answer = http.send().await.map_err(unreachable)?;
         let index = answer.headers().get("X-Consul-Index").and_then(|index| index.to_str().ok());
         let index = index.and_then(|index| index.parse().ok()).unwrap_or_default();
-        if answer.headers().get(FILTERED).is_some_and(|filtered| filtered == "true") {
-            self.is_filtered.set(true);
-        }
+        self.note_headers(&answer);
+        let has_leader =
+            answer.headers().get("X-Consul-KnownLeader").is_some_and(|it| it == "true");
         let mut body = Vec::new();
         while let Some(chunk) = answer.chunk().await.map_err(unreachable)? {
             if limits::CLIENT_BODY_BYTES_MAX < body.len().saturating_add(chunk.len()) {
@@ -268,7 +289,18 @@ impl AgentClient {
             }
             body.extend_from_slice(&chunk);
         }
-        Ok(HttpResponse { code: answer.status().as_u16(), index, body })
+        Ok(HttpResponse { code: answer.status().as_u16(), index, has_leader, body })
+    }
+
+    fn note_headers(&self, answer: &reqwest::Response) {
+        if answer.headers().get(FILTERED).is_some_and(|filtered| filtered == "true") {
+            self.is_filtered.set(true);
+        }
+    }
+
+    /// Whether an answer has said that the token hid something.
+    pub(super) fn is_filtered(&self) -> bool {
+        self.is_filtered.get()
     }
 
     /// Says that the answers were not all that there is, if the token hid something.
@@ -303,7 +335,7 @@ impl AgentClient {
         }
         let reason =
             if error.is_timeout() { "no answer in time".to_owned() } else { innermost(error) };
-        let known = TLS_HINTS.iter().find(|(part, _)| reason.contains(part));
+        let known = tls::TLS_HINTS.iter().find(|(part, _)| reason.contains(part));
         let hint = known.map_or(
             "is the agent running? start one with `lictor agent -dev`, or say where it is with `-http-addr` or CONSUL_HTTP_ADDR",
             |(_, hint)| hint,
@@ -346,35 +378,3 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a blocking query waits by default, with what agents add to it so that not all come back at once.
 const WAIT_MAX: Duration = Duration::from_secs(320);
-
-/// Parts of what TLS says → what to do. The first that fits counts.
-const TLS_HINTS: [(&str, &str); 7] = [
-    (
-        "CertificateRequired",
-        "the agent wants a certificate: name one with -client-cert and -client-key",
-    ),
-    (
-        "received fatal alert",
-        "the agent does not trust the certificate of -client-cert: use one of its authority",
-    ),
-    (
-        "not valid for name",
-        "say for whom the agent's certificate is, as in -tls-server-name server.dc1.consul",
-    ),
-    (
-        "certificate expired",
-        "the agent's certificate has ended: `lictor tls cert create` makes a new one, and `lictor reload` on that agent takes it",
-    ),
-    (
-        "invalid peer certificate",
-        "say which authority to trust with -ca-file or CONSUL_CACERT, or set CONSUL_HTTP_SSL_VERIFY=false",
-    ),
-    (
-        "received corrupt message",
-        "the agent speaks no TLS there: ask it by http:// and without CONSUL_HTTP_SSL",
-    ),
-    (
-        "invalid HTTP version",
-        "the agent speaks HTTPS there: ask it by https:// or with CONSUL_HTTP_SSL=true",
-    ),
-];

@@ -61,3 +61,35 @@ fn secure(mut builder: ClientBuilder, tls: &Tls) -> Result<ClientBuilder, Fault>
     }
     Ok(builder)
 }
+
+/// Parts of what TLS says → what to do. The first that fits counts.
+pub(super) const TLS_HINTS: [(&str, &str); 7] = [
+    (
+        "CertificateRequired",
+        "the agent wants a certificate: name one with -client-cert and -client-key",
+    ),
+    (
+        "received fatal alert",
+        "the agent does not trust the certificate of -client-cert: use one of its authority",
+    ),
+    (
+        "not valid for name",
+        "say for whom the agent's certificate is, as in -tls-server-name server.dc1.consul",
+    ),
+    (
+        "certificate expired",
+        "the agent's certificate has ended: `lictor tls cert create` makes a new one, and `lictor reload` on that agent takes it",
+    ),
+    (
+        "invalid peer certificate",
+        "say which authority to trust with -ca-file or CONSUL_CACERT, or set CONSUL_HTTP_SSL_VERIFY=false",
+    ),
+    (
+        "received corrupt message",
+        "the agent speaks no TLS there: ask it by http:// and without CONSUL_HTTP_SSL",
+    ),
+    (
+        "invalid HTTP version",
+        "the agent speaks HTTPS there: ask it by https:// or with CONSUL_HTTP_SSL=true",
+    ),
+];

@@ -15,7 +15,7 @@ use crate::cli::table::Layout;
 
 mod explain;
 
-mod server;
+pub(super) mod server;
 
 /// `lictor dig`
 #[derive(Args)]
@@ -135,11 +135,19 @@ fn ask_udp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
     Err(ErrorKind::TimedOut.into())
 }
 
-/// Asks over TCP: RFC 1035 §4.2.2, two bytes of length before the message.
 fn ask_tcp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect_timeout(&server, TCP_TIMEOUT)?;
+    exchange(&mut connect(server)?, query)
+}
+
+pub(super) fn connect(server: SocketAddr) -> std::io::Result<TcpStream> {
+    let stream = TcpStream::connect_timeout(&server, TCP_TIMEOUT)?;
     stream.set_read_timeout(Some(TCP_TIMEOUT))?;
     stream.set_write_timeout(Some(TCP_TIMEOUT))?;
+    Ok(stream)
+}
+
+/// Asks over TCP: RFC 1035 §4.2.2, two bytes of length before the message.
+pub(super) fn exchange(stream: &mut TcpStream, query: &[u8]) -> std::io::Result<Vec<u8>> {
     let length = u16::try_from(query.len()).map_err(|_| ErrorKind::InvalidInput)?;
     // In one write: some servers take the length only together with the message.
     stream.write_all(&[&length.to_be_bytes(), query].concat())?;

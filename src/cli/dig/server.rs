@@ -34,7 +34,7 @@ pub(super) fn find(flags: &Flags, output: &mut Output) -> Result<SocketAddr, Fau
 }
 
 /// Where the agent's DNS is. One that does not say so, since it has no HTTP or wants a token, is asked at the usual port.
-fn of_agent(client: &AgentClient) -> Result<SocketAddr, Fault> {
+pub(in crate::cli) fn of_agent(client: &AgentClient) -> Result<SocketAddr, Fault> {
     let host = client.host().unwrap_or("127.0.0.1");
     let found = client.ask_json::<SelfJson>(&Request::get("", "/v1/agent/self"));
     let Some(addresses) = found.ok().and_then(|agent| agent.config.dns) else {
@@ -53,7 +53,7 @@ fn of_agent(client: &AgentClient) -> Result<SocketAddr, Fault> {
 }
 
 /// An address with or without a port.
-fn resolve(text: &str, port: u16) -> Result<SocketAddr, Fault> {
+pub(in crate::cli) fn resolve(text: &str, port: u16) -> Result<SocketAddr, Fault> {
     let found = match text.parse::<IpAddr>() {
         Ok(ip) => Some(SocketAddr::new(ip, port)),
         Err(_) if text.rsplit_once(':').is_some() => first(text),
@@ -70,4 +70,4 @@ fn first(address: impl ToSocketAddrs) -> Option<SocketAddr> {
 }
 
 /// Where an agent's DNS is, unless it says something else.
-const DNS_PORT: u16 = 8600;
+pub(in crate::cli) const DNS_PORT: u16 = 8600;

@@ -27,7 +27,7 @@ use lictor_base::model::name::Datacenter;
 
 pub use self::acl::{expired_tokens, initial_management};
 pub use self::autopilot::found as found_autopilot;
-pub use self::reconcile::{reconcile, remove_forgotten};
+pub use self::reconcile::{date_copies, reconcile, remove_forgotten};
 pub use self::servers::{
     Founding, RAFT_ID_TAG, ServerClock, alive_servers, founding, servers_to_call,
 };

@@ -2,6 +2,8 @@
 
 mod forgotten;
 
+mod copies;
+
 use std::collections::BTreeMap;
 
 use lictor_base::model::address::Address;
@@ -18,6 +20,7 @@ use lictor_state::catalog::state::NodeEntry;
 use lictor_state::catalog::{Command, View};
 
 use crate::leader::is_here;
+pub use crate::leader::reconcile::copies::date_copies;
 pub use crate::leader::reconcile::forgotten::remove_forgotten;
 
 /// What the catalog has to be told so that it agrees with who is alive. To be proposed in this order.

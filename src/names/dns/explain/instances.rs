@@ -5,6 +5,7 @@ use std::sync::Arc;
 use lictor_base::model::check::{
     Check, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX, headline, maintenance_reason,
 };
+use lictor_base::model::copies::COPY_CHECK;
 use lictor_base::model::explanation::{InstanceReport, Verdict};
 use lictor_base::model::health::Status;
 use lictor_base::model::name::Tag;
@@ -178,9 +179,10 @@ pub(super) fn why_hidden() -> String {
 }
 
 fn why_kept(instance: &Instance) -> String {
-    let awaits = instance.node_checks.iter().find(|check| check.awaits_agent());
-    let awaited = awaits.map(|check| format!("; {}", check.output)).unwrap_or_default();
-    why_healthy(instance) + &awaited
+    // Nothing in this cluster runs the checks of such a node.
+    let mut checks = instance.node_checks.iter();
+    let caveat = checks.find(|check| check.awaits_agent() || check.id.folded() == COPY_CHECK);
+    why_healthy(instance) + &caveat.map(|check| format!("; {}", check.output)).unwrap_or_default()
 }
 
 fn why_healthy(instance: &Instance) -> String {

@@ -1,0 +1,95 @@
+//! `/v1/internal/ui/nodes` → a cluster's nodes, services and checks, in a form that is equal where they say the same.
+
+use std::collections::BTreeMap;
+
+use lictor_base::model::copies::COPY_META;
+use lictor_base::model::service::CONSUL_SERVICE;
+use serde_json::{Map, Value};
+
+use crate::cli::moving::{items, text};
+
+/// All nodes of a cluster, by their names in lower case.
+#[derive(Default)]
+pub(super) struct Dump(pub(super) BTreeMap<String, DumpedNode>);
+
+#[derive(Clone, Default)]
+pub(super) struct DumpedNode {
+    /// `Node`, `ID` and the addresses.
+    pub(super) machine: Value,
+    /// Without the mark of a copy.
+    pub(super) meta: Map<String, Value>,
+    pub(super) is_copy: bool,
+    pub(super) is_server: bool,
+    /// By id in lower case, as the checks.
+    pub(super) services: BTreeMap<String, Value>,
+    pub(super) checks: BTreeMap<String, Value>,
+}
+
+impl Dump {
+    pub(super) const PATH: &str = "/v1/internal/ui/nodes";
+
+    pub(super) fn new(answer: &Value) -> Self {
+        let nodes = answer.as_array().into_iter().flatten();
+        let own = nodes.filter(|node| text(node, "PeerName").is_empty());
+        Self(own.map(|node| (text(node, "Node").to_lowercase(), DumpedNode::new(node))).collect())
+    }
+
+    /// Takes `/v1/agent/members`. After a restore, Consul's servers lack the service `consul` for up to a minute.
+    pub(super) fn mark_servers(&mut self, members: &Value) {
+        for member in members.as_array().into_iter().flatten() {
+            if let Some(node) = self.0.get_mut(&text(member, "Name").to_lowercase()) {
+                node.is_server |= member.pointer("/Tags/role").is_some_and(|role| role == "consul");
+            }
+        }
+    }
+}
+
+impl DumpedNode {
+    fn new(node: &Value) -> Self {
+        let by_id = |list, id, fields| {
+            items(node, list)
+                .iter()
+                .map(|item| (text(item, id).to_lowercase(), pick(item, fields)))
+                .collect()
+        };
+        let mut meta = node.get("Meta").and_then(Value::as_object).cloned().unwrap_or_default();
+        Self {
+            machine: pick(node, "Node ID Address TaggedAddresses"),
+            is_copy: meta.shift_remove(COPY_META).is_some(),
+            is_server: items(node, "Services").iter().any(|it| text(it, "ID") == CONSUL_SERVICE),
+            meta,
+            services: by_id("Services", "ID", SERVICE_FIELDS),
+            checks: by_id(
+                "Checks",
+                "CheckID",
+                "CheckID Name Status Notes Output ServiceID Definition",
+            ),
+        }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        text(&self.machine, "Node")
+    }
+}
+
+/// The fields of an object that these words name, as far as they say something. Versions differ in whether they show
+/// an empty one.
+pub(super) fn pick(object: &Value, fields: &str) -> Value {
+    let stated = fields.split(' ').filter_map(|name| {
+        let mut value = object.get(name).filter(|value| !is_empty(value))?.clone();
+        value.sort_all_objects();
+        Some((name, value))
+    });
+    stated.collect()
+}
+
+fn is_empty(value: &Value) -> bool {
+    match value {
+        Value::Null | Value::Bool(false) => true,
+        Value::Array(items) => items.is_empty(),
+        Value::Object(fields) => fields.values().all(|value| !value.is_string() && is_empty(value)),
+        _ => *value == 0 || value.as_str() == Some(""),
+    }
+}
+
+const SERVICE_FIELDS: &str = "ID Service Tags Address TaggedAddresses Meta Port Weights EnableTagOverride Kind Proxy Connect";

@@ -1,0 +1,56 @@
+//! Which nodes a copier writes, and which it leaves alone.
+
+use expect_test::{Expect, expect};
+
+use super::*;
+
+fn check(source: &str, target: &str, expected: &Expect) {
+    let [source, target] = [source, target].map(|text| Dump::new(&text.parse().unwrap()));
+    let members = json!([{ "Name": "Moved", "Status": 1, "Tags": { "id": "7" } }, { "Name": "back", "Status": 3 }]);
+    let CopyPlan { registrations, removals, warnings } = plan(&source, &target, &members);
+    let written = registrations.iter().map(|body| format!("+ {body}"));
+    let removed = removals.iter().map(|body| format!("- {body}"));
+    expected.assert_eq(&written.chain(removed).chain(warnings).collect::<Vec<_>>().join("\n"));
+}
+
+#[test]
+fn copy_is_marked_and_has_serf_health_under_another_id() {
+    let source = r#"[{"Node": "back", "Address": "a", "Services": [{"ID": "consul"}, {"ID": "web"}],
+        "Checks": [{"CheckID": "serfHealth", "Status": "critical"}, {"CheckID": "c", "ServiceID": "web"}]}]"#;
+    check(
+        source,
+        "[]",
+        &expect![[r#"
+        + {"Node":"back","Address":"a","NodeMeta":{"lictor-copy":"true"},"Checks":[{"CheckID":"lictor-copy","Name":"Agent in the old cluster","Status":"critical","Output":"its node is a copy by `lictor import -follow`"}]}
+        + {"Node":"back","SkipNodeUpdate":true,"Service":{"ID":"web"},"Checks":[{"CheckID":"c","ServiceID":"web"}]}"#]],
+    );
+}
+
+#[test]
+fn copies_and_machines_that_have_moved_are_not_copied() {
+    let source = r#"[{"Node": "moved"}, {"Node": "renamed", "ID": "7"}, {"Node": "c", "Meta": {"lictor-copy": "true"}}]"#;
+    check(source, "[]", &expect![""]);
+}
+
+#[test]
+fn only_copies_are_removed() {
+    let target = r#"[{"Node": "own"}, {"Node": "gone", "Meta": {"lictor-copy": "true"}},
+        {"Node": "moved", "Meta": {"lictor-copy": "true"}}]"#;
+    check("[]", target, &expect![[r#"- {"Node":"gone"}"#]]);
+}
+
+#[test]
+fn restored_node_becomes_a_copy_and_a_namesake_does_not() {
+    let source = r#"[{"Node": "restored", "Address": "a"}, {"Node": "namesake", "Address": "b"}]"#;
+    let target = r#"[{"Node": "restored", "Address": "a", "Services": [{"ID": "old"}], "Checks": [{"CheckID": "serfHealth"}]},
+        {"Node": "namesake", "Address": "c"}]"#;
+    check(
+        source,
+        target,
+        &expect![[r#"
+        + {"Node":"restored","Address":"a","NodeMeta":{"lictor-copy":"true"},"Checks":[{"CheckID":"lictor-copy","Name":"Agent in the old cluster","Status":"passing","Output":"its node is a copy by `lictor import -follow`"}]}
+        - {"Node":"restored","ServiceID":"old"}
+        - {"Node":"restored","CheckID":"serfhealth"}
+        node "namesake" is not copied: the new cluster has another of this name"#]],
+    );
+}

@@ -1,0 +1,58 @@
+//! The commands of a move from Consul, which speak to two clusters: the old one, and the new one that all other commands ask.
+
+pub(super) mod compare;
+
+pub(super) mod import;
+
+mod dump;
+
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::cli::client::{AgentClient, ClientFlags, Request, decode};
+use crate::cli::fault::Fault;
+
+/// How the old cluster is asked: with the certificates for the new one, and with its token unless there is another.
+fn flags_of_old(new: &ClientFlags, address: &str, token_file: Option<&String>) -> ClientFlags {
+    let flags = ClientFlags { http_addr: Some(address.to_owned()), ..new.clone() };
+    match token_file {
+        Some(file) => ClientFlags { token: None, token_file: Some(file.clone()), ..flags },
+        None => flags,
+    }
+}
+
+/// Refuses a token that may not read everything of these kinds. Consul would leave things out of its answers in silence.
+async fn check_sees_all(client: &AgentClient, doing: &str, kinds: &[&str]) -> Result<(), Fault> {
+    let questions = kinds.iter().map(|kind| json!({ "Resource": kind, "Access": "read" }));
+    let body = questions.collect::<Value>().to_string().into_bytes();
+    let request = Request::put(doing, "/v1/internal/acl/authorize", body);
+    let answer = client.exchange(&Request { method: Method::POST, ..request }).await?;
+    // ACLs are off, or Consul is older than 1.7.
+    if matches!(answer.code, 401 | 404) {
+        return Ok(());
+    }
+    let verdicts: Vec<Value> = decode(doing, &answer.whole(doing)?)?;
+    let denied = verdicts.iter().find(|verdict| verdict.get("Allow") != Some(&Value::Bool(true)));
+    denied.map_or(Ok(()), |verdict| Err(sees_a_part(doing, text(verdict, "Resource"))))
+}
+
+fn sees_a_part(doing: &str, kind: &str) -> Fault {
+    Fault::Advised {
+        text: format!("{doing}: the token may not read every {kind}"),
+        hint: "name a token with the policy `global-management`, as in `-token-file FILE`"
+            .to_owned(),
+    }
+}
+
+/// The text of an object's field; empty where it has none.
+fn text<'a>(object: &'a Value, field: &str) -> &'a str {
+    object.get(field).and_then(Value::as_str).unwrap_or_default()
+}
+
+/// The items of an object's field; none for `null`, which is how Go writes an empty list.
+fn items<'a>(object: &'a Value, field: &str) -> &'a [Value] {
+    object.get(field).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+}
+
+const ASKING_OLD: &str = "Error asking the old cluster";
+const ASKING_NEW: &str = "Error asking the new cluster";

@@ -1,0 +1,35 @@
+//! Copies of another cluster's nodes that nobody keeps up to date → Commands that have their checks say since when.
+
+use std::time::Duration;
+
+use lictor_base::model::copies::{COPIER_KEY, COPY_CHECK, COPY_OUTPUT};
+use lictor_base::model::time::Now;
+use lictor_state::catalog::command::CheckState;
+use lictor_state::catalog::{Command, View};
+
+use crate::leader::reconcile::{serf_health, state_health};
+
+/// When the copies were last brought up to date, and Commands for those that do not say so yet; nothing while the copier
+/// works. The copies stay, and keep their health.
+#[must_use]
+pub fn date_copies(view: &View, now: Now) -> Option<(Now, Vec<Command>)> {
+    let lock = view.key(COPIER_KEY)?;
+    let updated = Now(lock.flags);
+    if lock.session.is_some() && now.since(updated) < SILENCE_MAX {
+        return None;
+    }
+    let (date, time) = updated.date_and_time();
+    let output = format!("{COPY_OUTPUT}, not updated since {date}T{time}Z");
+    let checks = view.nodes().filter_map(|entry| entry.checks.get(COPY_CHECK));
+    let commands = checks.filter(|check| check.output != output).filter_map(|check| {
+        let (id, name) = (check.id.clone(), check.name.clone());
+        Some(state_health(
+            &check.node,
+            CheckState { id, name, ..serf_health(check.status, &output).ok()? },
+        ))
+    });
+    Some((updated, commands.collect::<Vec<_>>())).filter(|(_, commands)| !commands.is_empty())
+}
+
+/// How long a copier that still runs may be without an answer of its source.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
