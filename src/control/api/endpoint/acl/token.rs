@@ -88,7 +88,8 @@ pub(super) async fn own(api: Api, call: Call) -> Result<Response, Fault> {
     let options = call.read_options(&api.options)?;
     let (view, index) = read(&api, options, vec![Topic::Acl], |view| view.tables().acl).await?;
     let secret = api.services.tokens.secret_of(&call.principal);
-    let secret = secret.filter(|secret| secret.as_str() != ANONYMOUS_SECRET);
+    let secret =
+        secret.filter(|secret| secret.as_str() != ANONYMOUS_SECRET || call.own_secret().is_some());
     let token = secret.and_then(|secret| view.acl_token_of(SecretHash::of(secret.as_str())));
     if let Some(primary) = &api.options.primary_datacenter
         && token.is_none()
