@@ -35,6 +35,7 @@
 //! | an agent that is no server comes to know a service | `names/dns/held.rs`, `consensus/remote/held.rs`, `consensus/remote/follow.rs` |
 //! | an agent that was cut off counts as alive again | `consensus/gossip/membership/reconnect.rs` |
 //! | a program runs on many nodes | `base/model/remote_job`, `cli/exec`, `control/agent/remote_job` |
+//! | data comes from Consul | `state/catalog/archive/records` reads snapshots, `server/takeover.rs` the data dir of an agent, `cli/moving` a running cluster |
 //! | a session expires | `consensus/leader/sessions`, `server/leading.rs` |
 //!
 //! # Floors and rooms

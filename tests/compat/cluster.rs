@@ -7,15 +7,14 @@ use crate::transcript::repository;
 
 #[test]
 fn the_checker_finds_what_is_wrong_with_small_histories() {
-    run(&["test_history.py"]);
+    run_python("tests/cluster", &["test_history.py"]);
 }
 
-/// Runs a program of `tests/cluster`, which has to succeed.
-fn run(words: &[&str]) {
-    let python = require("python3", "python3");
-    let mut command = Command::new(python);
-    let output = command.current_dir(repository().join("tests/cluster")).args(words).output();
-    let output = output.unwrap();
+/// Runs Python in a folder of the repository, which has to succeed.
+pub(crate) fn run_python(folder: &str, words: &[&str]) {
+    let mut command = Command::new(require("python3", "python3"));
+    command.current_dir(repository().join(folder)).env("LICTOR", env!("CARGO_BIN_EXE_lictor"));
+    let output = command.args(words).output().unwrap();
     let said = [output.stdout, output.stderr].concat();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&said));
 }

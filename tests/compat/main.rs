@@ -49,6 +49,8 @@ mod quotes;
 
 mod cluster;
 
+mod moving;
+
 mod prometheus;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

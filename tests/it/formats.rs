@@ -1,5 +1,5 @@
 //! What earlier versions wrote, opened by this one. Each folder in `tests/formats` is named after a format, and has a data dir
-//! with the end of its log not yet in the state, a snapshot, and what the version that wrote them answered.
+//! with the end of its log not yet in the state, snapshots, and what the version that wrote them answered.
 
 use std::path::{Path, PathBuf};
 
@@ -44,12 +44,14 @@ fn data_dirs_of_earlier_versions_open_whole() {
 
 #[test]
 fn snapshots_of_earlier_versions_are_restored() {
-    for format in formats() {
+    // The second has the same content in Consul's format.
+    let format = Path::new("tests/formats/1");
+    for file in ["state.snap", "records.snap"] {
         let agent = Agent::dev().start();
-        let snapshot = fs::read(format.join("state.snap")).unwrap();
+        let snapshot = fs::read(format.join(file)).unwrap();
         let (status, head, _) = exchange(agent.http, "PUT", "/v1/snapshot", &snapshot);
         assert_eq!(status, 200, "{head}");
-        let answers = answers(&format);
+        let answers = answers(format);
         let (path, expected) = answers.iter().find(|(path, _)| path == "/v1/query").unwrap();
         assert_eq!(get(&agent, path), *expected);
         assert_eq!(get(&agent, "/v1/kv/plain")[0]["Flags"], 42);

@@ -47,6 +47,7 @@ mod snapshot;
 
 mod connections;
 
+mod moving;
 mod open_files;
 
 mod operations;

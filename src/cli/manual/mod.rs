@@ -27,6 +27,7 @@ const PAGES: &[(&str, &str)] = &[
     ("security", include_str!("security.md")),
     ("systemd", include_str!("systemd.md")),
     ("limits", include_str!("limits.md")),
+    ("moving", include_str!("moving.md")),
     ("differences", include_str!("differences.md")),
     ("benchmarks", include_str!("benchmarks.md")),
     ("development", include_str!("development.md")),

@@ -220,13 +220,8 @@ fn restored_nodes_wait_for_their_agents_and_not_for_ever() {
     let commands = reconcile(&View::new(saved.clone()), &members, &datacenter);
     tell(&mut saved, &commands);
     register(&mut saved, "external", "", &["ping"]);
-    let mut catalog = Catalog::default();
     let restored = Now(1_797_971_206_000);
-    for command in restore(&saved) {
-        let revision = Revision(catalog.tables().applied.0 + 1);
-        let (reply, _) = apply::apply(&mut catalog, revision, restored, &command);
-        assert!(matches!(reply, Reply::Done(_)), "{reply:?}");
-    }
+    let mut catalog = restore(&saved, restored, None);
     // Another server may lead by now: what counts is in the catalog.
     let looked = look_for_agents(&mut catalog, restored);
     let awaited = "serfHealth passing";
@@ -258,13 +253,44 @@ fn restored_nodes_wait_for_their_agents_and_not_for_ever() {
     );
 }
 
-/// The Commands that put a saved catalog in the place of everything.
-fn restore(saved: &Catalog) -> [Command; 2] {
+#[test]
+fn after_the_grace_of_a_restore_only_nodes_whose_agents_stayed_away_go() {
+    let datacenter = Datacenter::new("dc1").unwrap();
+    let members: Vec<_> =
+        (0..10).map(|it| client(&format!("n{it}"), MemberStatus::Alive)).collect();
+    let mut saved = Catalog::default();
+    let commands = reconcile(&View::new(saved.clone()), &members, &datacenter);
+    tell(&mut saved, &commands);
+    register(&mut saved, "external", "", &["ping"]);
+    let (restored, grace) = (Now(1_797_971_206_000), 8 * RESTORED_NODES_KEPT);
+    let mut catalog = restore(&saved, restored, Some(grace));
+    let mut nodes_at = |now, members: &[Member]| {
+        let view = View::new(catalog.clone());
+        tell(&mut catalog, &reconcile(&view, members, &datacenter));
+        let view = View::new(catalog.clone());
+        tell(&mut catalog, &remove_forgotten(&view, members, POOL_KNOWN_AFTER, now));
+        catalog.nodes().count()
+    };
+    let over = restored.after(grace);
+    assert_eq!(nodes_at(restored, &[]), 11);
+    assert_eq!(nodes_at(Now(over.0 - 1), &members[..3]), 11);
+    assert_eq!(nodes_at(over, &members[..3]), 4);
+    assert!(["n0", "n1", "n2", "external"].iter().all(|name| catalog.node(name).is_some()));
+}
+
+/// A new catalog into which a saved one was restored.
+fn restore(saved: &Catalog, now: Now, grace: Option<Duration>) -> Catalog {
     let (restore, bytes) = ("r".to_owned(), backup::encode(saved).into());
-    [
+    let mut catalog = Catalog::default();
+    for command in [
         Command::StagePart(StagePart { restore: restore.clone(), number: 0, bytes }),
-        Command::Restore(Restore { restore, parts: 1, grace: None }),
-    ]
+        Command::Restore(Restore { restore, parts: 1, grace }),
+    ] {
+        let revision = Revision(catalog.tables().applied.0 + 1);
+        let (reply, _) = apply::apply(&mut catalog, revision, now, &command);
+        assert!(matches!(reply, Reply::Done(_)), "{reply:?}");
+    }
+    catalog
 }
 
 #[test]
