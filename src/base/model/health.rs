@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
+
 /// What one check says; ordered from good to bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -47,5 +49,44 @@ impl Status {
 impl fmt::Display for Status {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(self.as_str())
+    }
+}
+
+/// The order in which people should look at what fails. Unlike [`Status`], it tells maintenance from a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Urgency {
+    Critical,
+    Warning,
+    Maintenance,
+    Passing,
+}
+
+impl Urgency {
+    /// What this means when the check with that id says it.
+    #[must_use]
+    pub fn of_check(self, id: &str) -> Self {
+        let is_maintenance = id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX);
+        if is_maintenance && self != Self::Passing { Self::Maintenance } else { self }
+    }
+
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Critical => "critical",
+            Self::Warning => "warning",
+            Self::Maintenance => "maintenance",
+            Self::Passing => "passing",
+        }
+    }
+}
+
+impl From<Status> for Urgency {
+    fn from(status: Status) -> Self {
+        match status {
+            Status::Critical => Self::Critical,
+            Status::Warning => Self::Warning,
+            Status::Passing => Self::Passing,
+        }
     }
 }

@@ -1,15 +1,12 @@
 //! A cluster → the one look that says what needs attention: leader, nodes, services, most urgent first.
 //!
-//! Asks only what Consul's public API answers too, and any server, so that it works while there is no leader.
-
-use std::collections::BTreeMap;
+//! Asks only what Consul answers too, and any server, so that it works while there is no leader.
 
 use clap::Args;
-use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
 
 use crate::cli::arguments::none_of;
-use crate::cli::client::{AgentClient, ClientFlags, Request, decode, endpoint};
+use crate::cli::client::{AgentClient, ClientFlags, Request, decode};
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;
 use crate::cli::screen;
@@ -52,21 +49,10 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
 }
 
 async fn gather(client: &AgentClient) -> Result<AgentAnswers, Fault> {
-    let leader = ask(client, "/v1/status/leader".to_owned()).await?;
-    let nodes = ask(client, "/v1/catalog/nodes".to_owned()).await?;
-    let names: BTreeMap<String, Vec<String>> =
-        ask(client, "/v1/catalog/services".to_owned()).await?;
-    let mut checks: Vec<report::CheckJson> =
-        ask(client, "/v1/health/state/critical".to_owned()).await?;
-    checks.extend(
-        ask::<Vec<report::CheckJson>>(client, "/v1/health/state/warning".to_owned()).await?,
-    );
-    let instances = stream::iter(names.into_keys()).map(|name| async move {
-        let path = format!("/v1/catalog/service/{}", endpoint::encode(&name));
-        ask::<Vec<report::ReportedInstance>>(client, path).await.map(|instances| (name, instances))
-    });
-    let services = instances.buffered(QUESTIONS_MAX).try_collect().await?;
-    Ok(AgentAnswers { leader, servers: ask_servers(client).await?, nodes, checks, services })
+    let leader = ask(client, "/v1/status/leader").await?;
+    // The overview of the web page has only what fails, and `-format json` lists every instance.
+    let nodes = ask(client, "/v1/internal/ui/nodes").await?;
+    Ok(AgentAnswers { leader, servers: ask_servers(client).await?, nodes })
 }
 
 /// How the servers are; nothing where the token does not allow to ask.
@@ -81,19 +67,13 @@ async fn ask_servers(client: &AgentClient) -> Result<Vec<ServerJson>, Fault> {
 }
 
 /// One answer; `null` is an empty one.
-async fn ask<T: DeserializeOwned + Default>(
-    client: &AgentClient,
-    path: String,
-) -> Result<T, Fault> {
+async fn ask<T: DeserializeOwned + Default>(client: &AgentClient, path: &str) -> Result<T, Fault> {
     let body = client.exchange(&Request::get(DOING, path)).await?.whole(DOING)?;
     Ok(decode::<Option<T>>(DOING, &body)?.unwrap_or_default())
 }
 
 /// What an error begins with.
 const DOING: &str = "Error querying agent";
-
-/// Questions that are under way at one time: an agent answers at most 200 connections of one address.
-const QUESTIONS_MAX: usize = 16;
 
 #[cfg(test)]
 mod tests;

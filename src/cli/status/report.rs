@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
+use lictor_base::model::health::Urgency;
 use serde::{Deserialize, Serialize};
 
 /// What an agent answered.
@@ -12,10 +12,6 @@ pub(super) struct AgentAnswers {
     /// All servers; empty where the agent does not say how they are.
     pub(super) servers: Vec<ServerJson>,
     pub(super) nodes: Vec<NodeJson>,
-    /// All checks that are critical or warning.
-    pub(super) checks: Vec<CheckJson>,
-    /// All services by name, with their instances.
-    pub(super) services: Vec<(String, Vec<ReportedInstance>)>,
 }
 
 /// The servers, as `/v1/operator/autopilot/health` states them.
@@ -30,34 +26,35 @@ pub(super) struct ServersJson {
 #[serde(rename_all = "PascalCase")]
 pub(super) struct ServerJson {
     name: String,
+    #[serde(default)]
+    leader: bool,
     /// Whether it accepts no writes for want of room on its disk.
     #[serde(default)]
     disk_full: bool,
 }
 
-/// A node, as the API states it.
-#[derive(Deserialize)]
-pub(super) struct NodeJson {
-    #[serde(rename = "Node")]
-    name: String,
-    #[serde(rename = "Address", default)]
-    address: String,
-}
-
-/// An instance, as `/v1/catalog/service` states it.
+/// A node, as `/v1/internal/ui/nodes` states it. Consul writes `null` for an empty list.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct ReportedInstance {
+pub(super) struct NodeJson {
     node: String,
-    #[serde(rename = "ServiceID")]
-    id: String,
-    /// Its own address, if it has one.
     #[serde(default)]
-    service_address: String,
+    address: String,
+    services: Option<Vec<ReportedInstance>>,
+    checks: Option<Vec<CheckJson>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ReportedInstance {
+    #[serde(rename = "ID")]
+    id: String,
+    service: String,
+    /// Empty where it is the node's.
     #[serde(default)]
     address: String,
     #[serde(default)]
-    service_port: u16,
+    port: u16,
 }
 
 /// A check, as the API states it.
@@ -69,8 +66,7 @@ pub(super) struct CheckJson {
     id: String,
     #[serde(default)]
     pub(super) name: String,
-    /// `critical` or `warning`.
-    status: StatusLevel,
+    status: Urgency,
     /// The reason of a maintenance; anything else of other checks.
     #[serde(default)]
     notes: String,
@@ -80,17 +76,6 @@ pub(super) struct CheckJson {
     /// The instance that it is about; empty for the node.
     #[serde(rename = "ServiceID", default)]
     pub(super) service_id: String,
-}
-
-/// How something is. The first one needs attention first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum StatusLevel {
-    Critical,
-    Warning,
-    /// It was taken out of the answers on purpose.
-    Maintenance,
-    Passing,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -113,7 +98,7 @@ pub(super) struct Report {
 pub(super) struct NodeReport {
     pub(super) node: String,
     pub(super) address: String,
-    pub(super) status: StatusLevel,
+    pub(super) status: Urgency,
     /// Its own checks that do not pass.
     pub(super) checks: Vec<CheckJson>,
 }
@@ -123,7 +108,7 @@ pub(super) struct NodeReport {
 pub(super) struct ServiceReport {
     pub(super) service: String,
     /// How its worst instance is.
-    pub(super) status: StatusLevel,
+    pub(super) status: Urgency,
     /// The most urgent first, then by node and id.
     pub(super) instances: Vec<InstanceLine>,
 }
@@ -138,55 +123,58 @@ pub(super) struct InstanceLine {
     pub(super) address: String,
     pub(super) port: u16,
     /// How it is, its node included.
-    pub(super) status: StatusLevel,
+    pub(super) status: Urgency,
     /// Its checks and its node's that do not pass, the most urgent first.
     pub(super) checks: Vec<CheckJson>,
 }
 
+impl AgentAnswers {
+    /// Nodes may share an address. Where the servers cannot be asked, the port of the service `consul` tells them apart.
+    fn leader_node(&self) -> Option<&str> {
+        let (host, port) = self.leader.rsplit_once(':')?;
+        if let Some(server) = self.servers.iter().find(|server| server.leader) {
+            return Some(&server.name);
+        }
+        let serves = |it: &ReportedInstance| it.service == "consul" && port.parse() == Ok(it.port);
+        let mut nodes: Vec<_> =
+            self.nodes.iter().filter(|it| it.address == host.trim_matches(['[', ']'])).collect();
+        if 1 < nodes.len() {
+            nodes.retain(|node| node.services.iter().flatten().any(serves));
+        }
+        nodes.first().map(|node| node.node.as_str())
+    }
+}
+
 impl Report {
     pub(super) fn of(found: AgentAnswers) -> Self {
-        // By node and instance; the node's own have no instance.
-        let mut checks: HashMap<(String, String), Vec<CheckJson>> = HashMap::new();
-        for mut check in found.checks {
-            if check.id == NODE_MAINTENANCE || check.id.starts_with(SERVICE_MAINTENANCE_PREFIX) {
-                check.status = StatusLevel::Maintenance;
+        let leader_node = found.leader_node().unwrap_or_default().to_owned();
+        let mut nodes = Vec::new();
+        // By the name in small letters, as in the catalog.
+        let mut by_name: HashMap<String, (String, Vec<InstanceLine>)> = HashMap::new();
+        for NodeJson { node, address: node_address, services, checks } in found.nodes {
+            let mut failing = failing_by_instance(checks.unwrap_or_default());
+            let (node_checks, status) = sorted(failing.remove("").unwrap_or_default());
+            for ReportedInstance { id, service, address, port } in services.unwrap_or_default() {
+                let own = failing.remove(&id).unwrap_or_default();
+                let (checks, status) = sorted([own, node_checks.clone()].concat());
+                let address = if address.is_empty() { node_address.clone() } else { address };
+                let (_, lines) =
+                    by_name.entry(service.to_lowercase()).or_insert((service, Vec::new()));
+                lines.push(InstanceLine { id, node: node.clone(), address, port, status, checks });
             }
-            checks.entry((check.node.clone(), check.service_id.clone())).or_default().push(check);
+            nodes.push(NodeReport { node, address: node_address, status, checks: node_checks });
         }
-        let of = |node: &str, id: &str| {
-            checks.get(&(node.to_owned(), id.to_owned())).cloned().unwrap_or_default()
-        };
-        let nodes = found.nodes.into_iter().map(|node| {
-            let (checks, status) = sorted(of(&node.name, ""));
-            NodeReport { node: node.name, address: node.address, status, checks }
-        });
-        let mut nodes: Vec<NodeReport> = nodes.collect();
         nodes.sort_by(|one, other| (one.status, &one.node).cmp(&(other.status, &other.node)));
-        let instance = |instance: ReportedInstance| {
-            let own = of(&instance.node, &instance.id);
-            let (checks, status) = sorted([own, of(&instance.node, "")].concat());
-            let ReportedInstance { node, id, service_address, address, service_port: port } =
-                instance;
-            let address = if service_address.is_empty() { address } else { service_address };
-            InstanceLine { id, node, address, port, status, checks }
-        };
-        let services = found.services.into_iter().map(|(service, instances)| {
-            let mut instances: Vec<InstanceLine> = instances.into_iter().map(instance).collect();
+        let services = by_name.into_values().map(|(service, mut instances)| {
             instances.sort_by(|one, other| {
                 (one.status, &one.node, &one.id).cmp(&(other.status, &other.node, &other.id))
             });
-            let status = instances.first().map_or(StatusLevel::Passing, |first| first.status);
+            let status = instances.first().map_or(Urgency::Passing, |first| first.status);
             ServiceReport { service, status, instances }
         });
         let mut services: Vec<ServiceReport> = services.collect();
         services
             .sort_by(|one, other| (one.status, &one.service).cmp(&(other.status, &other.service)));
-        let leads = |node: &&NodeReport| {
-            let host = found.leader.rsplit_once(':').map_or("", |(host, _)| host);
-            !host.is_empty() && host.trim_matches(['[', ']']) == node.address
-        };
-        let leader_node = nodes.iter().find(leads).map(|node| node.node.clone());
-        let leader_node = leader_node.unwrap_or_default();
         let full = found.servers.into_iter().filter(|server| server.disk_full);
         let full_disks = full.map(|server| server.name).collect();
         Self { leader: found.leader, leader_node, full_disks, nodes, services }
@@ -204,30 +192,28 @@ impl Report {
     }
 }
 
-impl StatusLevel {
-    /// The word for it.
-    pub(super) fn as_str(self) -> &'static str {
-        match self {
-            Self::Critical => "critical",
-            Self::Warning => "warning",
-            Self::Maintenance => "maintenance",
-            Self::Passing => "passing",
-        }
-    }
-}
-
 impl CheckJson {
     /// What it says in a line: why the maintenance is, or what was found, or at least what was looked at.
     pub(super) fn summary(&self) -> &str {
-        let text = if self.status == StatusLevel::Maintenance { &self.notes } else { &self.output };
+        let text = if self.status == Urgency::Maintenance { &self.notes } else { &self.output };
         let line = text.lines().map(str::trim).find(|line| !line.is_empty());
         line.unwrap_or(&self.name)
     }
 }
 
+/// The checks of a node that do not pass. Its own stand under the empty id.
+fn failing_by_instance(checks: Vec<CheckJson>) -> HashMap<String, Vec<CheckJson>> {
+    let mut failing: HashMap<_, Vec<_>> = HashMap::new();
+    for mut check in checks.into_iter().filter(|check| check.status != Urgency::Passing) {
+        check.status = check.status.of_check(&check.id);
+        failing.entry(check.service_id.clone()).or_default().push(check);
+    }
+    failing
+}
+
 /// The most urgent first, with how urgent that is. Those about the instance itself say more than its node's.
-fn sorted(mut checks: Vec<CheckJson>) -> (Vec<CheckJson>, StatusLevel) {
+fn sorted(mut checks: Vec<CheckJson>) -> (Vec<CheckJson>, Urgency) {
     checks.sort_by_key(|check| (check.status, check.service_id.is_empty()));
-    let status = checks.first().map_or(StatusLevel::Passing, |check| check.status);
+    let status = checks.first().map_or(Urgency::Passing, |check| check.status);
     (checks, status)
 }

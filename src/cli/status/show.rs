@@ -2,9 +2,9 @@
 
 use std::fmt::Write;
 
-use crate::cli::status::report::{
-    CheckJson, InstanceLine, NodeReport, Report, ServiceReport, StatusLevel,
-};
+use lictor_base::model::health::Urgency;
+
+use crate::cli::status::report::{CheckJson, InstanceLine, NodeReport, Report, ServiceReport};
 use crate::cli::table::show_under;
 
 /// The text. `width` is that of the terminal; with `all` nothing is left out.
@@ -12,7 +12,7 @@ pub(super) fn show(report: &Report, width: Option<usize>, all: bool) -> String {
     let width = width.unwrap_or(usize::MAX);
     let mut text = format!("{}\n", summary(report));
     let most = if all { usize::MAX } else { ROWS_MAX };
-    let troubled = report.nodes.iter().filter(|node| node.status != StatusLevel::Passing);
+    let troubled = report.nodes.iter().filter(|node| node.status != Urgency::Passing);
     let rows: Vec<Vec<String>> = troubled.map(node_row).collect();
     if !rows.is_empty() {
         text.push('\n');
@@ -21,7 +21,7 @@ pub(super) fn show(report: &Report, width: Option<usize>, all: bool) -> String {
     if report.services.is_empty() {
         return text.trim_end().to_owned();
     }
-    let is_passing = |service: &&ServiceReport| service.status == StatusLevel::Passing;
+    let is_passing = |service: &&ServiceReport| service.status == Urgency::Passing;
     let (passing, failing): (Vec<_>, Vec<_>) = report.services.iter().partition(is_passing);
     let mut rows: Vec<Vec<String>> = Vec::new();
     for service in failing.iter().take(most) {
@@ -63,16 +63,11 @@ fn summary(report: &Report) -> String {
 }
 
 /// `12: 1 critical, 11 passing`.
-fn counts(states: impl Iterator<Item = StatusLevel>) -> String {
-    let states: Vec<StatusLevel> = states.collect();
+fn counts(states: impl Iterator<Item = Urgency>) -> String {
+    let states: Vec<Urgency> = states.collect();
     let mut text = states.len().to_string();
     let mut mark = ": ";
-    for state in [
-        StatusLevel::Critical,
-        StatusLevel::Warning,
-        StatusLevel::Maintenance,
-        StatusLevel::Passing,
-    ] {
+    for state in [Urgency::Critical, Urgency::Warning, Urgency::Maintenance, Urgency::Passing] {
         let count = states.iter().filter(|one| **one == state).count();
         if 0 < count {
             // Writing to a String cannot fail.
@@ -91,7 +86,7 @@ fn node_row(node: &NodeReport) -> Vec<String> {
 /// A service with the first of its instances that fail, each in a line.
 fn service_rows(service: &ServiceReport, instances_max: usize) -> Vec<Vec<String>> {
     let failing: Vec<_> =
-        service.instances.iter().filter(|one| one.status != StatusLevel::Passing).collect();
+        service.instances.iter().filter(|one| one.status != Urgency::Passing).collect();
     let total = service.instances.len();
     let passing = format!("{} of {total}", total - failing.len());
     let mut reasons: Vec<String> =

@@ -57,13 +57,7 @@ fn many_are_summed_up() {
 
 #[test]
 fn a_cluster_without_a_leader_says_so() {
-    let found = AgentAnswers {
-        leader: String::new(),
-        servers: vec![],
-        nodes: vec![],
-        checks: vec![],
-        services: vec![],
-    };
+    let found = AgentAnswers { leader: String::new(), servers: vec![], nodes: vec![] };
     expect![[r#"
         Leader     none: nothing can be written, and answers may be old
         Nodes      0
@@ -83,8 +77,6 @@ fn servers_whose_disks_are_full_are_named() {
         leader: "10.0.0.1:8300".to_owned(),
         servers: serde_json::from_value(servers).unwrap(),
         nodes: vec![],
-        checks: vec![],
-        services: vec![],
     };
     expect![[r#"
         Leader     10.0.0.1:8300
@@ -93,6 +85,22 @@ fn servers_whose_disks_are_full_are_named() {
         Services   0
         Instances  0"#]]
     .assert_eq(&show(&Report::of(found), None, false));
+}
+
+#[test]
+fn leader_is_told_from_another_node_at_its_address() {
+    let node = |name, port| {
+        let services = json!([{ "ID": "consul", "Service": "consul", "Port": port }]);
+        json!({ "Node": name, "Address": "::1", "Services": services })
+    };
+    for (servers, port) in [(json!([]), 8300), (json!([{ "Name": "b", "Leader": true }]), 0)] {
+        let found = AgentAnswers {
+            leader: "[::1]:8300".to_owned(),
+            servers: serde_json::from_value(servers).unwrap(),
+            nodes: serde_json::from_value(json!([node("a", 9300), node("b", port)])).unwrap(),
+        };
+        assert_eq!(Report::of(found).leader_node, "b");
+    }
 }
 
 fn text_of_all(services: &[(&str, Value)]) -> String {
@@ -109,7 +117,7 @@ fn instances(node: &str, count: usize) -> Value {
 }
 
 fn instance(node: &str, id: &str) -> Value {
-    json!({ "Node": node, "ServiceID": id, "Address": "10.0.0.1", "ServicePort": 80 })
+    json!({ "Node": node, "ID": id, "Port": 80 })
 }
 
 fn check(node: &str, id: &str, service: &str, status: &str, output: &str) -> Value {
@@ -121,20 +129,23 @@ fn check(node: &str, id: &str, service: &str, status: &str, output: &str) -> Val
 }
 
 fn text(checks: Value, services: &[(&str, Value)], width: Option<usize>, all: bool) -> String {
-    let nodes = ["n1", "n2", "n3"].iter().enumerate();
-    let nodes =
-        nodes.map(|(at, name)| json!({ "Node": name, "Address": format!("10.0.0.{}", at + 1) }));
+    let checks: Vec<Value> = serde_json::from_value(checks).unwrap();
+    let mut instances = Vec::new();
+    for (name, found) in services {
+        for mut instance in found.as_array().unwrap().clone() {
+            instance["Service"] = json!(name);
+            instances.push(instance);
+        }
+    }
+    let nodes = (1..=3).map(|number| {
+        let (name, address) = (format!("n{number}"), format!("10.0.0.{number}"));
+        let own = |all: &[Value]| all.iter().filter(|it| it["Node"] == name).cloned().collect::<Value>();
+        json!({ "Node": name, "Address": address, "Services": own(&instances), "Checks": own(&checks) })
+    });
     let found = AgentAnswers {
         leader: "10.0.0.1:8300".to_owned(),
         servers: vec![],
         nodes: serde_json::from_value(nodes.collect()).unwrap(),
-        checks: serde_json::from_value(checks).unwrap(),
-        services: services
-            .iter()
-            .map(|(name, found)| {
-                ((*name).to_owned(), serde_json::from_value(found.clone()).unwrap())
-            })
-            .collect(),
     };
     show(&Report::of(found), width, all)
 }
