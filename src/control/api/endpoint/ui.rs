@@ -11,8 +11,9 @@ use crate::api::Api;
 use crate::api::answer::{filter_headers, json_bytes, json_with, list, not_found};
 use crate::api::endpoint::catalog::no_mesh;
 use crate::api::fault::Fault;
+use crate::api::json::overview::OverviewJson;
 use crate::api::json::service::InstanceJson;
-use crate::api::json::ui::{NodeDumpJson, ServiceSummaryJson, TopologyJson};
+use crate::api::json::ui::{NodeDumpJson, NodeSummaryJson, ServiceSummaryJson, TopologyJson};
 use crate::api::read::blocking::{ReadTopics, TopicScope, read, read_part};
 use crate::api::read::find::named_node;
 use crate::api::request::call::Call;
@@ -22,6 +23,8 @@ use crate::api::router::{Routes, get};
 
 pub(in crate::api) fn routes() -> Routes {
     Routes::default()
+        .route("/v1/internal/ui/overview", get(overview))
+        .route("/v1/internal/ui/node-list", get(node_list))
         .route("/v1/internal/ui/nodes", get(nodes))
         .route("/v1/internal/ui/node/", get(node))
         .route("/v1/internal/ui/services", get(services))
@@ -29,10 +32,40 @@ pub(in crate::api) fn routes() -> Routes {
         .route("/v1/internal/ui/gateway-services-nodes/", get(gateway_services))
 }
 
+/// How much there is, and what needs attention most. Consul has no such endpoint.
+async fn overview(api: Api, call: Call) -> Result<Response, Fault> {
+    respond_of_all(&api, &call, TopicScope::Summary, |view| {
+        let mut overview = OverviewJson::default();
+        for entry in view.nodes().filter(|entry| call.shows_node(&entry.node.name)) {
+            overview.add_node(entry);
+        }
+        for entry in view.services() {
+            let shown = entry.instances.values().filter(|instance| call.shows_instance(instance));
+            overview.add_service(&entry.name, shown.map(AsRef::as_ref));
+        }
+        call.body(&overview.finish())
+    })
+    .await
+}
+
+/// All nodes, each with the numbers of its services and checks. Consul has no such endpoint.
+async fn node_list(api: Api, call: Call) -> Result<Response, Fault> {
+    respond_of_all(&api, &call, TopicScope::Summary, |view| {
+        let nodes = view.nodes().filter(|entry| call.shows_node(&entry.node.name));
+        let summaries = nodes.map(|entry| {
+            let services = entry.services.values().filter(|it| call.shows_service(&it.name));
+            let checks = entry.checks.values().filter(|check| call.shows_check(check));
+            NodeSummaryJson::new(&entry.node, services.count(), checks)
+        });
+        call.body(&summaries.collect::<Vec<_>>())
+    })
+    .await
+}
+
 /// All nodes, with their services and checks.
 async fn nodes(api: Api, call: Call) -> Result<Response, Fault> {
     let filter = call.filter(Shape::NODE_DUMP)?;
-    let scope = TopicScope::part_if(filter.is_stated());
+    let scope = if filter.is_stated() { TopicScope::Summary } else { TopicScope::Whole };
     respond_of_all(&api, &call, scope, |view| {
         let nodes = view.nodes().filter(|entry| call.shows_node(&entry.node.name));
         call.body(&filter.keep(nodes.map(|entry| dump(&call, entry)))?)
@@ -62,7 +95,7 @@ async fn services(api: Api, call: Call) -> Result<Response, Fault> {
     let filter = call.filter(Shape::INSTANCE)?;
     let datacenter = api.options.datacenter.folded();
     // What a check says in detail is not shown.
-    respond_of_all(&api, &call, TopicScope::Part, |view| {
+    respond_of_all(&api, &call, TopicScope::Summary, |view| {
         let mut summaries = Vec::new();
         for entry in view.services().filter(|entry| call.shows_service(&entry.name)) {
             let shown = entry.instances.values().filter(|instance| call.shows_instance(instance));

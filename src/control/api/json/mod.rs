@@ -26,6 +26,8 @@ pub(in crate::api) mod agent;
 
 pub(in crate::api) mod ui;
 
+pub(in crate::api) mod overview;
+
 pub(in crate::api) mod object;
 
 pub(in crate::api) mod registration;

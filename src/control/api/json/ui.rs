@@ -1,6 +1,7 @@
 //! `/v1/internal/ui/*`: nodes with all that is on them, and services summed up.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use lictor_base::model::address::Address;
 use lictor_base::model::check::Check;
@@ -50,6 +51,49 @@ impl<'a> NodeDumpJson<'a> {
     }
 }
 
+/// A machine as a row of a list.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(in crate::api) struct NodeSummaryJson<'a> {
+    node: &'a str,
+    address: Shown<'a, Address>,
+    services: usize,
+    #[serde(flatten)]
+    checks: CheckCounts,
+}
+
+impl<'a> NodeSummaryJson<'a> {
+    pub(in crate::api) fn new(
+        node: &'a Node,
+        services: usize,
+        checks: impl Iterator<Item = &'a Arc<Check>>,
+    ) -> Self {
+        let checks = checks.fold(CheckCounts::default(), CheckCounts::with);
+        Self { node: node.name.as_str(), address: Shown(&node.address), services, checks }
+    }
+}
+
+#[derive(Default, Serialize)]
+struct CheckCounts {
+    #[serde(rename = "ChecksPassing")]
+    passing: usize,
+    #[serde(rename = "ChecksWarning")]
+    warning: usize,
+    #[serde(rename = "ChecksCritical")]
+    critical: usize,
+}
+
+impl CheckCounts {
+    fn with(mut self, check: &Arc<Check>) -> Self {
+        match check.status {
+            Status::Passing => self.passing += 1,
+            Status::Warning => self.warning += 1,
+            Status::Critical => self.critical += 1,
+        }
+        self
+    }
+}
+
 /// A service, with what its instances and their checks add up to.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -60,11 +104,9 @@ pub(in crate::api) struct ServiceSummaryJson<'a> {
     /// The machine of each instance, in order.
     nodes: Vec<&'a str>,
     instance_count: usize,
-    /// Checks that pass; one of a machine counts for each of its instances, as in Consul.
-    checks_passing: usize,
-    checks_warning: usize,
-    /// Checks that are critical.
-    checks_critical: usize,
+    /// A check of a machine counts for each of its instances, as in Consul.
+    #[serde(flatten)]
+    checks: CheckCounts,
     /// Which programs registered instances, by their metadata.
     external_sources: Option<BTreeSet<&'a str>>,
     gateway_config: Empty,
@@ -78,18 +120,12 @@ impl<'a> ServiceSummaryJson<'a> {
     ) -> Option<Self> {
         let (mut tags, mut external_sources) = (BTreeSet::new(), BTreeSet::new());
         let mut nodes = Vec::new();
-        let (mut passing, mut warning, mut critical) = (0, 0, 0);
+        let mut checks = CheckCounts::default();
         for instance in instances {
             nodes.push(instance.node.name.as_str());
             tags.extend(instance.service.tags.iter().map(Tag::as_str));
             external_sources.extend(instance.service.meta.get(EXTERNAL_SOURCE).map(String::as_str));
-            for check in instance.checks() {
-                match check.status {
-                    Status::Passing => passing += 1,
-                    Status::Warning => warning += 1,
-                    Status::Critical => critical += 1,
-                }
-            }
+            checks = instance.checks().fold(checks, CheckCounts::with);
         }
         let some = |set: BTreeSet<&'a str>| (!set.is_empty()).then_some(set);
         (!nodes.is_empty()).then(|| Self {
@@ -97,9 +133,7 @@ impl<'a> ServiceSummaryJson<'a> {
             tags: some(tags),
             instance_count: nodes.len(),
             nodes,
-            checks_passing: passing,
-            checks_warning: warning,
-            checks_critical: critical,
+            checks,
             external_sources: some(external_sources),
             gateway_config: Empty::default(),
         })

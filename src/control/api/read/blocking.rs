@@ -9,6 +9,7 @@ use lictor_base::model::number::Revision;
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::cluster::{Consistency, ProposeFault};
+use tokio::time::Instant;
 
 use crate::api::Api;
 use crate::api::answer::{Index, json_bytes};
@@ -34,6 +35,8 @@ pub(in crate::api) enum TopicScope {
     Whole,
     /// A part, so that a change may leave the answer as it was: then nobody is woken.
     Part,
+    /// A part that takes a walk over the whole catalog. A query rests between two looks, however often that changes.
+    Summary,
 }
 
 impl TopicScope {
@@ -99,12 +102,16 @@ pub(in crate::api) async fn read_part(
         let changed = async {
             let mut seen = None;
             loop {
+                let begun = (scope == TopicScope::Summary).then(Instant::now);
                 {
                     // Let go before the wait: a View keeps old state alive.
                     let view = api.services.reader.load();
                     if has_news(&view, block.index, &revision_of, scope, &body_of, &mut seen)? {
                         return Ok(());
                     }
+                }
+                if let Some(begun) = begun {
+                    tokio::time::sleep(begun.elapsed() * REST_PER_LOOK).await;
                 }
                 waiter.changed().await;
             }
@@ -140,12 +147,12 @@ fn has_news(
     match (scope, *seen) {
         (TopicScope::Whole, _) => Ok(is_newer),
         // What the client has is older than what was there when it asked.
-        (TopicScope::Part, None) if is_newer => Ok(true),
-        (TopicScope::Part, None) => {
+        (_, None) if is_newer => Ok(true),
+        (_, None) => {
             *seen = Some(digest(&body_of(view)?));
             Ok(false)
         }
-        (TopicScope::Part, Some(before)) => Ok(is_newer && digest(&body_of(view)?) != before),
+        (_, Some(before)) => Ok(is_newer && digest(&body_of(view)?) != before),
     }
 }
 
@@ -235,3 +242,6 @@ fn jittered(wait: Duration) -> Duration {
 
 /// Which part of the wait is added at most (Consul's `JitterFraction`).
 const JITTER_FRACTION: u32 = 16;
+
+/// A waiting summary rests so many times as long as its last look took: it costs a twentieth of a core at most.
+const REST_PER_LOOK: u32 = 20;
