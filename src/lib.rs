@@ -65,7 +65,7 @@
 //! | [intake](lictor_intake) | `intake` | reads configuration, service definitions and zone files; errors name file, line and column |
 //! | [control](lictor_control) | `agent` | runs the health checks of this machine, and keeps its services and their checks in the catalog |
 //! | | `login` | finds out who shows a bearer token of another system: JWT, Kubernetes |
-//! | | `api` | answers Consul's HTTP API |
+//! | | `api` | answers Consul's HTTP API, and serves the web page |
 //! | lictor | `server` | is the running program: sockets, start and stop, log, metrics |
 //! | | `sim` | runs simulated servers and agents with faults, and checks what their clients saw; only tests have it |
 //! | | `cli` | is the command line: commands, tables, errors with a hint |

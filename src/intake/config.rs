@@ -23,6 +23,7 @@ use crate::encryption::GossipEncryption;
 use crate::http::{HttpAddress, HttpConfig, UnixSockets};
 use crate::join::JoinSettings;
 use crate::log::{LogLevel, LogSettings};
+use crate::page::PageSettings;
 use crate::settings::Settings;
 
 /// Everything that was configured, defaults filled in, typed and checked.
@@ -105,8 +106,7 @@ pub struct Config {
     pub leave_on_terminate: bool,
     /// Whether SIGINT ends without leaving: servers do, clients do not.
     pub skip_leave_on_interrupt: bool,
-    /// Whether the web UI was asked for.
-    pub ui: bool,
+    pub page: PageSettings,
     /// Shortest session TTL.
     pub session_ttl_min: Duration,
     /// For how long Prometheus is to find what is not counted any more. What was counted is never forgotten, so that
@@ -225,7 +225,7 @@ impl Config {
             max_query_time: Duration::from_millis(BLOCKING_WAIT_MAX_MS),
             leave_on_terminate: !dev,
             skip_leave_on_interrupt: dev,
-            ui: dev,
+            page: PageSettings::new(dev),
             session_ttl_min: SESSION_TTL_MIN,
             autopilot: Autopilot::default(),
             prometheus_retention_time: None,

@@ -110,10 +110,7 @@ static OTHER_KEYS: Table = Table {
         works("dns_config", Type::Object(&DNS_CONFIG)),
         // HTTP.
         works("http_config", Type::Object(&HTTP_CONFIG)),
-        idle("ui", Type::Bool),
-        idle("ui_config", Type::Object(&UI_CONFIG)),
-        idle("ui_dir", Type::Text),
-        idle("ui_content_path", Type::Text),
+        works("ui_config", Type::Object(&UI_CONFIG)),
         works("limits", Type::Object(&LIMITS)),
         // Definitions and checks.
         idle("enable_agent_tls_for_checks", Type::Bool),

@@ -68,6 +68,8 @@ mod network;
 
 mod http;
 
+mod page;
+
 mod join;
 
 mod log;
@@ -106,6 +108,7 @@ pub use self::keys::takes_effect;
 pub use self::log::{LogLevel, LogPath, LogRotation, LogSettings};
 pub use self::mesh::{MeshFault, mesh};
 pub use self::network::private_ips;
+pub use self::page::PageSettings;
 pub use self::probe::probe_to_json;
 pub use self::settings::Settings;
 pub use self::sources::{FlagSetting, Language, Sources};

@@ -93,14 +93,10 @@ pub(crate) static HTTP_CONFIG: Table = Table {
 pub(crate) static UI_CONFIG: Table = Table {
     naming: Naming::AnyCase,
     keys: &[
-        works("enabled", Type::Bool),
-        idle("dir", Type::Text),
-        idle("content_path", Type::Text),
         ignored("metrics_provider"),
         ignored("metrics_provider_files"),
         ignored("metrics_provider_options_json"),
         ignored("metrics_proxy"),
-        ignored("dashboard_url_templates"),
     ],
 };
 

@@ -40,7 +40,7 @@ pub(crate) struct Field {
 }
 
 impl Value {
-    /// Whether a setting asks for nothing, which is just what a key without effect does: `ports.grpc = -1`, `ui = false`.
+    /// Whether a setting asks for nothing, which is just what a key without effect does: `ports.grpc = -1`.
     pub(crate) fn switches_off(&self) -> bool {
         match &self.kind {
             Kind::Bool(is_on) => !is_on,

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::terminal::escaped;
+use lictor_intake::PageSettings;
 
 use crate::server::notify;
 
@@ -48,10 +49,24 @@ pub(in crate::server) fn print_banner(banner: &Banner<'_>) {
 }
 
 /// Says that everything listens, and where: `==> ready: http=127.0.0.1:8500 dns=127.0.0.1:8600`.
-pub(in crate::server) fn print_ready(http: &[String], dns: &[SocketAddr]) {
+pub(in crate::server) fn print_ready(http: &[String], dns: &[SocketAddr], page: &PageSettings) {
     tell_listeners(http, dns);
     print(&format!("==> ready:{}{}\n", words("http", http), words("dns", dns)));
+    if let Some(origin) = http.iter().find_map(|it| origin(it)).filter(|_| page.is_enabled) {
+        print(&format!("==> web page: {origin}{}\n", page.path));
+    }
     notify::ready();
+}
+
+/// Where a browser on this machine finds a listener; nowhere for a socket of the file system.
+fn origin(listener: &str) -> Option<String> {
+    let (scheme, address) = listener.split_once("://").unwrap_or(("http", listener));
+    let address: SocketAddr = address.parse().ok()?;
+    Some(if address.ip().is_unspecified() {
+        format!("{scheme}://localhost:{}", address.port())
+    } else {
+        format!("{scheme}://{address}")
+    })
 }
 
 /// Says in the log where it listens.

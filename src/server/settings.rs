@@ -214,6 +214,8 @@ pub(in crate::server) fn api_options(config: &Config, identity: &Identity) -> Ap
         primary_datacenter: config.primary_datacenter().cloned(),
         discovery_stale_max: Some(config.settings.discovery_max_stale).filter(|age| !age.is_zero()),
         tells_coordinate: !config.settings.disable_coordinates,
+        domain: config.domain.clone(),
+        page: config.page.clone(),
         answers_prometheus: config.prometheus_retention_time != Some(Duration::ZERO),
     }
 }

@@ -55,9 +55,10 @@ pub(in crate::server) async fn start(
     let identity = Identity { dns: sockets.dns_addresses(), ..identity };
     announce(&config, &identity, &http_addresses);
     let log_level = start_log(&config, &warnings, sockets.without_cluster.as_ref())?;
+    let page = config.page.clone();
     let starting = start_parts(config, sources, identity, data_dir, (sockets, tls), log_level);
     let running = Box::pin(starting).await?;
-    banner::print_ready(&http_addresses, &running.identity.dns);
+    banner::print_ready(&http_addresses, &running.identity.dns, &page);
     Ok(running)
 }
 

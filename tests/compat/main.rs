@@ -19,7 +19,8 @@
 //!
 //! In `node`, `python3-consul`, `crates` and `py-consul` it is clients of Consul's API that speak to the agent (`clients`).
 //!
-//! `cluster` runs the programs of `tests/cluster`, and `prometheus` has the alerts of the manual fire.
+//! `cluster` runs the programs of `tests/cluster`, `page` has a browser use the web page, and
+//! `prometheus` has the alerts of the manual fire.
 //!
 //! A program that is not there fails its test: `.ci/run` installs them all. `UPDATE_EXPECT=1` rewrites transcripts.
 
@@ -50,6 +51,8 @@ mod quotes;
 mod cluster;
 
 mod moving;
+
+mod page;
 
 mod prometheus;
 

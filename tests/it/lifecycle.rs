@@ -208,8 +208,7 @@ fn every_flag_is_taken_in_both_spellings_and_what_comes_later_is_said() {
         assert_eq!(own["Config"]["NodeName"], "flagged");
         assert_eq!(own["Config"]["NodeID"], "aaaaaaaa-2222-3333-4444-555555555555");
         assert_eq!(fs::read_to_string(&pid_file).unwrap().trim(), agent.pid().to_string());
-        // One line for all of them.
-        agent.wait_for_line("`ui`, `ui_dir` are accepted but have no effect");
+        assert_eq!(own["DebugConfig"]["UIDir"], *folder);
         agent.signal(Signal::SIGTERM);
         let (status, log) = agent.wait();
         assert_eq!(status.code(), Some(0), "{log}");

@@ -181,5 +181,6 @@ const SAMPLES: &[(&str, &str)] = &[
     ("unix_sockets.group", "\"1\""),
     ("unix_sockets.mode", "\"0660\""),
     ("unix_sockets.user", "\"1\""),
+    ("ui_config.dashboard_url_templates", "{ service = \"https://example.com\" }"),
     ("zones_dir", "\"zones\""),
 ];

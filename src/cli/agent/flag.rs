@@ -132,9 +132,9 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     key("recursor", ADDRESS, "recursors", "DNS server for all other names; repeatable"),
     key("zones-dir", FlagValue::Text("DIR"), "zones_dir", "Folder of zone files"),
-    ignored("ui", FlagValue::Truth, "ui"),
-    ignored("ui-dir", FlagValue::Text("DIR"), "ui_dir"),
-    ignored("ui-content-path", TEXT, "ui_content_path"),
+    key("ui", FlagValue::Truth, "ui_config.enabled", "Serves the web page"),
+    key("ui-dir", FlagValue::Text("DIR"), "ui_config.dir", "Folder to serve as the web page"),
+    key("ui-content-path", TEXT, "ui_config.content_path", "Path of the web page; /ui/ by default"),
     key("join", ADDRESS, "start_join", "Member to join at start; repeatable"),
     key(
         "join-wan",

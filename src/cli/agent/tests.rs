@@ -15,13 +15,13 @@ use crate::cli::{Lictor, Noun, command_tree};
 fn a_flag_is_a_setting_of_its_key() {
     check(
         "-dev -node n1 -dns-port=0 -http-port -1 -ui",
-        &expect![[r"
+        &expect![[r#"
             dev
             -node: node_name = n1
             -dns-port: ports.dns = 0
             -http-port: ports.http = -1
-            -ui: ui = true
-        "]],
+            -ui: ui_config.enabled = true
+        "#]],
     );
 }
 

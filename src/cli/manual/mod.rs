@@ -15,6 +15,7 @@ const PAGES: &[(&str, &str)] = &[
     ("configuration", include_str!("configuration.md")),
     ("commands", include_str!("commands.md")),
     ("connection", include_str!("connection.md")),
+    ("page", include_str!("page.md")),
     ("checks", include_str!("checks.md")),
     ("dns-names", include_str!("dns-names.md")),
     ("resolvers", include_str!("resolvers.md")),

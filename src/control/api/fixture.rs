@@ -227,6 +227,8 @@ fn server_of(
     let principals = Arc::<Mutex<_>>::default();
     let propose = Arc::new(Single { state, cluster, principals: Arc::clone(&principals) });
     let mut options = ApiOptions {
+        domain: "consul".to_owned(),
+        page: lictor_intake::PageSettings::new(false),
         node,
         node_id: "876bacbc-fc10-d865-ab0c-9d369d5ce926".to_owned(),
         datacenter: Datacenter::new("dc1").unwrap(),

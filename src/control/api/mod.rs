@@ -8,7 +8,7 @@
 //!                        Command, View
 //! ```
 //! [`routes`] is the one list of paths; [`serve`] is what happens around every endpoint. An agent that is no server passes
-//! most requests on to one ([`relay`]).
+//! most requests on to one ([`relay`]). The web page ([`page`]) is a client of this API.
 //!
 //! Invariants
 //! - Parameters are parsed once, into types (`request::call`); refusals become a status and a text in one place
@@ -47,6 +47,8 @@ pub mod relay;
 
 mod json;
 
+mod page;
+
 mod fault;
 
 mod not_found;
@@ -72,7 +74,7 @@ use lictor_base::model::gossip_key::{KeyAnswer, KeyOrder};
 use lictor_base::model::member::Member;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::Now;
-use lictor_intake::LogLevel;
+use lictor_intake::{LogLevel, PageSettings};
 use lictor_state::acl::{Authorizer, Tokens};
 use lictor_state::catalog::Command;
 use lictor_state::cluster::Propose;
@@ -228,6 +230,9 @@ pub struct ApiOptions {
     pub tells_coordinate: bool,
     /// Whether Prometheus is told what was counted.
     pub answers_prometheus: bool,
+    /// What the DNS names of services end in.
+    pub domain: String,
+    pub page: PageSettings,
 }
 
 /// The parts of the program that the API speaks with.

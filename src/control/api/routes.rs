@@ -2,18 +2,15 @@
 
 use std::sync::Arc;
 
-use axum::response::{IntoResponse as _, Response};
-
 use crate::api::endpoint::acl::Verifiers;
 use crate::api::endpoint::{
     acl, agent, catalog, coordinate, dns, event, health, kv, mesh, metrics, operator, query,
     session, snapshot, status, txn, ui,
 };
-use crate::api::fault::Fault;
-use crate::api::request::call::Call;
-use crate::api::router::{Router, Routes, get};
+use crate::api::router::{Router, Routes};
 use crate::api::{Api, ApiOptions, ApiParts, Services};
 
+#[must_use]
 pub fn router(options: ApiOptions, services: Services) -> Router {
     let api = Api(Arc::new(ApiParts {
         options,
@@ -22,7 +19,6 @@ pub fn router(options: ApiOptions, services: Services) -> Router {
         verifiers: Verifiers::default(),
     }));
     let routes = Routes::default()
-        .route("/", get(front).head(front))
         .merge(status::routes())
         .merge(dns::routes())
         .merge(catalog::routes())
@@ -41,11 +37,4 @@ pub fn router(options: ApiOptions, services: Services) -> Router {
         .merge(snapshot::routes())
         .merge(operator::routes());
     Router::new(api, routes)
-}
-
-/// Says who answers, to people who look with a browser.
-async fn front(_: Api, _: Call) -> Result<Response, Fault> {
-    let version = env!("CARGO_PKG_VERSION");
-    let text = format!("lictor {version}: the HTTP API is below /v1/; there is no web interface\n");
-    Ok(text.into_response())
 }

@@ -77,7 +77,7 @@ pub(in crate::api) fn serve_request(
     let is_relayed = way_to_server(api, route, &head).is_some();
     let refused = refuse(&rules, client, &head)
         .or_else(|| refuse_agent(route, &caller))
-        .or_else(|| refuse_page(&rules, &head).filter(|_| caller.agent.is_none()));
+        .or_else(|| refuse_other_website(&rules, &head).filter(|_| caller.agent.is_none()));
     let preflight = (head.method == Method::OPTIONS).then(|| head.clone());
     let answering = match refused {
         Some(fault) => Either::Left(ready(fault.into_response())),
@@ -293,7 +293,7 @@ fn refuse_agent(route: &Route, caller: &Caller) -> Option<Fault> {
 }
 
 /// The rule that forbids a request.
-fn refuse(rules: &Rules, client: IpAddr, head: &Parts) -> Option<Fault> {
+pub(in crate::api) fn refuse(rules: &Rules, client: IpAddr, head: &Parts) -> Option<Fault> {
     let is_blocked = |path: &str| rules.blocked.iter().any(|beginning| path.starts_with(beginning));
     // As it will be understood: neither an escape nor a slash too many leads past it.
     if !rules.blocked.is_empty() && is_blocked(&single_slashes(&decode_lossy(head.uri.path()))) {
@@ -307,7 +307,7 @@ fn refuse(rules: &Rules, client: IpAddr, head: &Parts) -> Option<Fault> {
 }
 
 /// Refuses to write for a page of another website. The agent that passes a request on has decided that.
-fn refuse_page(rules: &Rules, head: &Parts) -> Option<Fault> {
+fn refuse_other_website(rules: &Rules, head: &Parts) -> Option<Fault> {
     let is_forbidden = !is_read(head) && cross_site::is_forbidden(head, &rules.headers);
     is_forbidden.then_some(Fault::Forbidden(OF_WEBSITE))
 }

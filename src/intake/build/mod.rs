@@ -24,6 +24,7 @@ use crate::http;
 use crate::join;
 use crate::log;
 use crate::network;
+use crate::page;
 use crate::read::{self, Notes};
 use crate::service;
 use crate::settings::Settings;
@@ -46,6 +47,7 @@ pub(crate) fn config(notes: &mut Notes, dev: bool, root: &Value) -> Config {
     config.tls = tls::settings(notes, root, &mut config.ports.https);
     config.autopilot = autopilot::settings(notes, root);
     http::read(notes, root, &mut config);
+    page::read(notes, root, &mut config.page);
     behaviour(notes, root, &mut config);
     bounds(notes, root, &mut config);
     config.prometheus_retention_time = telemetry::prometheus_retention_time(notes, root);
@@ -121,9 +123,6 @@ fn behaviour(notes: &mut Notes, root: &Value, config: &mut Config) {
     config.skip_leave_on_interrupt = config.server;
     set(&mut config.leave_on_terminate, read::flag(root, "leave_on_terminate"));
     set(&mut config.skip_leave_on_interrupt, read::flag(root, "skip_leave_on_interrupt"));
-    set(&mut config.ui, read::flag(root, "ui"));
-    let ui_config = root.entry("ui_config").and_then(|ui| read::flag(ui, "enabled"));
-    set(&mut config.ui, ui_config);
 }
 
 fn bounds(notes: &mut Notes, root: &Value, config: &mut Config) {

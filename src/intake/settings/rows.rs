@@ -214,6 +214,23 @@ settings! {
         "session_ttl_min": Duration, "`10s`", Restart;
     }
 
+    "Web page" {
+        /// serve [the page](page.md)
+        "ui_config.enabled": Bool, "off, except with `-dev`", Restart;
+        /// its path
+        "ui_config.content_path": Text, "`/ui/`", Restart;
+        /// folder whose files are served in its place; switches it on
+        "ui_config.dir": Text, "none", Restart;
+        /// under `service`, a [link](page.md#settings) for the page of each service
+        "ui_config.dashboard_url_templates": Map, "none", Restart;
+        /// `ui_config.enabled`, as before Consul 1.9
+        "ui": Bool, "none", Restart;
+        /// `ui_config.content_path`, likewise
+        "ui_content_path": Text, "none", Restart;
+        /// `ui_config.dir`, likewise
+        "ui_dir": Text, "none", Restart;
+    }
+
     "Services and checks" {
         /// services; `service` blocks add up
         "services": Objects(&SERVICE), "none", Reload;

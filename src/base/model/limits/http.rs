@@ -91,3 +91,6 @@ pub const FILTER_PATTERN_DEPTH_MAX: u32 = 64;
 /// Texts that clients chose, such as tags and names of services that are not there, as parts of metrics: each is kept
 /// for the life of the program. Others are counted together.
 pub const METRIC_TEXTS_MAX: usize = 1_024;
+
+/// Largest file that is served from `ui_config.dir`.
+pub const PAGE_FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;

@@ -176,6 +176,7 @@ fn http() -> Vec<(&'static str, String)> {
         ),
         ("request line and headers", bytes(config.http.head_bytes_max)),
         ("request body, except the value of a key", bytes(max::HTTP_BODY_BYTES_MAX)),
+        ("file in `ui_config.dir`", bytes(max::PAGE_FILE_BYTES_MAX.try_into().unwrap())),
         ("wait of a blocking query", time(config.max_query_time)),
         ("idle connection", time(max::HTTP_IDLE_TIMEOUT)),
         ("time for the rest of a request's headers", time(max::HTTP_HEAD_REST_TIMEOUT)),

@@ -20,7 +20,7 @@ use crate::api::not_found::{not_found, redirect};
 use crate::api::request::call::Call;
 use crate::api::request_log::RequestLog;
 use crate::api::serve::serve_request;
-use crate::api::{Api, Caller};
+use crate::api::{Api, Caller, page};
 
 /// Answers requests, whoever asks.
 pub trait Respond: Send + Sync {
@@ -109,8 +109,7 @@ impl Router {
     pub(in crate::api) fn new(api: Api, mut routes: Routes) -> Self {
         let path_bytes_max = routes.0.keys().map(|path| path.len()).max().unwrap_or(0);
         let paths: Vec<&'static str> = routes.0.keys().copied().collect();
-        let bare = paths.iter().filter_map(|path| path.strip_suffix('/'));
-        for path in bare.filter(|path| !path.is_empty()) {
+        for path in paths.iter().filter_map(|path| path.strip_suffix('/')) {
             routes.0.entry(path).or_insert(RouteMatch::LacksSlash);
         }
         Self { api, routes, path_bytes_max }
@@ -123,8 +122,7 @@ impl Router {
             return Some(found);
         }
         let mut above = cut(path, self.path_bytes_max);
-        // The front page has nothing below it.
-        while let Some(at) = above.rfind('/').filter(|at| 0 < *at) {
+        while let Some(at) = above.rfind('/') {
             if let Some(found) = routes.get(path.get(..=at)?) {
                 return Some(found);
             }
@@ -135,7 +133,12 @@ impl Router {
 }
 
 impl Respond for Router {
-    fn respond(&self, request: Request, caller: Caller) -> Responding {
+    fn respond(&self, mut request: Request, caller: Caller) -> Responding {
+        if !request.uri().path().starts_with("/v1/")
+            && let Some(uri) = page::api_beside(&self.api, request.uri())
+        {
+            *request.uri_mut() = uri;
+        }
         let log = RequestLog::begin(&request, caller.client);
         let path = request.uri().path();
         // A path that is unknown has nothing to forbid, to time or to compress.
@@ -146,6 +149,9 @@ impl Respond for Router {
             Some(RouteMatch::LacksSlash) => {
                 let location = format!("{path}/");
                 Box::pin(redirect(request, StatusCode::MOVED_PERMANENTLY, location))
+            }
+            None if caller.agent.is_none() && page::is_at(&self.api, path) => {
+                Box::pin(page::serve(self.api.clone(), request, caller.client.to_canonical()))
             }
             None => Box::pin(not_found(request)),
         };
@@ -197,11 +203,6 @@ impl Methods {
     /// Has a handler answer GET too.
     pub(in crate::api) fn get<T>(self, handler: impl Handler<T>) -> Self {
         self.on(Method::GET, handler)
-    }
-
-    /// Has a handler answer HEAD too: whoever serves it leaves out the body.
-    pub(in crate::api) fn head<T>(self, handler: impl Handler<T>) -> Self {
-        self.on(Method::HEAD, handler)
     }
 
     /// Has a handler answer PUT too.

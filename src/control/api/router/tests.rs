@@ -17,7 +17,7 @@ fn check(path: &str, expected: &str) {
 
 #[tokio::test]
 async fn the_closest_path_above_answers() {
-    check("/", "/");
+    check("/", "nobody");
     check("/v1/kv/", "/v1/kv/");
     check("/v1/kv/a//b/", "/v1/kv/");
     check("/v1/agent/service/x", "/v1/agent/service/");

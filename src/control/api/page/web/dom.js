@@ -1,0 +1,51 @@
+// Data → elements. Text stays text: nothing here parses HTML.
+
+/** Makes an element. Attributes and children that are false, null or undefined are left out. */
+export function h(tag, attributes, ...children) {
+  const element = document.createElement(tag);
+  for (const [name, value] of Object.entries(attributes)) {
+    if (typeof value === 'function') element[name] = value;
+    else if (isShown(value)) element.setAttribute(name, value);
+  }
+  for (const child of children.flat(Infinity).filter(isShown)) element.append(child);
+  return element;
+}
+
+const isShown = value => value !== false && value != null;
+
+/**
+ * Makes the content of `parent` equal to `children` with few changes, so that focus, selection and opened outputs stay.
+ * Elements are matched by `data-key`, or else by tag and order. A matched element keeps its first event handlers.
+ */
+export function show(parent, ...children) {
+  updateChildren(parent, h('div', {}, children));
+}
+
+function updateChildren(parent, model) {
+  const keyOf = node => `${node.nodeName} ${node.dataset?.key}`;
+  const old = Map.groupBy(parent.childNodes, keyOf);
+  const wanted = [...model.childNodes].map(node => update(old.get(keyOf(node))?.shift(), node));
+  for (const unused of [...old.values()].flat()) unused.remove();
+  let next = parent.firstChild;
+  for (const node of wanted) {
+    // A node loses focus and selection when it moves, so the others move around it.
+    if (node === next || (isInUse(node) && isBefore(next, node))) next = node.nextSibling;
+    else parent.insertBefore(node, next);
+  }
+}
+
+const isBefore = (one, other) => one?.compareDocumentPosition(other) === Node.DOCUMENT_POSITION_FOLLOWING;
+const isInUse = node =>
+  node.isConnected && (node.matches?.(':focus-within') || getSelection().containsNode(node, true));
+
+function update(node, model) {
+  if (!node || node.isEqualNode(model)) return node ?? model;
+  if (node instanceof Text) return model;
+  // The reader decides what is open, except when a check begins to fail.
+  if (node instanceof HTMLDetailsElement)
+    model.open = node.open || (model.open && node.dataset.status !== model.dataset.status);
+  for (const name of node.getAttributeNames()) if (!model.hasAttribute(name)) node.removeAttribute(name);
+  for (const { name, value } of model.attributes) node.setAttribute(name, value);
+  updateChildren(node, model);
+  return node;
+}

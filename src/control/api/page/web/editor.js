@@ -1,0 +1,64 @@
+// The value of a key ⇄ a text field. A save changes only what was typed, and never a value that the user has not seen.
+
+import { encode } from './address.js';
+import { ask, describe } from './api.js';
+import { h, show } from './dom.js';
+import { button, form, p } from './parts.js';
+
+export const bytesOf = entry => Uint8Array.from(atob(entry?.Value ?? ''), letter => letter.charCodeAt(0));
+
+/** Null for a value that is no UTF-8. A byte order mark stays. */
+export function textOf(entry) {
+  try {
+    return new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(bytesOf(entry));
+  } catch {
+    return null;
+  }
+}
+
+export function preview(entry) {
+  const text = textOf(entry);
+  return text === null ? p('The value is no UTF-8 text.') : h('pre', {}, text);
+}
+
+/** A form that replaces `entry`, which is null for a new key. It calls `done(isSaved)` at its end. */
+export function editor(keyOf, entry, done) {
+  const text = textOf(entry);
+  // A text field turns every end of a line into LF.
+  const [lineEnd = '\n', otherEnd] = new Set(text.match(/\r\n|\r|\n/g));
+  const field = h('textarea', { rows: 14, spellcheck: 'false', autocapitalize: 'off', 'aria-label': 'Value' }, text);
+  const message = h(
+    'div',
+    {},
+    otherEnd && p('The lines of this value end in different ways. Saving ends all like the first.'),
+  );
+  const warn = (words, more) => show(message, h('p', { role: 'alert' }, words), more);
+  const untouched = field.value;
+  window.onbeforeunload = event => void (field.value !== untouched && event.preventDefault());
+  const end = isSaved => {
+    window.onbeforeunload = null;
+    done(isSaved);
+  };
+
+  async function save() {
+    const path = `kv/${encode(keyOf())}`;
+    const params = entry?.Key === keyOf() ? { cas: entry.ModifyIndex, flags: entry.Flags } : { cas: 0 };
+    if (await ask(path, params, { method: 'PUT', body: field.value.replaceAll('\n', lineEnd) })) return end(true);
+    entry = (await ask(path))?.[0];
+    if (entry)
+      warn(
+        'Nothing was saved: somebody was faster, and wrote the text below. Save again to replace it.',
+        preview(entry),
+      );
+    else warn('Nothing was saved: somebody deleted this key. Save again to create it.');
+  }
+
+  const submit = () => save().catch(async fault => warn(await describe(fault)));
+  return form(
+    submit,
+    field,
+    message,
+    h('button', {}, 'Save'),
+    button('Cancel', () => end(false)),
+  );
+}

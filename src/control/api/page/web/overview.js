@@ -1,0 +1,68 @@
+// Is everything all right, what broke, and since when?
+
+import { href, isAbroad } from './address.js';
+import { tryToAsk, watch } from './api.js';
+import { tolerance } from './cluster.js';
+import { h, show } from './dom.js';
+import { badge } from './health.js';
+import { command, count, facts, link, main, p, prose, table, time, title } from './parts.js';
+
+export function overview() {
+  command('status');
+  const self = isAbroad ? {} : tryToAsk('agent/self');
+  watch('internal/ui/overview', {}, async (found, trust) => {
+    if (!found) return show(main, p('The servers run an older version, which has no overview.'));
+    const { value: cluster, why } = await tryToAsk('operator/autopilot/state');
+    const warnings = (await self).value?.DebugConfig.Warnings ?? [];
+    const failing = found.Services.Failing + found.Nodes.Failing;
+    title(trust.hasLeader ? 'Overview' : 'No leader', failing);
+    show(
+      main,
+      h('h1', {}, sentence(found, trust, cluster)),
+      failing > 0 && table(COLUMNS, found.Urgent, row => (row.Service ? `service ${row.Service}` : `node ${row.Node}`)),
+      failing > found.Urgent.length && p(`These are the ${found.Urgent.length} most urgent of ${failing}.`),
+      h('h2', {}, 'Cluster'),
+      facts({
+        Services: passing(found.Services),
+        Instances: passing(found.Instances),
+        Nodes: passing(found.Nodes),
+        Leader: cluster && (cluster.Servers[cluster.Leader]?.Name ?? 'none'),
+        Servers: cluster ? h('a', { href: href('cluster') }, tolerance(cluster)) : ['Not known. ', why],
+        Warnings: warnings.map(warning => h('div', {}, prose(warning))),
+      }),
+    );
+  });
+}
+
+/** "All is well" is said only of what is known. */
+function sentence({ Services, Nodes, LastFailure }, { hasLeader, isFiltered }, cluster) {
+  if (!hasLeader) return 'The cluster has no leader';
+  const failing = [
+    [Services.Failing, 'service'],
+    [Nodes.Failing, 'node'],
+  ].filter(([number]) => number > 0);
+  if (failing.length > 0) {
+    const end =
+      Services.Failing + Nodes.Failing === 1
+        ? [' needs attention', ', since ']
+        : [' need attention', ', the last since '];
+    return [failing.map(part => count(...part)).join(' and '), end[0], LastFailure && [end[1], time(LastFailure)]];
+  }
+  if (Object.values(cluster?.Servers ?? {}).some(server => !server.Healthy || server.DiskFull))
+    return 'The servers need attention';
+  if (isFiltered) return Nodes.Total > 0 ? 'All that you may see is well' : 'Log in to see how things are';
+  return badge('passing', cluster ? 'All is well' : 'Services and nodes are well');
+}
+
+const passing = ({ Total, Failing }) => Total > 0 && `${Total - Failing} of ${Total} passing`;
+
+const COLUMNS = {
+  Name: row => (row.Service ? link('services', row.Service) : ['node ', link('nodes', row.Node)]),
+  Health: row => badge(row.Status),
+  Instances: row => row.Service && `${row.Passing} of ${row.Instances} passing`,
+  Reason: row => [
+    row.Service && `${row.ServiceID} on ${row.Node}: `,
+    row.Output || ['check ', h('code', {}, row.Check)],
+  ],
+  Since: row => time(row.Since),
+};

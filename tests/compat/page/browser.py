@@ -1,0 +1,134 @@
+"""Chromium over WebDriver, which is JSON over HTTP; and a test that has it and agents."""
+
+import atexit
+import contextlib
+import functools
+import http.client
+import json
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "moving"))
+from machines import ACL, LICTOR, MASTER, PATIENCE, ROOT, SERVER, Site, address, until  # noqa: E402, F401
+
+TAB, ENTER, CONTROL = "\ue004", "\ue007", "\ue009"
+FLAGS = ["--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--no-proxy-server",
+         "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*"]
+PAGES = {"overview": "Servers", "services": "v2", "services/web": "DNS tells", "nodes": "127.", "nodes/m1": "web-3",
+         "kv/": "a/", "kv/a/b/edit": "the value", "cluster": "may fail", "dig?name=web.service.consul": "NOERROR",
+         "acls/tokens": "Access", "settings": "Login"}
+
+
+class Browser:
+    def __init__(self):
+        driver = subprocess.Popen(["chromedriver", "--port=0"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
+        atexit.register(driver.kill)
+        self.port = next(int(found[1]) for line in driver.stdout if (found := re.search(r"successfully on port (\d+)", line)))
+        wanted = {"goog:chromeOptions": {"binary": shutil.which("chromium"), "args": FLAGS}, "goog:loggingPrefs": {"browser": "ALL"}}
+        self.session = "/session"
+        self.session += "/" + self.send("", capabilities={"alwaysMatch": wanted})["sessionId"]
+        atexit.register(self.send, "", "DELETE")
+
+    def send(self, path, method="POST", **body):
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE)) as connection:
+            connection.request(method, self.session + path, json.dumps(body) if method == "POST" else None)
+            answer = connection.getresponse()
+            value = json.load(answer)["value"]
+        if answer.status != 200:
+            raise RuntimeError(value["message"])
+        return value
+
+    def run(self, expression, *args):
+        script = f"const $ = selector => document.querySelector(selector); return {expression}"
+        return self.send("/execute/sync", script=script, args=args)
+
+    def devtools(self, command, **params):
+        return self.send("/goog/cdp/execute", cmd=command, params=params)
+
+    def text(self):
+        # A script fails while one document takes the place of another.
+        with contextlib.suppress(RuntimeError):
+            return self.run("document.title + '\\n' + document.body.innerText")
+        return ""
+
+    def sees(self, *texts):
+        try:
+            until(lambda: all(text in self.text() for text in texts), str(texts))
+        except Exception as fault:
+            raise AssertionError(f"{fault}\n{self.text()[:2000]}\n{self.log()}") from None
+
+    def element(self, label):
+        """The link, button or field of this name."""
+        path = f"//*[self::a or self::button or self::summary][.='{label}'] | //*[@aria-label='{label}']"
+        return self.send("/element", using="xpath", value=path)
+
+    def click(self, label):
+        self.send("/element/{}/click".format(*self.element(label).values()))
+
+    def type(self, label, text):
+        self.send("/element/{}/value".format(*self.element(label).values()), text=text)
+
+    def press(self, key, motions=("keyDown", "keyUp")):
+        self.send("/actions", actions=[{"type": "key", "id": "keys", "actions": [{"type": motion, "value": key} for motion in motions]}])
+
+    def tabs(self):
+        return self.send("/window/handles", "GET")
+
+    def switch(self, tab=None):
+        """To a tab, or to a new one; returns the one that it leaves."""
+        left = self.send("/window", "GET")
+        self.send("/window", handle=tab or self.send("/window/new", type="tab")["handle"])
+        return left
+
+    def reset(self):
+        old = self.tabs()
+        new = self.send("/window/new", type="tab")["handle"]
+        for tab in old:
+            self.send("/window", handle=tab)
+            self.send("/window", "DELETE")
+        self.send("/window", handle=new)
+
+    def screen(self, width, height):
+        self.devtools("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
+
+    def log(self):
+        return [entry["message"] for entry in self.send("/se/log", type="browser")]
+
+
+the_browser = functools.cache(Browser)
+
+
+class PageTest(Site):
+    def setUp(self):
+        super().setUp()
+        self.browser = the_browser()
+        self.browser.log()
+
+    def tearDown(self):
+        crashes = [line for line in self.browser.log() if "Uncaught" in line]
+        self.browser.reset()
+        self.assertEqual(crashes, [])
+
+    def example(self, *settings):
+        """Starts a server with the page, the example services and a key."""
+        return self.fill(self.server(LICTOR, 1, 'ui = true check_update_interval = "0s"', *settings))
+
+    def fill(self, agent):
+        for service in json.loads(Path(ROOT, "zones/example/web.json").read_text())["services"]:
+            service["check"]["CheckID"] = service["check"].pop("id")
+            agent.put("agent/service/register", service)
+        agent.put("kv/a/b", "the value")
+        self.base = f"http://{agent.http}/ui/"
+        return agent
+
+    def open(self, path, *texts):
+        self.browser.send("/url", url=self.base + path)
+        self.browser.sees(*texts)
+
+    def each_page(self, *texts):
+        for path, text in PAGES.items():
+            self.open("dc1/" + path, text, *texts)
+            yield path
