@@ -1,8 +1,9 @@
 """`import -follow` while its source and the copier itself fail."""
 
 import shutil
+from pathlib import Path
 
-from machines import CONSUL, LICTOR, Site, leader_of, meanwhile, until
+from machines import ACL, CONSUL, LICTOR, Site, leader_of, meanwhile, until
 
 
 def instance(number, status="passing"):
@@ -78,3 +79,15 @@ class Follow(Site):
         copier.wait()
         self.new.run("import", "--remove")
         self.assertEqual([node["Node"] for node in self.new.get("catalog/nodes")], ["ext7", "m9"])
+
+    def test_service_that_the_token_may_not_read_stays(self):
+        old = self.server(CONSUL, 1, ACL)
+        old.put("catalog/register", instance(1))
+        self.new.run("import", "--from", old.http)
+        rules = 'node_prefix "" { policy = "read" } service_prefix "" { policy = "read" } service "web" { policy = "deny" }'
+        old.put("acl/policy", {"Name": "most", "Rules": rules})
+        token = Path(self.folder, "token")
+        token.write_text(old.put("acl/token", {"Policies": [{"Name": "most"}]})["SecretID"])
+        copier = self.spawn(self.new, LICTOR, "import", "--from", old.http, "--follow", "--token-file", token)
+        until(lambda: "may not read every service" in copier.said(), "the warning")
+        self.assertEqual(self.new.dig("web.service.consul"), ["10.0.0.1"])

@@ -23,7 +23,19 @@ fn flags_of_old(new: &ClientFlags, address: &str, token_file: Option<&String>) -
 
 /// Refuses a token that may not read everything of these kinds. Consul would leave things out of its answers in silence.
 async fn check_sees_all(client: &AgentClient, doing: &str, kinds: &[&str]) -> Result<(), Fault> {
-    let questions = kinds.iter().map(|kind| json!({ "Resource": kind, "Access": "read" }));
+    let everything: Vec<_> = kinds.iter().map(|kind| (*kind, String::new())).collect();
+    check_sees(client, doing, &everything).await
+}
+
+/// The same for at most [`RIGHTS_ASKED_MAX`] things, by kind and name.
+async fn check_sees(
+    client: &AgentClient,
+    doing: &str,
+    things: &[(&str, String)],
+) -> Result<(), Fault> {
+    let questions = things
+        .iter()
+        .map(|(kind, name)| json!({ "Resource": kind, "Segment": name, "Access": "read" }));
     let body = questions.collect::<Value>().to_string().into_bytes();
     let request = Request::put(doing, "/v1/internal/acl/authorize", body);
     let answer = client.exchange(&Request { method: Method::POST, ..request }).await?;
@@ -53,6 +65,9 @@ fn text<'a>(object: &'a Value, field: &str) -> &'a str {
 fn items<'a>(object: &'a Value, field: &str) -> &'a [Value] {
     object.get(field).and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
+
+/// Consul answers so many questions about rights in one request.
+const RIGHTS_ASKED_MAX: usize = 64;
 
 const ASKING_OLD: &str = "Error asking the old cluster";
 const ASKING_NEW: &str = "Error asking the new cluster";

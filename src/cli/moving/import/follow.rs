@@ -20,7 +20,7 @@ use crate::cli::client::{AgentClient, Request, decode};
 use crate::cli::fault::Fault;
 use crate::cli::moving::dump::Dump;
 use crate::cli::moving::import::plan::{CopyPlan, plan};
-use crate::cli::moving::{ASKING_NEW, ASKING_OLD, check_sees_all};
+use crate::cli::moving::{ASKING_NEW, ASKING_OLD, RIGHTS_ASKED_MAX, check_sees, check_sees_all};
 use crate::cli::output::Output;
 use crate::cli::session::OwnSession;
 use crate::cli::signals::Signals;
@@ -119,14 +119,19 @@ impl<'a> Copier<'a> {
     async fn round(&mut self, session: &OwnSession<'_>) -> Result<Vec<String>, Fault> {
         let (source, index) = self.read_source().await?;
         let highest = lock(self.new, session, index).await?;
-        let CopyPlan { registrations, mut removals, mut warnings } =
+        let CopyPlan { registrations, mut removals, missing, mut warnings } =
             plan_for(self.new, &source).await?;
         if index < highest {
             removals.clear();
             warnings.push(format!("the index of the old cluster fell below {highest}: nothing is removed until it is there again"));
-        } else if !removals.is_empty() {
-            // The token may have lost rights since the start.
-            check_sees_all(self.old, ASKING_OLD, &KINDS).await?;
+        }
+        // The token may have lost rights since the start, or have a rule against one name.
+        for things in missing.chunks(RIGHTS_ASKED_MAX) {
+            if let Err(fault) = check_sees(self.old, ASKING_OLD, things).await {
+                removals.clear();
+                warnings.push(format!("{fault}; nothing is removed"));
+                break;
+            }
         }
         let mut done = [0, 0];
         for ((path, bodies), count) in

@@ -15,6 +15,8 @@ use crate::cli::moving::text;
 pub(super) struct CopyPlan {
     pub(super) registrations: Vec<Value>,
     pub(super) removals: Vec<Value>,
+    /// Kind and name of the nodes and services that the removals take for gone.
+    pub(super) missing: Vec<(&'static str, String)>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -46,6 +48,7 @@ pub(super) fn plan(source: &Dump, target: &Dump, members: &Value) -> CopyPlan {
     for (key, node) in target.0.iter().filter(|(_, node)| node.is_copy && !has_moved(node)) {
         if source.0.get(key).is_none_or(|original| original.is_copy) {
             plan.removals.push(json!({ "Node": node.name() }));
+            plan.missing.push(("node", node.name().to_owned()));
         }
     }
     plan
@@ -96,7 +99,10 @@ impl CopyPlan {
             }
         }
         // Services first: one that lost a critical check would be healthy for a moment.
-        for id in known.services.keys().filter(|id| !wanted.services.contains_key(*id)) {
+        for (id, service) in
+            known.services.iter().filter(|(id, _)| !wanted.services.contains_key(*id))
+        {
+            self.missing.push(("service", text(service, "Service").to_owned()));
             self.removals.push(json!({ "Node": node, "ServiceID": id }));
         }
         for id in known.checks.keys().filter(|id| !wanted.checks.contains_key(*id)) {

@@ -7,7 +7,7 @@ use super::*;
 fn check(source: &str, target: &str, expected: &Expect) {
     let [source, target] = [source, target].map(|text| Dump::new(&text.parse().unwrap()));
     let members = json!([{ "Name": "Moved", "Status": 1, "Tags": { "id": "7" } }, { "Name": "back", "Status": 3 }]);
-    let CopyPlan { registrations, removals, warnings } = plan(&source, &target, &members);
+    let CopyPlan { registrations, removals, warnings, .. } = plan(&source, &target, &members);
     let written = registrations.iter().map(|body| format!("+ {body}"));
     let removed = removals.iter().map(|body| format!("- {body}"));
     expected.assert_eq(&written.chain(removed).chain(warnings).collect::<Vec<_>>().join("\n"));
