@@ -71,3 +71,28 @@ fn consuls_snapshot_is_restored_and_outlives_a_restart() {
     assert_eq!(get(&agent, "/v1/kv/lock")[0]["Session"], session);
     assert_eq!(get(&agent, "/v1/query/near/execute")["Nodes"][0]["Service"]["ID"], "web1");
 }
+
+#[test]
+fn consuls_snapshot_replaces_what_was_written_here_only_by_force() {
+    let agent = Agent::dev().start();
+    let snapshot = fs::read("tests/moving/sample.snap").unwrap();
+    let check_guarded = |what: &str| {
+        let (_, said) = agent.http("PUT", "/v1/snapshot", &snapshot);
+        assert!(String::from_utf8_lossy(&said).contains(what), "{what}");
+        assert_eq!(agent.http("PUT", "/v1/snapshot?force", &snapshot).0, 200);
+    };
+    let release_lock = || {
+        let pair = get(&agent, "/v1/kv/lock");
+        let session = pair[0]["Session"].as_str().unwrap();
+        agent.must("PUT", &format!("/v1/kv/lock?release={session}"), "me");
+    };
+    agent.must("PUT", "/v1/kv/before", "the first restore");
+    check_guarded("the key \"before\"");
+    agent.must("POST", "/v1/query", r#"{"Name": "q", "Service": {"Service": "web"}}"#);
+    check_guarded("the prepared query");
+    release_lock();
+    assert_eq!(agent.http("PUT", "/v1/snapshot", &snapshot).0, 200);
+    release_lock();
+    agent.must("PUT", "/v1/kv/lock", "another value");
+    check_guarded("the key \"lock\"");
+}

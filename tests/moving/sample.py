@@ -2,6 +2,8 @@
 
 from machines import MASTER, until
 
+# Consul 1.7 gives nodes, services and checks new indexes when it restores them.
+RENUMBERED = ["CreateIndex", "ModifyIndex"]
 PUBLIC_KEY = """-----BEGIN PUBLIC KEY-----
 MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEf83OJ3D2xF1Bg8vub9tLe1gHMzV7
 6e8Tus9uPHvRVEXH8UTNG72bfocs3+257rn0s2ldbqkLJK2KRiMohYjlrQ==
@@ -70,15 +72,14 @@ def answers(agent):
     paths += [f"acl/token/{token['AccessorID']}" for token in agent.get("acl/tokens")]
     paths += [f"acl/policy/{policy['ID']}" for policy in agent.get("acl/policies") if policy["Name"] != "global-management"]
     paths += [f"acl/auth-method/{method['Name']}" for method in agent.get("acl/auth-methods")]
-    return {path: plain(agent.get(path)) for path in paths}
+    return {path: plain(agent.get(path), RENUMBERED if path.startswith("health") else []) for path in paths}
 
 
-def plain(value):
-    """Without empty fields, hashes and indexes of nodes, and with times in whole seconds."""
+def plain(value, skipped):
+    """Without empty fields, hashes and the skipped fields, and with times in whole seconds."""
     if isinstance(value, list):
-        return [plain(item) for item in value]
+        return [plain(item, skipped) for item in value]
     if not isinstance(value, dict):
         return value
-    skipped = ["Hash", "CreateIndex", "ModifyIndex"] if "Node" in value and "Address" in value else ["Hash"]
-    fields = {key: item[:19] if key.endswith("Time") else plain(item) for key, item in value.items() if key not in skipped}
+    fields = {key: item[:19] if key.endswith("Time") else plain(item, skipped) for key, item in value.items() if key not in ["Hash", *skipped]}
     return {key: item for key, item in fields.items() if item}

@@ -137,7 +137,7 @@ class Snapshots(Site):
                                 (with_records(self.snapshot, b"", wrong_sum=b"x"), "hash check failed"),
                                 (with_records(self.snapshot, b"\x02\xc1"), "MessagePack"),
                                 (with_records(self.snapshot, b"\x41\x80"), "Consul Enterprise"),
-                                (self.snapshot, 'the key "live" was written since')]:
+                                (self.snapshot, 'the key "live" was written here')]:
             self.assertIn(advice, self.new.run("snapshot", "restore", self.file(content), code=1))
         self.old.put("acl/policy", {"Name": "reader", "Rules": 'acl = "read"'})
         reader = self.file(self.old.put("acl/token", {"Policies": [{"Name": "reader"}]})["SecretID"].encode())

@@ -4,13 +4,13 @@
 
 use lictor_base::model::copies::COPIER_KEY;
 use lictor_base::model::name::Datacenter;
-use lictor_state::catalog::View;
-use lictor_state::catalog::archive::Provenance;
+use lictor_state::catalog::archive::Archive;
+use lictor_state::catalog::{Catalog, View};
 
 use crate::api::fault::Fault;
 
 pub(super) fn vet(
-    snapshot: &Provenance,
+    Archive { provenance: snapshot, catalog, .. }: &Archive,
     datacenter: &Datacenter,
     view: &View,
 ) -> Result<(), Fault> {
@@ -25,9 +25,9 @@ pub(super) fn vet(
             "this snapshot is of the datacenter {other:?}, and this cluster is {:?}: set `datacenter` of the servers",
             datacenter.as_str()
         )
-    } else if let Some(written) = written_since_restore(view) {
+    } else if let Some(written) = would_be_lost(view, catalog) {
         format!(
-            "this cluster is in use: {written} was written since the last restore, and would be lost. Keep it with `lictor snapshot save`"
+            "this cluster is in use: {written} was written here, and would be lost. Keep it with `lictor snapshot save`"
         )
     } else {
         return Ok(());
@@ -37,21 +37,27 @@ pub(super) fn vet(
     )))
 }
 
-/// Something that a client has written since a restore, if there was one. Agents register their services again.
-fn written_since_restore(view: &View) -> Option<String> {
-    let restored = Some(view.tables().restored).filter(|revision| 0 < revision.0)?;
-    let mut pairs =
-        view.keys_with_prefix(b"").filter(|pair| pair.key.as_bytes() != COPIER_KEY.as_bytes());
+/// Something that a client has written since the last restore, or ever. Agents register their services again.
+fn would_be_lost(view: &View, incoming: &Catalog) -> Option<String> {
+    let restored = view.tables().restored;
+    let mut pairs = view.keys_with_prefix(b"").filter(|pair| restored < pair.modify_revision);
     let key = pairs.find(|pair| {
-        // Nobody renews the sessions of a rehearsal, and their end changes the keys that they locked.
-        let is_released =
-            pair.create_revision <= restored && 0 < pair.lock_index && pair.session.is_none();
-        restored < pair.modify_revision && !is_released
+        // Nobody renews the sessions of a rehearsal, and their end touches the keys that they locked.
+        let is_kept = incoming
+            .key(pair.key.as_bytes())
+            .is_some_and(|it| it.value == pair.value && it.flags == pair.flags);
+        pair.key.as_bytes() != COPIER_KEY.as_bytes() && (!is_kept || pair.session.is_some())
     });
-    let policy = view.acl_policies().into_iter().find(|it| restored < it.modify_revision);
+    let query = view.prepared_queries().find(|it| restored < it.modify_revision);
+    // Before the first restore, rights were only given to get the new cluster going.
+    let is_new = |revision| 0 < restored.0 && restored < revision;
+    let policy = view.acl_policies().into_iter().find(|it| is_new(it.modify_revision));
+    let role = view.acl_roles().find(|it| is_new(it.modify_revision));
     let token =
-        view.acl_tokens().into_iter().find(|it| restored < it.modify_revision && !it.is_initial());
+        view.acl_tokens().into_iter().find(|it| is_new(it.modify_revision) && !it.is_initial());
     key.map(|pair| format!("the key {:?}", pair.key.to_string()))
+        .or(query.map(|query| format!("the prepared query {}", query.id.as_str())))
         .or(policy.map(|policy| format!("the policy {:?}", policy.name)))
+        .or(role.map(|role| format!("the role {:?}", role.name)))
         .or(token.map(|token| format!("the token {}", token.accessor)))
 }

@@ -41,16 +41,13 @@ pub(in crate::api) async fn restore(api: Api, call: Call, body: Body) -> Result<
     let busy = || Fault::Refused("another snapshot is being restored; try again".to_owned());
     let _permit = api.gate.restores.try_acquire().map_err(|_| busy())?;
     let (sender, receiver) = mpsc::channel(PIECES_HELD_MAX);
-    let look = tokio::task::spawn_blocking(move || look(receiver));
+    let (ours, is_forced) = (api.clone(), call.params.has("force"));
+    let look = tokio::task::spawn_blocking(move || look(&ours, receiver, is_forced));
     let fed = feed(&api, body, sender).await;
     let looked = look.await.map_err(|fault| Fault::Bug(fault.to_string()))?;
     // What ails the body is the reason for what ails the file.
     fed?;
-    let ReadSnapshot { index, provenance, parts } =
-        looked.map_err(|fault| Fault::Refused(fault.to_string()))?;
-    if provenance.is_consuls && !call.params.has("force") {
-        vet(&provenance, &api.options.datacenter, &api.services.reader.load())?;
-    }
+    let ReadSnapshot { index, provenance, parts } = looked?;
     let id = uuid::Uuid::new_v4().to_string();
     tracing::info!(index, parts = parts.len(), "restoring a snapshot");
     let begun = Instant::now();
@@ -80,14 +77,23 @@ struct ReadSnapshot {
 }
 
 /// Reads a snapshot from pieces. Its catalog is dropped here, before the servers make theirs of the parts.
-fn look(mut receiver: mpsc::Receiver<io::Result<Bytes>>) -> Result<ReadSnapshot, ArchiveFault> {
+fn look(
+    api: &Api,
+    mut receiver: mpsc::Receiver<io::Result<Bytes>>,
+    is_forced: bool,
+) -> Result<ReadSnapshot, Fault> {
+    let refused = |fault: ArchiveFault| Fault::Refused(fault.to_string());
     let pieces = Pieces::new(std::iter::from_fn(|| receiver.blocking_recv()));
-    let Archive { description, catalog, provenance } = archive::read(pieces, RULE_PARSER)?;
+    let archive = archive::read(pieces, RULE_PARSER).map_err(refused)?;
+    if archive.provenance.is_consuls && !is_forced {
+        vet(&archive, &api.options.datacenter, &api.services.reader.load())?;
+    }
+    let Archive { description, catalog, provenance } = archive;
     let (mut backup, mut parts) = (BackupWriter::new(&catalog), Vec::new());
     loop {
         let mut part = Vec::with_capacity(RESTORE_PART_BYTES);
         let read = backup.by_ref().take(RESTORE_PART_BYTES as u64).read_to_end(&mut part);
-        if read.map_err(ArchiveFault::Data)? == 0 {
+        if read.map_err(ArchiveFault::Data).map_err(refused)? == 0 {
             return Ok(ReadSnapshot { index: description.index, provenance, parts });
         }
         parts.push(part.into());

@@ -55,7 +55,7 @@ pub(in crate::catalog::archive) fn load(
         loader.take(kind, &record).map_err(|fault| format!("record {number}: {fault}"))?;
     }
     loose_ends::drop_sessions(&mut loader.catalog, &mut loader.provenance);
-    loose_ends::drop_links(&mut loader.catalog);
+    loose_ends::drop_links(&mut loader.catalog, &mut loader.provenance);
     Ok((loader.catalog, loader.provenance))
 }
 

@@ -37,7 +37,7 @@ pub(super) fn drop_sessions(catalog: &mut Catalog, provenance: &mut Provenance) 
 }
 
 /// Consul keeps the links to deleted policies and roles, and hides them when it reads.
-pub(super) fn drop_links(catalog: &mut Catalog) {
+pub(super) fn drop_links(catalog: &mut Catalog, provenance: &mut Provenance) {
     let before = catalog.clone();
     for role in before.acl.roles.values() {
         let mut role = AclRole::clone(role);
@@ -49,7 +49,10 @@ pub(super) fn drop_links(catalog: &mut Catalog) {
         token.policies.retain(|id| before.acl_policy(id).is_some());
         token.roles.retain(|id| before.acl_role(id).is_some());
         // A global token may come from a method of the primary datacenter.
-        token.method.take_if(|name| before.auth_method(name).is_none());
+        if token.method.take_if(|name| before.auth_method(name).is_none()).is_some() {
+            let reason = "the method is not in the snapshot; the tokens stay, but cannot log out";
+            provenance.leave_out("auth methods of tokens", reason, None);
+        }
         catalog.put_acl_token(&Arc::new(token));
     }
 }

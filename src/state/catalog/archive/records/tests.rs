@@ -124,7 +124,8 @@ fn references_to_what_is_gone_are_dropped() {
         left out services (1): lictor cannot hold them: `nameless` (Service: Service: a name must not be empty)
         left out checks (1): lictor cannot hold them: `c` (its service is left out)
         left out sessions (1): their node or a check of theirs is critical or left out: `s`
-        left out prepared queries (1): their session is left out"#]],
+        left out prepared queries (1): their session is left out
+        left out auth methods of tokens (1): the method is not in the snapshot; the tokens stay, but cannot log out"#]],
     );
 }
 
