@@ -150,10 +150,12 @@ fn installed(program: &str) -> Option<PathBuf> {
 
 /// The command line that both kinds of agent understand.
 fn agent(dns_port: u16, http_port: u16) -> io::Result<Vec<String>> {
-    let mut words: Vec<String> = ["agent", "-dev", "-node", "bench", "-grpc-port", "-1"]
-        .into_iter()
-        .map(str::to_owned)
-        .collect();
+    // `-dev` alone would have them log queries.
+    let mut words: Vec<String> =
+        ["agent", "-dev", "-log-level=info", "-node", "bench", "-grpc-port", "-1"]
+            .into_iter()
+            .map(str::to_owned)
+            .collect();
     let ports = [
         ("-dns-port", dns_port),
         ("-http-port", http_port),
