@@ -6,6 +6,7 @@ use std::sync::Arc;
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::rdata::{A, CNAME, SOA, TXT};
 use hickory_proto::rr::{Name, RData, Record};
+use lictor_base::model::limits::UDP_ANSWER_BYTES_MAX;
 use lictor_names::dns::outside::{Ask, Failure, Fetched, Outside, Told};
 use lictor_names::dns::{Transport, Worker, text};
 
@@ -55,7 +56,7 @@ fn check_reply(bytes: &[u8], transport: Transport, reply: &[u8]) {
     assert!(message.edns.is_some() == is_opt_due || may_lack, "OPT\n{shown}");
     let size_max = match transport {
         Transport::Tcp => usize::from(u16::MAX),
-        Transport::Udp => sent.udp_size.unwrap_or(512).clamp(512, 1_232).into(),
+        Transport::Udp => sent.udp_size.unwrap_or(512).clamp(512, UDP_ANSWER_BYTES_MAX).into(),
     };
     assert!(reply.len() <= size_max, "{} bytes, {size_max} are allowed\n{shown}", reply.len());
     if message.metadata.response_code == ResponseCode::NXDomain {
