@@ -117,8 +117,7 @@ pub const SERF_HEALTH: &str = "serfHealth";
 /// What `serfHealth` says of a node that was restored from a snapshot, until its agent joins.
 #[must_use]
 pub fn agent_awaited(until: Now) -> String {
-    let (date, time) = until.date_and_time();
-    format!("{AGENT_AWAITED} until {date}T{time}Z to join")
+    format!("{AGENT_AWAITED} until {until} to join")
 }
 
 /// How that text begins.

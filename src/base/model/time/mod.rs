@@ -39,6 +39,14 @@ impl Now {
     }
 }
 
+/// RFC 3339, to the second: `2026-11-23T16:12:50Z`.
+impl fmt::Display for Now {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (date, time) = self.date_and_time();
+        write!(out, "{date}T{time}Z")
+    }
+}
+
 /// Why a text is no duration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DurationFault {

@@ -18,8 +18,7 @@ pub fn date_copies(view: &View, now: Now) -> Option<(Now, Vec<Command>)> {
     if lock.session.is_some() && now.since(updated) < SILENCE_MAX {
         return None;
     }
-    let (date, time) = updated.date_and_time();
-    let output = format!("{COPY_OUTPUT}, not updated since {date}T{time}Z");
+    let output = format!("{COPY_OUTPUT}, not updated since {updated}");
     let checks = view.nodes().filter_map(|entry| entry.checks.get(COPY_CHECK));
     let commands = checks.filter(|check| check.output != output).filter_map(|check| {
         let (id, name) = (check.id.clone(), check.name.clone());

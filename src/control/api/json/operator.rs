@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use lictor_base::model::autopilot::AutopilotEntry;
 use lictor_base::model::number::Revision;
 use lictor_base::model::service::CONSUL_SERVICE;
-use lictor_base::model::time::{GoDuration, Now};
+use lictor_base::model::time::GoDuration;
 use lictor_state::catalog::View;
 use lictor_state::cluster::ServerHealth;
 use serde::Serialize;
@@ -264,12 +264,6 @@ impl CountsJson {
             billable_service_instances: instances.saturating_sub(own),
         }
     }
-}
-
-/// A moment as Go's JSON has it, to the second.
-pub(in crate::api) fn moment(now: Now) -> String {
-    let (date, time) = now.date_and_time();
-    format!("{date}T{time}Z")
 }
 
 /// The kinds of instances that only a mesh has.

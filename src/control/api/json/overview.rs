@@ -94,7 +94,6 @@ impl<'a> OverviewJson<'a> {
 impl<'a> FailureJson<'a> {
     fn new(check: &'a Check) -> Self {
         let status = urgency(check);
-        let (date, time) = check.status_since.date_and_time();
         Self {
             service: "",
             instances: 0,
@@ -103,7 +102,7 @@ impl<'a> FailureJson<'a> {
             service_id: "",
             check: check.id.as_str(),
             status,
-            since: (check.status_since != Now(0)).then(|| format!("{date}T{time}Z")),
+            since: (check.status_since != Now(0)).then(|| check.status_since.to_string()),
             output: headline(if status == Urgency::Maintenance {
                 &check.notes
             } else {

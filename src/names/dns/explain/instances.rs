@@ -233,11 +233,8 @@ fn show_check(instance: &Instance) -> String {
 /// What a check says, since when, and the first line of its output; of a maintenance, its reason.
 pub(super) fn show_check_of(check: Option<&Arc<Check>>) -> String {
     let Some(check) = check else { return "it has no checks".to_owned() };
-    let since = Some(check.status_since).filter(|since| *since != Now::default()).map(|since| {
-        let (date, time) = since.date_and_time();
-        format!(" since {date}T{time}Z")
-    });
-    let since = since.unwrap_or_default();
+    let since = Some(check.status_since).filter(|since| *since != Now::default());
+    let since = since.map(|since| format!(" since {since}")).unwrap_or_default();
     let quote = |text: &str| {
         let text: String = headline(text).chars().map(printable).collect();
         if text.is_empty() { text } else { format!(": \"{text}\"") }

@@ -18,7 +18,7 @@ use crate::api::answer::{json, json_with};
 use crate::api::endpoint::operator::servers;
 use crate::api::fault::Fault;
 use crate::api::json::object::{Object, parse};
-use crate::api::json::operator::{AutopilotJson, HealthJson, ServerHealthJson, StateJson, moment};
+use crate::api::json::operator::{AutopilotJson, HealthJson, ServerHealthJson, StateJson};
 use crate::api::read::blocking::freshen;
 use crate::api::request::body::read_json;
 use crate::api::request::call::Call;
@@ -151,7 +151,7 @@ impl ServerFacts<'_> {
             last_index: report.as_ref().map_or(0, |report| report.last_log),
             healthy: is_healthy,
             voter: peer.is_voter,
-            stable_since: moment(Now(self.now.0.saturating_sub(unchanged_ms))),
+            stable_since: Now(self.now.0.saturating_sub(unchanged_ms)).to_string(),
             disk_full: report.is_some_and(|report| report.is_disk_full),
         }
     }
