@@ -130,6 +130,7 @@ impl Config {
         json!({
             "DNSAddrs": self.dns_addrs_shown(),
             "DNSAltDomain": self.alt_domain.as_deref().map(|d| format!("{d}.")).unwrap_or_default(),
+            "DNSAnswers": self.dns.answers.iter().collect::<BTreeMap<_, _>>(),
             "DNSAllowClients": self.dns_access.allowed,
             "DNSDenyClients": self.dns_access.denied,
             "DNSEnableIdentity": self.dns.enable_identity,
@@ -235,12 +236,8 @@ impl Config {
     }
 
     /// `service_ttl` by name, with `*` behind the beginnings.
-    fn service_ttl_json(&self) -> BTreeMap<String, String> {
-        let ttls = &self.dns.service_ttl;
-        let exact = ttls.exact.iter().map(|(name, ttl)| (name.clone(), format!("{}s", ttl.0)));
-        let prefix =
-            ttls.prefix.iter().map(|(name, ttl)| (format!("{name}*"), format!("{}s", ttl.0)));
-        exact.chain(prefix).collect()
+    fn service_ttl_json(&self) -> BTreeMap<&str, String> {
+        self.dns.service_ttl.iter().map(|(name, ttl)| (name, format!("{}s", ttl.0))).collect()
     }
 }
 

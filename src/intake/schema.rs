@@ -25,6 +25,7 @@ pub(crate) enum Type {
     Duration,
     Texts,
     Map,
+    MapOfIntegers,
     /// Lists of strings by name.
     MapOfTexts,
     Object(&'static Table),
@@ -192,6 +193,7 @@ impl SchemaFindings {
             (Type::Duration, _) => self.wrong(value, "a duration as `10s`", "time.Duration"),
             (Type::Texts, _) => self.texts(value),
             (Type::Map, _) => self.map(value, Type::Text, "map[string]string"),
+            (Type::MapOfIntegers, _) => self.map(value, Type::Integer, "map[string]int"),
             (Type::MapOfTexts, _) => self.map(value, Type::Texts, "map[string][]string"),
             (Type::MapOfObjects(table), _) => {
                 self.map(value, Type::Object(table), "map[string]structs.ServiceAddress")

@@ -65,15 +65,12 @@ impl Value {
 
     /// The value of a key, in a tree whose keys are canonical.
     pub(crate) fn entry(&self, key: &str) -> Option<&Self> {
-        match &self.kind {
-            Kind::Object(entries) => entries.iter().find(|e| e.key == key).map(|e| &e.value),
-            Kind::Null
-            | Kind::Bool(_)
-            | Kind::Number(_)
-            | Kind::Text(_)
-            | Kind::List(_)
-            | Kind::Blocks(_) => None,
-        }
+        self.fields().iter().find(|field| field.key == key).map(|field| &field.value)
+    }
+
+    /// The keys of an object with their values; none of anything else.
+    pub(crate) fn fields(&self) -> &[Field] {
+        if let Kind::Object(fields) = &self.kind { fields } else { &[] }
     }
 
     /// Lays a later document over this one: lists append, objects merge, anything else replaces.

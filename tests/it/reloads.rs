@@ -163,6 +163,7 @@ const SAMPLES: &[(&str, &str)] = &[
     ("client_addr", "\"127.0.0.2\""),
     ("default_query_time", "\"7s\""),
     ("dns_config.allow_clients", "[\"127.0.0.0/8\"]"),
+    ("dns_config.answers", "{ a = 2 }"),
     ("dns_config.enable_truncate", "true"),
     ("dns_config.max_udp_size", "1232"),
     ("dns_config.recursor_strategy", "\"random\""),

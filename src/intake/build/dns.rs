@@ -3,9 +3,10 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use lictor_base::model::dns_config::{Access, DnsSettings, STALE_AGE_MIN, ServiceTtls, Truncation};
+use lictor_base::model::dns_config::{Access, DnsSettings, PerService, STALE_AGE_MIN, Truncation};
 use lictor_base::model::limits::{
     ADDRESSES_MAX, DOMAIN_BYTES_MAX, UDP_ANSWER_BYTES_MAX, UDP_ANSWER_BYTES_PLAIN,
+    WEIGHTED_ANSWERS_MAX,
 };
 use lictor_base::model::number::Ttl;
 use lictor_base::model::time::parse_duration;
@@ -14,14 +15,17 @@ use crate::build::{note, set};
 use crate::config::Config;
 use crate::fault::Fault;
 use crate::read::{self, Notes};
-use crate::value::{Kind, Value};
+use crate::value::Value;
 
 /// Reads `dns_config`.
 pub(crate) fn settings(notes: &mut Notes, root: &Value) -> DnsSettings {
     let mut dns = DnsSettings::default();
     let Some(stated) = root.entry("dns_config") else { return dns };
-    set(&mut dns.node_ttl, ttl(notes, stated, "node_ttl", read::text(stated, "node_ttl")));
-    dns.service_ttl = service_ttls(notes, stated);
+    set(&mut dns.node_ttl, ttl(notes, stated, "node_ttl"));
+    dns.service_ttl = per_service(stated, "service_ttl", |map, name| ttl(notes, map, name));
+    dns.answers = per_service(stated, "answers", |map, name| {
+        u16::try_from(read::bounded(notes, map, name, 0..=i64::from(WEIGHTED_ANSWERS_MAX))?).ok()
+    });
     set(&mut dns.only_passing, read::flag(stated, "only_passing"));
     if let Some(is_enabled) = read::flag(stated, "enable_truncate") {
         dns.truncation = if is_enabled { Truncation::Always } else { Truncation::Never };
@@ -134,27 +138,25 @@ fn domain(notes: &mut Notes, root: &Value, key: &str) -> Option<String> {
     None
 }
 
-fn service_ttls(notes: &mut Notes, stated: &Value) -> ServiceTtls {
-    let mut ttls = ServiceTtls::default();
-    let Some(map) = stated.entry("service_ttl") else { return ttls };
-    let Kind::Object(entries) = &map.kind else { return ttls };
-    for entry in entries {
-        let text = read::own_text(&entry.value).unwrap_or_default();
-        let Some(ttl) = ttl(notes, map, &entry.key, &text) else { continue };
-        let folded = entry.key.to_lowercase();
-        match folded.strip_suffix('*') {
-            Some(prefix) => ttls.prefix.push((prefix.to_owned(), ttl)),
-            None => ttls.exact.push((folded, ttl)),
+/// Reads a map by the names of services; `value_of` is given the map and a key of it.
+fn per_service<T: Copy + Default>(
+    stated: &Value,
+    key: &str,
+    mut value_of: impl FnMut(&Value, &str) -> Option<T>,
+) -> PerService<T> {
+    let mut values = PerService::default();
+    let Some(map) = stated.entry(key) else { return values };
+    for field in map.fields() {
+        if let Some(value) = value_of(map, &field.key) {
+            values.insert(&field.key, value);
         }
     }
-    // The longest beginning wins, so it stands first.
-    ttls.prefix.sort_by(|a, b| b.0.len().cmp(&a.0.len()).then_with(|| a.0.cmp(&b.0)));
-    ttls
+    values
 }
 
 /// A duration in whole seconds, as DNS has them.
-fn ttl(notes: &mut Notes, object: &Value, key: &str, text: &str) -> Option<Ttl> {
-    object.entry(key)?;
+fn ttl(notes: &mut Notes, object: &Value, key: &str) -> Option<Ttl> {
+    let text = read::own_str(object.entry(key)?)?;
     match parse_duration(text) {
         // RFC 2181 §8: at most 2^31 - 1.
         Ok(duration) if duration.as_secs() <= u64::from(i32::MAX.unsigned_abs()) => {

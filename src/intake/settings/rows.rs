@@ -147,6 +147,8 @@ settings! {
         "dns_config.node_ttl": Duration, "`0s`", Reload;
         /// TTL of service answers by name; `web*` stands for all that begin so, `*` for all
         "dns_config.service_ttl": Map, "`0s`", Reload;
+        /// so many addresses of a service are [drawn by weight](deploys.md#weights), up to 64; names as in `service_ttl`
+        "dns_config.answers": MapOfIntegers, "0: all", Reload;
         /// seconds for which resolvers may keep a negative answer
         "dns_config.soa.min_ttl": Integer, "0", Reload;
         /// SOA timer, in seconds

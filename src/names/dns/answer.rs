@@ -12,7 +12,6 @@ use lictor_base::model::node::Node;
 use lictor_base::model::number::Ttl;
 use smallvec::smallvec;
 
-use crate::dns::Known;
 use crate::dns::outside::Lack;
 use crate::dns::question::Asked;
 use crate::dns::reach::{Reach, Side};
@@ -24,6 +23,7 @@ use crate::dns::resolve::Outcome;
 use crate::dns::setup::Domain;
 use crate::dns::target::{Target, Zone};
 use crate::dns::wire::WireName;
+use crate::dns::{Known, lot};
 
 /// A code with its sections, in which nothing is left out yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +37,8 @@ pub(super) struct Answer {
     pub(super) answers: Vec<Offer>,
     /// In which order it is told.
     pub(super) order: AnswerOrder,
+    /// The chance of each answer in a shuffle; empty where all have the same.
+    pub(super) weights: Vec<u32>,
     /// How many answers are told at most, and nobody is told that there are more.
     pub(super) told_max: usize,
     /// Whether these are as many answers as the largest message holds, drawn by chance or the nearest: there may be
@@ -79,6 +81,7 @@ impl Answer {
             is_from_catalog: false,
             answers: Vec::new(),
             order: AnswerOrder::Fixed,
+            weights: Vec::new(),
             told_max: usize::MAX,
             is_drawn: false,
             authorities: Vec::new(),
@@ -90,6 +93,23 @@ impl Answer {
             missing: Vec::new(),
             why: None,
         }
+    }
+
+    /// Decides now which answers are told and in which order, so that other records can stand among them.
+    pub(super) fn fix_order(&mut self, rng: &mut fastrand::Rng) {
+        let weights = std::mem::take(&mut self.weights);
+        match std::mem::replace(&mut self.order, AnswerOrder::Fixed) {
+            AnswerOrder::Shuffled if weights.is_empty() => rng.shuffle(&mut self.answers),
+            AnswerOrder::Shuffled => {
+                let mut order: Vec<u32> = (0..).take(weights.len()).collect();
+                let places = 0..self.told_max.min(weights.len());
+                let drawn = places.map(|place| lot::next(&mut order, place, &weights, rng));
+                self.answers =
+                    drawn.filter_map(|number| self.answers.get(number).cloned()).collect();
+            }
+            AnswerOrder::Ranked | AnswerOrder::Fixed => {}
+        }
+        self.answers.truncate(self.told_max);
     }
 
     /// What we know to be so.

@@ -125,13 +125,10 @@ fn complete(
 
 /// A name has one alias (RFC 2181 §10.1): of several, chance decides which is told and followed.
 fn pick(answer: &mut Answer, rng: &mut fastrand::Rng) {
-    match answer.order {
-        AnswerOrder::Fixed => return,
-        AnswerOrder::Shuffled => rng.shuffle(&mut answer.answers),
-        AnswerOrder::Ranked => {}
+    if answer.order == AnswerOrder::Fixed {
+        return;
     }
-    answer.answers.truncate(answer.told_max);
-    answer.order = AnswerOrder::Fixed;
+    answer.fix_order(rng);
     if let Some(name) = answer.answers.first().and_then(|offer| offer.record.data.alias()) {
         answer.leads_to = Some(name.clone());
     }
@@ -139,10 +136,7 @@ fn pick(answer: &mut Answer, rng: &mut fastrand::Rng) {
 
 /// Puts what an alias leads to behind the alias.
 fn append(answer: &mut Answer, mut next: Answer, name: &WireName, rng: &mut fastrand::Rng) {
-    if next.order == AnswerOrder::Shuffled {
-        rng.shuffle(&mut next.answers);
-    }
-    next.answers.truncate(next.told_max);
+    next.fix_order(rng);
     let offset = answer.sets.len();
     for set in &mut next.sets {
         rename(&mut set.owner, name);

@@ -13,13 +13,13 @@ use lictor_base::model::dns_config::{STALE_AGE_MIN, Truncation};
 use lictor_base::model::limits::{TCP_ANSWER_RECORDS_MAX, UDP_ANSWER_BYTES_PLAIN};
 
 use crate::dns::answer::AnswerOrder;
-use crate::dns::opt;
 use crate::dns::pen::{HEADER_BYTES, POINTED_MAX, POINTER};
 use crate::dns::question::{AnswerHead, Asked, Edns};
 use crate::dns::reason::Why;
 use crate::dns::record::Help;
 use crate::dns::sheet::{Line, Sheet};
 use crate::dns::{Incoming, Known, Said, Transport};
+use crate::dns::{lot, opt};
 
 /// What an answer repeats of its query, and whom it is for.
 pub(super) struct AnswerEnvelope<'a> {
@@ -204,7 +204,11 @@ impl MessageDraft<'_> {
             scratch.order.extend(0..count);
         }
         for number in 0..told {
-            let chosen = if is_shuffled { draw(&mut scratch.order, number, rng) } else { number };
+            let chosen = if is_shuffled {
+                lot::next(&mut scratch.order, number, sheet.weights(), rng)
+            } else {
+                number
+            };
             let Some((bytes, line)) = sheet.answer(chosen) else { return number };
             let Some(at) = self.push(bytes) else { return number };
             if let Some(line) = line {
@@ -300,15 +304,6 @@ impl MessageDraft<'_> {
         }
         count
     }
-}
-
-/// The next number of a random order: Fisher and Yates' shuffle, as far as it is looked at.
-fn draw(order: &mut [u32], number: usize, rng: &mut fastrand::Rng) -> usize {
-    if number + 1 < order.len() {
-        let other = rng.usize(number..order.len());
-        order.swap(number, other);
-    }
-    order.get(number).map_or(0, |chosen| *chosen as usize)
 }
 
 /// Writes the header. Bits that have no meaning yet stay 0, and AD and CD are clear, since we do not

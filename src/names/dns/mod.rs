@@ -85,6 +85,8 @@ mod sheet;
 
 mod fit;
 
+mod lot;
+
 mod opt;
 
 mod cookie;

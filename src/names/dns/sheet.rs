@@ -53,9 +53,10 @@ enum Lines {
     Listed(Box<[Line]>),
 }
 
-/// Authority and additional section.
+/// Weights, and the authority and additional section.
 #[derive(Clone, Debug)]
 struct Rest {
+    weights: Vec<u32>,
     authorities: Box<[Line]>,
     /// Sets that are told whatever else is.
     additionals: Vec<usize>,
@@ -131,13 +132,15 @@ pub(super) fn write(
         sets.push((start, index(set_lines.len())?));
     }
     let rest = Rest {
+        weights: answer.weights.clone(),
         authorities: authorities.into(),
         additionals: answer.additionals.clone(),
         is_rest_required: answer.is_rest_required,
         sets,
         set_lines,
     };
-    let has_rest = !rest.authorities.is_empty() || !rest.sets.is_empty();
+    let has_rest =
+        !rest.authorities.is_empty() || !rest.sets.is_empty() || !rest.weights.is_empty();
     Ok(Sheet {
         rcode: answer.rcode,
         is_authoritative: answer.is_authoritative,
@@ -233,6 +236,11 @@ impl Sheet {
         }
     }
 
+    /// The chance of each answer in a shuffle; empty where all have the same.
+    pub(super) fn weights(&self) -> &[u32] {
+        self.rest.as_ref().map(|rest| &*rest.weights).unwrap_or_default()
+    }
+
     /// The records of the authority section.
     pub(super) fn authorities(&self) -> &[Line] {
         self.rest.as_ref().map(|rest| &*rest.authorities).unwrap_or_default()
@@ -272,6 +280,7 @@ impl Sheet {
         };
         let rest = self.rest.as_ref().map_or(0, |rest| {
             size_of::<Rest>()
+                + size_of_val(&*rest.weights)
                 + rest.authorities.len() * size_of::<Line>()
                 + rest.additionals.capacity() * size_of::<usize>()
                 + rest.sets.capacity() * size_of::<(u32, u32)>()

@@ -105,7 +105,7 @@ fn configure(config: &mut Value, key: &str, value: &str) {
         (key @ ("node_ttl" | "max_stale"), _) => {
             config["dns_config"][key] = json!(format!("{value}s"));
         }
-        ("soa", timer) => config["dns_config"]["soa"][timer] = value,
+        (key @ ("soa" | "answers"), name) => config["dns_config"][key][name] = value,
         (key @ ("allow_clients" | "deny_clients"), _) => {
             let networks = value.as_str().unwrap().split(',').collect::<Vec<_>>();
             config["dns_config"][key] = json!(networks);

@@ -97,6 +97,7 @@ mod files {
         rfc3597_unknown_types rfc4035_parents rfc4035_signed rfc4592_delegating rfc4592_empty_nonterminals
         rfc4592_wildcards rfc5001_identity rfc5155_hashed rfc6672_dname rfc6891_truncation rfc7828_keepalive
         rfc7871_client_subnet rfc7873_cookies rfc8482_any rfc8906_edns rfc9460_svcb rfc9471_glue
+        lictor_weights
     }
 }
 

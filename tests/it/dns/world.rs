@@ -263,14 +263,9 @@ impl World {
             ("domain", "") => value.clone_into(&mut config.domain),
             ("alt_domain", "") => config.alt_domain = Some(value.to_owned()),
             ("node_ttl", "") => config.settings.node_ttl = ttl()?,
-            ("service_ttl", name) => {
-                let ttls = &mut config.settings.service_ttl;
-                let name = name.to_lowercase();
-                match name.strip_suffix('*') {
-                    Some(prefix) => ttls.prefix.push((prefix.to_owned(), ttl()?)),
-                    None => ttls.exact.push((name, ttl()?)),
-                }
-                ttls.prefix.sort_by_key(|(prefix, _)| std::cmp::Reverse(prefix.len()));
+            ("service_ttl", name) => config.settings.service_ttl.insert(name, ttl()?),
+            ("answers", name) => {
+                config.settings.answers.insert(name, value.parse().map_err(|_| fault())?);
             }
             ("enable_identity", "") => config.settings.enable_identity = flag()?,
             ("allow_clients", "") => config.access.allowed = nets(value)?,

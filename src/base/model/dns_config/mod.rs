@@ -1,5 +1,6 @@
 //! What an operator may set about DNS answers: Consul's `dns_config` and the domains.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -34,7 +35,9 @@ pub struct DnsSettings {
     /// TTL of node answers.
     pub node_ttl: Ttl,
     /// TTL of service answers.
-    pub service_ttl: ServiceTtls,
+    pub service_ttl: PerService<Ttl>,
+    /// How many addresses of a service are drawn by weight for an answer; 0 for all, without a draw.
+    pub answers: PerService<u16>,
     /// Whether instances that warn are left out too.
     pub only_passing: bool,
     /// Records of our names in an answer over UDP without EDNS, 1 to 8.
@@ -74,22 +77,30 @@ pub const STALE_AGE_MIN: Duration = Duration::from_secs(5);
 /// Ten years, Consul's `max_stale`: an old answer is better than none.
 const STALE_AGE_MAX_DEFAULT: Duration = Duration::from_secs(87_600 * 3_600);
 
-/// TTLs of service answers by name.
+/// A setting by the name of a service: `web`, `web*` for all names that begin so, `*` for all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ServiceTtls {
-    /// TTLs of services named in full, by folded name.
-    pub exact: Vec<(String, Ttl)>,
-    /// TTLs by the beginning of a folded name, the longest first; `*` alone is the empty beginning.
-    pub prefix: Vec<(String, Ttl)>,
-}
+pub struct PerService<T>(BTreeMap<String, T>);
 
-impl ServiceTtls {
-    /// The TTL of a service: its own, else that of the longest prefix, else 0.
+impl<T: Copy + Default> PerService<T> {
+    pub fn insert(&mut self, pattern: &str, value: T) {
+        self.0.entry(pattern.to_lowercase()).or_insert(value);
+    }
+
+    /// The value of a service: its own, else that of the longest prefix, else 0.
     #[must_use]
-    pub fn of(&self, folded_name: &str) -> Ttl {
-        let exact = self.exact.iter().find(|(name, _)| name == folded_name);
-        let prefix = || self.prefix.iter().find(|(prefix, _)| folded_name.starts_with(prefix));
-        exact.or_else(prefix).map(|(_, ttl)| *ttl).unwrap_or_default()
+    pub fn of(&self, folded_name: &str) -> T {
+        let by_prefix = || {
+            let prefixes =
+                self.iter().filter_map(|(name, value)| Some((name.strip_suffix('*')?, value)));
+            let fitting = prefixes.filter(|(prefix, _)| folded_name.starts_with(prefix));
+            fitting.max_by_key(|(prefix, _)| prefix.len()).map(|(_, value)| value)
+        };
+        self.0.get(folded_name).copied().or_else(by_prefix).unwrap_or_default()
+    }
+
+    /// Each pattern with its value.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, T)> {
+        self.0.iter().map(|(pattern, value)| (pattern.as_str(), *value))
     }
 }
 
@@ -116,7 +127,8 @@ impl Default for DnsSettings {
     fn default() -> Self {
         Self {
             node_ttl: Ttl(0),
-            service_ttl: ServiceTtls::default(),
+            service_ttl: PerService::default(),
+            answers: PerService::default(),
             only_passing: false,
             udp_answer_limit: 3,
             max_udp_size: UDP_ANSWER_BYTES_MAX,

@@ -387,3 +387,6 @@ pub const INTERFACE_ADDRESSES_MAX: usize = 2_048;
 
 /// Those that an error names.
 pub const INTERFACE_ADDRESSES_SHOWN_MAX: usize = 24;
+
+/// Addresses that `dns_config.answers` may ask for: each is drawn by a walk over all weights.
+pub const WEIGHTED_ANSWERS_MAX: u16 = 64;

@@ -9,14 +9,13 @@ use lictor_base::model::copies::COPY_CHECK;
 use lictor_base::model::explanation::{InstanceReport, Verdict};
 use lictor_base::model::health::Status;
 use lictor_base::model::name::Tag;
-use lictor_base::model::number::Ttl;
 use lictor_base::model::time::Now;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::Instance;
 
 use crate::dns::answer::Scene;
 use crate::dns::explain::data_key;
-use crate::dns::instances::InstanceFate;
+use crate::dns::instances::{InstanceFate, ServiceTerms};
 use crate::dns::resolve::Outcome;
 use crate::dns::text;
 use crate::dns::verdict::{self, is_seen, judge};
@@ -39,7 +38,7 @@ pub(super) fn judge_all(
     let kept = match outcome {
         Outcome::Instances(service) => {
             let told = service.instances.values().filter(|instance| scene.is_told(instance));
-            fates(scene, &told.collect::<Vec<_>>(), scene.instances_ttl(service))
+            fates(scene, &told.collect::<Vec<_>>(), scene.terms(service))
         }
         _ => Vec::new(),
     };
@@ -120,11 +119,11 @@ impl KeptInstance<'_> {
 pub(super) fn fates<'k>(
     scene: &Scene<'_>,
     instances: &[&'k Arc<Instance>],
-    ttl: Ttl,
+    terms: ServiceTerms,
 ) -> Vec<KeptInstance<'k>> {
     let mut events: Vec<(Arc<Instance>, InstanceFate)> = Vec::with_capacity(instances.len());
     let all = instances.iter().copied();
-    let answer = scene.answer_seen(all, ttl, usize::MAX, &mut |instance, fate| {
+    let answer = scene.answer_seen(all, terms, usize::MAX, &mut |instance, fate| {
         events.push((Arc::clone(instance), fate));
     });
     let record = |number: usize| {

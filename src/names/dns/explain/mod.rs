@@ -262,8 +262,10 @@ impl Page<'_> {
             let first = self.answer.answers.first();
             return if first.is_some_and(|offer| offer.record.data.alias().is_some()) {
                 "a name has one alias".to_owned()
-            } else {
+            } else if self.answer.weights.is_empty() {
                 format!("`a_record_limit` is {written}")
+            } else {
+                format!("{written} of them are drawn by weight (`answers`)")
             };
         }
         match self.envelope.incoming.transport {

@@ -33,7 +33,7 @@ pub(super) fn judge_all(
         Outcome::Prepared(executed) => {
             let told = executed.service.instances.values();
             let told: Vec<_> = told.filter(|instance| executed.is_told(instance)).collect();
-            instances::fates(scene, &told, scene.prepared_ttl(executed))
+            instances::fates(scene, &told, scene.prepared_terms(executed))
         }
         _ => Vec::new(),
     };

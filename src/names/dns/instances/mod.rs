@@ -43,11 +43,19 @@ pub(super) enum InstanceFate {
     Unspellable,
 }
 
+/// What the operator set for the answers about one service.
+#[derive(Clone, Copy)]
+pub(super) struct ServiceTerms {
+    pub(super) ttl: Ttl,
+    /// How many addresses are drawn by weight; 0 for all, without a draw.
+    pub(super) answers: u16,
+}
+
 impl Scene<'_> {
     /// The instances of a service that may be told; which of them are is decided for each message anew.
     pub(super) fn instances(&self, service: &ServiceEntry, rng: &fastrand::Rng) -> Answer {
         let instances = draw(service, rng).into_iter().filter(|instance| self.is_told(instance));
-        self.answer_from(instances, self.instances_ttl(service))
+        self.answer_from(instances, self.terms(service))
     }
 
     /// Whether an instance may be told to who asks for this name.
@@ -59,18 +67,18 @@ impl Scene<'_> {
         judge(instance, tag, self.config(), self.known.acl) == Verdict::Kept
     }
 
-    /// How long instances of a service may be told.
-    pub(super) fn instances_ttl(&self, service: &ServiceEntry) -> Ttl {
-        self.config().settings.service_ttl.of(service.name.folded())
+    pub(super) fn terms(&self, service: &ServiceEntry) -> ServiceTerms {
+        let (settings, name) = (&self.config().settings, service.name.folded());
+        ServiceTerms { ttl: settings.service_ttl.of(name), answers: settings.answers.of(name) }
     }
 
     /// The records of instances, until there are more than any message holds.
     pub(super) fn answer_from<'i>(
         &self,
         instances: impl Iterator<Item = &'i Arc<Instance>>,
-        ttl: Ttl,
+        terms: ServiceTerms,
     ) -> Answer {
-        self.answer_seen(instances, ttl, MESSAGE_BYTES_MAX, &mut |_, _| {})
+        self.answer_seen(instances, terms, MESSAGE_BYTES_MAX, &mut |_, _| {})
     }
 
     /// The records of instances, until they have more than `bytes_max` bytes. `saw` hears what becomes of each
@@ -78,14 +86,14 @@ impl Scene<'_> {
     pub(super) fn answer_seen<'i>(
         &self,
         instances: impl Iterator<Item = &'i Arc<Instance>>,
-        ttl: Ttl,
+        terms: ServiceTerms,
         bytes_max: usize,
         saw: &mut impl FnMut(&Arc<Instance>, InstanceFate),
     ) -> Answer {
         match self.kind() {
-            RecordType::SRV => self.locations(instances, ttl, bytes_max, saw),
+            RecordType::SRV => self.locations(instances, terms.ttl, bytes_max, saw),
             // Types that the name does not hold are asked of what it is an alias of.
-            _ => self.instance_addresses(instances, ttl, bytes_max, saw),
+            _ => self.instance_addresses(instances, terms, bytes_max, saw),
         }
     }
 
@@ -105,13 +113,14 @@ impl Scene<'_> {
     fn instance_addresses<'i>(
         &self,
         instances: impl Iterator<Item = &'i Arc<Instance>>,
-        ttl: Ttl,
+        terms: ServiceTerms,
         bytes_max: usize,
         saw: &mut impl FnMut(&Arc<Instance>, InstanceFate),
     ) -> Answer {
         let mut seen = Numbered::new();
         let mut offers = Vec::with_capacity(expected(&instances));
         let mut aliases: Vec<RData> = Vec::new();
+        let mut weights: Vec<u32> = Vec::new();
         let mut has_address = false;
         let mut bytes = 0;
         for instance in instances {
@@ -136,13 +145,17 @@ impl Scene<'_> {
                 }
                 // RFC 2181 §5: a set holds each record once.
                 if let Some(first) = seen.find(ip) {
+                    if let Some(weight) = weights.get_mut(first) {
+                        *weight = weight.saturating_add(instance.weight().into());
+                    }
                     saw(instance, InstanceFate::Duplicate(first));
                     continue;
                 }
                 saw(instance, InstanceFate::Offered(offers.len()));
                 seen.add(ip, offers.len());
                 bytes += RECORD_BYTES_MIN + if ip.is_ipv4() { 4 } else { 16 };
-                offers.push(Offer::alone(Owner::Question, ttl, Data::Address(ip)));
+                offers.push(Offer::alone(Owner::Question, terms.ttl, Data::Address(ip)));
+                weights.extend((0 < terms.answers).then(|| u32::from(instance.weight())));
             }
         }
         if !has_address {
@@ -152,11 +165,9 @@ impl Scene<'_> {
             offers.extend(aliases.into_iter().map(alias));
             return Answer { told_max: 1, ..shuffled(offers) };
         }
-        let told_max = match self.config().settings.a_record_limit {
-            0 => usize::MAX,
-            limit => usize::from(limit),
-        };
-        Answer { told_max, is_drawn: bytes_max < bytes, ..shuffled(offers) }
+        let limits = [self.config().settings.a_record_limit, terms.answers].into_iter();
+        let told_max = limits.filter(|limit| 0 < *limit).min().map_or(usize::MAX, usize::from);
+        Answer { told_max, weights, is_drawn: bytes_max < bytes, ..shuffled(offers) }
     }
 
     /// One SRV for each place (RFC 2782), with its addresses.

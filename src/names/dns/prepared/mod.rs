@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use lictor_base::model::name::{NodeName, ServiceName};
-use lictor_base::model::number::Ttl;
 use lictor_base::model::prepared_query::PreparedQuery;
 use lictor_base::model::principal::Principal;
 use lictor_state::acl::{Authorizer, TokenFault};
@@ -15,7 +14,7 @@ use lictor_state::catalog::{Instance, View};
 use crate::dns::Known;
 use crate::dns::answer::{Answer, AnswerOrder, Scene};
 use crate::dns::cache::Basis;
-use crate::dns::instances::draw;
+use crate::dns::instances::{ServiceTerms, draw};
 use crate::dns::outside::Lack;
 use crate::dns::question::Asked;
 use crate::dns::reason::{Reason, Unhealthy, Why};
@@ -175,11 +174,11 @@ impl Executed<'_> {
 impl Scene<'_> {
     /// The instances of a prepared query, the nearest first where it asks for that.
     pub(super) fn prepared(&self, executed: &Executed<'_>, rng: &mut fastrand::Rng) -> Answer {
-        let (ttl, is_for_client) = (self.prepared_ttl(executed), executed.is_for_client());
+        let (terms, is_for_client) = (self.prepared_terms(executed), executed.is_for_client());
         let is_told = |instance: &&Arc<Instance>| executed.is_told(instance);
         let Some(near) = &executed.near else {
             let told = draw(executed.service, rng).into_iter().filter(is_told);
-            return Answer { is_for_client, ..self.answer_from(told, ttl) };
+            return Answer { is_for_client, ..self.answer_from(told, terms) };
         };
         let mut told: Vec<_> = executed.service.instances.values().filter(is_told).collect();
         rng.shuffle(&mut told);
@@ -187,15 +186,14 @@ impl Scene<'_> {
         Answer {
             order: AnswerOrder::Ranked,
             is_for_client,
-            ..self.answer_from(told.into_iter(), ttl)
+            ..self.answer_from(told.into_iter(), terms)
         }
     }
 
-    /// How long the answers of a prepared query may be kept: as it says, else as its service.
-    pub(super) fn prepared_ttl(&self, executed: &Executed<'_>) -> Ttl {
-        let found = &executed.found;
-        let ttls = &self.config().settings.service_ttl;
-        found.query.ttl().unwrap_or_else(|| ttls.of(&found.filter.service))
+    /// Those of its service, with the query's own TTL if it has one.
+    pub(super) fn prepared_terms(&self, executed: &Executed<'_>) -> ServiceTerms {
+        let terms = self.terms(executed.service);
+        ServiceTerms { ttl: executed.found.query.ttl().unwrap_or(terms.ttl), ..terms }
     }
 }
 
