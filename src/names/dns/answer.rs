@@ -144,13 +144,13 @@ pub(super) fn answer(scene: &Scene<'_>, outcome: &Outcome<'_>, rng: &mut fastran
         }
         Outcome::NoName(reason) => {
             let why = Some(Why::Reason(*reason));
-            return Answer { why, ..scene.negative(ResponseCode::NXDomain) };
+            return Answer { why, ..scene.negative(ResponseCode::NXDomain, Ttl(0)) };
         }
         Outcome::NoData => Answer::positive(Vec::new()),
         Outcome::Apex(servers) => scene.apex(servers, rng),
         // No NS: a resolver that minimises names asks for them, and would take them for a delegation.
         Outcome::Network => {
-            let soa = scene.wants(RecordType::SOA).then(|| scene.soa());
+            let soa = scene.wants(RecordType::SOA).then(|| scene.soa(Ttl(0)));
             Answer::positive(soa.into_iter().collect())
         }
         Outcome::NameServers(servers) => Answer::positive(scene.server_addresses(servers, rng)),
@@ -166,7 +166,7 @@ pub(super) fn answer(scene: &Scene<'_>, outcome: &Outcome<'_>, rng: &mut fastran
         }
     };
     if answer.answers.is_empty() {
-        return scene.negative(ResponseCode::NoError);
+        return scene.negative(ResponseCode::NoError, scene.no_family_ttl(outcome));
     }
     let leads_to = scene.alias(&answer);
     Answer { leads_to, is_from_catalog: true, ..answer }
@@ -204,16 +204,34 @@ impl Scene<'_> {
         self.kind() == kind || self.kind() == RecordType::ANY
     }
 
-    /// A "no" with the SOA that says how long it may be kept.
-    fn negative(&self, rcode: ResponseCode) -> Answer {
+    /// How long "no address of this family" may be kept: as long as the addresses, unless an instance that is only
+    /// left out for now has one.
+    fn no_family_ttl(&self, outcome: &Outcome<'_>) -> Ttl {
+        let (service, terms) = match outcome {
+            _ if !matches!(self.kind(), RecordType::A | RecordType::AAAA) => return Ttl(0),
+            Outcome::Node(_) => return self.config().settings.node_ttl,
+            Outcome::Instances(service) => (*service, self.terms(service)),
+            Outcome::Prepared(executed) => (executed.service, self.prepared_terms(executed)),
+            _ => return Ttl(0),
+        };
+        let mut reaches = service.instances.values().map(|it| Reach::of_instance(it, self.side()));
+        let may_have = |reach: Reach<'_>| {
+            reach.alias().is_some() || reach.ips.iter().any(|ip| self.wants_address(ip))
+        };
+        if terms.ttl == Ttl(0) || reaches.any(may_have) { Ttl(0) } else { terms.ttl }
+    }
+
+    /// A "no" with the SOA that says how long it may be kept: for `ttl`, and for `min_ttl` at least.
+    fn negative(&self, rcode: ResponseCode, ttl: Ttl) -> Answer {
         // RFC 2308 §2.1, §2.2: both NXDOMAIN and NODATA carry the SOA.
-        let authorities = vec![self.soa()];
+        let authorities = vec![self.soa(ttl)];
         Answer { rcode, authorities, is_from_catalog: true, ..Answer::positive(Vec::new()) }
     }
 
-    fn soa(&self) -> Offer {
+    fn soa(&self, ttl: Ttl) -> Offer {
         let domain = self.domain();
         let timers = &self.config().settings.soa;
+        let ttl = ttl.max(Ttl(timers.min_ttl));
         let seconds = |seconds: u32| i32::try_from(seconds).unwrap_or(i32::MAX);
         // The low 32 bits: serials wrap by the rules of RFC 1982.
         let serial = u32::try_from(self.known.view.revision().0 & 0xFFFF_FFFF).unwrap_or_default();
@@ -224,10 +242,10 @@ impl Scene<'_> {
             seconds(timers.refresh),
             seconds(timers.retry),
             seconds(timers.expire),
-            timers.min_ttl,
+            ttl.0,
         ));
         // RFC 2308 §5: the lower of the record's own TTL and its last field; ours are the same.
-        Offer::alone(self.suffix_owner(), Ttl(timers.min_ttl), data)
+        Offer::alone(self.suffix_owner(), ttl, data)
     }
 
     fn suffix_owner(&self) -> Owner {
@@ -238,7 +256,7 @@ impl Scene<'_> {
     fn apex(&self, servers: &[&Arc<Node>], rng: &mut fastrand::Rng) -> Answer {
         let mut answer = Answer::positive(Vec::new());
         if self.wants(RecordType::SOA) {
-            answer.answers.push(self.soa());
+            answer.answers.push(self.soa(Ttl(0)));
         }
         if self.wants(RecordType::NS) {
             let (servers, glue) = self.name_servers(servers, rng);

@@ -32,6 +32,7 @@ pub(super) fn missing<'k>(
         Meaning::Network(_)
         | Meaning::Supernet
         | Meaning::Empty
+        | Meaning::Resolver
         | Meaning::Addresses(_)
         | Meaning::Reverse(_)
         | Meaning::InDatacenter { .. }

@@ -42,6 +42,7 @@ impl Witness for Names {
             | Meaning::Network(_)
             | Meaning::Supernet
             | Meaning::Empty
+            | Meaning::Resolver
             | Meaning::Node { .. }
             | Meaning::Addresses(_)
             | Meaning::Reverse(_)

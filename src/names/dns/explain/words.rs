@@ -34,6 +34,7 @@ pub(super) fn of_meaning(target: &Target<'_>) -> String {
         Meaning::NameServer => "the servers of the suffix".to_owned(),
         Meaning::Network(network) => format!("the network {network}"),
         Meaning::Supernet => "what networks are part of".to_owned(),
+        Meaning::Resolver => "a question about this resolver itself, never forwarded".to_owned(),
         Meaning::Empty => "a name that only has names below it".to_owned(),
         Meaning::Service { name, tag: None } => format!("service `{name}`"),
         Meaning::Service { name, tag: Some(tag) } => format!("service `{name}`, tag `{tag}`"),

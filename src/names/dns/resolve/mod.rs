@@ -159,6 +159,7 @@ fn resolve_in_place<'k>(
             }
             Outcome::InZone(zone, found)
         }
+        Zone::Outside if target.meaning == Meaning::Resolver => Outcome::NoData,
         Zone::Outside => resolve_outside(asked, asker, known),
         // Another datacenter knows its names, whatever is known here.
         Zone::Domain(_) if held::is_elsewhere(target, known) => {
@@ -244,7 +245,7 @@ fn resolve_meaning<'k>(
         Meaning::Apex => Outcome::Apex(servers(known)),
         Meaning::NameServer => Outcome::NameServers(servers(known)),
         Meaning::Network(_) | Meaning::Supernet => Outcome::Network,
-        Meaning::Empty => Outcome::NoData,
+        Meaning::Empty | Meaning::Resolver => Outcome::NoData,
         Meaning::Service { name, tag } => resolve_service(known, name, tag.as_deref()),
         Meaning::Node { name } => {
             match view.node(name).filter(|entry| acl.node_read(&entry.node.name)) {

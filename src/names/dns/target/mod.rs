@@ -72,6 +72,8 @@ pub(super) enum Meaning<'a> {
     },
     /// A name that cannot exist.
     Absent(Absence),
+    /// `resolver.arpa`, where clients ask which encrypted servers to use instead of this one.
+    Resolver,
     /// A name of a zone, or of somebody else.
     Elsewhere,
 }
@@ -93,6 +95,10 @@ pub(super) enum Absence {
 pub(super) fn locate<'a>(asked: &'a Asked<'_>, known: &Known<'a>) -> Target<'a> {
     let (name, config) = (&asked.name, known.config);
     let zone = Zone::of(asked, known);
+    // RFC 9462 §6.1: a recursor would name its own server, which does not know our names.
+    if matches!(zone, Zone::Outside) && name.ends_with(b"\x08resolver\x04arpa\0") {
+        return Target { zone, meaning: Meaning::Resolver, soa_labels: 2 };
+    }
     let inside = name.label_count().saturating_sub(zone.label_count());
     let mut labels = Some(Vec::with_capacity(inside));
     for label in name.labels().take(inside) {
