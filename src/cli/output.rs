@@ -88,6 +88,14 @@ impl Output {
         self.text(&layout(&plain.map_err(|error| Fault::Output(error.into()))?))
     }
 
+    /// Asks a question that only `y` or `yes` agrees to.
+    pub(super) fn is_agreed(&mut self, question: &str) -> Result<bool, Fault> {
+        self.line(question)?;
+        let mut answer = String::new();
+        std::io::stdin().read_line(&mut answer).map_err(Fault::File)?;
+        Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
+    }
+
     /// Data as it is, and a line end after it.
     pub(super) fn bytes(&mut self, bytes: &[u8]) -> Result<(), Fault> {
         let shown = self.stdout.shown(bytes);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::explanation::Enquiry;
 use lictor_base::model::gossip_key::{KeyAnswer, KeyOrder};
@@ -229,6 +230,10 @@ impl Program for ProgramHandle {
 
     fn explain<'a>(&'a self, enquiry: &'a Enquiry, viewer: &'a Authorizer) -> Explained<'a> {
         Box::pin(self.front.explain(enquiry, viewer))
+    }
+
+    fn dns_settings(&self) -> DnsSettings {
+        self.front.config.load().settings.clone()
     }
 
     fn host(&self) -> Value {

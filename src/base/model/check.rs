@@ -61,6 +61,13 @@ impl Check {
         self.id.as_str().eq_ignore_ascii_case(SERF_HEALTH)
     }
 
+    /// Whether it stands for the maintenance of its node or service.
+    #[must_use]
+    pub fn is_maintenance(&self) -> bool {
+        let id = self.id.as_str();
+        id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX)
+    }
+
     /// Whether its node was restored from a snapshot, and the agent has not joined yet.
     #[must_use]
     pub fn awaits_agent(&self) -> bool {

@@ -76,3 +76,5 @@ pub mod transport;
 pub mod repeats;
 
 pub mod explanation;
+
+pub mod drain;

@@ -23,6 +23,7 @@ const PAGES: &[(&str, &str)] = &[
     ("clients", include_str!("clients.md")),
     ("log", include_str!("log.md")),
     ("operations", include_str!("operations.md")),
+    ("deploys", include_str!("deploys.md")),
     ("monitoring", include_str!("monitoring.md")),
     ("clusters", include_str!("clusters.md")),
     ("security", include_str!("security.md")),

@@ -1,6 +1,5 @@
 //! Data dirs of stopped servers → the one that goes on alone, after a majority is gone for good.
 
-use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -41,7 +40,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     output.lines(&losses(kept, &servers)?)?;
     let place = kept.data_dir().display();
     if !flags.yes
-        && !is_agreed(&format!("Let {} go on alone with `{place}`? [y/N]", own.node), output)?
+        && !output.is_agreed(&format!("Let {} go on alone with `{place}`? [y/N]", own.node))?
     {
         return Err(Fault::Refused("Nothing was changed.".to_owned()));
     }
@@ -124,12 +123,4 @@ fn show(entry: &LostEntry) -> String {
         format!("{date} {time} UTC  ")
     };
     format!("  {} (term {})  {time}{what}", position.index, position.term)
-}
-
-/// Asks a question that only `y` or `yes` agrees to.
-fn is_agreed(question: &str, output: &mut Output) -> Result<bool, Fault> {
-    output.line(question)?;
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).map_err(Fault::File)?;
-    Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
 }

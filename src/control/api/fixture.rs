@@ -12,6 +12,7 @@ use arc_swap::ArcSwap;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, Response};
 use lictor_base::model::address::Address;
+use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::explanation::Enquiry;
 use lictor_base::model::gossip_key::{KeyAnswer, KeyOrder, KeyReport};
@@ -157,6 +158,9 @@ impl Program for Quiet {
     }
     fn explain<'a>(&'a self, enquiry: &'a Enquiry, _: &'a Authorizer) -> Explained<'a> {
         Box::pin(async move { Err(format!("{enquiry:?}")) })
+    }
+    fn dns_settings(&self) -> DnsSettings {
+        DnsSettings::default()
     }
     fn host(&self) -> serde_json::Value {
         serde_json::json!({"Host": {"hostname": "secret"}})

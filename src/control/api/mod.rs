@@ -68,6 +68,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::explanation::{Enquiry, Explanation};
 use lictor_base::model::gossip_key::{KeyAnswer, KeyOrder};
@@ -134,6 +135,8 @@ pub trait Program: Send + Sync + 'static {
     /// # Errors
     /// A text for people, where there is no such question.
     fn explain<'a>(&'a self, enquiry: &'a Enquiry, viewer: &'a Authorizer) -> Explained<'a>;
+    /// What `dns_config` says at present.
+    fn dns_settings(&self) -> DnsSettings;
     /// `/v1/agent/host`: the machine, as JSON.
     fn host(&self) -> serde_json::Value;
     /// Begins to watch the log.

@@ -41,7 +41,7 @@ pub(in crate::server) struct Front {
     /// Says what clients may see.
     pub(in crate::server) token: DnsToken,
     /// The settings; a reload swaps them.
-    pub(in crate::server::dns) config: ArcSwap<Setup>,
+    pub(in crate::server) config: ArcSwap<Setup>,
     /// Zones from files; a reload swaps them.
     zones: ArcSwap<Zones>,
     /// At a server: how long ago the catalog was last known to be current, in milliseconds.

@@ -8,6 +8,7 @@ use lictor_base::model::transport::Transport;
 
 use crate::api::Api;
 use crate::api::answer::json;
+use crate::api::endpoint::drain;
 use crate::api::fault::Fault;
 use crate::api::relay::ask_server;
 use crate::api::request::call::Call;
@@ -15,7 +16,9 @@ use crate::api::request::guard::Permission as _;
 use crate::api::router::{Routes, get};
 
 pub(in crate::api) fn routes() -> Routes {
-    Routes::default().route("/v1/dns/explain", get(explain))
+    Routes::default()
+        .route("/v1/dns/explain", get(explain))
+        .route("/v1/dns/drain", get(drain::report))
 }
 
 /// The five stations of a query for `?name=` and `?type=`, A unless stated. `?transport=` is udp or tcp, `?size=`

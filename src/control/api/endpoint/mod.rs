@@ -4,6 +4,8 @@ pub(in crate::api) mod status;
 
 pub(in crate::api) mod dns;
 
+mod drain;
+
 pub(in crate::api) mod catalog;
 
 pub(in crate::api) mod health;

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::check::{
-    Check, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX, headline, maintenance_reason,
-};
+use lictor_base::model::check::{Check, headline, maintenance_reason};
 use lictor_base::model::copies::COPY_CHECK;
 use lictor_base::model::explanation::{InstanceReport, Verdict};
 use lictor_base::model::health::Status;
@@ -239,7 +237,7 @@ pub(super) fn show_check_of(check: Option<&Arc<Check>>) -> String {
         if text.is_empty() { text } else { format!(": \"{text}\"") }
     };
     let id = check.id.as_str();
-    if id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX) {
+    if check.is_maintenance() {
         let what = if check.service.is_some() { "it" } else { "its node" };
         let reason = quote(maintenance_reason(&check.notes).unwrap_or_default());
         return format!("{what} is in maintenance{since}{reason}");

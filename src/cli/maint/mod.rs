@@ -1,5 +1,7 @@
 //! A node or one of its services leaves the answers, comes back, or is shown to be out.
 
+mod drain;
+
 use std::collections::BTreeMap;
 
 use clap::Args;
@@ -26,6 +28,8 @@ pub(super) struct Flags {
     /// The id of a service of the agent; the whole node by default
     #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
     service: String,
+    #[command(flatten)]
+    drain: drain::DrainFlags,
     /// Ignored, as by Consul: `maint -enable web` takes out the whole node.
     #[arg(hide = true)]
     others: Vec<String>,
@@ -60,6 +64,9 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
         (false, _) if !flags.reason.is_empty() => {
             return refused("Reason may only be provided with -enable");
         }
+        (false, _) if flags.drain.drain => {
+            return refused("-drain may only be provided with -enable");
+        }
         (false, false) if !flags.service.is_empty() => {
             return refused("Service requires either -enable or -disable");
         }
@@ -82,8 +89,16 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     if !flags.reason.is_empty() {
         request = request.with("reason", Some(flags.reason.clone()));
     }
+    if flags.drain.drain {
+        drain::confirm(&client, &flags.service, &flags.drain, output)?;
+    }
     client.ask(&request)?;
-    output.line(&done)
+    output.line(&done)?;
+    if flags.drain.drain {
+        drain::wait(&client, &flags.service, &flags.drain, output)
+    } else {
+        Ok(())
+    }
 }
 
 /// What is out, the node before its services; nothing where nothing is.

@@ -1,0 +1,86 @@
+//! `maint -enable -drain`: waits until no cache can hold what went into maintenance.
+
+use std::io::{self, IsTerminal as _};
+use std::thread::sleep;
+use std::time::Duration;
+
+use clap::Args;
+use lictor_base::model::drain::DrainReport;
+use lictor_base::model::time::{GoDuration, parse_duration};
+
+use crate::cli::client::{AgentClient, Request};
+use crate::cli::fault::Fault;
+use crate::cli::output::Output;
+
+#[derive(Args)]
+pub(super) struct DrainFlags {
+    /// With `-enable`: returns only when DNS caches have forgotten the instances
+    #[arg(long)]
+    pub(super) drain: bool,
+    /// How long `-drain` waits beyond the TTL, for requests that are under way
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
+    grace: Duration,
+    /// Drains the last healthy instance of a service without a question
+    #[arg(long)]
+    force: bool,
+}
+
+/// Asks before a service loses its last healthy instance. A script is refused, since nobody would answer.
+pub(super) fn confirm(
+    client: &AgentClient,
+    id: &str,
+    flags: &DrainFlags,
+    output: &mut Output,
+) -> Result<(), Fault> {
+    let names: Vec<String> =
+        ask(client, id)?.last_of.iter().map(|name| format!("`{name}`")).collect();
+    if names.is_empty() || flags.force {
+        return Ok(());
+    }
+    let text = format!("This takes the last healthy instance of {} out of DNS.", names.join(", "));
+    if io::stdin().is_terminal() && output.is_agreed(&format!("{text} Go on? [y/N]"))? {
+        return Ok(());
+    }
+    Err(Fault::Advised {
+        text: format!("{text} Nothing was changed."),
+        hint: "start another instance first, or add `-force`".to_owned(),
+    })
+}
+
+/// Waits until the catalog has the maintenance, since DNS names the instances until then, and then for the caches.
+pub(super) fn wait(
+    client: &AgentClient,
+    id: &str,
+    flags: &DrainFlags,
+    output: &mut Output,
+) -> Result<(), Fault> {
+    for _ in 0..LOOKS_MAX {
+        let report = ask(client, id)?;
+        if report.is_out {
+            let ttl = Duration::from_secs(report.ttl.into());
+            let [all, ttl] = [ttl + flags.grace, ttl].map(GoDuration);
+            output.line(&format!("Waiting {all}: the longest TTL is {ttl}"))?;
+            sleep(all.0);
+            // Somebody may have ended the maintenance meanwhile.
+            if ask(client, id)?.is_out {
+                return output.line("Drained: the process may be stopped now");
+            }
+            break;
+        }
+        sleep(LOOK_INTERVAL);
+    }
+    Err(Fault::Advised {
+        text: "Not drained: the catalog does not show the maintenance".to_owned(),
+        hint: "leave the process running; the agent's log says what became of it".to_owned(),
+    })
+}
+
+fn ask(client: &AgentClient, id: &str) -> Result<DrainReport, Fault> {
+    client.ask_json(
+        &Request::get("Error draining", "/v1/dns/drain").with("service", Some(id.to_owned())),
+    )
+}
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+
+const LOOKS_MAX: usize = 150;
