@@ -26,6 +26,7 @@ use crate::server::cluster::ServerCalls;
 use crate::server::cluster::datacenters::KnownDatacenters;
 use crate::server::cluster::members::Members;
 use crate::server::dns::DnsCatalog;
+use crate::server::recall::Recall;
 use crate::server::relay::ServerRelay;
 use crate::server::settings::{self, Identity};
 use crate::server::start::spawn_restarting;
@@ -44,6 +45,7 @@ pub(in crate::server) struct CatalogAccess {
     pub(in crate::server) primary: Option<HeldCatalog>,
     /// The tokens that this agent uses itself.
     pub(in crate::server) tokens: OwnTokens,
+    pub(in crate::server) recall: Arc<Recall>,
     /// What connections to servers are encrypted with.
     tls: Tls,
 }
@@ -106,7 +108,8 @@ impl CatalogAccess {
         let primary =
             route.and_then(|route| hold_primary(config, calls, route, Method::FollowAbroad));
         let (keeper, datacenters) = (CatalogKeeper::Consensus(raft), Some(datacenters));
-        Self { reader, propose, keeper, datacenters, primary, tokens, tls }
+        let recall = Recall::new(&reader, propose.clone(), calls);
+        Self { reader, propose, keeper, datacenters, primary, tokens, recall, tls }
     }
 
     /// What an agent that is no server holds of the catalog, and keeps in a file, if there is one; that is in a folder
@@ -148,7 +151,8 @@ impl CatalogAccess {
             _locked: locked,
         });
         let propose = Arc::new(servers);
-        Self { reader, propose, keeper, datacenters: None, primary, tokens, tls }
+        let recall = Recall::new(&reader, propose.clone(), calls);
+        Self { reader, propose, keeper, datacenters: None, primary, tokens, recall, tls }
     }
 
     /// Who knows what clients may do.

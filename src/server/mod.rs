@@ -10,6 +10,7 @@
 //! | [`mod@relay`] | has a server answer HTTP requests, for agents that are none |
 //! | [`mod@catalog_access`] | opens the catalog: that of this server, or what an agent holds of the servers' |
 //! | [`mod@telemetry`] | log, metrics, statistics, and what the host says of itself |
+//! | [`mod@recall`] | remembers what happened, and gathers what the servers remember |
 //! | [`mod@cluster`] | this server among others: pool, calls, which servers form the cluster |
 //! | [`mod@tokens`] | knows what the token of a client may do |
 //! | [`mod@leading`] | the leader's own work: expired sessions, failed members |
@@ -45,6 +46,8 @@ mod open_files;
 mod sockets;
 
 mod telemetry;
+
+mod recall;
 
 mod leading;
 

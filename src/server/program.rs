@@ -8,14 +8,15 @@ use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::explanation::Enquiry;
 use lictor_base::model::gossip_key::{KeyAnswer, KeyOrder};
+use lictor_base::model::history::Chronicle;
 use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 use lictor_control::agent::Agent;
 use lictor_control::api::relay::{Datacenters, Relay};
 use lictor_control::api::{
-    Explained, KeyAnswers, LogLines, MetricsSnapshot, MetricsSpan, Program, ProgramAnswer, Rules,
-    Services,
+    Explained, Gathered, KeyAnswers, LogLines, MetricsSnapshot, MetricsSpan, Program,
+    ProgramAnswer, Rules, Services,
 };
 use lictor_intake::{LogLevel, Seed};
 use lictor_state::acl::{Authorizer, Tokens};
@@ -30,6 +31,7 @@ use crate::server::clock;
 use crate::server::cluster::datacenters::KnownDatacenters;
 use crate::server::cluster::members::Members;
 use crate::server::dns::front::Front;
+use crate::server::recall::Recall;
 use crate::server::settings::ServerIdentity;
 use crate::server::telemetry::metrics::Metrics;
 use crate::server::telemetry::monitor::Monitors;
@@ -64,6 +66,7 @@ pub(in crate::server) struct ProgramHandle {
     pub(in crate::server) reader: Reader,
     pub(in crate::server) propose: Arc<dyn Propose>,
     pub(in crate::server) agent: Agent,
+    pub(in crate::server) recall: Arc<Recall>,
     pub(in crate::server) tokens: Arc<dyn Tokens>,
     /// Clients that watch the log over HTTP.
     pub(in crate::server) monitors: Monitors,
@@ -234,6 +237,10 @@ impl Program for ProgramHandle {
 
     fn dns_settings(&self) -> DnsSettings {
         self.front.config.load().settings.clone()
+    }
+
+    fn history(&self) -> Gathered<'_, Chronicle> {
+        Box::pin(self.recall.history(&self.own.node, &self.agent.history))
     }
 
     fn host(&self) -> Value {

@@ -151,6 +151,7 @@ fn program(
         reader: catalog.reader.clone(),
         propose: Arc::clone(&catalog.propose),
         agent: agent.clone(),
+        recall: Arc::clone(&catalog.recall),
         monitors: log.monitors.clone(),
         tokens,
         front: Arc::clone(&dns.front),
@@ -167,6 +168,11 @@ fn spawn_maintenance(program: &ProgramHandle, tls: &Tls, stop: &CancellationToke
     });
     program.members.spawn_event_delivery(&program.agent, stop, &mut tasks);
     spawn_restarting("metrics", stop, &mut tasks, move |stop| metrics.clone().keep_intervals(stop));
+    let (recall, node, members) =
+        (Arc::clone(&program.recall), program.own.node.clone(), program.members.clone());
+    spawn_restarting("history of members", stop, &mut tasks, move |stop| {
+        Arc::clone(&recall).watch_members(node.clone(), members.clone(), stop)
+    });
     spawn_restarting("memory", stop, &mut tasks, memory::give_back);
     spawn_restarting("certificates", stop, &mut tasks, move |stop| {
         certificates::watch(tls.clone(), stop)

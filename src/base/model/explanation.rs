@@ -123,6 +123,9 @@ pub struct InstanceReport {
     pub port: u16,
     /// The worst word of its checks.
     pub status: Status,
+    /// The id of the check that makes it critical.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<String>,
     /// Whether it is told.
     pub verdict: Verdict,
     /// The rule that decided, with the values that it decided by.

@@ -78,3 +78,5 @@ pub mod repeats;
 pub mod explanation;
 
 pub mod drain;
+
+pub mod history;

@@ -2,7 +2,10 @@
 //!
 //! Asks only what Consul answers too, and any server, so that it works while there is no leader.
 
+use std::time::Duration;
+
 use clap::Args;
+use lictor_base::model::time::parse_duration;
 use serde::de::DeserializeOwned;
 
 use crate::cli::arguments::none_of;
@@ -17,12 +20,17 @@ mod report;
 
 mod show;
 
+mod history;
+
 /// `lictor status`
 #[derive(Args)]
 pub(super) struct Flags {
     /// Shows every service and every instance that fails, however many there are
     #[arg(long)]
     all: bool,
+    /// Shows what happened in the last so much time, as in `8h`, instead of how things are
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    since: Option<Duration>,
     /// `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
     format: Layout,
@@ -38,6 +46,9 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     none_of(&flags.others)?;
     // Without a leader only stale answers come, and then this command is needed most.
     let client = AgentClient::open(&ClientFlags { stale: true, ..flags.client.clone() }, output)?;
+    if let Some(span) = flags.since {
+        return history::run(&client, span, flags, output);
+    }
     let report = Report::of(client.block_on(gather(&client))?);
     client.note_filtered(output);
     match flags.format {

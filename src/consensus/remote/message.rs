@@ -42,7 +42,8 @@ pub(super) struct FollowAnswer {
     pub(super) age: Option<Duration>,
 }
 
-pub(super) fn encode<T: Serialize>(message: &T) -> Bytes {
+/// The body of a call, or of its answer.
+pub fn encode<T: Serialize>(message: &T) -> Bytes {
     match rmp_serde::to_vec_named(message) {
         Ok(bytes) => Bytes::from(bytes),
         // Messages hold only text, numbers and lists, and a Vec takes every write.
@@ -52,7 +53,7 @@ pub(super) fn encode<T: Serialize>(message: &T) -> Bytes {
 
 /// # Errors
 /// A refusal, where the bytes are no such message.
-pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CallFault> {
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CallFault> {
     rmp_serde::from_slice(bytes).map_err(|fault| CallFault::Refused(fault.to_string()))
 }
 

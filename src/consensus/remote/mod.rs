@@ -33,6 +33,7 @@ mod order;
 pub use self::excerpts::Excerpts;
 pub use self::follow::{Audience, answer_follower};
 pub use self::held::{FollowFault, Followed, HeldCatalog, HeldOptions};
+pub use self::message::{decode, encode};
 pub use self::order::{OrderMessage, RemoteServers, answer_order, read_order};
 pub use self::resolve::{ResolveRequest, Visit};
 pub use self::route::ServerRoute;

@@ -7,6 +7,7 @@ use arc_swap::ArcSwap;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::health::Status;
+use lictor_base::model::history::History;
 use lictor_base::model::limits::AGENT_CALLS_MAX;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::{CheckId, ServiceId};
@@ -38,6 +39,8 @@ pub struct Agent {
     progress: watch::Receiver<Progress>,
     /// To the task that tells the catalog; taken by whoever leaves.
     leave: Arc<Mutex<Option<LeaveSender>>>,
+    /// The last changes of what its checks say.
+    pub history: History,
     /// User events that came.
     events: Arc<Events>,
     /// Jobs that some of them announced.
@@ -115,6 +118,7 @@ impl Agent {
             clock,
             tasks.clone(),
         )?;
+        let history = task.history.clone();
         let mut synchroniser = Synchroniser {
             options,
             local: Arc::clone(&local),
@@ -140,7 +144,7 @@ impl Agent {
         });
         tasks.close();
         let leave = Arc::new(Mutex::new(Some(leave)));
-        Ok(Self { calls, local, stated, progress, leave, events, remote_jobs, tasks })
+        Ok(Self { calls, local, stated, progress, leave, history, events, remote_jobs, tasks })
     }
 
     /// All that is stated now.

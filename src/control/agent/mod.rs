@@ -41,6 +41,8 @@ mod events;
 
 mod change_log;
 
+mod history;
+
 mod remote_job;
 
 mod reap;

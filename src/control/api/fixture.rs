@@ -16,6 +16,7 @@ use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::explanation::Enquiry;
 use lictor_base::model::gossip_key::{KeyAnswer, KeyOrder, KeyReport};
+use lictor_base::model::history::{Chronicle, HistoryEntry};
 use lictor_base::model::limits::SESSION_TTL_MIN;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
@@ -38,8 +39,8 @@ use crate::agent::{Agent, AgentOptions, ChecksRunning, FileDefinitions, ScriptPo
 use crate::api::relay::Relay;
 use crate::api::router::{Respond as _, Router};
 use crate::api::{
-    ApiOptions, Caller, Explained, KeyAnswers, LogLines, Metric, MetricsSnapshot, MetricsSpan,
-    Program, ProgramAnswer, Rules, Sample, Services, router,
+    ApiOptions, Caller, Explained, Gathered, KeyAnswers, LogLines, Metric, MetricsSnapshot,
+    MetricsSpan, Program, ProgramAnswer, Rules, Sample, Services, router,
 };
 
 /// A leader of its own: applies and publishes, one command after the other.
@@ -161,6 +162,11 @@ impl Program for Quiet {
     }
     fn dns_settings(&self) -> DnsSettings {
         DnsSettings::default()
+    }
+    fn history(&self) -> Gathered<'_, Chronicle> {
+        let entries =
+            [HistoryEntry::of_node(&NodeName::new("secret-db1").unwrap(), "failed")].into();
+        Box::pin(async { (Chronicle { since: Now(0), entries }, Vec::new()) })
     }
     fn host(&self) -> serde_json::Value {
         serde_json::json!({"Host": {"hostname": "secret"}})

@@ -72,6 +72,7 @@ use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::explanation::{Enquiry, Explanation};
 use lictor_base::model::gossip_key::{KeyAnswer, KeyOrder};
+use lictor_base::model::history::Chronicle;
 use lictor_base::model::member::Member;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::Now;
@@ -106,6 +107,9 @@ pub type KeyAnswers<'a> = Pin<Box<dyn Future<Output = Vec<KeyAnswer>> + Send + '
 pub type Explained<'a> =
     Pin<Box<dyn Future<Output = Result<Option<Explanation>, String>> + Send + 'a>>;
 
+/// What this agent and the servers remember, and the servers that did not answer.
+pub type Gathered<'a, T> = Pin<Box<dyn Future<Output = (T, Vec<NodeName>)> + Send + 'a>>;
+
 /// What the API asks of the running program.
 pub trait Program: Send + Sync + 'static {
     /// Reads the configuration again.
@@ -137,6 +141,8 @@ pub trait Program: Send + Sync + 'static {
     fn explain<'a>(&'a self, enquiry: &'a Enquiry, viewer: &'a Authorizer) -> Explained<'a>;
     /// What `dns_config` says at present.
     fn dns_settings(&self) -> DnsSettings;
+    /// The last changes of checks, services, nodes and members.
+    fn history(&self) -> Gathered<'_, Chronicle>;
     /// `/v1/agent/host`: the machine, as JSON.
     fn host(&self) -> serde_json::Value;
     /// Begins to watch the log.

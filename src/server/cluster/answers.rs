@@ -16,6 +16,7 @@ use crate::server::catalog_access::CatalogAccess;
 use crate::server::cluster::datacenters::KnownDatacenters;
 use crate::server::dns::Dns;
 use crate::server::dns::front::Front;
+use crate::server::recall::Recall;
 
 /// What answers the calls of other agents.
 pub(super) struct Answers {
@@ -23,6 +24,7 @@ pub(super) struct Answers {
     reader: Reader,
     datacenters: Option<KnownDatacenters>,
     front: Arc<Front>,
+    recall: Arc<Recall>,
     stop: CancellationToken,
 }
 
@@ -38,6 +40,7 @@ impl Answers {
             reader: catalog.reader.clone(),
             datacenters: catalog.datacenters.clone(),
             front: Arc::clone(&dns.front),
+            recall: Arc::clone(&catalog.recall),
             stop: stop.clone(),
         }
     }
@@ -94,6 +97,7 @@ impl CallHandler for Answers {
                 })
             }
             Method::Resolve => Box::pin(async move { self.front.answer_agent(&body).await }),
+            Method::Recall => Box::pin(async move { self.recall.answer(&body) }),
             _ => self.raft.answer(method, body),
         }
     }

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use imbl::OrdSet;
+use lictor_base::model::history::HistoryEntry;
 use lictor_base::model::limits::COORDINATE_SEGMENTS_MAX;
 use lictor_base::model::name::{CheckId, Key, KeyPrefix, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Revision;
@@ -225,6 +226,8 @@ pub struct Changes {
     pub is_everything: bool,
     /// Sessions that ended while they held locks, for the log.
     pub ended: Vec<EndedSession>,
+    /// What came, went or changed its health, for the history.
+    pub history: Vec<HistoryEntry>,
 }
 
 /// A session that ended while it held locks.
@@ -263,5 +266,6 @@ impl Changes {
         self.topics.extend(later.topics);
         self.is_everything |= later.is_everything;
         self.ended.extend(later.ended);
+        self.history.extend(later.history);
     }
 }

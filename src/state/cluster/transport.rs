@@ -84,6 +84,8 @@ pub enum Method {
     FollowPrimary = 16,
     /// From another datacenter: say when one of your tokens is other than what I know of it.
     FollowAbroad = 17,
+    /// From any agent: say what you remember outside of the catalog.
+    Recall = 18,
 }
 
 /// A connection of its own for what must not wait behind something else.
@@ -124,7 +126,7 @@ pub enum CallFault {
 
 impl Method {
     /// All methods, in the order of their numbers.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::PreVote,
         Self::Vote,
         Self::Heartbeat,
@@ -142,6 +144,7 @@ impl Method {
         Self::Resolve,
         Self::FollowPrimary,
         Self::FollowAbroad,
+        Self::Recall,
     ];
 
     /// The method with this number; a newer agent may send one that this version does not know.
@@ -155,7 +158,12 @@ impl Method {
     pub fn is_for_agents(self) -> bool {
         matches!(
             self,
-            Self::Order | Self::Follow | Self::Resolve | Self::FollowPrimary | Self::FollowAbroad
+            Self::Order
+                | Self::Follow
+                | Self::Resolve
+                | Self::FollowPrimary
+                | Self::FollowAbroad
+                | Self::Recall
         )
     }
 
@@ -177,7 +185,8 @@ impl Method {
             | Self::Follow
             | Self::Resolve
             | Self::FollowPrimary
-            | Self::FollowAbroad => Lane::Requests,
+            | Self::FollowAbroad
+            | Self::Recall => Lane::Requests,
         }
     }
 }
@@ -189,6 +198,6 @@ mod tests {
     #[test]
     fn every_method_is_known_by_its_number() {
         assert!(Method::ALL.into_iter().all(|method| Method::of(method as u8) == Some(method)));
-        assert_eq!((Method::of(0), Method::of(18)), (None, None));
+        assert_eq!((Method::of(0), Method::of(19)), (None, None));
     }
 }

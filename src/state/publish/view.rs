@@ -6,6 +6,7 @@ use crate::catalog::View;
 use crate::catalog::reply::{Changes, EndedSession, Topic};
 use crate::publish::wait::{Waiter, Waiters};
 use arc_swap::{ArcSwap, Guard};
+use lictor_base::model::history::History;
 use lictor_base::model::limits::ENDED_SESSIONS_KEPT_MAX;
 use lictor_base::model::lock::lock;
 
@@ -16,6 +17,7 @@ pub fn publisher() -> (Publisher, Reader) {
         current: ArcSwap::from_pointee(View::unready()),
         waiters: Waiters::default(),
         ended: Mutex::default(),
+        history: History::default(),
     });
     (Publisher { shared: Arc::clone(&shared) }, Reader { shared })
 }
@@ -26,6 +28,7 @@ struct Publication {
     waiters: Waiters,
     /// Sessions that ended while they held locks, until the log reports them.
     ended: Mutex<Vec<EndedSession>>,
+    history: History,
 }
 
 /// Publishes Views. There is one, and the part that applies commands owns it.
@@ -47,6 +50,7 @@ impl Publisher {
             let room = ENDED_SESSIONS_KEPT_MAX.saturating_sub(ended.len());
             ended.extend(changes.ended.iter().take(room).cloned());
         }
+        self.shared.history.extend(changes.history.iter().cloned());
         if changes.is_everything { self.replace(view) } else { self.publish(view, &changes.topics) }
     }
 
@@ -86,6 +90,12 @@ impl Reader {
     #[must_use = "no later call returns them again"]
     pub fn take_ended(&self) -> Vec<EndedSession> {
         std::mem::take(&mut *lock(&self.shared.ended))
+    }
+
+    /// The last changes of nodes, services and checks, where the whole catalog is published.
+    #[must_use]
+    pub fn history(&self) -> &History {
+        &self.shared.history
     }
 
     /// How many blocking queries wait.

@@ -25,3 +25,6 @@ pub const ENDED_SESSIONS_KEPT_MAX: usize = 1_024;
 
 /// Locks of a session that ended that are named in its line.
 pub const LOCKS_NAMED_MAX: usize = 8;
+
+/// Changes that an agent remembers of its checks, of its members, and as a server of the catalog: so many of each.
+pub const HISTORY_ENTRIES_MAX: usize = 1_000;

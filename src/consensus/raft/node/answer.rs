@@ -73,6 +73,7 @@ impl CallHandler for RaftNode {
                 | Method::Follow
                 | Method::Resolve
                 | Method::FollowPrimary
+                | Method::Recall
                 | Method::FollowAbroad => {
                     Err(refuse("the consensus does not answer agents that are no servers"))
                 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::Status;
+use lictor_base::model::history::History;
 use lictor_base::model::limits::{CHECK_OUTPUT_KEPT_BYTES_MAX, PROBES_RUNNING_MAX};
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_base::model::time::Now;
@@ -82,6 +83,7 @@ pub(in crate::agent) struct Task {
     index: alias::AliasIndex,
     /// What was told of all that in the log.
     log: ChangeLog,
+    pub(in crate::agent) history: History,
     keep: Keep,
     /// When the states have to be written, if they changed.
     states_due: Option<Now>,
@@ -134,6 +136,7 @@ impl Task {
             stated,
             index: alias::AliasIndex::default(),
             log: ChangeLog::default(),
+            history: History::default(),
             keep,
             states_due: None,
             states_write: None,

@@ -9,12 +9,12 @@ use lictor_base::model::name::CheckId;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::reply::Topic;
 
-use crate::agent::alias;
 use crate::agent::clock::Clock;
 use crate::agent::keep::KeptState;
 use crate::agent::local::{self, WordChange};
 use crate::agent::sync::task::Generation;
 use crate::agent::task::{FinishedRun, STATES_DELAY, Task};
+use crate::agent::{alias, history};
 
 /// Who needs a new LocalView.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,10 +151,12 @@ impl Task {
     }
 
     pub(super) fn publish(&self, audience: PublishTo) -> Option<Generation> {
-        self.published.store(Arc::new(self.local.clone()));
+        let before = self.published.swap(Arc::new(self.local.clone()));
         match audience {
             PublishTo::Readers => None,
             PublishTo::Catalog => {
+                let (node, now) = (&self.options.node, Clock::wall());
+                self.history.extend(history::changes(node, &before, &self.local, now));
                 let next = Generation(self.stated.borrow().0.saturating_add(1));
                 self.stated.send_replace(next);
                 Some(next)

@@ -1,9 +1,11 @@
 //! `/v1/dns/explain`: why DNS answers a question as it does. Consul has no such endpoint.
 
+use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
 
 use axum::response::Response;
-use lictor_base::model::explanation::Enquiry;
+use lictor_base::model::explanation::{Enquiry, Explanation, Verdict};
 use lictor_base::model::transport::Transport;
 
 use crate::api::Api;
@@ -31,7 +33,38 @@ async fn explain(api: Api, call: Call) -> Result<Response, Fault> {
     let explanation = api.services.program.explain(&enquiry, &call.acl).await;
     match (explanation.map_err(Fault::Invalid)?, &api.services.relay) {
         (None, Some(servers)) => ask_server(&api, &call, servers).await,
-        (explanation, _) => json(call.pretty, &explanation),
+        (mut explanation, _) => {
+            if let Some(explanation) = &mut explanation {
+                count_failures(&api, explanation).await;
+            }
+            json(call.pretty, &explanation)
+        }
+    }
+}
+
+/// Says of each critical instance how often its check has failed, if this is not the first time.
+async fn count_failures(api: &Api, explanation: &mut Explanation) {
+    let instances = explanation.names.iter_mut().flat_map(|name| &mut name.instances);
+    let critical: Vec<_> = instances.filter(|it| it.verdict == Verdict::Critical).collect();
+    if critical.is_empty() {
+        return;
+    }
+    let program = &api.services.program;
+    let ((chronicle, _), now) = (program.history().await, program.now());
+    let mut counts: HashMap<_, usize> = HashMap::new();
+    for entry in
+        chronicle.entries.into_iter().filter(|it| it.is_failure() && now.since(it.time) < DAY)
+    {
+        *counts.entry((entry.node.to_string(), Some(entry.id))).or_default() += 1;
+    }
+    for instance in critical {
+        let count = counts.get(&(instance.node.clone(), instance.check.clone())).unwrap_or(&0);
+        let times = match count.checked_sub(2).map(|at| ORDINALS.get(at)) {
+            None => continue,
+            Some(Some(word)) => format!("the {word} time"),
+            Some(None) => format!("{count} times"),
+        };
+        instance.reason = format!("{}, {times} in 24 hours", instance.reason);
     }
 }
 
@@ -62,3 +95,7 @@ fn enquiry(call: &Call) -> Result<Enquiry, Fault> {
         client,
     })
 }
+
+const ORDINALS: [&str; 5] = ["second", "third", "fourth", "fifth", "sixth"];
+
+const DAY: Duration = Duration::from_secs(86_400);

@@ -85,6 +85,10 @@ pub(super) fn judge_by(
             address: instance.address().to_string(),
             port: instance.service.port,
             status: instance.status(),
+            check: instance
+                .deciding_check()
+                .filter(|_| verdict == Verdict::Critical)
+                .map(|check| check.id.to_string()),
             verdict,
             reason,
         };

@@ -61,6 +61,9 @@ pub fn apply(
     catalog.tables.clock = now;
     session::forget_lock_delays(catalog, &mut changes);
     let reply = command.decide(catalog, revision, &mut changes);
+    for entry in &mut changes.history {
+        (entry.revision, entry.time) = (revision, now);
+    }
     // A backup that was restored may be ahead of the log; whoever counts goes on from there.
     catalog.tables.applied = catalog.tables.applied.max(revision);
     changes.rows.insert(RowKey::Tables);

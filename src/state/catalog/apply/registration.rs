@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use lictor_base::model::check::{Check, CheckedService, SERF_HEALTH};
 use lictor_base::model::health::Status;
+use lictor_base::model::history::HistoryEntry;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Revision;
@@ -147,6 +148,8 @@ fn put_node(
             return;
         }
         after.modify_revision = revision;
+    } else {
+        changes.history.push(HistoryEntry::of_node(name, "registered"));
     }
     catalog.put_node(&Arc::new(after), revision);
     catalog.tables.nodes = revision;
@@ -180,6 +183,8 @@ fn put_service(
     }
     let id = after.id.clone();
     let name_before = before_name(catalog, node, &id);
+    let state = if name_before.is_some() { "changed" } else { "registered" };
+    changes.history.push(HistoryEntry::of_service(node, &after, state));
     catalog.put_service(node, &Arc::new(after), revision);
     catalog.tables.services = revision;
     // Under its new name, it may leave nobody under the old one.
@@ -250,6 +255,8 @@ fn put_check(
         after.modify_revision = before.modify_revision;
         if after.status == before.status {
             after.status_since = before.status_since;
+        } else {
+            changes.history.push(HistoryEntry::of_check(&after));
         }
         // A node without an agent is looked after by programs like consul-esm, which wait for their own reports.
         if after == *before && serf_health(entry).is_some() {
@@ -257,6 +264,8 @@ fn put_check(
         }
         after.modify_revision = revision;
         note_checked(catalog, node, &before, changes);
+    } else if after.is_maintenance() {
+        changes.history.push(HistoryEntry::of_maintenance(&after, "in maintenance"));
     }
     store_check(catalog, revision, &Arc::new(after), changes);
 }
@@ -294,6 +303,7 @@ pub(super) fn remove_node(
     }
     coordinates::forget(catalog, revision, node, changes);
     catalog.remove_bare_node(node);
+    changes.history.push(HistoryEntry::of_node(node, "deregistered"));
     catalog.tables.nodes = revision;
     catalog.tables.node_extinction = revision;
     changes.topics.insert(Topic::Nodes);
@@ -313,6 +323,7 @@ pub(super) fn remove_service(
         remove_check(catalog, revision, node, &check.id, changes);
     }
     catalog.remove_service(node, id, revision);
+    changes.history.push(HistoryEntry::of_service(node, service, "deregistered"));
     catalog.tables.services = revision;
     if !catalog.services.contains_key(&service.name) {
         catalog.tables.service_extinction = revision;
@@ -336,6 +347,9 @@ pub(super) fn remove_check(
         return;
     };
     catalog.remove_check(node, id, revision);
+    if check.is_maintenance() {
+        changes.history.push(HistoryEntry::of_maintenance(&check, "back from maintenance"));
+    }
     catalog.tables.checks = revision;
     changes.rows.insert(RowKey::Check(node.clone(), id.clone()));
     changes.topics.insert(Topic::Checks);

@@ -8,6 +8,8 @@ pub(in crate::api) mod health;
 
 pub(in crate::api) mod monitor;
 
+mod history;
+
 use axum::response::Response;
 use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::name::NodeName;
@@ -33,6 +35,7 @@ pub(in crate::api) fn routes() -> Routes {
         .route("/v1/agent/reload", put(reload))
         .route("/v1/agent/leave", put(leave))
         .route("/v1/agent/host", get(host))
+        .route("/v1/agent/history", get(history::history))
         .route("/v1/agent/version", get(version))
         .route("/v1/agent/monitor", get(monitor::monitor))
         .route("/v1/agent/join/", put(join))

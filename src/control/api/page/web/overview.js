@@ -10,6 +10,8 @@ import { command, count, facts, link, main, p, prose, table, time, title } from 
 export function overview() {
   command('status');
   const self = isAbroad ? {} : tryToAsk('agent/self');
+  const past = h('div', {});
+  if (!isAbroad) tryToAsk('agent/history').then(({ value }) => show(past, history(value?.Summary ?? [])));
   watch('internal/ui/overview', {}, async (found, trust) => {
     if (!found) return show(main, p('The servers run an older version, which has no overview.'));
     const { value: cluster, why } = await tryToAsk('operator/autopilot/state');
@@ -30,8 +32,15 @@ export function overview() {
         Servers: cluster ? h('a', { href: href('cluster') }, tolerance(cluster)) : ['Not known. ', why],
         Warnings: warnings.map(warning => h('div', {}, prose(warning))),
       }),
+      past,
     );
   });
+}
+
+/** The checks that flap; the command has all else. */
+function history(lines) {
+  const flapping = lines.filter(line => line.Flaps).map(line => h('p', {}, time(line.Last), ': ', prose(line.Text)));
+  return flapping.length > 0 && [h('h2', {}, 'Flapping in the last 24 hours'), flapping];
 }
 
 /** "All is well" is said only of what is known. */

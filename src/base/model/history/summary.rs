@@ -1,0 +1,111 @@
+//! Changes → one line for each check, node and service, however often it changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::health::Status;
+use crate::model::history::{HistoryEntry, HistoryKind, flaps};
+use crate::model::name::ServiceName;
+use crate::model::service::CONSUL_SERVICE;
+use crate::model::time::Now;
+
+/// What happened to one thing.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct HistoryLine {
+    /// The moments of its first and last change, by RFC 3339.
+    pub first: String,
+    pub last: String,
+    pub kind: HistoryKind,
+    pub flaps: bool,
+    /// A sentence for people.
+    pub text: String,
+}
+
+/// Sums up changes that are in the order of time. The lines are in the order of their first changes.
+#[must_use]
+pub fn sum_up(entries: &[HistoryEntry]) -> Vec<HistoryLine> {
+    let mut groups: BTreeMap<_, Vec<&HistoryEntry>> = BTreeMap::new();
+    let mut registered = BTreeSet::new();
+    for entry in entries {
+        let service = entry.service.as_ref().map_or("", ServiceName::folded);
+        let key = match entry.kind {
+            HistoryKind::Leader => (entry.kind, "", ""),
+            // The line of the server says it.
+            HistoryKind::Service if service == CONSUL_SERVICE => continue,
+            HistoryKind::Service => (entry.kind, "", service),
+            HistoryKind::Check | HistoryKind::Node => {
+                (entry.kind, entry.node.folded(), entry.id.as_str())
+            }
+        };
+        if entry.state == "registered" {
+            registered.insert((&entry.node, service));
+        }
+        // A new check is critical until it has run.
+        let is_new = registered.contains(&(&entry.node, service)) && !groups.contains_key(&key);
+        if !(is_new && entry.state == Status::Passing.as_str()) {
+            groups.entry(key).or_default().push(entry);
+        }
+    }
+    let mut groups: Vec<_> = groups.into_values().collect();
+    groups.sort_by_key(|group| group.first().map(|entry| entry.time));
+    groups.iter().filter_map(|group| line(group)).collect()
+}
+
+fn line(group: &[&HistoryEntry]) -> Option<HistoryLine> {
+    let (first, last) = (group.first()?, group.last()?);
+    let failures: Vec<Now> = group.iter().filter(|it| it.is_failure()).map(|it| it.time).collect();
+    let (node, kind, flaps) = (&first.node, first.kind, flaps(&failures));
+    let states = sequence(group.iter().map(|entry| entry.state.as_str()));
+    let text = match kind {
+        HistoryKind::Leader => {
+            format!("leader: {}", sequence(group.iter().map(|entry| entry.node.as_str())))
+        }
+        HistoryKind::Node => format!("node {node}: {states}"),
+        HistoryKind::Service => {
+            let (name, nodes): (_, BTreeSet<_>) =
+                (first.service.as_ref()?, group.iter().map(|it| &it.node).collect());
+            match nodes.len() {
+                1 => format!("service `{name}` on {node}: {states}"),
+                count => format!("service `{name}` on {count} nodes: {states}"),
+            }
+        }
+        HistoryKind::Check => {
+            let bad = group
+                .iter()
+                .rfind(|it| it.state != Status::Passing.as_str() && !it.output.is_empty());
+            let output = bad.map(|entry| format!(" ({})", entry.output)).unwrap_or_default();
+            let (id, count, now) = (&first.id, failures.len(), &last.state);
+            if flaps {
+                format!("check `{id}` on {node} flaps: critical {count} times, now {now}{output}")
+            } else {
+                format!("check `{id}` on {node}: {states}{output}")
+            }
+        }
+    };
+    Some(HistoryLine {
+        first: first.time.to_string(),
+        last: last.time.to_string(),
+        kind,
+        flaps,
+        text,
+    })
+}
+
+/// A few words in their order; of more, how often each came, and the last one.
+fn sequence<'a>(words: impl Iterator<Item = &'a str>) -> String {
+    let words: Vec<&str> = words.collect();
+    let mut changes = words.clone();
+    changes.dedup();
+    if changes.len() <= WORDS_LISTED_MAX {
+        return changes.join(", ");
+    }
+    let counted =
+        words.iter().collect::<BTreeSet<_>>().into_iter().map(|word| {
+            format!("{} × {word}", words.iter().filter(|other| *other == word).count())
+        });
+    format!("{}; last {}", counted.collect::<Vec<_>>().join(", "), words.last().unwrap_or(&""))
+}
+
+const WORDS_LISTED_MAX: usize = 6;

@@ -1,0 +1,92 @@
+//! What an agent remembers outside of the catalog, and what the servers do. It is in memory only, and each server saw
+//! other things or started at another time, so that all of them are asked.
+
+mod history;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use lictor_base::model::history::History;
+use lictor_base::model::name::NodeName;
+use lictor_base::model::time::Now;
+use lictor_consensus::remote::{decode, encode};
+use lictor_state::cluster::{Call, CallFault, Method, Propose, Transport};
+use lictor_state::publish::Reader;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::server::clock;
+use crate::server::cluster::ServerCalls;
+
+pub(in crate::server) struct Recall {
+    begun: Now,
+    /// Changes of members and of the leader; apart from the catalog's, so that no flapping check pushes them out.
+    members: History,
+    reader: Reader,
+    propose: Arc<dyn Propose>,
+    transport: Arc<dyn Transport>,
+}
+
+/// The body of [`Method::Recall`].
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum RecallRequest {
+    /// Like the catalog itself, it is open to every agent; that agent asks for the token of its client.
+    History,
+}
+
+impl Recall {
+    pub(in crate::server) fn new(
+        reader: &Reader,
+        propose: Arc<dyn Propose>,
+        calls: &ServerCalls,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            begun: clock::now(),
+            members: History::default(),
+            reader: reader.clone(),
+            propose,
+            transport: Arc::clone(&calls.transport),
+        })
+    }
+
+    /// Answers the call of another agent.
+    pub(in crate::server) fn answer(&self, body: &[u8]) -> Result<Bytes, CallFault> {
+        match decode(body)? {
+            RecallRequest::History => Ok(encode(&self.own_history())),
+        }
+    }
+
+    /// Asks all servers but this agent at once. Returns their answers, and the names of those that gave none.
+    async fn ask_servers<T: DeserializeOwned>(
+        &self,
+        own: &NodeName,
+        request: &RecallRequest,
+    ) -> (Vec<T>, Vec<NodeName>) {
+        let mut servers = self.propose.cluster().peers;
+        servers.retain(|server| server.node != *own);
+        let results =
+            join_all(servers.iter().map(|server| self.ask(server.address, request))).await;
+        let silent = servers.into_iter().zip(&results).filter(|(_, result)| result.is_err());
+        let silent = silent.map(|(server, _)| server.node).collect();
+        (results.into_iter().flatten().collect(), silent)
+    }
+
+    async fn ask<T: DeserializeOwned>(
+        &self,
+        server: SocketAddr,
+        request: &RecallRequest,
+    ) -> Result<T, CallFault> {
+        let (method, body) = (Method::Recall, encode(request));
+        let call = Call { method, body, timeout: ANSWER_TIMEOUT, connect_timeout: CONNECT_TIMEOUT };
+        decode(&self.transport.call(server, call).await?)
+    }
+}
+
+/// People ask most when a server is down, and should not wait long for it.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
