@@ -91,6 +91,7 @@ pub(in crate::server) fn agent_options(
         check_output_bytes_max: config.check_output_max_size,
         discard_check_output: config.settings.discard_check_output,
         check_update_interval: config.settings.check_update_interval,
+        flap_hold: config.settings.check_flap_hold,
         checks_running,
         runs_remote_jobs: !config.settings.disable_remote_exec,
         seed,

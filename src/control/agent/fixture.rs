@@ -297,6 +297,7 @@ impl Bench {
             docker_host: String::new(),
             check_output_bytes_max: 4096,
             discard_check_output: setup.discard_check_output,
+            flap_hold: Duration::ZERO,
             checks_running: ChecksRunning::MOST,
             check_update_interval: Duration::from_secs(
                 setup.check_update_interval_s.unwrap_or(300),

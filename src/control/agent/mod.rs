@@ -33,6 +33,8 @@ mod schedule;
 
 mod threshold;
 
+mod damping;
+
 mod alias;
 
 mod maintenance;
@@ -118,6 +120,8 @@ pub struct AgentOptions {
     /// How long a change of output alone may wait before the catalog is told (`check_update_interval`);
     /// zero for not at all.
     pub check_update_interval: Duration,
+    /// How long a flapping check must pass before that counts (`check_flap_hold`).
+    pub flap_hold: Duration,
     /// Whether this agent runs the jobs of `exec` (`disable_remote_exec = false`).
     pub runs_remote_jobs: bool,
     /// Spreads first runs and synchronisation; the same seed gives the same spread.

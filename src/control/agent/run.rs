@@ -13,6 +13,7 @@ use lictor_base::model::name::CheckId;
 use lictor_base::model::time::Now;
 use tokio_util::sync::CancellationToken;
 
+use crate::agent::damping::Damping;
 use crate::agent::schedule::{CheckSchedule, DueRun, Lane};
 use crate::agent::threshold::Threshold;
 use crate::agent::{ChecksRunning, LocalCheck, LocalView};
@@ -37,6 +38,7 @@ struct CheckRun {
     definition: Arc<CheckDefinition>,
     /// Counts runs in a row.
     threshold: Threshold,
+    damping: Damping,
     /// When a TTL check expires, unless somebody speaks.
     deadline: Option<Now>,
     /// Since when it is critical.
@@ -93,6 +95,7 @@ impl Runs {
             definition: Arc::clone(&check.definition),
             threshold: Threshold::new(&check.definition),
             deadline: deadline(&check.definition, now),
+            damping: Damping::default(),
             critical_since: None,
             has_failed: false,
             cancel: None,
@@ -195,6 +198,23 @@ impl Runs {
         if let Some(run) = self.checks.get_mut(id) {
             run.note_status(status, now);
         }
+    }
+
+    /// Notes a result; whether the check flaps, and stays critical although the result is good.
+    pub(in crate::agent) fn is_held(
+        &mut self,
+        id: &CheckId,
+        status: Status,
+        hold: Duration,
+        now: Now,
+    ) -> bool {
+        let Some(run) = self.checks.get_mut(id) else { return false };
+        let is_held = run.damping.holds(status, hold, now);
+        if is_held {
+            // The service works: `deregister_critical_service_after` counts from here.
+            run.critical_since = Some(now);
+        }
+        is_held
     }
 
     /// Notes that a check fails; whether it does so for the first time since it was stated.

@@ -307,6 +307,7 @@ fn agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
         docker_host: String::new(),
         check_output_bytes_max: 4096,
         discard_check_output: false,
+        flap_hold: Duration::ZERO,
         checks_running: ChecksRunning::MOST,
         check_update_interval: Duration::from_secs(300),
         runs_remote_jobs: false,

@@ -248,6 +248,8 @@ settings! {
         "enable_script_checks": Bool, "`false`", Restart => enable_script_checks: bool, "EnableRemoteScriptChecks";
         /// longest time until the catalog gets new output of a check whose status stays
         "check_update_interval": Duration, "`5m`", Restart => check_update_interval: Duration, "CheckUpdateInterval";
+        /// time that a [flapping check](checks.md#checks-that-flap) must pass before it counts as passing
+        "check_flap_hold": Duration, "`0s`", Restart => check_flap_hold: Duration, "CheckFlapHold";
         /// output kept of a check, in bytes
         "check_output_max_size": Integer, "4096", Restart;
         /// keep no output of checks

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lictor_base::model::health::Status;
 use lictor_base::model::name::CheckId;
-use lictor_base::model::time::Now;
+use lictor_base::model::time::{GoDuration, Now};
 use lictor_state::catalog::reply::Topic;
 
 use crate::agent::clock::Clock;
@@ -52,6 +52,12 @@ impl Task {
     }
 
     fn set_word(&mut self, id: &CheckId, status: Status, output: String) -> WordChange {
+        let hold = GoDuration(self.options.flap_hold);
+        let (status, output) = if self.runs.is_held(id, status, hold.0, self.clock.now()) {
+            (Status::Critical, format!("Flapping: critical until it has passed for {hold}"))
+        } else {
+            (status, output)
+        };
         let output = if self.options.discard_check_output { String::new() } else { output };
         let change = local::set_word(&mut self.local, id, status, output);
         if change == WordChange::Status {
