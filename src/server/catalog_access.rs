@@ -168,12 +168,11 @@ impl CatalogAccess {
             CatalogKeeper::Consensus(_) => None,
             CatalogKeeper::Servers(remote) => Some(remote.held.clone()),
         };
-        let (reader, own) = (self.reader.clone(), self.tokens.clone());
-        let here = KnownTokens::new(config, node, reader, held, own.clone());
+        let here = KnownTokens::new(config, node, self.reader.clone(), held, self);
         match &self.primary {
             None => Arc::new(here),
             Some(held) => {
-                let there = KnownTokens::new(config, node, held.reader(), Some(held.clone()), own);
+                let there = KnownTokens::new(config, node, held.reader(), Some(held.clone()), self);
                 let there = there.allowing_no_strangers();
                 Arc::new(TwoDatacenters::new(here, there))
             }

@@ -11,6 +11,7 @@ use lictor_base::model::gossip_key::{KeyAnswer, KeyOrder};
 use lictor_base::model::history::Chronicle;
 use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
+use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_control::agent::Agent;
 use lictor_control::api::relay::{Datacenters, Relay};
@@ -19,7 +20,7 @@ use lictor_control::api::{
     ProgramAnswer, Rules, Services,
 };
 use lictor_intake::{LogLevel, Seed};
-use lictor_state::acl::{Authorizer, Tokens};
+use lictor_state::acl::{Authorizer, MissingRule, Tokens};
 use lictor_state::cluster::Propose;
 use lictor_state::publish::Reader;
 use serde_json::Value;
@@ -241,6 +242,10 @@ impl Program for ProgramHandle {
 
     fn history(&self) -> Gathered<'_, Chronicle> {
         Box::pin(self.recall.history(&self.own.node, &self.agent.history))
+    }
+
+    fn missing_rules(&self, client: Principal) -> Gathered<'_, Vec<MissingRule>> {
+        Box::pin(self.recall.missing_rules(&self.own.node, client))
     }
 
     fn host(&self) -> Value {

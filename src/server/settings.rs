@@ -217,6 +217,7 @@ pub(in crate::server) fn api_options(config: &Config, identity: &Identity) -> Ap
         tells_coordinate: !config.settings.disable_coordinates,
         domain: config.domain.clone(),
         page: config.page.clone(),
+        logs_missing_rules: config.settings.log_missing_rules,
         answers_prometheus: config.prometheus_retention_time != Some(Duration::ZERO),
     }
 }

@@ -201,6 +201,12 @@ pub(in crate::server) fn spawn_catalog_tasks(
         };
         spawn_restarting("coordinates", stop, tasks, move |stop| place.clone().tell(stop));
     }
+    if config.settings.log_missing_rules {
+        let recall = Arc::clone(&catalog.recall);
+        spawn_restarting("missing rules", stop, tasks, move |stop| {
+            Arc::clone(&recall).watch_missing(stop)
+        });
+    }
     let Some(raft) = keeper.raft() else { return };
     let (front, asked) = (Arc::clone(front), Arc::clone(&propose));
     spawn_restarting("age of the catalog", stop, tasks, move |stop| {

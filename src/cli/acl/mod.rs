@@ -4,6 +4,8 @@ mod auth_method;
 
 mod binding_rule;
 
+mod missing;
+
 mod policy;
 
 mod role;
@@ -40,6 +42,9 @@ pub(super) enum Verb {
     /// Creates the first token that may do everything
     #[command(after_help = "lictor acl bootstrap\nlictor acl bootstrap -explain")]
     Bootstrap(BootstrapFlags),
+    /// Lists the rules that tokens need before the default can be `deny`
+    #[command(after_help = "lictor acl missing\nlictor acl missing -id anonymous > anonymous.hcl")]
+    Missing(missing::Flags),
     /// Creates, shows, changes and deletes policies
     #[command(subcommand)]
     Policy(policy::Verb),
@@ -184,6 +189,7 @@ pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
         Verb::AuthMethod(verb) => auth_method::run(verb, output),
         Verb::BindingRule(verb) => binding_rule::run(verb, output),
         Verb::Bootstrap(flags) => bootstrap(flags, output),
+        Verb::Missing(flags) => missing::run(flags, output),
         Verb::Policy(verb) => policy::run(verb, output),
         Verb::Role(verb) => role::run(verb, output),
         Verb::SetAgentToken(flags) => set_agent_token(flags, output),

@@ -223,4 +223,4 @@ fn find(client: &AgentClient, id: Option<&String>) -> Result<String, Fault> {
 }
 
 /// The token of clients that show none. Consul's guides call it `anonymous`.
-const ANONYMOUS_ACCESSOR: &str = "00000000-0000-0000-0000-000000000002";
+pub(super) const ANONYMOUS_ACCESSOR: &str = "00000000-0000-0000-0000-000000000002";

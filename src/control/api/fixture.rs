@@ -25,7 +25,7 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_intake::LogLevel;
-use lictor_state::acl::{AclsDisabled, Authorizer, Tokens};
+use lictor_state::acl::{AclsDisabled, Authorizer, MissingRule, Tokens};
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::command::RegisteredMachine;
 use lictor_state::catalog::{Catalog, Command, Reply, View};
@@ -168,6 +168,9 @@ impl Program for Quiet {
             [HistoryEntry::of_node(&NodeName::new("secret-db1").unwrap(), "failed")].into();
         Box::pin(async { (Chronicle { since: Now(0), entries }, Vec::new()) })
     }
+    fn missing_rules(&self, _: Principal) -> Gathered<'_, Vec<MissingRule>> {
+        Box::pin(async { Default::default() })
+    }
     fn host(&self) -> serde_json::Value {
         serde_json::json!({"Host": {"hostname": "secret"}})
     }
@@ -253,6 +256,7 @@ fn server_of(
         primary_datacenter: None,
         discovery_stale_max: None,
         tells_coordinate: true,
+        logs_missing_rules: false,
         answers_prometheus: true,
     };
     decide(&mut options);

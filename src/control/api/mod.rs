@@ -75,9 +75,10 @@ use lictor_base::model::gossip_key::{KeyAnswer, KeyOrder};
 use lictor_base::model::history::Chronicle;
 use lictor_base::model::member::Member;
 use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_intake::{LogLevel, PageSettings};
-use lictor_state::acl::{Authorizer, Tokens};
+use lictor_state::acl::{Authorizer, MissingRule, Tokens};
 use lictor_state::catalog::Command;
 use lictor_state::cluster::Propose;
 use lictor_state::publish::Reader;
@@ -143,6 +144,8 @@ pub trait Program: Send + Sync + 'static {
     fn dns_settings(&self) -> DnsSettings;
     /// The last changes of checks, services, nodes and members.
     fn history(&self) -> Gathered<'_, Chronicle>;
+    /// The rules that tokens have missed; other servers check the rights of the client too.
+    fn missing_rules(&self, client: Principal) -> Gathered<'_, Vec<MissingRule>>;
     /// `/v1/agent/host`: the machine, as JSON.
     fn host(&self) -> serde_json::Value;
     /// Begins to watch the log.
@@ -239,6 +242,8 @@ pub struct ApiOptions {
     pub tells_coordinate: bool,
     /// Whether Prometheus is told what was counted.
     pub answers_prometheus: bool,
+    /// Whether rules that tokens miss are noted here (`acl.log_missing_rules`).
+    pub logs_missing_rules: bool,
     /// What the DNS names of services end in.
     pub domain: String,
     pub page: PageSettings,

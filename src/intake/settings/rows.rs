@@ -350,6 +350,8 @@ settings! {
         "acl.enabled": Bool, "`false`", Restart;
         /// what holds where no rule applies: `allow` or `deny`
         "acl.default_policy": Text, "`allow`", Restart;
+        /// log and count the [rules that `deny` would take](security.md#from-allow-to-deny)
+        "acl.log_missing_rules": Bool, "`false`", Restart => log_missing_rules: bool, "ACLLogMissingRules";
         /// what a token may do while no server can be asked: `allow`, `deny`, or what it was allowed last
         "acl.down_policy": Text, "`extend-cache`", Restart;
         /// how long what is known of tokens counts without a server, with `down_policy = "deny"`

@@ -97,7 +97,9 @@ impl CallHandler for Answers {
                 })
             }
             Method::Resolve => Box::pin(async move { self.front.answer_agent(&body).await }),
-            Method::Recall => Box::pin(async move { self.recall.answer(&body) }),
+            Method::Recall => {
+                Box::pin(async move { self.recall.answer(self.front.token.tokens(), &body).await })
+            }
             _ => self.raft.answer(method, body),
         }
     }

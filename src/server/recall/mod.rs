@@ -3,6 +3,8 @@
 
 mod history;
 
+mod missing_rules;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,8 +13,10 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use lictor_base::model::history::History;
 use lictor_base::model::name::NodeName;
+use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_consensus::remote::{decode, encode};
+use lictor_state::acl::{MissingRule, MissingRules, Tokens};
 use lictor_state::cluster::{Call, CallFault, Method, Propose, Transport};
 use lictor_state::publish::Reader;
 use serde::de::DeserializeOwned;
@@ -25,6 +29,10 @@ pub(in crate::server) struct Recall {
     begun: Now,
     /// Changes of members and of the leader; apart from the catalog's, so that no flapping check pushes them out.
     members: History,
+    /// The rules that were missed in this agent's own decisions.
+    pub(in crate::server) missing: MissingRules,
+    /// At a server: those that client agents have reported.
+    reported: MissingRules,
     reader: Reader,
     propose: Arc<dyn Propose>,
     transport: Arc<dyn Transport>,
@@ -36,6 +44,10 @@ pub(in crate::server) struct Recall {
 enum RecallRequest {
     /// Like the catalog itself, it is open to every agent; that agent asks for the token of its client.
     History,
+    /// The missing rules, for a client that may read ACLs.
+    MissingRules(Principal),
+    /// Rules that were missed at a client agent, with the counts since its last report.
+    Report(Vec<MissingRule>),
 }
 
 impl Recall {
@@ -47,6 +59,8 @@ impl Recall {
         Arc::new(Self {
             begun: clock::now(),
             members: History::default(),
+            missing: MissingRules::default(),
+            reported: MissingRules::default(),
             reader: reader.clone(),
             propose,
             transport: Arc::clone(&calls.transport),
@@ -54,9 +68,20 @@ impl Recall {
     }
 
     /// Answers the call of another agent.
-    pub(in crate::server) fn answer(&self, body: &[u8]) -> Result<Bytes, CallFault> {
+    pub(in crate::server) async fn answer(
+        &self,
+        tokens: &dyn Tokens,
+        body: &[u8],
+    ) -> Result<Bytes, CallFault> {
         match decode(body)? {
             RecallRequest::History => Ok(encode(&self.own_history())),
+            RecallRequest::MissingRules(principal) => {
+                Ok(encode(&self.show_missing(tokens, &principal).await?))
+            }
+            RecallRequest::Report(rules) => {
+                self.take_report(rules);
+                Ok(encode(&()))
+            }
         }
     }
 

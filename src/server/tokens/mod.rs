@@ -30,6 +30,7 @@ use lictor_state::acl::{
 use lictor_state::catalog::{ExcerptKey, View};
 use lictor_state::publish::Reader;
 
+use crate::server::catalog_access::CatalogAccess;
 use crate::server::clock;
 pub(in crate::server) use crate::server::tokens::own::OwnTokens;
 pub(in crate::server) use crate::server::tokens::two_datacenters::TwoDatacenters;
@@ -65,12 +66,13 @@ impl KnownTokens {
         node: &NodeName,
         reader: Reader,
         held: Option<HeldCatalog>,
-        own: OwnTokens,
+        catalog: &CatalogAccess,
     ) -> Self {
         let rules = RuleSettings {
             datacenter: config.datacenter.clone(),
             default: config.acl.default,
             lists_by_rule: config.acl.lists_keys_by_rule,
+            missing: config.settings.log_missing_rules.then(|| catalog.recall.missing.clone()),
         };
         let recovery = RuleSet::new(DefaultPolicy::Deny)
             .exact(Named::Agent, node.folded(), Access::Write)
@@ -80,7 +82,7 @@ impl KnownTokens {
             held,
             config: config.acl.clone(),
             rules,
-            own,
+            own: catalog.tokens.clone(),
             data_dir: config.data_dir.clone(),
             recovery: Authorizer::by(recovery),
             known: Mutex::default(),

@@ -8,7 +8,7 @@ use lictor_base::model::uuid_text::UuidText;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::stored::AclPolicy;
-use crate::acl::{Access, AclRule, Authorizer, DefaultPolicy, RuleSet, RuleSubject};
+use crate::acl::{Access, AclRule, Authorizer, DefaultPolicy, MissingRules, RuleSet, RuleSubject};
 
 /// What a token grants, with its policies, roles and identities looked up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +37,8 @@ pub struct RuleSettings {
     pub default: DefaultPolicy,
     /// Whether listing keys is a right of its own (`enable_key_list_policy`).
     pub lists_by_rule: bool,
+    /// Where decisions by a default of `allow` are noted (`log_missing_rules`).
+    pub missing: Option<MissingRules>,
 }
 
 impl RuleSettings {
@@ -90,6 +92,10 @@ impl Grants {
         let applying =
             self.policies.iter().filter(|policy| policy.applies_in(&settings.datacenter));
         let rules = applying.flat_map(|policy| &policy.rules).chain(&self.rules);
-        rules.fold(settings.no_rules(), RuleSet::with)
+        let rules = rules.fold(settings.no_rules(), RuleSet::with);
+        match &settings.missing {
+            Some(missing) => rules.noting_in(missing, self.accessor.clone()),
+            None => rules,
+        }
     }
 }

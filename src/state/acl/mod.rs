@@ -26,12 +26,15 @@ mod templates;
 
 mod grants;
 
+mod missing;
+
 use std::sync::{Arc, LazyLock};
 
 use lictor_base::model::name::{NodeName, ServiceName};
 
 pub use self::bind_name::BindName;
 pub use self::grants::{Grants, RuleSettings};
+pub use self::missing::{MissingRule, MissingRules};
 pub use self::rule_set::{Access, AclRule, DefaultPolicy, Named, RuleSet, RuleSubject, Whole};
 pub use self::templates::PolicyTemplate;
 pub use self::tokens::{AclsDisabled, ElsewhereChanged, LookUp, OwnToken, TokenFault, Tokens};
@@ -255,13 +258,20 @@ impl Authorizer {
     /// Whether a name may be seen or changed, in the words of rules.
     #[must_use]
     pub fn allows(&self, kind: Named, name: &str, wanted: Access) -> bool {
-        self.named(kind, &rule_set::fold(kind, name), wanted)
+        self.would_allow(&RuleSubject::Exact(kind, name.to_owned()), wanted)
     }
 
     /// Whether what the cluster has one of may be seen or changed.
     #[must_use]
     pub fn allows_whole(&self, kind: Whole, wanted: Access) -> bool {
-        self.whole(kind, wanted)
+        self.would_allow(&RuleSubject::Whole(kind), wanted)
+    }
+
+    fn would_allow(&self, subject: &RuleSubject, wanted: Access) -> bool {
+        match &self.0 {
+            AuthorizerKind::AllowAll => true,
+            AuthorizerKind::By(policy) => policy.would_allow(subject, wanted),
+        }
     }
 
     fn named(&self, kind: Named, name: &[u8], wanted: Access) -> bool {

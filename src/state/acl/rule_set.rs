@@ -3,8 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
+use lictor_base::model::uuid_text::UuidText;
 use serde::{Deserialize, Serialize};
 
+use crate::acl::missing::{MissingRule, MissingRules};
 use crate::acl::rules::{Rules, stronger};
 
 /// How much a rule grants; each step includes those before it.
@@ -27,7 +29,7 @@ pub enum DefaultPolicy {
 }
 
 /// What rules are about that have names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Named {
     Agent,
@@ -42,7 +44,7 @@ pub enum Named {
 }
 
 /// What rules are about that the cluster has one of.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Whole {
     /// Tokens, policies and roles; who writes them manages everything.
@@ -97,7 +99,7 @@ impl FromStr for Whole {
 }
 
 /// What a rule is about.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RuleSubject {
     Exact(Named, String),
@@ -115,7 +117,9 @@ impl RuleSubject {
             (Self::Exact(kind, own), Self::Exact(asked, name)) if kind == asked => {
                 (fold(*kind, own) == fold(*kind, name)).then_some(usize::MAX)
             }
-            (Self::Prefix(kind, own), Self::Exact(asked, name)) if kind == asked => {
+            (Self::Prefix(kind, own), Self::Exact(asked, name) | Self::Prefix(asked, name))
+                if kind == asked =>
+            {
                 fold(*kind, name).starts_with(&fold(*kind, own)).then_some(own.len())
             }
             _ => None,
@@ -140,7 +144,7 @@ impl fmt::Display for AclRule {
 }
 
 /// A rule of a policy.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AclRule {
     /// What it is about.
     pub subject: RuleSubject,
@@ -170,6 +174,8 @@ pub struct RuleSet {
     keyring: Option<Access>,
     /// The rule about the cluster.
     operator: Option<Access>,
+    /// Where decisions by the default are noted, and for which token.
+    missing: Option<(MissingRules, UuidText)>,
 }
 
 impl RuleSet {
@@ -189,6 +195,7 @@ impl RuleSet {
             acl: None,
             keyring: None,
             operator: None,
+            missing: None,
         }
     }
 
@@ -235,6 +242,12 @@ impl RuleSet {
         self
     }
 
+    /// Has each decision that rests on a default of `allow` noted as a rule that this token misses.
+    #[must_use]
+    pub fn noting_in(self, missing: &MissingRules, accessor: UuidText) -> Self {
+        Self { missing: Some((missing.clone(), accessor)), ..self }
+    }
+
     /// Whether the keys below a prefix may be listed; who reads them one by one decides about each.
     pub(in crate::acl) fn allows_list(&self, prefix: &[u8]) -> bool {
         !self.lists_by_rule || self.allows(Named::Key, prefix, Access::List)
@@ -242,30 +255,62 @@ impl RuleSet {
 
     /// Whether a name may be seen or changed. Names of nodes and services come folded.
     pub(in crate::acl) fn allows(&self, kind: Named, name: &[u8], wanted: Access) -> bool {
-        self.grants(self.rules(kind).of(name), wanted)
+        let subject = || Some(RuleSubject::Exact(kind, String::from_utf8_lossy(name).into()));
+        self.grants(self.rules(kind).of(name), wanted, subject)
     }
 
     /// Whether all names below a prefix may be, those that rules are about included.
     pub(in crate::acl) fn allows_below(&self, kind: Named, prefix: &[u8], wanted: Access) -> bool {
-        let rules = self.rules(kind);
-        self.grants(rules.of_longest_prefix(prefix), wanted)
-            && rules.below(prefix).all(|access| wanted <= access)
+        let (rules, subject) = (self.rules(kind), || {
+            Some(RuleSubject::Prefix(kind, String::from_utf8_lossy(prefix).into()))
+        });
+        rules.below(prefix).all(|access| wanted <= access)
+            && self.grants(rules.of_longest_prefix(prefix), wanted, subject)
     }
 
     /// Whether what the cluster has one of may be.
     pub(in crate::acl) fn allows_whole(&self, kind: Whole, wanted: Access) -> bool {
+        self.grants(self.rule_of(kind), wanted, || Some(RuleSubject::Whole(kind)))
+    }
+
+    /// The same decisions for a client that only asks what it may do, and so misses no rule.
+    pub(in crate::acl) fn would_allow(&self, subject: &RuleSubject, wanted: Access) -> bool {
+        let rule = match subject {
+            RuleSubject::Exact(kind, name) | RuleSubject::Prefix(kind, name) => {
+                self.rules(*kind).of(&fold(*kind, name))
+            }
+            RuleSubject::Whole(kind) => self.rule_of(*kind),
+        };
+        self.grants(rule, wanted, || None)
+    }
+
+    fn rule_of(&self, kind: Whole) -> Option<Access> {
         match kind {
             // Management is never a default: it would make every token a master key.
-            Whole::Acl => self.acl.is_some_and(|access| wanted <= access),
-            Whole::Keyring => self.grants(self.keyring, wanted),
-            Whole::Operator => self.grants(self.operator, wanted),
+            Whole::Acl => self.acl.or(Some(Access::Deny)),
+            Whole::Keyring => self.keyring,
+            Whole::Operator => self.operator,
         }
     }
 
-    fn grants(&self, rule: Option<Access>, wanted: Access) -> bool {
-        match rule {
-            Some(access) => wanted <= access,
-            None => self.default == DefaultPolicy::Allow,
+    fn grants(
+        &self,
+        rule: Option<Access>,
+        wanted: Access,
+        missed: impl FnOnce() -> Option<RuleSubject>,
+    ) -> bool {
+        match (rule, self.default) {
+            (Some(access), _) => wanted <= access,
+            (None, DefaultPolicy::Deny) => false,
+            (None, DefaultPolicy::Allow) => {
+                if let Some((missing, accessor)) = &self.missing
+                    && let Some(subject) = missed()
+                {
+                    let rule = AclRule { subject, access: wanted };
+                    missing.add(MissingRule { accessor: accessor.clone(), rule, count: 1 });
+                }
+                true
+            }
         }
     }
 

@@ -16,3 +16,9 @@ pub const TOKEN_TTL_MIN: Duration = Duration::from_secs(60);
 
 /// The longest time for which a token may be made that is not to last for ever; Consul's.
 pub const TOKEN_TTL_MAX: Duration = Duration::from_secs(24 * 3_600);
+
+/// Missing rules that an agent remembers.
+pub const MISSING_RULES_MAX: usize = 2_000;
+
+/// Missing rules of one token that name one thing each; further names are noted as prefixes.
+pub const MISSING_NAMES_MAX: usize = 100;

@@ -104,6 +104,7 @@ fn stores() -> Vec<(&'static str, String)> {
 fn tokens() -> Vec<(&'static str, String)> {
     vec![
         ("life of a token that has an end", time(max::TOKEN_TTL_MAX)),
+        ("missing rules that are remembered", number(max::MISSING_RULES_MAX)),
         ("life of a token, at least", time(max::TOKEN_TTL_MIN)),
         ("what somebody logs in with, such as a JWT", bytes(max::BEARER_BYTES_MAX)),
         ("remarks of a login (`Meta`)", bytes(max::LOGIN_META_BYTES_MAX)),
@@ -228,6 +229,7 @@ fn agent() -> Vec<(&'static str, String)> {
             "`deregister_critical_service_after`, at least",
             milliseconds(max::DEREGISTER_AFTER_MIN_MS),
         ),
+        ("changes that are remembered", number(max::HISTORY_ENTRIES_MAX)),
         ("lines that wait to be written", number(max::LOG_LINES_QUEUED_MAX)),
         ("lines in a row about one check or service", number(wide(max::REPEATS_TOLD_MAX.into()))),
         ("time until further changes are summed up", time(max::REPEATS_SUMMED_WITHIN)),

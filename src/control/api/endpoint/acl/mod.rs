@@ -13,6 +13,8 @@ mod links;
 
 mod login;
 
+mod missing;
+
 mod policy;
 
 mod role;
@@ -74,6 +76,7 @@ pub(in crate::api) fn routes() -> Routes {
         .route("/v1/acl/login", post(login::log_in))
         .route("/v1/acl/logout", post(login::log_out))
         .route("/v1/acl/explain", get(explain))
+        .route("/v1/acl/missing", get(missing::list))
         .route("/v1/acl/replication", get(replication))
         .route("/v1/acl/rules/translate", post(translate))
         .route("/v1/acl/rules/translate/", get(legacy::translate))

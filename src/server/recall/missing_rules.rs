@@ -1,0 +1,90 @@
+//! Rules that tokens miss → the log, a counter, and one list for the datacenter.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lictor_base::model::name::NodeName;
+use lictor_base::model::principal::Principal;
+use lictor_state::acl::{MissingRule, MissingRules, RuleSubject, Tokens, Whole};
+use lictor_state::cluster::CallFault;
+use tokio_util::sync::CancellationToken;
+
+use crate::server::recall::{Recall, RecallRequest};
+
+impl Recall {
+    /// Logs and counts what is missed here. A client agent also reports it to a server, since DNS and the agent's own
+    /// endpoints are judged without one. Each report has all rules, for a server that has restarted.
+    pub(in crate::server) async fn watch_missing(self: Arc<Self>, stop: CancellationToken) {
+        let mut seen = BTreeMap::new();
+        while stop.run_until_cancelled(tokio::time::sleep(REPORT_INTERVAL)).await.is_some() {
+            let mut rules = self.missing.list();
+            for MissingRule { accessor, rule, count } in &mut rules {
+                let before =
+                    seen.insert((accessor.clone(), rule.subject.clone()), (rule.access, *count));
+                if before.is_none_or(|(access, _)| access != rule.access) {
+                    tracing::warn!(%accessor, %rule, "A token lacks a rule, and `deny` would refuse it");
+                }
+                *count -= before.map_or(0, |(_, count)| count);
+                metrics::counter!("lictor.acl.missing_rules").increment(*count);
+            }
+            if !rules.is_empty() && !self.reader.load().is_whole() {
+                stop.run_until_cancelled(self.report(rules)).await;
+            }
+        }
+    }
+
+    async fn report(&self, rules: Vec<MissingRule>) {
+        let report = RecallRequest::Report(rules);
+        for server in self.propose.cluster().peers {
+            if self.ask::<()>(server.address, &report).await.is_ok() {
+                return;
+            }
+        }
+    }
+
+    pub(super) fn take_report(&self, rules: Vec<MissingRule>) {
+        // No default allows management, so that no agent may suggest it to an operator.
+        for missed in
+            rules.into_iter().filter(|it| it.rule.subject != RuleSubject::Whole(Whole::Acl))
+        {
+            self.reported.add(missed);
+        }
+    }
+
+    /// What this server knows, for the client of another one.
+    pub(super) async fn show_missing(
+        &self,
+        tokens: &dyn Tokens,
+        principal: &Principal,
+    ) -> Result<Vec<MissingRule>, CallFault> {
+        // A caller cannot claim to be this agent.
+        let client = Principal::client(principal.secret());
+        if let Some(looked_up) = tokens.look_up(&client) {
+            // The authorizer says what came of it.
+            let _ = looked_up.await;
+        }
+        let may_read = tokens.authorizer(&client).is_ok_and(|acl| acl.acl_read());
+        may_read
+            .then(|| self.own_missing())
+            .ok_or_else(|| CallFault::Refused("Permission denied".to_owned()))
+    }
+
+    /// What all servers know, and those that did not say.
+    pub(in crate::server) async fn missing_rules(
+        &self,
+        own: &NodeName,
+        client: Principal,
+    ) -> (Vec<MissingRule>, Vec<NodeName>) {
+        let (lists, silent) = self.ask_servers(own, &RecallRequest::MissingRules(client)).await;
+        let all = MissingRules::default();
+        lists.into_iter().chain([self.own_missing()]).flatten().for_each(|missed| all.add(missed));
+        (all.list(), silent)
+    }
+
+    fn own_missing(&self) -> Vec<MissingRule> {
+        [self.missing.list(), self.reported.list()].concat()
+    }
+}
+
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
