@@ -17,6 +17,7 @@ use lictor_base::model::metric_names::MetricNames;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::node::Meta;
 use lictor_base::model::tls_config::TlsConfig;
+use lictor_base::model::watch::WatchDefinition;
 
 use crate::acl::AclConfig;
 use crate::encryption::GossipEncryption;
@@ -118,6 +119,7 @@ pub struct Config {
     pub services: Vec<ServiceDefinition>,
     /// Checks of the files that stand alone, with ids unique among all checks.
     pub checks: Vec<CheckDefinition>,
+    pub watches: Vec<WatchDefinition>,
 }
 
 /// `addresses`: empty means `client_addrs`.
@@ -232,6 +234,7 @@ impl Config {
             metric_names: MetricNames::default(),
             services: Vec::new(),
             checks: Vec::new(),
+            watches: Vec::new(),
         }
     }
 

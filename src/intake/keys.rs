@@ -10,7 +10,7 @@ use crate::schema::{Effect, KnownKey, Naming, Table, Type};
 use crate::settings::ROWS;
 use crate::stanza_keys::{
     ACL, ADDRESSES, ADVERTISE_ADDRS, CACHE, DNS_CONFIG, GOSSIP, HTTP_CONFIG, LIMITS, PERFORMANCE,
-    PORTS, RAFT_LOGSTORE, RPC, TELEMETRY, TLS, UI_CONFIG, WATCH,
+    PORTS, RAFT_LOGSTORE, RPC, TELEMETRY, TLS, UI_CONFIG,
 };
 
 /// A key that does what it says.
@@ -114,7 +114,6 @@ static OTHER_KEYS: Table = Table {
         works("limits", Type::Object(&LIMITS)),
         // Definitions and checks.
         idle("enable_agent_tls_for_checks", Type::Bool),
-        idle("watches", Type::Objects(&WATCH)),
         // Security.
         idle("server_name", Type::Text),
         idle("tls_prefer_server_cipher_suites", Type::Bool),

@@ -56,6 +56,8 @@ mod mesh;
 
 mod service;
 
+mod watch;
+
 mod body;
 
 mod config;

@@ -262,7 +262,7 @@ fn is_definition(key: &str) -> bool {
 }
 
 /// A misfit in our words.
-fn fault_of(misfit: &Misfit) -> Fault {
+pub(crate) fn fault_of(misfit: &Misfit) -> Fault {
     let path: String = misfit.path.join(".").chars().take(KEY_SHOWN_CHARS_MAX).collect();
     match &misfit.flaw {
         SchemaFlaw::UnknownKey { nearest, is_object } => {

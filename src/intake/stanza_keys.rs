@@ -147,32 +147,6 @@ static TLS_OF_INTERFACE: Table = Table {
     ],
 };
 
-pub(crate) static WATCH: Table = Table {
-    naming: Naming::AnyCase,
-    keys: &[
-        works("type", Type::Text),
-        works("key", Type::Text),
-        works("prefix", Type::Text),
-        works("service", Type::Text),
-        works("tag", Type::Any),
-        works("passingonly", Type::Bool),
-        works("state", Type::Text),
-        works("name", Type::Text),
-        works("datacenter", Type::Text),
-        works("token", Type::Text),
-        works("stale", Type::Bool),
-        works("handler", Type::Text),
-        works("args", Type::Texts),
-        works("handler_type", Type::Text),
-        works("http_handler_config", Type::Any),
-        works("filter", Type::Text),
-        works("namespace", Type::Text),
-        works("partition", Type::Text),
-        works("service_id", Type::Text),
-        works("proxy_service_id", Type::Text),
-    ],
-};
-
 pub(crate) static ACL: Table = Table {
     naming: Naming::AnyCase,
     keys: &[

@@ -11,6 +11,7 @@
 //! | [`mod@catalog_access`] | opens the catalog: that of this server, or what an agent holds of the servers' |
 //! | [`mod@telemetry`] | log, metrics, statistics, and what the host says of itself |
 //! | [`mod@recall`] | remembers what happened, and gathers what the servers remember |
+//! | [`mod@watches`] | runs the watches of the configuration |
 //! | [`mod@cluster`] | this server among others: pool, calls, which servers form the cluster |
 //! | [`mod@tokens`] | knows what the token of a client may do |
 //! | [`mod@leading`] | the leader's own work: expired sessions, failed members |
@@ -48,6 +49,8 @@ mod sockets;
 mod telemetry;
 
 mod recall;
+
+mod watches;
 
 mod leading;
 

@@ -41,6 +41,7 @@ use crate::server::takeover::Takeover;
 use crate::server::telemetry::catalog_log::CatalogLog;
 use crate::server::telemetry::log::{self, LogHandle};
 use crate::server::telemetry::metrics::Metrics;
+use crate::server::watches::Watches;
 use crate::server::{ServerFault, certificates, debug_config, identity, memory};
 
 /// Starts an agent and says that it is ready.
@@ -105,11 +106,12 @@ async fn start_parts(
     let mut tasks = spawn_maintenance(&program, &tls, &stops.http);
     let services = program.services(&rules, catalog.relay(&config, &stops.http), &stops.http);
     let api = open_api(&config, &identity, services, &cluster.relayed);
-    let clients = start_http(sockets.http, &config, &files, api, &stops.http, &mut tasks);
+    let clients = start_http(sockets.http, &config, &files, api.clone(), &stops.http, &mut tasks);
     let (members, stop) = (&cluster.members, &stops.leading);
     spawn_catalog_tasks(&config, &identity.node, &catalog, members, &dns.front, stop, &mut tasks);
     settle(&config, &agent, &catalog, &identity.node, members).await;
     Ok(Running {
+        watches: Watches::start(api, &config.watches),
         sources,
         config,
         shown,

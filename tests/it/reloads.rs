@@ -183,5 +183,6 @@ const SAMPLES: &[(&str, &str)] = &[
     ("unix_sockets.mode", "\"0660\""),
     ("unix_sockets.user", "\"1\""),
     ("ui_config.dashboard_url_templates", "{ service = \"https://example.com\" }"),
+    ("watches", "[{ type = \"nodes\" args = [\"true\"] }]"),
     ("zones_dir", "\"zones\""),
 ];

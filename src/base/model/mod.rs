@@ -80,3 +80,5 @@ pub mod explanation;
 pub mod drain;
 
 pub mod history;
+
+pub mod watch;

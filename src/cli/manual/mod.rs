@@ -17,6 +17,7 @@ const PAGES: &[(&str, &str)] = &[
     ("connection", include_str!("connection.md")),
     ("page", include_str!("page.md")),
     ("checks", include_str!("checks.md")),
+    ("watches", include_str!("watches.md")),
     ("dns-names", include_str!("dns-names.md")),
     ("resolvers", include_str!("resolvers.md")),
     ("http-api", include_str!("http-api.md")),

@@ -76,6 +76,7 @@ use lictor_state::catalog::command::RegisteredMachine;
 pub use self::change_log::CheckWord;
 pub use self::handle::{Agent, Restated};
 pub use self::keep::inherit::{inherit, is_first_start};
+pub use self::probe::handler::WatchHandlers;
 
 /// Where scripts may come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
-use tokio::process::{Child, Command};
+use tokio::process::{Child, ChildStdin, Command};
 
 /// A program that runs, or that has ended and may have left output.
 pub(in crate::agent) struct RunningProgram {
@@ -37,14 +37,22 @@ pub(in crate::agent) enum ProgramEvent {
 impl RunningProgram {
     /// Starts a program with its arguments. It reads nothing.
     pub(in crate::agent) fn start(program: &str, args: &[String]) -> io::Result<Self> {
+        Self::start_as(Command::new(program).args(args).stdin(Stdio::null()))
+    }
+
+    /// Starts a program whose input and environment the caller has chosen.
+    pub(in crate::agent) fn start_as(command: &mut Command) -> io::Result<Self> {
         // One pipe for both streams, so that lines stand in the order in which they were printed.
         let (reader, writer) = io::pipe()?;
         let pipe = Receiver::from_owned_fd(reader.into())?;
-        let mut command = Command::new(program);
-        command.args(args).stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
+        command.stdout(writer.try_clone()?).stderr(writer);
         let child = command.process_group(0).spawn()?;
         let group = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
         Ok(Self { child, group, pipe, is_pipe_open: true, status: None, drained: 0 })
+    }
+
+    pub(in crate::agent) fn take_stdin(&mut self) -> Option<ChildStdin> {
+        self.child.stdin.take()
     }
 
     /// Waits until it prints something, or has ended. Nothing is lost where this is dropped before it returns.

@@ -31,6 +31,7 @@ use crate::settings::Settings;
 use crate::telemetry;
 use crate::tls;
 use crate::value::Value;
+use crate::watch;
 
 /// Reads a merged document. What is wrong is noted.
 pub(crate) fn config(notes: &mut Notes, dev: bool, root: &Value) -> Config {
@@ -53,6 +54,7 @@ pub(crate) fn config(notes: &mut Notes, dev: bool, root: &Value) -> Config {
     config.prometheus_retention_time = telemetry::prometheus_retention_time(notes, root);
     config.metric_names = telemetry::metric_names(notes, root);
     definitions(notes, root, &mut config);
+    config.watches = watch::definitions(notes, root);
     together(notes, root, &mut config);
     config
 }

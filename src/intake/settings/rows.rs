@@ -14,6 +14,7 @@ use crate::schema::Type;
 use crate::service::SERVICE;
 use crate::settings::{Counts, SettingRow, SettingValue, value_of};
 use crate::value::Value;
+use crate::watch::WATCH;
 
 settings! {
     "Node and cluster" {
@@ -242,6 +243,8 @@ settings! {
         "checks": Objects(&CHECK), "none", Reload;
         /// the same
         "check": Objects(&CHECK), "none", Reload;
+        /// programs and URLs that [get data at each change](watches.md)
+        "watches": Objects(&WATCH), "none", Reload;
         /// let files define checks that run programs
         "enable_local_script_checks": Bool, "`false`", Restart => enable_local_script_checks: bool, "EnableLocalScriptChecks";
         /// let everybody who reaches the API define them too

@@ -27,6 +27,7 @@ use crate::server::pid_file::PidFile;
 use crate::server::program::ProgramRequest;
 use crate::server::settings::{self, Identity};
 use crate::server::telemetry::log::LogHandle;
+use crate::server::watches::Watches;
 use crate::server::{certificates, debug_config};
 
 /// All that has to be stopped, and what a reload changes.
@@ -51,6 +52,7 @@ pub(in crate::server) struct Running {
     /// What connections are encrypted with.
     pub(in crate::server) tls: Tls,
     pub(in crate::server) agent: Agent,
+    pub(in crate::server) watches: Watches,
     pub(in crate::server) keeper: CatalogKeeper,
     /// The pool of agents, and the calls of other servers.
     pub(in crate::server) cluster: ClusterService,
@@ -219,6 +221,7 @@ impl Running {
         self.agent.reload(files).await.map_err(|fault| fault.to_string())?;
         self.dns.reload(&loaded.config, &self.identity.node).await;
         self.tls.replace(&tls);
+        self.watches.configure(&loaded.config.watches);
         certificates::warn(&self.tls);
         self.log_level.set(loaded.config.log.level);
         self.rules.store(Arc::new(settings::api_rules(&loaded.config)));
@@ -245,6 +248,7 @@ impl Running {
         notify::stopping();
         tracing::info!(leaves = is_leave, "stopping");
         self.stops.leading.cancel();
+        self.watches.stop().await;
         if is_leave && let Err(fault) = self.agent.leave().await {
             tracing::warn!(error = %fault, "the catalog could not be told that this agent leaves");
         }

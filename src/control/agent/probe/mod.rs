@@ -28,6 +28,8 @@ mod tls;
 
 mod output;
 
+pub(in crate::agent) mod handler;
+
 use std::pin::Pin;
 use std::sync::Arc;
 

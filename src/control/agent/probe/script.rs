@@ -67,7 +67,7 @@ pub(super) async fn execute(
 }
 
 /// Reads what the program prints until it ended.
-async fn watch(running: &mut RunningProgram, tail: &mut Tail) -> io::Result<ExitStatus> {
+pub(super) async fn watch(running: &mut RunningProgram, tail: &mut Tail) -> io::Result<ExitStatus> {
     let mut buffer = vec![0; 4096];
     loop {
         match running.next(&mut buffer).await? {

@@ -1,0 +1,146 @@
+//! The watches of the configuration: each asks this agent's API without a socket, and runs its handler at every change.
+
+use std::fmt::Write as _;
+use std::net::Ipv4Addr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use axum::http::{Request, StatusCode};
+use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
+use lictor_base::model::time::GoDuration;
+use lictor_base::model::watch::{WatchDefinition, WatchProgress};
+use lictor_control::agent::WatchHandlers;
+use lictor_control::api::Caller;
+use lictor_control::api::router::Respond;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::server::start::spawn_restarting;
+
+pub(in crate::server) struct Watches {
+    runner: Arc<WatchRunner>,
+    /// Each ends when its guard is dropped.
+    running: Vec<(WatchDefinition, DropGuard)>,
+    tasks: JoinSet<()>,
+}
+
+struct WatchRunner {
+    api: Arc<dyn Respond>,
+    handlers: WatchHandlers,
+}
+
+impl Watches {
+    pub(in crate::server) fn start(api: Arc<dyn Respond>, definitions: &[WatchDefinition]) -> Self {
+        let runner = Arc::new(WatchRunner { api, handlers: WatchHandlers::default() });
+        let mut watches = Self { runner, running: Vec::new(), tasks: JoinSet::new() };
+        watches.configure(definitions);
+        watches
+    }
+
+    /// Starts the watches that are new, and ends those that are gone. The others go on, without a run of their handlers.
+    pub(in crate::server) fn configure(&mut self, definitions: &[WatchDefinition]) {
+        let mut before = std::mem::take(&mut self.running);
+        for watch in definitions {
+            let kept = before.extract_if(.., |(old, _)| old == watch).next();
+            let entry = kept.unwrap_or_else(|| (watch.clone(), self.spawn(watch.clone())));
+            self.running.push(entry);
+        }
+        while self.tasks.try_join_next().is_some() {}
+    }
+
+    /// Ends all watches, and kills the programs that still run.
+    pub(in crate::server) async fn stop(mut self) {
+        self.tasks.shutdown().await;
+    }
+
+    fn spawn(&mut self, watch: WatchDefinition) -> DropGuard {
+        let (runner, stop) = (Arc::clone(&self.runner), CancellationToken::new());
+        spawn_restarting("watch", &stop, &mut self.tasks, move |stop| {
+            Arc::clone(&runner).follow(watch.clone(), stop)
+        });
+        stop.drop_guard()
+    }
+}
+
+impl WatchRunner {
+    /// A handler that runs at the `stop` may finish: it may be the one that asked for the reload.
+    async fn follow(self: Arc<Self>, watch: WatchDefinition, stop: CancellationToken) {
+        let (mut progress, mut is_failing) = (WatchProgress::default(), false);
+        while let Some(answer) = stop.run_until_cancelled(self.ask(&watch, progress.index)).await {
+            let was_failing = std::mem::replace(&mut is_failing, answer.is_err());
+            match answer {
+                Ok((index, value)) => {
+                    if let Some(news) = progress.advance(&watch.query, index, value) {
+                        self.hand_over(&watch, index, &format!("{news}\n")).await;
+                    }
+                }
+                Err(error) => {
+                    if !was_failing {
+                        tracing::warn!(
+                            watch = watch.name,
+                            error,
+                            "A watch gets no data, and keeps asking"
+                        );
+                    }
+                    progress.index = 0;
+                    sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    async fn ask(&self, watch: &WatchDefinition, index: u64) -> Result<(u64, Value), String> {
+        let (query, encode) = (&watch.query, |text| utf8_percent_encode(text, NON_ALPHANUMERIC));
+        let mut uri = format!("{}{}?index={index}", query.route, encode(&query.subject));
+        for (name, value) in &query.params {
+            // Writing to a String cannot fail.
+            let _ = write!(uri, "&{name}={}", encode(value.as_deref().unwrap_or_default()));
+        }
+        let request = Request::get(uri).header("x-consul-token", &watch.token).body(Body::empty());
+        let caller = Caller { client: Ipv4Addr::LOCALHOST.into(), agent: None };
+        let (head, body) = self
+            .api
+            .respond(request.map_err(|fault| fault.to_string())?, caller)
+            .await
+            .into_parts();
+        let body =
+            to_bytes(body, CLIENT_BODY_BYTES_MAX).await.map_err(|fault| fault.to_string())?;
+        let index =
+            head.headers.get("x-consul-index").and_then(|it| it.to_str().ok()?.parse().ok());
+        match (head.status, index) {
+            (StatusCode::OK, Some(index)) => {
+                Ok((index, serde_json::from_slice(&body).map_err(|fault| fault.to_string())?))
+            }
+            (StatusCode::NOT_FOUND, Some(index)) => Ok((index, Value::Null)),
+            (status, _) => Err(format!("{status}: {}", String::from_utf8_lossy(&body))),
+        }
+    }
+
+    async fn hand_over(&self, definition: &WatchDefinition, index: u64, body: &str) {
+        let (mut running, watch) =
+            (pin!(self.handlers.run(definition, index, body)), &definition.name);
+        let ended = match timeout(SLOW_HANDLER, &mut running).await {
+            Ok(ended) => ended,
+            Err(_) => {
+                let timeout = GoDuration(definition.timeout);
+                tracing::warn!(watch, %timeout, "A watch handler still runs, and further changes wait for it");
+                running.await
+            }
+        };
+        match ended {
+            // Handlers often print the values that they get, and `lictor debug` records `debug`.
+            Ok(output) => tracing::trace!(watch, output, "watch handler output"),
+            Err(error) => tracing::error!(watch, error, "Failed to run watch handler"),
+        }
+    }
+}
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// After this time the log names a handler that has not ended.
+const SLOW_HANDLER: Duration = Duration::from_secs(15);
