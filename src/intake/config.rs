@@ -26,6 +26,7 @@ use crate::join::JoinSettings;
 use crate::log::{LogLevel, LogSettings};
 use crate::page::PageSettings;
 use crate::settings::Settings;
+use crate::telemetry::StatsdSettings;
 
 /// Everything that was configured, defaults filled in, typed and checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,6 +116,7 @@ pub struct Config {
     pub prometheus_retention_time: Option<Duration>,
     /// What metrics are called, and which are told.
     pub metric_names: MetricNames,
+    pub statsd: StatsdSettings,
     /// Services of the files, with unique ids.
     pub services: Vec<ServiceDefinition>,
     /// Checks of the files that stand alone, with ids unique among all checks.
@@ -232,6 +234,7 @@ impl Config {
             autopilot: Autopilot::default(),
             prometheus_retention_time: None,
             metric_names: MetricNames::default(),
+            statsd: StatsdSettings::default(),
             services: Vec::new(),
             checks: Vec::new(),
             watches: Vec::new(),

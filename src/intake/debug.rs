@@ -182,6 +182,8 @@ impl Config {
             "TxnMaxReqLen": self.limits.txn_max_req_len,
             "LeaveOnTerm": self.leave_on_terminate,
             "Logging": {
+                "EnableSyslog": self.log.has_syslog,
+                "SyslogFacility": self.log.facility.name,
                 "LogFilePath": self.log.file.as_ref().map_or("", |file| &file.stated),
                 "LogJSON": self.log.json,
                 "LogLevel": self.log.level.as_str().to_uppercase(),
@@ -210,6 +212,9 @@ impl Config {
             "AllowedPrefixes": prefixes(true),
             "BlockedPrefixes": prefixes(false),
             "DisableHostname": names.disable_hostname,
+            "DogstatsdAddr": self.statsd.dog_address,
+            "DogstatsdTags": self.statsd.dog_tags,
+            "StatsdAddr": self.statsd.address,
             "FilterDefault": names.filter_default,
             "MetricsPrefix": names.prefix,
             "PrometheusRetentionTime": self.prometheus_retention_time.map(shown),

@@ -126,15 +126,10 @@ static OTHER_KEYS: Table = Table {
         idle("enable_acl_replication", Type::Bool),
         // Logging and telemetry.
         idle("log_sublevels", Type::Map),
-        idle("enable_syslog", Type::Bool),
-        idle("syslog_facility", Type::Text),
         idle("enable_debug", Type::Bool),
         works("telemetry", Type::Object(&TELEMETRY)),
-        idle("statsd_addr", Type::Text),
         idle("statsite_addr", Type::Text),
         idle("statsite_prefix", Type::Text),
-        idle("dogstatsd_addr", Type::Text),
-        idle("dogstatsd_tags", Type::Texts),
         idle("reap", Type::Bool),
         // The service mesh.
         ignored("ca_config"),

@@ -107,13 +107,14 @@ pub use self::fault::{Fault, LoadFault, Place};
 pub use self::http::{HttpAddress, HttpConfig, UnixSockets};
 pub use self::join::{JoinSettings, Seed};
 pub use self::keys::takes_effect;
-pub use self::log::{LogLevel, LogPath, LogRotation, LogSettings};
+pub use self::log::{LogLevel, LogPath, LogRotation, LogSettings, SyslogFacility};
 pub use self::mesh::{MeshFault, mesh};
 pub use self::network::private_ips;
 pub use self::page::PageSettings;
 pub use self::probe::probe_to_json;
 pub use self::settings::Settings;
 pub use self::sources::{FlagSetting, Language, Sources};
+pub use self::telemetry::StatsdSettings;
 pub use self::unicode::mend;
 pub use self::zones::{LoadedZones, RefusedZone, load_zone, load_zones};
 

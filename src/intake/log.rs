@@ -19,12 +19,38 @@ pub struct LogSettings {
     pub file: Option<LogPath>,
     /// When a new file begins.
     pub rotation: LogRotation,
+    /// Whether syslog gets the log too.
+    pub has_syslog: bool,
+    pub facility: SyslogFacility,
 }
 
 impl LogSettings {
     /// Everything from this level on, to standard output.
     pub(crate) fn of(level: LogLevel) -> Self {
         Self { level, ..Self::default() }
+    }
+}
+
+/// A facility of syslog (RFC 5424 §6.2.1).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SyslogFacility {
+    pub name: &'static str,
+    pub number: u8,
+}
+
+impl SyslogFacility {
+    fn from_word(word: &str) -> Option<Self> {
+        let system = "KERN USER MAIL DAEMON AUTH SYSLOG LPR NEWS UUCP CRON AUTHPRIV FTP".split(' ');
+        let local = "LOCAL0 LOCAL1 LOCAL2 LOCAL3 LOCAL4 LOCAL5 LOCAL6 LOCAL7".split(' ');
+        let mut all = system.zip(0..).chain(local.zip(16..));
+        all.find(|(name, _)| name.eq_ignore_ascii_case(word))
+            .map(|(name, number)| Self { name, number })
+    }
+}
+
+impl Default for SyslogFacility {
+    fn default() -> Self {
+        Self { name: "LOCAL0", number: 16 }
     }
 }
 
@@ -121,6 +147,16 @@ pub(crate) fn settings(notes: &mut Notes, root: &Value, log: &mut LogSettings) {
     log.file = (!file.is_empty()).then(|| LogPath::new(file));
     log.rotation = rotation(root, log.file.as_ref());
     set(&mut log.json, read::flag(root, "log_json"));
+    set(&mut log.has_syslog, read::flag(root, "enable_syslog"));
+    let facility = read::text(root, "syslog_facility");
+    match SyslogFacility::from_word(facility) {
+        Some(facility) => log.facility = facility,
+        None if facility.is_empty() => {}
+        None => {
+            let text = format!("`{facility}` is no facility of syslog; LOCAL0 is used");
+            notes.warn(read::place(root, "syslog_facility"), text);
+        }
+    }
     let level = read::text(root, "log_level");
     if !level.is_empty() {
         match LogLevel::from_word(level) {

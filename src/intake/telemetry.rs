@@ -49,6 +49,27 @@ pub(crate) fn metric_names(notes: &mut Notes, root: &Value) -> MetricNames {
     names
 }
 
+/// Where metrics are sent; an empty address is none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StatsdSettings {
+    pub address: String,
+    pub dog_address: String,
+    pub dog_tags: Vec<String>,
+}
+
+/// Reads the old keys, and then those of `telemetry`, which count where both are stated.
+pub(crate) fn statsd(root: &Value) -> StatsdSettings {
+    let mut statsd = StatsdSettings::default();
+    for (stated, key) in [(Some(root), "statsd_addr"), (root.entry("telemetry"), "statsd_address")]
+    {
+        let Some(stated) = stated else { continue };
+        set(&mut statsd.address, stated.entry(key).and_then(read::own_text));
+        set(&mut statsd.dog_address, stated.entry("dogstatsd_addr").and_then(read::own_text));
+        statsd.dog_tags.extend(read::texts(stated, "dogstatsd_tags"));
+    }
+    statsd
+}
+
 /// Which metrics are told, by the beginnings of their names.
 const FILTER: &str = "prefix_filter";
 

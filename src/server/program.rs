@@ -80,7 +80,7 @@ impl ProgramHandle {
     /// Everything that the API works with. `relay` is for an agent that is no server; `stop` ends the waits of blocking
     /// queries.
     pub(in crate::server) fn services(
-        self,
+        self: Arc<Self>,
         rules: &Arc<ArcSwap<Rules>>,
         relay: Option<Arc<dyn Relay>>,
         stop: &CancellationToken,
@@ -93,7 +93,7 @@ impl ProgramHandle {
             propose: Arc::clone(&self.propose),
             agent: self.agent.clone(),
             tokens: Arc::clone(&self.tokens),
-            program: Arc::new(self),
+            program: self,
             rules: Arc::clone(rules),
             stop: stop.clone(),
             relay,

@@ -41,6 +41,7 @@ use crate::server::takeover::Takeover;
 use crate::server::telemetry::catalog_log::CatalogLog;
 use crate::server::telemetry::log::{self, LogHandle};
 use crate::server::telemetry::metrics::Metrics;
+use crate::server::telemetry::statsd;
 use crate::server::watches::Watches;
 use crate::server::{ServerFault, certificates, debug_config, identity, memory};
 
@@ -104,6 +105,7 @@ async fn start_parts(
     let shown = Arc::clone(&program.config);
     let rules = Arc::new(ArcSwap::from_pointee(settings::api_rules(&config)));
     let mut tasks = spawn_maintenance(&program, &tls, &stops.http);
+    statsd::spawn(&config.statsd, &program, &stops.http, &mut tasks);
     let services = program.services(&rules, catalog.relay(&config, &stops.http), &stops.http);
     let api = open_api(&config, &identity, services, &cluster.relayed);
     let clients = start_http(sockets.http, &config, &files, api.clone(), &stops.http, &mut tasks);
@@ -140,8 +142,8 @@ fn program(
     tokens: Arc<dyn Tokens>,
     log: &LogHandle,
     requests: mpsc::Sender<ProgramRequest>,
-) -> ProgramHandle {
-    ProgramHandle {
+) -> Arc<ProgramHandle> {
+    Arc::new(ProgramHandle {
         requests,
         own: settings::own(config, identity),
         members: cluster.members.clone(),
@@ -158,7 +160,7 @@ fn program(
         tokens,
         front: Arc::clone(&dns.front),
         log_lines_dropped: log.dropped(),
-    }
+    })
 }
 
 /// Starts the tasks that close metric intervals and print them, give freed memory back, deliver user events and watch certificates.

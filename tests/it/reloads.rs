@@ -176,6 +176,7 @@ const SAMPLES: &[(&str, &str)] = &[
     ("recursor", "\"127.0.0.2\""),
     ("recursors", "[\"127.0.0.2\"]"),
     ("skip_leave_on_interrupt", "false"),
+    ("syslog_facility", "\"daemon\""),
     ("tagged_addresses", "{ lan = \"127.0.0.2\" }"),
     ("telemetry.prefix_filter", "[\"-a\"]"),
     ("telemetry.prometheus_retention_time", "\"0s\""),

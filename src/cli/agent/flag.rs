@@ -116,7 +116,7 @@ pub(super) const FLAGS: &[Flag] = &[
     key("log-rotate-bytes", NUMBER, "log_rotate_bytes", "Begins a new log file at this size"),
     key("log-rotate-duration", TEXT, "log_rotate_duration", "Begins a new log file so often"),
     key("log-rotate-max-files", NUMBER, "log_rotate_max_files", "Log files to keep"),
-    ignored("syslog", FlagValue::Truth, "enable_syslog"),
+    key("syslog", FlagValue::Truth, "enable_syslog", "Writes the log to syslog too"),
     key("pid-file", FlagValue::Text("FILE"), "pid_file", "Where the process id is written"),
     key(
         "enable-script-checks",

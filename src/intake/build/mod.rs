@@ -53,6 +53,7 @@ pub(crate) fn config(notes: &mut Notes, dev: bool, root: &Value) -> Config {
     bounds(notes, root, &mut config);
     config.prometheus_retention_time = telemetry::prometheus_retention_time(notes, root);
     config.metric_names = telemetry::metric_names(notes, root);
+    config.statsd = telemetry::statsd(root);
     definitions(notes, root, &mut config);
     config.watches = watch::definitions(notes, root);
     together(notes, root, &mut config);

@@ -272,6 +272,10 @@ settings! {
         "log_rotate_duration": Duration, "`24h` with a folder", Restart;
         /// number of old log files to keep
         "log_rotate_max_files": Integer, "all", Restart;
+        /// write the log to [syslog](log.md#syslog) too
+        "enable_syslog": Bool, "`false`", Restart;
+        /// its facility
+        "syslog_facility": Text, "`LOCAL0`", Restart;
         /// file for the process id
         "pid_file": Text, "none", Restart => pid_file: Option<PathBuf>, "PidFile";
         /// reload when a configuration file changes
@@ -287,6 +291,18 @@ settings! {
         // A text, since a negative duration means something here.
         /// `0s` switches the answers for Prometheus off
         "telemetry.prometheus_retention_time": Text, "on", Restart;
+        /// `host:port` of a [statsd server](monitoring.md#statsd)
+        "telemetry.statsd_address": Text, "none", Restart;
+        /// `host:port` or `unix:///path` of a DogStatsD server
+        "telemetry.dogstatsd_addr": Text, "none", Restart;
+        /// tags of all metrics there, as in `env:prod`
+        "telemetry.dogstatsd_tags": Texts, "none", Restart;
+        /// `telemetry.statsd_address`, as before Consul 0.7
+        "statsd_addr": Text, "none", Restart;
+        /// `telemetry.dogstatsd_addr`, likewise
+        "dogstatsd_addr": Text, "none", Restart;
+        /// `telemetry.dogstatsd_tags`, likewise
+        "dogstatsd_tags": Texts, "none", Restart;
     }
 
     "Autopilot" {

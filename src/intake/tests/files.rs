@@ -176,7 +176,7 @@ fn later_sources_win_and_lists_append() {
         Datacenter = "c"
         HTTPAddrs = ["tcp://127.0.0.1:3","tcp://[::1]:3"]
         HTTPPort = 3
-        Logging = {"LogFilePath":"","LogJSON":true,"LogLevel":"DEBUG","LogRotateBytes":0,"LogRotateDuration":"0s","LogRotateMaxFiles":0}
+        Logging = {"EnableSyslog":false,"SyslogFacility":"LOCAL0","LogFilePath":"","LogJSON":true,"LogLevel":"DEBUG","LogRotateBytes":0,"LogRotateDuration":"0s","LogRotateMaxFiles":0}
         NodeMeta = {"x":"1","y":"2","z":"3"}
     "#]]
     .assert_eq(&show(&sources, folder.path()));

@@ -51,9 +51,9 @@ fn hcl_is_read_as_its_first_version() {
         ],
         &expect![[r##"
             "server = true data_dir = \"/x\" log_json = true"
-                Logging = {"LogFilePath":"","LogJSON":true,"LogLevel":"DEBUG","LogRotateBytes":0,"LogRotateDuration":"0s","LogRotateMaxFiles":0}
+                Logging = {"EnableSyslog":false,"SyslogFacility":"LOCAL0","LogFilePath":"","LogJSON":true,"LogLevel":"DEBUG","LogRotateBytes":0,"LogRotateDuration":"0s","LogRotateMaxFiles":0}
             "log_json = true, pid_file = \"/x\","
-                Logging = {"LogFilePath":"","LogJSON":true,"LogLevel":"DEBUG","LogRotateBytes":0,"LogRotateDuration":"0s","LogRotateMaxFiles":0}
+                Logging = {"EnableSyslog":false,"SyslogFacility":"LOCAL0","LogFilePath":"","LogJSON":true,"LogLevel":"DEBUG","LogRotateBytes":0,"LogRotateDuration":"0s","LogRotateMaxFiles":0}
                 PidFile = "/x"
             "\"pid_file\" = \"/x\""
                 PidFile = "/x"
@@ -64,7 +64,7 @@ fn hcl_is_read_as_its_first_version() {
             "pid_file = <<-EOF\n /x\n   EOF\n"
                 PidFile = " /x\n"
             "pid_file = \"/x\" # c\n// d\n/* e */ log_json = true /* f */"
-                Logging = {"LogFilePath":"","LogJSON":true,"LogLevel":"DEBUG","LogRotateBytes":0,"LogRotateDuration":"0s","LogRotateMaxFiles":0}
+                Logging = {"EnableSyslog":false,"SyslogFacility":"LOCAL0","LogFilePath":"","LogJSON":true,"LogLevel":"DEBUG","LogRotateBytes":0,"LogRotateDuration":"0s","LogRotateMaxFiles":0}
                 PidFile = "/x"
             "pid_file = \"/\\u0041\\x41\\101\\t\\U0001f600\""
                 PidFile = "/AAA\t😀"

@@ -61,7 +61,7 @@ fn check_copy(zone: &StaticZone) {
         Ok(copy) => assert_eq!(written(&copy.zone), lines),
         Err(refused) => panic!("{text}\nis not taken: {:?}", refused.faults),
     }
-    let owners: BTreeSet<Labels> = zone.sets().iter().map(|(owner, _)| folded(owner)).collect();
+    let owners: BTreeSet<Labels> = zone.sets().map(|(owner, _)| folded(&owner)).collect();
     assert_eq!(owners.len(), zone.name_count());
 }
 
@@ -88,7 +88,7 @@ fn written(zone: &StaticZone) -> BTreeSet<String> {
 
 /// Asks for names that are there and for their neighbours.
 fn check_lookups(bytes: &[u8], zone: &StaticZone) {
-    let sets = zone.sets();
+    let sets: Vec<_> = zone.sets().collect();
     let reference = Reference::new(zone.apex(), &sets);
     let seed = bytes.iter().fold(0, |sum: u64, byte| sum.wrapping_mul(31) + u64::from(*byte));
     let mut rng = fastrand::Rng::with_seed(seed);

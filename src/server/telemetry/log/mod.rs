@@ -1,9 +1,11 @@
-//! Events → log lines, to standard output and maybe a file, with a level that a reload changes. A thread for each of
-//! the two writes, so that nobody else waits for it.
+//! Events → log lines, to standard output and maybe a file and syslog, with a level that a reload changes. A thread for
+//! each of them writes, so that nobody else waits for it.
 
 pub(in crate::server) mod line;
 
 mod file;
+
+mod syslog;
 
 mod queue;
 
@@ -13,7 +15,8 @@ use lictor_base::model::limits::LOG_LINES_QUEUED_MAX;
 use lictor_intake::{LogLevel, LogSettings};
 use tracing_appender::non_blocking::ErrorCounter;
 use tracing_subscriber::filter::Targets;
-use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::fmt::format::DefaultFields;
+use tracing_subscriber::fmt::{FormatEvent, MakeWriter};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt as format, reload};
@@ -22,6 +25,7 @@ use crate::server::clock;
 use crate::server::telemetry::log::file::LogFile;
 use crate::server::telemetry::log::line::LineForm;
 use crate::server::telemetry::log::queue::LogQueue;
+use crate::server::telemetry::log::syslog::{SyslogForm, SyslogWriter};
 use crate::server::telemetry::monitor::Monitors;
 
 /// Changes the level of a running log.
@@ -40,12 +44,18 @@ pub(in crate::server) struct LogHandle {
 /// Where the file cannot be opened; the path is in the text.
 pub(in crate::server) fn start(settings: &LogSettings) -> io::Result<LogHandle> {
     let (filter, handle) = reload::Layer::new(filter(settings.level));
+    let form = LineForm::new(settings.json);
     let (writer, queue) = LogQueue::start(io::stdout(), LOG_LINES_QUEUED_MAX);
-    let (mut layers, mut queues) = (vec![layer(settings.json, writer)], vec![queue]);
+    let (mut layers, mut queues) = (vec![layer(form, writer)], vec![queue]);
     if let Some(path) = &settings.file {
         let file = LogFile::open(path, settings.rotation, clock::now())?;
         let (writer, queue) = LogQueue::start(file, LOG_LINES_QUEUED_MAX);
-        layers.push(layer(settings.json, writer));
+        layers.push(layer(form, writer));
+        queues.push(queue);
+    }
+    if settings.has_syslog {
+        let (writer, queue) = LogQueue::start(SyslogWriter::open()?, LOG_LINES_QUEUED_MAX);
+        layers.push(layer(SyslogForm(form, settings.facility), writer));
         queues.push(queue);
     }
     // A second log in one process happens only in tests, and then the first one stays.
@@ -72,11 +82,13 @@ impl LogHandle {
 
 type BoxedLayer = Box<dyn Layer<Registry> + Send + Sync>;
 
-fn layer<W>(is_json: bool, writer: W) -> BoxedLayer
+fn layer<W>(
+    form: impl FormatEvent<Registry, DefaultFields> + Send + Sync + 'static,
+    writer: W,
+) -> BoxedLayer
 where
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
 {
-    let form = LineForm::new(is_json);
     format::layer().with_ansi(false).event_format(form).with_writer(writer).boxed()
 }
 

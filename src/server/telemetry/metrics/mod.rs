@@ -18,6 +18,7 @@ use lictor_control::api::{Metric, MetricsSnapshot, Sample};
 use metrics::{
     Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
 };
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::server::clock;
@@ -36,6 +37,8 @@ pub(in crate::server) struct Metrics {
     /// What numbers are called outside.
     naming: Arc<MetricNaming>,
     pub(in crate::server) begun: Now,
+    /// Announces the end of each interval.
+    pub(in crate::server) turned: watch::Sender<()>,
 }
 
 /// The interval that runs, and the last whole one.
@@ -91,7 +94,13 @@ impl Metrics {
     /// Becomes the program's recorder; the first one does, later ones count nothing.
     pub(in crate::server) fn install(names: MetricNames) -> Self {
         let (registry, naming) = (Arc::default(), Arc::new(MetricNaming::new(names)));
-        let metrics = Self { registry, intervals: Arc::default(), naming, begun: clock::now() };
+        let metrics = Self {
+            registry,
+            intervals: Arc::default(),
+            naming,
+            begun: clock::now(),
+            turned: watch::Sender::default(),
+        };
         if metrics::set_global_recorder(metrics.clone()).is_err() {
             tracing::debug!("metrics are recorded elsewhere");
         }
@@ -126,6 +135,7 @@ impl Metrics {
         clock.tick().await;
         while stop.run_until_cancelled(clock.tick()).await.is_some() {
             self.turn(clock::now());
+            self.turned.send_replace(());
         }
     }
 

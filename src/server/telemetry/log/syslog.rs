@@ -1,0 +1,70 @@
+//! Lines of the log → datagrams for the machine's syslog, which adds the time and the host.
+
+use std::os::unix::net::UnixDatagram;
+use std::{fmt, io, process};
+
+use lictor_intake::SyslogFacility;
+use tracing::{Event, Level};
+use tracing_subscriber::Registry;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
+use tracing_subscriber::fmt::{FmtContext, FormatEvent};
+
+use crate::server::telemetry::log::line::LineForm;
+
+/// A line behind its priority and tag (RFC 3164 §4.1).
+pub(super) struct SyslogForm(pub(super) LineForm, pub(super) SyslogFacility);
+
+impl FormatEvent<Registry, DefaultFields> for SyslogForm {
+    fn format_event(
+        &self,
+        _: &FmtContext<'_, Registry, DefaultFields>,
+        mut out: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        let Self(form, facility) = self;
+        // Severities and tag are Consul's, since rules of rsyslog select by them.
+        let severity = match *event.metadata().level() {
+            Level::ERROR => 3,
+            Level::WARN => 4,
+            Level::INFO => 5,
+            Level::DEBUG => 6,
+            Level::TRACE => 7,
+        };
+        write!(
+            out,
+            "<{}>consul[{}]: {}",
+            facility.number * 8 + severity,
+            process::id(),
+            form.line(event)
+        )
+    }
+}
+
+/// Sends each line by the socket's path, so that a syslog that restarts gets the next one.
+pub(super) struct SyslogWriter {
+    socket: UnixDatagram,
+    is_failing: bool,
+}
+
+impl SyslogWriter {
+    pub(super) fn open() -> io::Result<Self> {
+        Ok(Self { socket: UnixDatagram::unbound()?, is_failing: false })
+    }
+}
+
+impl io::Write for SyslogWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let sent = self.socket.send_to(line, PATH);
+        if let (false, Err(error)) = (std::mem::replace(&mut self.is_failing, sent.is_err()), &sent)
+        {
+            tracing::warn!(%error, "syslog takes no lines at {PATH}");
+        }
+        sent
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+const PATH: &str = "/dev/log";

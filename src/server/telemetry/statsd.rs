@@ -1,0 +1,174 @@
+//! The metrics of each interval → datagrams for statsd or DogStatsD. Nothing that is counted waits for the network.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use lictor_control::api::{MetricsSnapshot, MetricsSpan, Program as _, Sample};
+use lictor_intake::StatsdSettings;
+use tokio::net::{UdpSocket, UnixDatagram, lookup_host};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::server::program::ProgramHandle;
+use crate::server::start::spawn_restarting;
+
+/// Starts a task for each server that is stated.
+pub(in crate::server) fn spawn(
+    settings: &StatsdSettings,
+    program: &Arc<ProgramHandle>,
+    stop: &CancellationToken,
+    tasks: &mut JoinSet<()>,
+) {
+    let StatsdSettings { address, dog_address, dog_tags } = settings.clone();
+    let sinks = [
+        StatsdSink { address, tags: None },
+        StatsdSink { address: dog_address, tags: Some(dog_tags) },
+    ];
+    for sink in sinks.into_iter().filter(|sink| !sink.address.is_empty()) {
+        let program = Arc::clone(program);
+        spawn_restarting("statsd", stop, tasks, move |stop| {
+            sink.clone().run(Arc::clone(&program), stop)
+        });
+    }
+}
+
+#[derive(Clone)]
+struct StatsdSink {
+    address: String,
+    /// The tags of all metrics; nothing for plain statsd, which has the values of labels in the names.
+    tags: Option<Vec<String>>,
+}
+
+impl StatsdSink {
+    async fn run(self, program: Arc<ProgramHandle>, stop: CancellationToken) {
+        let (mut turned, mut is_failing) = (program.metrics.turned.subscribe(), false);
+        while stop.run_until_cancelled(turned.changed()).await.is_some() {
+            let datagrams = pack(&self.lines(&program.metrics(MetricsSpan::Interval)));
+            let sent = timeout(SEND_TIMEOUT, self.send(&datagrams)).await;
+            let (sent, address) = (sent.unwrap_or_else(|late| Err(late.into())), &self.address);
+            match (std::mem::replace(&mut is_failing, sent.is_err()), sent) {
+                (false, Err(error)) => tracing::warn!(address, %error, "statsd takes no metrics"),
+                (true, Ok(())) => tracing::info!(address, "statsd takes metrics again"),
+                (false, Ok(())) | (true, Err(_)) => {}
+            }
+        }
+    }
+
+    /// Looks the name up each time: the server may have moved.
+    async fn send(&self, datagrams: &[String]) -> io::Result<()> {
+        if let Some(path) = self.address.strip_prefix("unix://") {
+            let socket = UnixDatagram::unbound()?;
+            socket.connect(path)?;
+            for datagram in datagrams {
+                socket.send(datagram.as_bytes()).await?;
+            }
+            return Ok(());
+        }
+        // `:8125` is this machine to Go, and IPv4 comes first there: statsd seldom listens on `::1`.
+        let host = if self.address.starts_with(':') { "127.0.0.1" } else { "" };
+        let found = lookup_host(format!("{host}{}", self.address)).await?.min();
+        let server = found.ok_or_else(|| io::Error::other("the name has no address"))?;
+        let any: IpAddr = if server.is_ipv4() {
+            Ipv4Addr::UNSPECIFIED.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        };
+        let socket = UdpSocket::bind((any, 0)).await?;
+        socket.connect(server).await?;
+        for datagram in datagrams {
+            socket.send(datagram.as_bytes()).await?;
+        }
+        sleep(REFUSAL_WAIT).await;
+        socket.take_error()?.map_or(Ok(()), Err)
+    }
+
+    fn lines(&self, snapshot: &MetricsSnapshot) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (metrics, kind) in [(&snapshot.counters, "c"), (&snapshot.gauges, "g")] {
+            lines.extend(
+                metrics
+                    .iter()
+                    .map(|it| self.line(&it.name, &it.labels, &format!("{}|{kind}", it.value))),
+            );
+        }
+        for sample in &snapshot.samples {
+            lines.extend(
+                timings(sample).iter().map(|value| self.line(&sample.name, &sample.labels, value)),
+            );
+        }
+        lines
+    }
+
+    fn line(&self, name: &str, labels: &[(String, String)], value: &str) -> String {
+        // Clients choose some labels, and must not begin a metric of their own with them.
+        let plain =
+            |text: &str| text.replace(|it: char| it.is_whitespace() || ":|,#@".contains(it), "_");
+        let Some(tags) = &self.tags else {
+            let parts =
+                [plain(name)].into_iter().chain(labels.iter().map(|(_, value)| plain(value)));
+            return format!("{}:{value}", parts.collect::<Vec<_>>().join("."));
+        };
+        let own = labels.iter().map(|(key, value)| format!("{key}:{}", plain(value)));
+        let tags = tags.iter().cloned().chain(own).collect::<Vec<_>>().join(",");
+        format!("{}:{value}{}{tags}", plain(name), if tags.is_empty() { "" } else { "|#" })
+    }
+}
+
+/// Single values are not kept. These have the same count, sum, least and greatest value.
+#[expect(clippy::cast_precision_loss, reason = "statistics")]
+fn timings(Sample { count, sum, min, max, .. }: &Sample) -> Vec<String> {
+    let mut values = vec![format!("{min}|ms")];
+    values.extend((1 < *count).then(|| format!("{max}|ms")));
+    let others = count.saturating_sub(2) as f64;
+    values.extend(
+        (2 < *count).then(|| format!("{}|ms|@{}", (sum - min - max) / others, 1.0 / others)),
+    );
+    values
+}
+
+fn pack(lines: &[String]) -> Vec<String> {
+    let mut datagrams: Vec<String> = Vec::new();
+    for line in lines {
+        match datagrams.last_mut().filter(|last| last.len() + line.len() < DATAGRAM_BYTES_MAX) {
+            Some(last) => last.extend([line, "\n"]),
+            None => datagrams.push(format!("{line}\n")),
+        }
+    }
+    datagrams
+}
+
+/// Fits into one Ethernet frame.
+const DATAGRAM_BYTES_MAX: usize = 1_400;
+
+const SEND_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time for the other machine to say that nothing listens there.
+const REFUSAL_WAIT: Duration = Duration::from_millis(100);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn labels_become_parts_of_names_or_tags() {
+        let labels = vec![("service".to_owned(), "a:1|c\nb".to_owned())];
+        let sample = Sample {
+            name: "t".to_owned(),
+            labels,
+            count: 6,
+            sum: 22.0,
+            min: 1.0,
+            max: 9.0,
+            mean: 0.0,
+            stddev: 0.0,
+            quantiles: Vec::new(),
+        };
+        let snapshot = MetricsSnapshot { samples: vec![sample], ..Default::default() };
+        let lines = |tags| StatsdSink { address: String::new(), tags }.lines(&snapshot);
+        assert_eq!(lines(None), ["t.a_1_c_b:1|ms", "t.a_1_c_b:9|ms", "t.a_1_c_b:3|ms|@0.25"]);
+        assert_eq!(lines(Some(vec!["env:x".to_owned()]))[0], "t:1|ms|#env:x,service:a_1_c_b");
+    }
+}
