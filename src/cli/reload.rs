@@ -1,6 +1,7 @@
-//! Has the agent reload its configuration, as SIGHUP does.
+//! Has the agent reload its configuration, as SIGHUP does, or shows what that would change.
 
 use clap::Args;
+use lictor_intake::Outline;
 
 use crate::cli::arguments::pass_over;
 use crate::cli::client::{AgentClient, ClientFlags, Request};
@@ -10,6 +11,9 @@ use crate::cli::output::Output;
 /// `lictor reload`
 #[derive(Args)]
 pub(super) struct Flags {
+    /// Shows what would change, and what needs a restart; changes nothing
+    #[arg(long)]
+    dry_run: bool,
     /// Nothing more is taken.
     #[arg(hide = true)]
     others: Vec<String>,
@@ -21,6 +25,34 @@ pub(super) struct Flags {
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     pass_over(&flags.others, output);
     let client = AgentClient::open(&flags.client, output)?;
+    if flags.dry_run {
+        let next = client.ask_json(&outline_request().with("next", None))?;
+        return show_changes(&client.ask_json(&outline_request())?, &next, output);
+    }
     client.ask(&Request::put("Error reloading", "/v1/agent/reload", vec![]))?;
     output.text("Configuration reload triggered")
+}
+
+/// Asks for the outline of what an agent runs with.
+pub(super) fn outline_request() -> Request<'static> {
+    Request::get("Error reading the configuration", "/v1/agent/outline")
+}
+
+pub(super) fn show_changes(
+    running: &Outline,
+    next: &Outline,
+    output: &mut Output,
+) -> Result<(), Fault> {
+    let changes = running.changes(next);
+    for change in &changes {
+        output.line(&change.to_string())?;
+    }
+    match (changes.len(), changes.iter().filter(|change| change.needs_restart).count()) {
+        (0, _) => output.text("Nothing would change."),
+        (_, 0) => output.text("A reload would apply all of this."),
+        (all, later) => output.text(&format!(
+            "A reload would apply {} of {all}; the rest needs a restart.",
+            all - later
+        )),
+    }
 }

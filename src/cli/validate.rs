@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use lictor_intake::{Judged, Language, LoadFault, Sources};
+use lictor_intake::{Judged, Language, LoadFault, Outline, Sources};
 
+use crate::cli::client::{AgentClient, ClientFlags};
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;
-use crate::cli::tls;
+use crate::cli::{reload, tls};
 
 /// `lictor validate`
 #[derive(Args)]
@@ -15,6 +16,9 @@ pub(super) struct Flags {
     /// Prints nothing if all files are valid
     #[arg(long)]
     quiet: bool,
+    /// Also shows what would change if the running agent had these files in the place of its own
+    #[arg(long)]
+    diff: bool,
     /// `json` or `hcl`, for files whose name does not say
     #[arg(long, value_name = "FORMAT")]
     config_format: Option<String>,
@@ -30,6 +34,9 @@ pub(super) struct Flags {
     /// Files and folders
     #[arg(value_name = "FILE_OR_DIR")]
     paths: Vec<PathBuf>,
+    /// Whom `-diff` asks.
+    #[command(flatten)]
+    client: ClientFlags,
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
@@ -42,6 +49,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     let mut faults = Vec::new();
     let mut remarks = Vec::new();
     let mut zones_dir = flags.zones_dir.clone();
+    let mut outline = Outline::default();
     if !sources.paths.is_empty() {
         match lictor_intake::judge(&sources) {
             Ok(Judged { loaded, notes }) => {
@@ -57,6 +65,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
                 let certificates = tls::examine(&loaded.config).map_err(tls::refused)?;
                 remarks.extend(certificates.iter().map(|text| format!("warning: {text}")));
                 zones_dir = zones_dir.or(loaded.config.settings.zones_dir);
+                outline = loaded.outline;
             }
             Err(fault) => faults.extend(fault.faults),
         }
@@ -65,8 +74,11 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
             "Must specify at least one config file or directory".to_owned(),
         ));
     }
-    if let Some(folder) = zones_dir {
-        let loaded = lictor_intake::load_zones(&folder);
+    if let Some(folder) = &zones_dir {
+        let loaded = lictor_intake::load_zones(folder);
+        if flags.diff {
+            outline.add_zones(loaded.zones.iter().map(|(_, zone)| zone));
+        }
         faults.extend(loaded.faults().cloned());
         remarks.extend(loaded.warnings.iter().map(|warning| format!("warning: {warning}")));
     }
@@ -77,6 +89,12 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     }
     if !faults.is_empty() {
         return Err(Fault::Load(LoadFault { faults }));
+    }
+    if flags.diff {
+        let mut running: Outline =
+            AgentClient::open(&flags.client, output)?.ask_json(&reload::outline_request())?;
+        running.narrow(!sources.paths.is_empty(), zones_dir.is_some());
+        reload::show_changes(&running, &outline, output)?;
     }
     if flags.quiet { Ok(()) } else { output.text("Configuration is valid!") }
 }

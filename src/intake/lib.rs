@@ -46,6 +46,8 @@ mod stanza_keys;
 
 mod sources;
 
+mod flags;
+
 mod read;
 
 mod check;
@@ -94,6 +96,8 @@ mod build;
 
 mod zones;
 
+mod outline;
+
 mod consul_dir;
 
 pub use self::acl::{AclConfig, AgentTokens, DownPolicy};
@@ -110,6 +114,7 @@ pub use self::keys::takes_effect;
 pub use self::log::{LogLevel, LogPath, LogRotation, LogSettings, SyslogFacility};
 pub use self::mesh::{MeshFault, mesh};
 pub use self::network::private_ips;
+pub use self::outline::{Outline, OutlineChange};
 pub use self::page::PageSettings;
 pub use self::probe::probe_to_json;
 pub use self::settings::Settings;
@@ -131,6 +136,7 @@ pub const RULE_PARSER: RuleParser = RuleParser { policy: acl_rules, legacy: lega
 #[derive(Clone, Debug)]
 pub struct Loaded {
     pub config: Config,
+    pub outline: Outline,
     /// A line each: keys without effect, files that were skipped, values that were raised.
     pub warnings: Vec<String>,
     /// A line for each file with secrets that everybody on this machine may read.
@@ -200,6 +206,7 @@ pub fn load_services(sources: &Sources) -> Result<Vec<ServiceDefinition>, LoadFa
 /// All that was found in sources.
 struct Examined {
     config: Config,
+    outline: Outline,
     /// Whether they state `server`.
     says_server: bool,
     /// What is wrong in any case.
@@ -226,6 +233,7 @@ fn examine(mut notes: Notes, sources: &Sources) -> Examined {
     faults.extend(notes.problems.into_iter().map(|problem| problem.fault).filter(is_sure));
     Examined {
         config,
+        outline: gathered.outline,
         says_server: gathered.root.entry("server").is_some(),
         faults,
         missing: notes.missing.into_iter().filter(is_sure).collect(),
@@ -237,11 +245,11 @@ fn examine(mut notes: Notes, sources: &Sources) -> Examined {
 
 impl Examined {
     fn finish(self) -> Result<Loaded, LoadFault> {
-        let Self { config, faults, disabled, warnings, exposed, .. } = self;
+        let Self { config, outline, faults, disabled, warnings, exposed, .. } = self;
         if !faults.is_empty() {
             return Err(LoadFault { faults });
         }
-        Ok(Loaded { config, warnings, exposed, disabled })
+        Ok(Loaded { config, outline, warnings, exposed, disabled })
     }
 }
 

@@ -18,10 +18,12 @@ use lictor_base::model::text;
 
 use crate::exposure::readable_secrets;
 use crate::fault::{Fault, Place};
+use crate::flags::flag_document;
 use crate::keys::CONFIG;
+use crate::outline::Outline;
 use crate::repeats::{self, Repeated};
-use crate::schema::{self, Author, Misfit, SchemaFlaw, Type};
-use crate::value::{Field, Kind, Value};
+use crate::schema::{self, Author, Misfit, SchemaFlaw};
+use crate::value::{Kind, Value};
 use crate::{hcl, json};
 
 /// In which language a file is written.
@@ -69,6 +71,7 @@ impl Sources {
 /// What all sources say together.
 pub(crate) struct Gathered {
     pub(crate) root: Value,
+    pub(crate) outline: Outline,
     /// What is wrong with the sources.
     pub(crate) faults: Vec<Fault>,
     /// What should be said of them.
@@ -84,7 +87,8 @@ pub(crate) fn gather(sources: &Sources) -> Gathered {
     let place = Place::whole(&Arc::from("configuration"));
     let root = Value { kind: Kind::Object(Vec::new()), place };
     let mut all = Gathered {
-        root,
+        root: root.clone(),
+        outline: Outline::default(),
         faults: Vec::new(),
         warnings: Vec::new(),
         exposed: Vec::new(),
@@ -93,6 +97,7 @@ pub(crate) fn gather(sources: &Sources) -> Gathered {
     for path in &sources.paths {
         all.path(path, sources.format);
     }
+    let files = std::mem::replace(&mut all.root, root);
     for (index, fragment) in sources.fragments.iter().enumerate() {
         let name = match sources.fragments.len() {
             1 => "-hcl".to_owned(),
@@ -104,6 +109,9 @@ pub(crate) fn gather(sources: &Sources) -> Gathered {
         let document = flag_document(flag);
         all.document(document);
     }
+    all.outline = Outline::new(&files, &all.root);
+    let flags = std::mem::replace(&mut all.root, files);
+    all.root.merge(flags);
     all.warnings.extend(idle_text(&all.idle));
     all
 }
@@ -294,51 +302,6 @@ pub(crate) fn fault_of(misfit: &Misfit) -> Fault {
         SchemaFlaw::Duration { fault, .. } => {
             Fault::at(&misfit.place, format!("`{path}`: {fault}"))
         }
-    }
-}
-
-/// A flag as a document of one key.
-fn flag_document(flag: &FlagSetting) -> Value {
-    let source: Arc<str> = Arc::from(flag.flag.as_str());
-    let place = Place::whole(&source);
-    let mut keys: Vec<&str> = flag.key.split('.').collect();
-    let holds = type_of(&keys);
-    let mut value = Value { kind: flag_kind(&flag.value, holds, &place), place: place.clone() };
-    while let Some(key) = keys.pop() {
-        let entry = Field { key: key.to_owned(), place: place.clone(), value };
-        value = Value { kind: Kind::Object(vec![entry]), place: place.clone() };
-    }
-    value
-}
-
-/// What the key of a flag holds.
-fn type_of(keys: &[&str]) -> Option<Type> {
-    let mut table = &*CONFIG;
-    let (last, above) = keys.split_last()?;
-    for key in above {
-        match table.find(key)?.holds {
-            Type::Object(inner) => table = inner,
-            _ => return None,
-        }
-    }
-    table.find(last).map(|key| key.holds)
-}
-
-fn flag_kind(text: &str, holds: Option<Type>, place: &Place) -> Kind {
-    let value = |text: &str| Value { kind: Kind::Text(text.to_owned()), place: place.clone() };
-    match (holds, text) {
-        (Some(Type::Bool), "" | "true" | "1") => Kind::Bool(true),
-        (Some(Type::Bool), "false" | "0") => Kind::Bool(false),
-        (Some(Type::Integer | Type::Number), text) if text.parse::<f64>().is_ok() => {
-            Kind::Number(text.to_owned())
-        }
-        (Some(Type::Texts), text) => Kind::List(vec![value(text)]),
-        (Some(Type::Map), text) => {
-            let (key, rest) = text.split_once(':').unwrap_or((text, ""));
-            let entry = Field { key: key.to_owned(), place: place.clone(), value: value(rest) };
-            Kind::Object(vec![entry])
-        }
-        _ => Kind::Text(text.to_owned()),
     }
 }
 

@@ -16,10 +16,10 @@ use lictor_base::model::time::Now;
 use lictor_control::agent::Agent;
 use lictor_control::api::relay::{Datacenters, Relay};
 use lictor_control::api::{
-    Explained, Gathered, KeyAnswers, LogLines, MetricsSnapshot, MetricsSpan, Program,
+    Explained, Gathered, KeyAnswers, LogLines, MetricsSnapshot, MetricsSpan, OutlineOf, Program,
     ProgramAnswer, Rules, Services,
 };
-use lictor_intake::{LogLevel, Seed};
+use lictor_intake::{LogLevel, Outline, Seed};
 use lictor_state::acl::{Authorizer, MissingRule, Tokens};
 use lictor_state::cluster::Propose;
 use lictor_state::publish::Reader;
@@ -43,6 +43,7 @@ use crate::server::telemetry::{host, process};
 pub(in crate::server) enum ProgramRequest {
     /// Reads the configuration again, and sends the result.
     Reload(oneshot::Sender<Result<(), String>>),
+    Outline(OutlineOf, oneshot::Sender<Result<Outline, String>>),
     /// Leaves the cluster and stops the program. The answer comes once others know.
     Leave(oneshot::Sender<()>),
     /// Stops the program with an error, for this reason.
@@ -99,19 +100,26 @@ impl ProgramHandle {
             relay,
         }
     }
+
+    /// Has the main task do something, and waits for the result.
+    async fn ask<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<Result<T, String>>) -> ProgramRequest,
+    ) -> Result<T, String> {
+        let (result_sender, result) = oneshot::channel();
+        let stopping = || "the agent is shutting down".to_owned();
+        self.requests.send(request(result_sender)).await.map_err(|_| stopping())?;
+        result.await.map_err(|_| stopping())?
+    }
 }
 
 impl Program for ProgramHandle {
     fn reload(&self) -> ProgramAnswer<'_> {
-        Box::pin(async {
-            let (result_sender, result) = oneshot::channel();
-            let stopping = || "the agent is shutting down".to_owned();
-            self.requests
-                .send(ProgramRequest::Reload(result_sender))
-                .await
-                .map_err(|_| stopping())?;
-            result.await.map_err(|_| stopping())?
-        })
+        Box::pin(self.ask(ProgramRequest::Reload))
+    }
+
+    fn outline(&self, of: OutlineOf) -> ProgramAnswer<'_, Outline> {
+        Box::pin(self.ask(move |result| ProgramRequest::Outline(of, result)))
     }
 
     fn leave(&self) -> ProgramAnswer<'_> {

@@ -12,7 +12,7 @@ use lictor_consensus::raft::{DataDir, RaftNode};
 use lictor_control::agent::{Agent, AgentOptions};
 use lictor_control::api::router::Respond;
 use lictor_control::api::{self, Services};
-use lictor_intake::{Config, Loaded, Sources};
+use lictor_intake::{Config, Loaded, Outline, Sources};
 use lictor_state::acl::Tokens;
 use lictor_state::cluster::Propose;
 use lictor_state::publish::Reader;
@@ -47,7 +47,7 @@ use crate::server::{ServerFault, certificates, debug_config, identity, memory};
 
 /// Starts an agent and says that it is ready.
 pub(in crate::server) async fn start(
-    Loaded { config, warnings, .. }: Loaded,
+    Loaded { config, outline, warnings, .. }: Loaded,
     sources: Sources,
 ) -> Result<Running, ServerFault> {
     let (data_dir, identity) = identify(&config)?;
@@ -58,7 +58,8 @@ pub(in crate::server) async fn start(
     announce(&config, &identity, &http_addresses);
     let log_level = start_log(&config, &warnings, sockets.without_cluster.as_ref())?;
     let page = config.page.clone();
-    let starting = start_parts(config, sources, identity, data_dir, (sockets, tls), log_level);
+    let starting =
+        start_parts(config, (sources, outline), identity, data_dir, (sockets, tls), log_level);
     let running = Box::pin(starting).await?;
     banner::print_ready(&http_addresses, &running.identity.dns, &page);
     Ok(running)
@@ -67,7 +68,7 @@ pub(in crate::server) async fn start(
 /// Starts all parts of the agent on their sockets, and waits until the catalog knows this agent.
 async fn start_parts(
     config: Config,
-    sources: Sources,
+    (sources, outline): (Sources, Outline),
     identity: Identity,
     data_dir: Option<DataDir>,
     (sockets, tls): (Sockets, Tls),
@@ -115,6 +116,7 @@ async fn start_parts(
     Ok(Running {
         watches: Watches::start(api, &config.watches),
         sources,
+        outline,
         config,
         shown,
         identity,

@@ -24,7 +24,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
-use lictor_intake::LogLevel;
+use lictor_intake::{LogLevel, Outline};
 use lictor_state::acl::{AclsDisabled, Authorizer, MissingRule, Tokens};
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::command::RegisteredMachine;
@@ -40,7 +40,7 @@ use crate::api::relay::Relay;
 use crate::api::router::{Respond as _, Router};
 use crate::api::{
     ApiOptions, Caller, Explained, Gathered, KeyAnswers, LogLines, Metric, MetricsSnapshot,
-    MetricsSpan, Program, ProgramAnswer, Rules, Sample, Services, router,
+    MetricsSpan, OutlineOf, Program, ProgramAnswer, Rules, Sample, Services, router,
 };
 
 /// A leader of its own: applies and publishes, one command after the other.
@@ -118,6 +118,9 @@ struct Quiet {
 impl Program for Quiet {
     fn reload(&self) -> ProgramAnswer<'_> {
         Box::pin(async { Ok(()) })
+    }
+    fn outline(&self, _: OutlineOf) -> ProgramAnswer<'_, Outline> {
+        Box::pin(async { Ok(Outline::default()) })
     }
     fn leave(&self) -> ProgramAnswer<'_> {
         Box::pin(async { Ok(()) })

@@ -77,7 +77,7 @@ use lictor_base::model::member::Member;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
-use lictor_intake::{LogLevel, PageSettings};
+use lictor_intake::{LogLevel, Outline, PageSettings};
 use lictor_state::acl::{Authorizer, MissingRule, Tokens};
 use lictor_state::catalog::Command;
 use lictor_state::cluster::Propose;
@@ -98,7 +98,7 @@ pub use self::routes::router;
 pub use self::serve::Rules;
 
 /// What the program did about a request, once it is done. The error is a text for people.
-pub type ProgramAnswer<'a> = Pin<Box<dyn Future<Output = Result<(), String>> + Send + 'a>>;
+pub type ProgramAnswer<'a, T = ()> = Pin<Box<dyn Future<Output = Result<T, String>> + Send + 'a>>;
 
 /// What the members of a pool say to an order about keys.
 pub type KeyAnswers<'a> = Pin<Box<dyn Future<Output = Vec<KeyAnswer>> + Send + 'a>>;
@@ -115,6 +115,8 @@ pub type Gathered<'a, T> = Pin<Box<dyn Future<Output = (T, Vec<NodeName>)> + Sen
 pub trait Program: Send + Sync + 'static {
     /// Reads the configuration again.
     fn reload(&self) -> ProgramAnswer<'_>;
+    /// What the configuration files state, without their secrets.
+    fn outline(&self, of: OutlineOf) -> ProgramAnswer<'_, Outline>;
     /// Leaves the cluster and ends the program in order. The answer comes once others know.
     fn leave(&self) -> ProgramAnswer<'_>;
     /// Who is seen by the gossip; this machine at least.
@@ -155,6 +157,14 @@ pub trait Program: Send + Sync + 'static {
     fn monitor(&self, level: LogLevel, is_json: bool) -> Result<LogLines, String>;
     /// The moment, from the program's clock.
     fn now(&self) -> Now;
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum OutlineOf {
+    /// What the agent runs with.
+    Running,
+    /// What a reload would read now.
+    Files,
 }
 
 /// The log as it grows, for one who watches it.

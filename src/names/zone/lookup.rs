@@ -217,19 +217,18 @@ impl StaticZone {
     }
 
     /// Every set with its owner, folded but for the apex' own labels, in no order.
-    #[must_use]
-    pub fn sets(&self) -> Vec<(Name, &Set)> {
-        let mut found = Vec::new();
+    pub fn sets(&self) -> impl Iterator<Item = (Name, &Set)> {
         let mut open = vec![(self.apex.clone(), &self.tree)];
-        while let Some((owner, branch)) = open.pop() {
-            found.extend(branch.value.0.iter().map(|set| (owner.clone(), set)));
+        let names = std::iter::from_fn(move || {
+            let (owner, branch) = open.pop()?;
             // The tree was grown from names, so that each path in it is one.
             open.extend(branch.below().filter_map(|(label, below)| {
                 let labels = std::iter::once(label).chain(owner.iter());
                 Some((Name::from_labels(labels).ok()?, below))
             }));
-        }
-        found
+            Some(branch.value.0.iter().map(move |set| (owner.clone(), set)))
+        });
+        names.flatten()
     }
 
     /// The apex and all below it.

@@ -48,7 +48,7 @@ pub(in crate::server) struct Dns {
     pub(in crate::server) front: Arc<Front>,
     forwarder: Arc<Forwarder>,
     /// Zones, and the files that they are from.
-    zone_files: ZoneFiles,
+    pub(in crate::server) zone_files: ZoneFiles,
     udp: Vec<UdpThreads>,
     stream: StreamServer,
 }

@@ -1,17 +1,17 @@
 //! A running agent: waits for signals and requests of the API, reloads, and stops in order.
 
+mod reload;
+
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use imbl::ordmap::DiffItem;
 use lictor_base::accept::Clients;
-use lictor_base::supervise::catch_async;
 use lictor_base::tls::Tls;
-use lictor_control::agent::{Agent, LocalView};
-use lictor_control::api::Rules;
-use lictor_intake::{Config, HttpConfig, Loaded, Sources};
+use lictor_control::agent::Agent;
+use lictor_control::api::{OutlineOf, Rules};
+use lictor_intake::{Config, Outline, Sources};
 use serde_json::Value;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
@@ -25,15 +25,16 @@ use crate::server::file_watch::FileWatch;
 use crate::server::notify;
 use crate::server::pid_file::PidFile;
 use crate::server::program::ProgramRequest;
-use crate::server::settings::{self, Identity};
+use crate::server::settings::Identity;
 use crate::server::telemetry::log::LogHandle;
 use crate::server::watches::Watches;
-use crate::server::{certificates, debug_config};
 
 /// All that has to be stopped, and what a reload changes.
 pub(in crate::server) struct Running {
     /// Where the configuration came from.
     pub(in crate::server) sources: Sources,
+    /// What its files stated, as far as it is in use.
+    pub(in crate::server) outline: Outline,
     /// The configuration in use.
     pub(in crate::server) config: Config,
     /// The same as JSON, for the API.
@@ -109,9 +110,13 @@ impl AgentSignals {
 /// What ended the waiting.
 enum Wake {
     /// To stop; whether the catalog is to be told that we leave, and who waits until others know.
-    Stop { is_leave: bool, left: Option<oneshot::Sender<()>> },
+    Stop {
+        is_leave: bool,
+        left: Option<oneshot::Sender<()>>,
+    },
     /// To read the configuration again, and whom to tell what came of it.
     Reload(Option<oneshot::Sender<Result<(), String>>>),
+    Outline(OutlineOf, oneshot::Sender<Result<Outline, String>>),
     /// The consensus has ended, for this reason.
     Broken(String),
     /// This agent cannot do its work, for this reason.
@@ -144,6 +149,8 @@ impl Running {
                     self.stop_in_order(false, None).await;
                     return ExitCode::FAILURE;
                 }
+                // Who asked may have hung up.
+                Wake::Outline(of, told) => drop(told.send(self.outline(of).await)),
                 Wake::Reload(told) => {
                     notify::reloading();
                     let result = tokio::select! {
@@ -196,52 +203,9 @@ impl Running {
                 ProgramRequest::Leave(left) => Wake::Stop { is_leave: true, left: Some(left) },
                 ProgramRequest::Fail(reason) => Wake::Failed(reason),
                 ProgramRequest::Reload(result) => Wake::Reload(Some(result)),
+                ProgramRequest::Outline(of, result) => Wake::Outline(of, result),
             },
         }
-    }
-
-    /// Reads the configuration again. A bug that a file finds must not end the agent.
-    async fn survive_reload(&mut self) -> Result<(), String> {
-        let reloaded = catch_async(self.reload()).await;
-        reloaded.unwrap_or_else(|panic| Err(format!("the reload met a bug: {panic}")))
-    }
-
-    /// Reads the configuration again and applies what differs; all of it or nothing.
-    async fn reload(&mut self) -> Result<(), String> {
-        let loaded = lictor_intake::load(&self.sources).and_then(Loaded::for_agent);
-        let loaded = loaded.map_err(|fault| fault.to_string())?;
-        for warning in &loaded.warnings {
-            tracing::warn!("{warning}");
-        }
-        let names = settings::server_names(&loaded.config);
-        let tls = Tls::new(&loaded.config.tls, names).map_err(|fault| fault.to_string())?;
-        let files = settings::file_definitions(&loaded.config);
-        self.dns.reload_forwarder(&loaded.config).await.map_err(|fault| fault.to_string())?;
-        let before = self.agent.local();
-        self.agent.reload(files).await.map_err(|fault| fault.to_string())?;
-        self.dns.reload(&loaded.config, &self.identity.node).await;
-        self.tls.replace(&tls);
-        self.watches.configure(&loaded.config.watches);
-        certificates::warn(&self.tls);
-        self.log_level.set(loaded.config.log.level);
-        self.rules.store(Arc::new(settings::api_rules(&loaded.config)));
-        self.clients.set_per_client_max(loaded.config.limits.http_max_conns_per_client);
-        let later = changed_for_next_start(&self.config, &loaded.config);
-        let mut settings = changed(&self.config, &loaded.config);
-        settings.retain(|key| !later.contains(key));
-        for key in &later {
-            tracing::warn!("`{key}` changed, which takes effect at the next start");
-        }
-        self.shown.store(Arc::new(debug_config::shown(&loaded.config, &self.identity)));
-        self.config = loaded.config;
-        tell_reload(&before, &self.agent.local(), &settings);
-        let tls = &self.config.tls;
-        if tls.rpc.cert_file.is_some() || tls.https.cert_file.is_some() {
-            tracing::info!(
-                "certificates were read again: the next connections are opened with them"
-            );
-        }
-        Ok(())
     }
 
     async fn stop_in_order(mut self, is_leave: bool, left: Option<oneshot::Sender<()>>) {
@@ -270,66 +234,12 @@ impl Running {
     }
 }
 
-/// Says in the log what a reload changed; each service has a line of its own already.
-fn tell_reload(before: &LocalView, after: &LocalView, settings: &[String]) {
-    let (mut added, mut changed, mut removed) = (0, 0, 0);
-    for difference in before.services.diff(&after.services) {
-        match difference {
-            DiffItem::Add(..) => added += 1,
-            DiffItem::Update { .. } => changed += 1,
-            DiffItem::Remove(..) => removed += 1,
-        }
-    }
-    let settings = Some(settings.join(",")).filter(|settings| !settings.is_empty());
-    tracing::info!(
-        services_added = added,
-        services_changed = changed,
-        services_removed = removed,
-        settings,
-        "configuration reloaded"
-    );
-}
-
 /// Waits for changed files; for ever where nobody watches them.
 async fn files_changed(file_watch: Option<&mut FileWatch>) {
     match file_watch {
         Some(file_watch) => file_watch.changed().await,
         None => std::future::pending().await,
     }
-}
-
-/// The settings that differ and that a running agent does not take over, as `/v1/agent/self` calls them.
-fn changed_for_next_start(before: &Config, after: &Config) -> Vec<String> {
-    let mut fixed = after.clone();
-    // What a reload applies is made equal first; whatever then differs, it does not apply.
-    fixed.services.clone_from(&before.services);
-    fixed.checks.clone_from(&before.checks);
-    fixed.dns.clone_from(&before.dns);
-    fixed.dns_access.clone_from(&before.dns_access);
-    fixed.forward.clone_from(&before.forward);
-    fixed.settings.copy_reloadable(&before.settings);
-    fixed.domain.clone_from(&before.domain);
-    fixed.tls.clone_from(&before.tls);
-    fixed.alt_domain.clone_from(&before.alt_domain);
-    fixed.log.level = before.log.level;
-    let head_bytes_max = fixed.http.head_bytes_max;
-    fixed.http = HttpConfig { head_bytes_max, ..before.http.clone() };
-    fixed.limits.http_max_conns_per_client = before.limits.http_max_conns_per_client;
-    fixed.leave_on_terminate = before.leave_on_terminate;
-    fixed.skip_leave_on_interrupt = before.skip_leave_on_interrupt;
-    changed(before, &fixed)
-}
-
-/// The settings that differ, as `/v1/agent/self` calls them.
-fn changed(before: &Config, after: &Config) -> Vec<String> {
-    // The JSON hides it.
-    let key = (before.encryption != after.encryption).then(|| "EncryptKey".to_owned());
-    let (Value::Object(before), Value::Object(after)) = (before.debug_json(), after.debug_json())
-    else {
-        return Vec::new();
-    };
-    let others = after.keys().filter(|key| before.get(*key) != after.get(*key)).cloned();
-    key.into_iter().chain(others).collect()
 }
 
 /// How long the stop may take after the consensus has ended.

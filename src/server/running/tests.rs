@@ -2,6 +2,7 @@ use std::process::Command;
 
 use lictor_intake::{FlagSetting, LogLevel};
 
+use super::reload::changed_for_next_start;
 use super::*;
 use crate::server::{log_panics, start};
 

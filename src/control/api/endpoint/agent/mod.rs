@@ -17,7 +17,6 @@ use lictor_base::model::node::Meta;
 use lictor_base::model::version::{CONSUL_VERSION, REVISION};
 use lictor_state::catalog::View;
 
-use crate::api::Api;
 use crate::api::answer::{empty, json, list};
 use crate::api::fault::Fault;
 use crate::api::json::agent::{MemberJson, SelfConfigJson, SelfJson, VersionJson, XdsJson};
@@ -26,6 +25,7 @@ use crate::api::request::call::{Call, parse_bool};
 use crate::api::request::filter::Shape;
 use crate::api::request::guard::Permission as _;
 use crate::api::router::{Routes, get, put};
+use crate::api::{Api, OutlineOf};
 
 pub(in crate::api) fn routes() -> Routes {
     Routes::default()
@@ -33,6 +33,7 @@ pub(in crate::api) fn routes() -> Routes {
         .route("/v1/agent/members", get(members))
         .route("/v1/agent/maintenance", put(maintenance))
         .route("/v1/agent/reload", put(reload))
+        .route("/v1/agent/outline", get(outline))
         .route("/v1/agent/leave", put(leave))
         .route("/v1/agent/host", get(host))
         .route("/v1/agent/history", get(history::history))
@@ -133,6 +134,14 @@ async fn reload(api: Api, call: Call) -> Result<Response, Fault> {
     call.acl.agent_write(&api.options.node).or_lack("agent:write", api.options.node.as_str())?;
     api.services.program.reload().await.map_err(Fault::Refused)?;
     Ok(empty())
+}
+
+/// What the files stated that the agent runs with, or with `?next` what they state now. It is no parameter of `reload`,
+/// which an older agent would ignore, and reload.
+async fn outline(api: Api, call: Call) -> Result<Response, Fault> {
+    call.acl.agent_write(&api.options.node).or_lack("agent:write", api.options.node.as_str())?;
+    let of = if call.switch("next")? { OutlineOf::Files } else { OutlineOf::Running };
+    json(call.pretty, &api.services.program.outline(of).await.map_err(Fault::Refused)?)
 }
 
 async fn leave(api: Api, call: Call) -> Result<Response, Fault> {

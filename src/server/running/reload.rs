@@ -1,0 +1,145 @@
+//! A running agent reads its configuration again, and applies what differs or only shows it.
+
+use std::sync::Arc;
+
+use imbl::ordmap::DiffItem;
+use lictor_base::supervise::catch_async;
+use lictor_base::tls::Tls;
+use lictor_control::agent::LocalView;
+use lictor_control::api::OutlineOf;
+use lictor_intake::{Config, HttpConfig, LoadFault, Loaded, Outline, Sources};
+use serde_json::Value;
+
+use crate::server::running::Running;
+use crate::server::{certificates, debug_config, settings};
+
+impl Running {
+    /// Reads the configuration again. A bug that a file finds must not end the agent.
+    pub(super) async fn survive_reload(&mut self) -> Result<(), String> {
+        let reloaded = catch_async(self.reload()).await;
+        reloaded.unwrap_or_else(|panic| Err(format!("the reload met a bug: {panic}")))
+    }
+
+    /// Reads the configuration again and applies what differs; all of it or nothing.
+    async fn reload(&mut self) -> Result<(), String> {
+        let (loaded, tls) = read(&self.sources)?;
+        for warning in &loaded.warnings {
+            tracing::warn!("{warning}");
+        }
+        let files = settings::file_definitions(&loaded.config);
+        self.dns.reload_forwarder(&loaded.config).await.map_err(|fault| fault.to_string())?;
+        let before = self.agent.local();
+        self.agent.reload(files).await.map_err(|fault| fault.to_string())?;
+        self.dns.reload(&loaded.config, &self.identity.node).await;
+        self.tls.replace(&tls);
+        self.watches.configure(&loaded.config.watches);
+        certificates::warn(&self.tls);
+        self.log_level.set(loaded.config.log.level);
+        self.rules.store(Arc::new(settings::api_rules(&loaded.config)));
+        self.clients.set_per_client_max(loaded.config.limits.http_max_conns_per_client);
+        let later = changed_for_next_start(&self.config, &loaded.config);
+        let mut settings = changed(&self.config, &loaded.config);
+        settings.retain(|key| !later.contains(key));
+        for key in &later {
+            tracing::warn!("`{key}` changed, which takes effect at the next start");
+        }
+        self.shown.store(Arc::new(debug_config::shown(&loaded.config, &self.identity)));
+        self.config = loaded.config;
+        self.outline.reload(loaded.outline);
+        tell_reload(&before, &self.agent.local(), &settings);
+        let tls = &self.config.tls;
+        if tls.rpc.cert_file.is_some() || tls.https.cert_file.is_some() {
+            tracing::info!(
+                "certificates were read again: the next connections are opened with them"
+            );
+        }
+        Ok(())
+    }
+
+    /// Outlines the configuration, and changes nothing. Large zones take seconds, so that another thread does it.
+    pub(super) async fn outline(&self, of: OutlineOf) -> Result<Outline, String> {
+        let (sources, mut outline, zones) =
+            (self.sources.clone(), self.outline.clone(), self.dns.zone_files.zones());
+        let work = move || match of {
+            OutlineOf::Running => {
+                outline.add_zones(zones.iter().map(AsRef::as_ref));
+                Ok(outline)
+            }
+            OutlineOf::Files => outline_files(&sources),
+        };
+        tokio::task::spawn_blocking(work).await.map_err(|fault| fault.to_string())?
+    }
+}
+
+/// Reads the files, and the certificates that they name.
+fn read(sources: &Sources) -> Result<(Loaded, Tls), String> {
+    let loaded = lictor_intake::load(sources).and_then(Loaded::for_agent);
+    let loaded = loaded.map_err(|fault| fault.to_string())?;
+    let tls = Tls::new(&loaded.config.tls, settings::server_names(&loaded.config));
+    Ok((loaded, tls.map_err(|fault| fault.to_string())?))
+}
+
+fn outline_files(sources: &Sources) -> Result<Outline, String> {
+    let (Loaded { config, mut outline, .. }, _) = read(sources)?;
+    let loaded =
+        config.settings.zones_dir.as_deref().map(lictor_intake::load_zones).unwrap_or_default();
+    if !loaded.refused.is_empty() {
+        return Err(LoadFault { faults: loaded.faults().cloned().collect() }.to_string());
+    }
+    outline.add_zones(loaded.zones.iter().map(|(_, zone)| zone));
+    Ok(outline)
+}
+
+/// Says in the log what a reload changed; each service has a line of its own already.
+fn tell_reload(before: &LocalView, after: &LocalView, settings: &[String]) {
+    let (mut added, mut changed, mut removed) = (0, 0, 0);
+    for difference in before.services.diff(&after.services) {
+        match difference {
+            DiffItem::Add(..) => added += 1,
+            DiffItem::Update { .. } => changed += 1,
+            DiffItem::Remove(..) => removed += 1,
+        }
+    }
+    let settings = Some(settings.join(",")).filter(|settings| !settings.is_empty());
+    tracing::info!(
+        services_added = added,
+        services_changed = changed,
+        services_removed = removed,
+        settings,
+        "configuration reloaded"
+    );
+}
+
+/// The settings that differ and that a running agent does not take over, as `/v1/agent/self` calls them.
+pub(super) fn changed_for_next_start(before: &Config, after: &Config) -> Vec<String> {
+    let mut fixed = after.clone();
+    // What a reload applies is made equal first; whatever then differs, it does not apply.
+    fixed.services.clone_from(&before.services);
+    fixed.checks.clone_from(&before.checks);
+    fixed.dns.clone_from(&before.dns);
+    fixed.dns_access.clone_from(&before.dns_access);
+    fixed.forward.clone_from(&before.forward);
+    fixed.settings.copy_reloadable(&before.settings);
+    fixed.domain.clone_from(&before.domain);
+    fixed.tls.clone_from(&before.tls);
+    fixed.alt_domain.clone_from(&before.alt_domain);
+    fixed.log.level = before.log.level;
+    let head_bytes_max = fixed.http.head_bytes_max;
+    fixed.http = HttpConfig { head_bytes_max, ..before.http.clone() };
+    fixed.limits.http_max_conns_per_client = before.limits.http_max_conns_per_client;
+    fixed.leave_on_terminate = before.leave_on_terminate;
+    fixed.skip_leave_on_interrupt = before.skip_leave_on_interrupt;
+    changed(before, &fixed)
+}
+
+/// The settings that differ, as `/v1/agent/self` calls them.
+fn changed(before: &Config, after: &Config) -> Vec<String> {
+    // The JSON hides it.
+    let key = (before.encryption != after.encryption).then(|| "EncryptKey".to_owned());
+    let (Value::Object(before), Value::Object(after)) = (before.debug_json(), after.debug_json())
+    else {
+        return Vec::new();
+    };
+    let others = after.keys().filter(|key| before.get(*key) != after.get(*key)).cloned();
+    key.into_iter().chain(others).collect()
+}
