@@ -107,6 +107,8 @@ mod catalog;
 
 mod dig;
 
+mod resolver;
+
 /// Runs the command line; the only caller is main.
 #[must_use]
 pub fn run(arguments: Vec<OsString>) -> ExitCode {
@@ -239,6 +241,9 @@ enum Noun {
     /// Has the agent reload its configuration
     #[command(after_help = "lictor reload\nlictor reload -http-addr 10.0.0.6:8500")]
     Reload(reload::Flags),
+    /// Sets up and checks this machine's resolver for the agent's domain
+    #[command(subcommand)]
+    Resolver(resolver::Verb),
     /// Estimates the round trip time between two nodes
     #[command(after_help = "lictor rtt n2\nlictor rtt n1 n2")]
     Rtt(rtt::Flags),
@@ -317,6 +322,7 @@ fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, F
         Noun::Monitor(flags) => monitor::run(&flags, output)?,
         Noun::Operator(verb) => operator::run(&verb, output)?,
         Noun::Reload(flags) => reload::run(&flags, output)?,
+        Noun::Resolver(verb) => resolver::run(&verb, output)?,
         Noun::Rtt(flags) => rtt::run(&flags, output)?,
         Noun::Services(verb) => services::run(&verb, output)?,
         Noun::Snapshot(verb) => snapshot::run(&verb, output)?,

@@ -19,6 +19,8 @@
 //!
 //! In `node`, `python3-consul`, `crates` and `py-consul` it is clients of Consul's API that speak to the agent (`clients`).
 //!
+//! `resolver` has `lictor resolver` set up, check and mend the resolvers of a machine.
+//!
 //! `cluster` runs the programs of `tests/cluster`, `page` has a browser use the web page, and
 //! `prometheus` has the alerts of the manual fire.
 //!
@@ -45,6 +47,8 @@ mod transcript;
 mod program;
 
 mod clients;
+
+mod resolver;
 
 mod quotes;
 

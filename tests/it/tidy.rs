@@ -78,11 +78,12 @@ const ROOMS: &[(&str, &[&str])] = &[
             "server",
         ],
     ),
-    ("cli", &["model", "catalog", "dns", "tls", "intake", "server"]),
+    ("cli", &["model", "catalog", "dns", "forward", "tls", "intake", "server"]),
 ];
 
 /// Rooms of which another room may know one part only.
-const PARTS: &[(&str, &str)] = &[("forward", "dns::outside"), ("cli", "catalog::archive")];
+const PARTS: &[(&str, &str)] =
+    &[("forward", "dns::outside"), ("cli", "catalog::archive"), ("cli", "forward::name_servers")];
 
 /// Crates that a room may not use, so that it stays what it is.
 const ABSENT: &[(&str, &[&str])] = &[

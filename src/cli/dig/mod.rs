@@ -109,7 +109,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
 }
 
 /// Asks over UDP, again when nothing comes. Answers to other questions are passed over.
-fn ask_udp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
+pub(super) fn ask_udp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
     let local: IpAddr =
         if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((local, 0))?;
@@ -135,7 +135,7 @@ fn ask_udp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
     Err(ErrorKind::TimedOut.into())
 }
 
-fn ask_tcp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
+pub(super) fn ask_tcp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
     exchange(&mut connect(server)?, query)
 }
 
@@ -164,7 +164,7 @@ fn is_reply(answer: &[u8], query: &[u8]) -> bool {
 }
 
 /// RFC 1035 §4.1.1: TC is the second lowest bit of the third byte.
-fn is_truncated(answer: &[u8]) -> bool {
+pub(super) fn is_truncated(answer: &[u8]) -> bool {
     answer.get(2).is_some_and(|byte| byte & 0x02 != 0)
 }
 

@@ -25,12 +25,17 @@ struct DnsSettingsJson {
 }
 
 pub(super) fn find(flags: &Flags, output: &mut Output) -> Result<SocketAddr, Fault> {
-    let stated = flags.dns_addr.clone().or_else(|| std::env::var("LICTOR_DNS_ADDR").ok());
-    match (stated.filter(|text| !text.is_empty()), flags.p) {
+    match (stated(flags.dns_addr.as_deref()), flags.p) {
         (Some(text), port) => resolve(&text, port.unwrap_or(DNS_PORT)),
         (None, Some(port)) => Ok(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port)),
         (None, None) => of_agent(&AgentClient::open(&flags.http, output)?),
     }
+}
+
+/// The address in `-dns-addr`, or else in the environment.
+pub(in crate::cli) fn stated(flag: Option<&str>) -> Option<String> {
+    let text = flag.map(str::to_owned).or_else(|| std::env::var("LICTOR_DNS_ADDR").ok());
+    text.filter(|text| !text.is_empty())
 }
 
 /// Where the agent's DNS is. One that does not say so, since it has no HTTP or wants a token, is asked at the usual port.
@@ -47,7 +52,10 @@ pub(in crate::cli) fn of_agent(client: &AgentClient) -> Result<SocketAddr, Fault
         return Err(Fault::Refused(text));
     };
     if listens.ip().is_unspecified() || listens.ip().is_loopback() {
-        return resolve(host, listens.port());
+        let reached = resolve(host, listens.port())?;
+        // On this machine, DNS may have another loopback address than HTTP.
+        let is_local = reached.ip().is_loopback() && listens.ip().is_loopback();
+        return Ok(if is_local { listens } else { reached });
     }
     Ok(listens)
 }

@@ -73,6 +73,7 @@ mod fault;
 #[cfg(test)]
 mod scripted;
 
+pub use self::address::name_servers;
 pub use self::choice::RecursorStanding;
 pub use self::fault::Fault;
 pub use self::forwarder::{Forwarder, Stats};

@@ -76,10 +76,7 @@ impl ResolverContext {
 
 /// The name servers of a resolv.conf; `scope` knows the number of an interface. Lines that are no name server
 /// or no address are passed over.
-pub(in crate::forward) fn name_servers(
-    text: &str,
-    scope: impl Fn(&str) -> Option<u32>,
-) -> Vec<SocketAddr> {
+pub fn name_servers(text: &str, scope: impl Fn(&str) -> Option<u32>) -> Vec<SocketAddr> {
     let mut found = Vec::new();
     for line in text.lines() {
         let mut words = line.split_whitespace();

@@ -1,0 +1,147 @@
+//! A name → its addresses, from a DNS server or from the C library; and which program a DNS server is.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::process::Command;
+use std::{fmt, io};
+
+use hickory_proto::op::{Message, ResponseCode};
+use lictor_base::model::forward_config::DNS_PORT;
+use lictor_names::dns::query::{EdnsOptions, QueryOptions, query};
+
+use crate::cli::dig;
+use crate::cli::resolver::setup::ResolverKind;
+
+/// The result of looking a name up.
+#[derive(PartialEq, Eq)]
+pub(super) enum Lookup {
+    /// At least one address.
+    Found(BTreeSet<IpAddr>),
+    /// An answer without an address.
+    Empty(ResponseCode),
+    /// No answer.
+    Failed(io::ErrorKind),
+}
+
+impl Lookup {
+    fn of(addresses: BTreeSet<IpAddr>, rcode: ResponseCode) -> Self {
+        // systemd-resolved leaves records that fail validation in its SERVFAIL.
+        let is_found = rcode == ResponseCode::NoError && !addresses.is_empty();
+        if is_found { Self::Found(addresses) } else { Self::Empty(rcode) }
+    }
+
+    pub(super) fn is_found(&self) -> bool {
+        matches!(self, Self::Found(_))
+    }
+
+    /// Whether the C library takes this answer, and asks no further server.
+    pub(super) fn is_final(&self) -> bool {
+        matches!(self, Self::Found(_) | Self::Empty(ResponseCode::NoError | ResponseCode::NXDomain))
+    }
+}
+
+impl fmt::Display for Lookup {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Found(addresses) => {
+                let shown: Vec<_> =
+                    addresses.iter().take(SHOWN_MAX).map(IpAddr::to_string).collect();
+                let more = if shown.len() < addresses.len() { " and more" } else { "" };
+                write!(out, "answers {}{more}", shown.join(", "))
+            }
+            Self::Empty(ResponseCode::NoError) => write!(out, "finds no address"),
+            Self::Empty(rcode) => write!(out, "answers {}", format!("{rcode:?}").to_uppercase()),
+            Self::Failed(kind) => write!(out, "does not answer: {kind}"),
+        }
+    }
+}
+
+/// Asks a server for IPv4 addresses, and for IPv6 addresses if the name has none.
+pub(super) fn ask(server: SocketAddr, name: &str) -> Lookup {
+    ask_with(server, name, &QueryOptions::default())
+}
+
+/// As [`ask`], with DNSSEC validation turned off (RFC 4035 §3.2.2).
+pub(super) fn ask_unvalidated(server: SocketAddr, name: &str) -> Lookup {
+    // systemd-resolved obeys CD only together with DO.
+    let edns = Some(EdnsOptions { dnssec_ok: true, ..EdnsOptions::default() });
+    ask_with(
+        server,
+        name,
+        &QueryOptions { checking_disabled: true, edns, ..QueryOptions::default() },
+    )
+}
+
+/// Asks the C library, through one source of nsswitch.conf or through all.
+///
+/// `getent` uses the machine's library even if this program is linked with another one.
+pub(super) fn getent(source: Option<&str>, name: &str) -> Lookup {
+    let source = source.map(|source| format!("--service={source}"));
+    match Command::new("getent").args(source).args(["ahosts", name]).output() {
+        Ok(printed) => {
+            let text = String::from_utf8_lossy(&printed.stdout);
+            let addresses = text.split_whitespace().filter_map(|word| word.parse().ok());
+            Lookup::of(addresses.collect(), ResponseCode::NoError)
+        }
+        Err(error) => Lookup::Failed(error.kind()),
+    }
+}
+
+/// Recognizes a server by its address or its `version.bind`, which it may hide.
+pub(super) fn identify(server: SocketAddr) -> Option<ResolverKind> {
+    if server == RESOLVED_STUB {
+        return Some(ResolverKind::SystemdResolved);
+    }
+    let options = QueryOptions { class: CLASS_CHAOS, ..QueryOptions::default() };
+    let answer = exchange(server, "version.bind", "TXT", &options).ok()?;
+    match answer.answers.first()?.data.to_string().split([' ', '-', '.']).next()? {
+        "dnsmasq" => Some(ResolverKind::Dnsmasq),
+        "unbound" => Some(ResolverKind::Unbound),
+        "9" => Some(ResolverKind::Bind),
+        "lictor" => Some(ResolverKind::Direct),
+        _ => None,
+    }
+}
+
+fn ask_with(server: SocketAddr, name: &str, options: &QueryOptions) -> Lookup {
+    let ask = |rtype| match exchange(server, name, rtype, options) {
+        Ok(answer) => {
+            let addresses = answer.answers.iter().filter_map(|record| record.data.ip_addr());
+            Lookup::of(addresses.collect(), answer.metadata.response_code)
+        }
+        Err(error) => Lookup::Failed(error.kind()),
+    };
+    match ask("A") {
+        Lookup::Empty(ResponseCode::NoError) => ask("AAAA"),
+        lookup => lookup,
+    }
+}
+
+fn exchange(
+    server: SocketAddr,
+    name: &str,
+    rtype: &str,
+    options: &QueryOptions,
+) -> io::Result<Message> {
+    #[expect(clippy::disallowed_methods, reason = "nothing replays a command")]
+    let id = fastrand::u16(..);
+    let query = query(name, rtype, options, id).map_err(|_| io::ErrorKind::InvalidInput)?;
+    let mut answer = dig::ask_udp(server, &query)?;
+    if dig::is_truncated(&answer) {
+        answer = dig::ask_tcp(server, &query)?;
+    }
+    Message::from_vec(&answer).map_err(|_| io::ErrorKind::InvalidData.into())
+}
+
+/// Where systemd-resolved listens.
+pub(super) const RESOLVED_STUB: SocketAddr =
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 53)), DNS_PORT);
+
+/// Where the other resolvers listen by default.
+pub(super) const LOCALHOST: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), DNS_PORT);
+
+/// The class of names that describe the server itself (RFC 1035 §3.2.4).
+const CLASS_CHAOS: u16 = 3;
+
+/// Addresses in a line of the report.
+const SHOWN_MAX: usize = 3;

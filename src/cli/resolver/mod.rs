@@ -1,0 +1,135 @@
+//! `lictor resolver setup` and `check`: the way of a name from a program on this machine to the agent.
+//!
+//! A *hop* is a step of that way: `getent`, nsswitch.conf, resolv.conf, a resolver, the agent. A *remedy* is the text
+//! that mends a hop: lines of configuration, with comments that say where they belong.
+//!
+//! Invariants: no file is changed, and nothing needs root or a token.
+//! Deliberately absent: parsers for the resolvers' configuration. A resolver is judged by its answers, which also show
+//! a file that it does not include, or has not read yet.
+
+mod setup;
+
+mod check;
+
+mod nsswitch;
+
+mod resolv_conf;
+
+mod lookup;
+
+use std::net::SocketAddr;
+
+use clap::{Args, Subcommand};
+use serde_json::Value;
+
+use crate::cli::client::{AgentClient, ClientFlags, Request};
+use crate::cli::dig::server;
+use crate::cli::fault::Fault;
+use crate::cli::output::Output;
+use crate::cli::resolver::setup::ResolverKind;
+
+#[derive(Subcommand)]
+pub(super) enum Verb {
+    /// Follows a name from the C library to the agent, and says where it ends and how to mend that
+    #[command(after_help = "lictor resolver check\nlictor resolver check web.service.consul\n\
+        The exit code is 1 if a hop is wrong.")]
+    Check {
+        /// A name in the agent's domain; that of the service `consul` by default
+        #[arg(value_name = "NAME", value_parser = host_name)]
+        name: Option<String>,
+        #[command(flatten)]
+        agent: AgentFlags,
+    },
+    /// Prints the lines that make a resolver forward the agent's domain to the agent
+    #[command(
+        after_help = "lictor resolver setup systemd-resolved\nlictor resolver setup -domain lab -dns-addr 10.0.0.5 dnsmasq > /etc/dnsmasq.d/lictor.conf"
+    )]
+    Setup {
+        /// `systemd-resolved`, `dnsmasq`, `unbound`, `bind`, or `resolv.conf` for no resolver
+        #[arg(value_name = "KIND")]
+        kind: Option<ResolverKind>,
+        #[command(flatten)]
+        agent: AgentFlags,
+    },
+}
+
+#[derive(Args)]
+pub(super) struct AgentFlags {
+    /// The agent's DNS address; by default the agent is asked for it [env: LICTOR_DNS_ADDR]
+    #[arg(long, value_name = "ADDRESS")]
+    dns_addr: Option<String>,
+    /// The agent's domain; by default the agent is asked for it
+    #[arg(long, value_name = "DOMAIN", value_parser = host_name)]
+    domain: Option<String>,
+    #[command(flatten)]
+    http: ClientFlags,
+}
+
+pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
+    match verb {
+        Verb::Check { name, agent } => {
+            check::run(&AgentDns::find(agent, output)?, name.as_deref(), output)
+        }
+        Verb::Setup { kind: Some(kind), agent } => {
+            let agent = AgentDns::find(agent, output)?;
+            output.text(&kind.setup(&agent))
+        }
+        Verb::Setup { kind: None, .. } => Err(Fault::Advised {
+            text: "Error! Missing KIND argument".to_owned(),
+            hint: "`lictor resolver check` finds out which resolver this machine uses".to_owned(),
+        }),
+    }
+}
+
+/// What a resolver has to know about the agent.
+struct AgentDns {
+    address: SocketAddr,
+    /// In lower case, without a final dot.
+    domain: String,
+}
+
+impl AgentDns {
+    /// Takes each value from the flags, else from the agent, else the default with a warning.
+    fn find(flags: &AgentFlags, output: &mut Output) -> Result<Self, Fault> {
+        let stated = server::stated(flags.dns_addr.as_deref());
+        let stated = stated.map(|text| server::resolve(&text, server::DNS_PORT)).transpose()?;
+        if let (Some(address), Some(domain)) = (stated, flags.domain.clone()) {
+            return Ok(Self { address, domain });
+        }
+        let client = AgentClient::open(&flags.http, output)?;
+        let address = stated.map_or_else(|| server::of_agent(&client), Ok)?;
+        let settings = client.ask_json::<Value>(&Request::get("", "/v1/agent/self"));
+        let configured = settings.as_ref().ok().and_then(|settings| {
+            host_name(settings.pointer("/DebugConfig/DNSDomain")?.as_str()?).ok()
+        });
+        let domain = flags.domain.clone().or(configured).unwrap_or_else(|| "consul".to_owned());
+        if let Err(fault) = settings {
+            let reason = if matches!(fault, Fault::Answered { code: 403, .. }) {
+                "the agent shows its settings only to a token with `agent:read`"
+            } else {
+                "no agent answers over HTTP"
+            };
+            output
+                .note(&format!("warning: {reason}; assuming -domain {domain} -dns-addr {address}"));
+        }
+        Ok(Self { address, domain })
+    }
+}
+
+/// Reads a name that needs no quoting in any resolver's configuration.
+fn host_name(text: &str) -> Result<String, &'static str> {
+    let name = text.trim_matches('.').to_ascii_lowercase();
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    // RFC 1035 §2.3.4: the sizes of labels and names.
+    let is_label = |label: &str| (1..=63).contains(&label.len()) && label.bytes().all(is_plain);
+    let is_name = name.len() <= 253 && name.split('.').all(is_label);
+    is_name.then_some(name).ok_or("expected a DNS name of letters, digits, `-` and `_`")
+}
+
+/// Reads a file of the C library. A byte order mark and carriage returns stay, because the library sees them too.
+fn read(path: &str) -> std::io::Result<String> {
+    Ok(String::from_utf8_lossy(&fs_err::read(path)?).into_owned())
+}
+
+#[cfg(test)]
+mod tests;

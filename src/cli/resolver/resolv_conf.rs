@@ -1,0 +1,50 @@
+//! The text of resolv.conf(5) → the servers that the C library asks, and the lines that it skips without a word.
+
+use std::net::SocketAddr;
+
+use lictor_names::forward::name_servers;
+use nix::net::if_::if_nametoindex;
+
+use crate::cli::resolver::lookup::LOCALHOST;
+
+pub(super) struct ResolvConf {
+    /// In the order in which they are asked; never empty.
+    pub(super) servers: Vec<SocketAddr>,
+    /// The servers of the skipped lines.
+    pub(super) unused: Vec<SocketAddr>,
+    /// A sentence for each skipped `nameserver` line.
+    pub(super) warnings: Vec<String>,
+}
+
+impl ResolvConf {
+    pub(super) fn parse(text: &str) -> Self {
+        let (mut servers, mut unused, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
+        for (index, line) in text.split('\n').enumerate() {
+            let meant = line.trim_start_matches(['\u{feff}', ' ', '\t']);
+            let Some(rest) = meant.strip_prefix("nameserver") else { continue };
+            let word = rest.split([' ', '\t']).find(|word| !word.is_empty()).unwrap_or_default();
+            let server = name_servers(meant, |interface| if_nametoindex(interface).ok());
+            let flaw = if server.is_empty() {
+                "it needs an IP address, without a port"
+            } else if meant != line {
+                "it begins with a blank or a byte order mark"
+            } else if word.ends_with('\r') {
+                "it ends with CR LF"
+            } else if servers.len() == SERVERS_MAX {
+                "only three servers count"
+            } else {
+                servers.extend(server);
+                continue;
+            };
+            unused.extend(server);
+            warnings.push(format!("the C library skips line {}: {flaw}", index + 1));
+        }
+        if servers.is_empty() {
+            servers.push(LOCALHOST);
+        }
+        Self { servers, unused, warnings }
+    }
+}
+
+/// `MAXNS` of resolv.h.
+const SERVERS_MAX: usize = 3;

@@ -1,0 +1,120 @@
+//! A kind of resolver and the agent's DNS → the resolver's configuration. Paths and units are Debian's.
+
+use clap::ValueEnum;
+use lictor_base::model::forward_config::DNS_PORT;
+
+use crate::cli::resolver::AgentDns;
+
+/// What stands between the C library and the agent.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(in crate::cli) enum ResolverKind {
+    #[value(alias = "resolved")]
+    SystemdResolved,
+    Dnsmasq,
+    Unbound,
+    #[value(alias = "named")]
+    Bind,
+    /// Nothing: resolv.conf names the agent.
+    #[value(name = "resolv.conf")]
+    Direct,
+}
+
+impl ResolverKind {
+    /// The program that answers the C library.
+    pub(super) fn program(self) -> &'static str {
+        match self {
+            Self::SystemdResolved => "systemd-resolved",
+            Self::Dnsmasq => "dnsmasq",
+            Self::Unbound => "unbound",
+            Self::Bind => "named",
+            Self::Direct => "lictor",
+        }
+    }
+
+    /// [`Self::lines`] between comments that say what to do with them. The resolver can read the whole text.
+    pub(super) fn setup(self, agent: &AgentDns) -> String {
+        let place = match self {
+            Self::SystemdResolved => "Write into /etc/systemd/resolved.conf.d/lictor.conf",
+            Self::Dnsmasq => "Write into /etc/dnsmasq.d/lictor.conf",
+            Self::Unbound => "Write into /etc/unbound/unbound.conf.d/lictor.conf",
+            Self::Bind => "Add to /etc/bind/named.conf.local, or replace the zone there",
+            Self::Direct => "Write into /etc/resolv.conf",
+        };
+        let restart = self.restart();
+        let rest = match self {
+            Self::SystemdResolved => {
+                format!(
+                    "# Move other servers in a global `DNS=` to the settings of their links.\n{restart}"
+                )
+            }
+            Self::Dnsmasq | Self::Unbound => restart,
+            Self::Bind => self.unsigned(agent),
+            Self::Direct if agent.address.port() == DNS_PORT => RECURSORS.to_owned(),
+            Self::Direct => format!(
+                "# Start the agent with `-dns-port 53` first: this file cannot name a port.\n{RECURSORS}"
+            ),
+        };
+        format!("# {place}:\n{}\n{rest}", self.lines(agent))
+    }
+
+    /// The lines that forward the domain, as the manual shows them.
+    pub(super) fn lines(self, AgentDns { address, domain }: &AgentDns) -> String {
+        let (ip, port) = (address.ip(), address.port());
+        match self {
+            Self::SystemdResolved => format!("[Resolve]\nDNS={address}\nDomains=~{domain}"),
+            Self::Dnsmasq => format!("server=/{domain}/{ip}#{port}"),
+            Self::Unbound => format!(
+                r#"server:
+    do-not-query-localhost: no
+    # The root is signed, and says that there is no such domain.
+    domain-insecure: "{domain}"
+
+stub-zone:
+    name: "{domain}"
+    stub-addr: {ip}@{port}"#
+            ),
+            Self::Bind => format!(
+                r#"zone "{domain}" {{
+    type forward;
+    forward only;
+    forwarders {{ {ip} port {port}; }};
+}};"#
+            ),
+            Self::Direct => format!("nameserver {ip}\nsearch service.{domain}"),
+        }
+    }
+
+    /// The remedy for a resolver that wants DNSSEC signatures from the agent.
+    pub(super) fn unsigned(self, agent: &AgentDns) -> String {
+        let (domain, restart) = (&agent.domain, self.restart());
+        match self {
+            Self::SystemdResolved => format!(
+                "# Write into /etc/dnssec-trust-anchors.d/lictor.negative:\n{domain}\n{restart}"
+            ),
+            Self::Bind => format!(
+                "# Add to `options` in /etc/bind/named.conf.options: validate-except {{ \"{domain}\"; }};\n{restart}"
+            ),
+            Self::Dnsmasq | Self::Unbound | Self::Direct => self.setup(agent),
+        }
+    }
+
+    /// The remedy for a resolver that drops private addresses, as a defence against DNS rebinding.
+    pub(super) fn private(self, agent: &AgentDns) -> Option<String> {
+        let (domain, restart) = (&agent.domain, self.restart());
+        match self {
+            Self::Dnsmasq => Some(format!(
+                "# Add to /etc/dnsmasq.d/lictor.conf:\nrebind-domain-ok=/{domain}/\n{restart}"
+            )),
+            Self::Unbound => Some(format!(
+                "# Add to /etc/unbound/unbound.conf.d/lictor.conf:\nserver:\n    private-domain: \"{domain}\"\n{restart}"
+            )),
+            Self::SystemdResolved | Self::Bind | Self::Direct => None,
+        }
+    }
+
+    fn restart(self) -> String {
+        format!("# Then run: systemctl restart {}", self.program())
+    }
+}
+
+const RECURSORS: &str = "# The agent needs `recursors` to answer for all other names.";

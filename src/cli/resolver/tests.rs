@@ -1,0 +1,51 @@
+//! The files of the C library are read as it reads them, and the manual shows what `setup` prints.
+
+use clap::ValueEnum;
+
+use super::nsswitch::HostSources;
+use super::resolv_conf::ResolvConf;
+use super::{AgentDns, ResolverKind};
+
+#[test]
+fn the_manual_shows_the_lines_of_setup() {
+    let agent = AgentDns { address: "127.0.0.1:8600".parse().unwrap(), domain: "consul".into() };
+    for kind in ResolverKind::value_variants() {
+        let quote = format!("```conf\n{}\n", kind.lines(&agent));
+        assert!(include_str!("../manual/resolvers.md").contains(&quote), "{quote}");
+    }
+}
+
+#[test]
+fn the_search_ends_at_dns_or_at_an_action() {
+    for (text, reached) in [
+        ("", "files dns"),
+        ("hosts:", ""),
+        ("hosts: files # dns", "files # dns"),
+        ("hosts: files dns# ours", "files dns# ours"),
+        ("# hosts: dns\r\nhosts:\tfiles\r\n", "files"),
+        ("hosts: files\nhosts: dns files", "dns"),
+        ("hosts: files[ UNAVAIL=continue notfound=RETURN ] dns", "files"),
+        ("hosts: files [!UNAVAIL=return] dns", "files"),
+        ("hosts: files [!NOTFOUND=return] dns", "files dns"),
+        ("hosts: mdns4_minimal [NOTFOUND=return] dns", "mdns4_minimal dns"),
+        ("hosts: resolve [!UNAVAIL=return] dns", "resolve dns"),
+    ] {
+        let sources = HostSources::parse(text);
+        assert_eq!(sources.reached().join(" "), reached, "{text}");
+        assert_eq!(sources.mended().reached().last(), Some(&"dns"), "{text}");
+    }
+}
+
+#[test]
+fn skipped_name_servers_are_reported() {
+    for (text, servers, warnings) in [
+        ("; nameserver ::2", "[127.0.0.1:53]", 0),
+        ("\u{feff}# ours\r\nnameserver\t::2 # first\r\n", "[[::2]:53]", 0),
+        (" nameserver ::2\nnameserver\nnameserver ::3", "[[::3]:53]", 2),
+        (&"nameserver ::2\n".repeat(4), "[[::2]:53, [::2]:53, [::2]:53]", 1),
+    ] {
+        let file = ResolvConf::parse(text);
+        assert_eq!(format!("{:?}", file.servers), servers, "{text}");
+        assert_eq!(file.warnings.len(), warnings, "{text}");
+    }
+}
