@@ -107,6 +107,8 @@ mod catalog;
 
 mod dig;
 
+mod debug;
+
 mod resolver;
 
 /// Runs the command line; the only caller is main.
@@ -154,6 +156,11 @@ enum Noun {
     /// Prints the script that completes command lines in a shell
     #[command(after_help = "eval \"$(lictor completion bash)\"\nlictor completion fish | source")]
     Completion(completion::ScriptFlags),
+    /// Writes a bundle for a ticket: configuration, log, metrics and tasks of the agent
+    #[command(
+        after_help = "lictor debug -duration 30s\nlictor debug -capture logs -output /tmp/ticket"
+    )]
+    Debug(debug::Flags),
     /// Runs a cluster of several servers on this machine
     #[command(
         after_help = "lictor dev -servers 5 -dir ./cluster\nlictor dev -detach -- -config-dir zones/example"
@@ -239,7 +246,7 @@ enum Noun {
     #[command(subcommand)]
     Operator(operator::Verb),
     /// Has the agent reload its configuration
-    #[command(after_help = "lictor reload\nlictor reload -http-addr 10.0.0.6:8500")]
+    #[command(after_help = "lictor reload\nlictor reload -dry-run")]
     Reload(reload::Flags),
     /// Sets up and checks this machine's resolver for the agent's domain
     #[command(subcommand)]
@@ -254,7 +261,7 @@ enum Noun {
     #[command(subcommand)]
     Snapshot(snapshot::Verb),
     /// Shows what needs attention: leader, nodes, services
-    #[command(after_help = "lictor status\nlictor status -format json\n\
+    #[command(after_help = "lictor status\nlictor status -since 8h\n\
         The exit code is 0 whether all is well or not, and 1 where the agent cannot be asked.")]
     Status(status::Flags),
     /// Creates and checks certificates for TLS
@@ -299,6 +306,7 @@ fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, F
         Noun::Compare(flags) => moving::compare::run(&flags, output)?,
         Noun::Complete(flags) => completion::run(&flags, &tree, output)?,
         Noun::Completion(flags) => completion::script(&flags, output)?,
+        Noun::Debug(flags) => debug::run(&flags, output)?,
         Noun::Dev(flags) => dev::run(&flags, output)?,
         Noun::Dig(flags) => dig::run(&flags, output)?,
         Noun::Event(flags) => event::run(&flags, output)?,

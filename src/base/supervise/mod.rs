@@ -13,12 +13,15 @@ mod panic;
 
 pub mod process;
 
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use crate::model::lock::lock;
 use crate::model::time::GoDuration;
 
 pub use self::panic::{Panic, catch, catch_async, heard};
@@ -26,18 +29,36 @@ pub use self::process::{in_process, spawn_blocking};
 
 /// A part of the program, and how it did until now.
 pub struct Part {
-    /// What the log calls it.
-    name: &'static str,
     stop: CancellationToken,
     /// How long the next pause is.
     pause: Duration,
+    /// Its entry in [`parts`].
+    report: Arc<PartReport>,
+}
+
+/// What others may know of a [`Part`].
+pub struct PartReport {
+    /// What the log calls it.
+    pub name: &'static str,
+    pub begun: Instant,
+    pub panics: AtomicU32,
+}
+
+/// The parts that run in this process, in the order of their starts.
+pub fn parts() -> Vec<Arc<PartReport>> {
+    lock(&PARTS).iter().filter_map(Weak::upgrade).collect()
 }
 
 impl Part {
     /// A part that the log calls so, and that runs until `stop`.
     #[must_use]
     pub fn new(name: &'static str, stop: &CancellationToken) -> Self {
-        Self { name, stop: stop.clone(), pause: PAUSE_MIN }
+        let report =
+            Arc::new(PartReport { name, begun: Instant::now(), panics: AtomicU32::new(0) });
+        let mut parts = lock(&PARTS);
+        parts.retain(|part| 0 < part.strong_count());
+        parts.push(Arc::downgrade(&report));
+        Self { stop: stop.clone(), pause: PAUSE_MIN, report }
     }
 
     /// Runs it to its end; whether that was a panic, and it is to be run again. It has paused then, unless the stop came:
@@ -63,14 +84,17 @@ impl Part {
     fn note(&mut self, panic: &Panic, ran: Duration) -> Duration {
         let pause = if PAUSE_FORGOTTEN_AFTER <= ran { PAUSE_MIN } else { self.pause };
         self.pause = (pause * 2).min(PAUSE_MAX);
+        self.report.panics.fetch_add(1, Ordering::Relaxed);
         let Panic { reason, place } = panic;
         tracing::error!(
-            part = self.name, reason, place, next_start = %GoDuration(pause),
+            part = self.report.name, reason, place, next_start = %GoDuration(pause),
             "a part of the agent met a bug and is started again; please report it with this line"
         );
         pause
     }
 }
+
+static PARTS: Mutex<Vec<Weak<PartReport>>> = Mutex::new(Vec::new());
 
 /// The pause after the first panic.
 const PAUSE_MIN: Duration = Duration::from_millis(100);

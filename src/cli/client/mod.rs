@@ -190,22 +190,29 @@ impl AgentClient {
     pub(super) fn follow(
         &self,
         request: &Request<'_>,
+        hand_on: impl FnMut(&[u8]) -> Result<(), Fault>,
+    ) -> Result<(), Fault> {
+        self.block_on(self.stream(request, hand_on))
+    }
+
+    /// The same from within [`AgentClient::block_on`].
+    pub(super) async fn stream(
+        &self,
+        request: &Request<'_>,
         mut hand_on: impl FnMut(&[u8]) -> Result<(), Fault>,
     ) -> Result<(), Fault> {
         let unreachable = |fault: reqwest::Error| self.unreachable(request.doing, &fault);
-        self.runtime.block_on(async {
-            let mut answer = self.prepare(request).send().await.map_err(unreachable)?;
-            self.note_headers(&answer);
-            let code = answer.status().as_u16();
-            if code != 200 {
-                let body = answer.bytes().await.map_err(unreachable)?;
-                return Err(answered(request.doing, code, &body));
-            }
-            while let Some(piece) = answer.chunk().await.map_err(unreachable)? {
-                hand_on(&piece)?;
-            }
-            Ok(())
-        })
+        let mut answer = self.prepare(request).send().await.map_err(unreachable)?;
+        self.note_headers(&answer);
+        let code = answer.status().as_u16();
+        if code != 200 {
+            let body = answer.bytes().await.map_err(unreachable)?;
+            return Err(answered(request.doing, code, &body));
+        }
+        while let Some(piece) = answer.chunk().await.map_err(unreachable)? {
+            hand_on(&piece)?;
+        }
+        Ok(())
     }
 
     /// Keeps an answer in a file without a name, which only this process can read. `progress` hears how many bytes came.

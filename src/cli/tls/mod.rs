@@ -223,7 +223,7 @@ pub(super) fn term(days: u32) -> Term {
 }
 
 #[expect(clippy::disallowed_methods, reason = "a certificate says when it begins and ends")]
-fn since_1970() -> Duration {
+pub(super) fn since_1970() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 

@@ -139,7 +139,7 @@ fn word(holds: Type) -> &'static str {
         Type::Text => "text",
         Type::Duration => "duration",
         Type::Texts => "list",
-        Type::Map | Type::MapOfTexts | Type::MapOfObjects(_) => "map",
+        Type::MapOfIntegers | Type::Map | Type::MapOfTexts | Type::MapOfObjects(_) => "map",
         Type::Object(_) => "object",
         Type::Objects(_) => "objects",
         Type::Any => "any",

@@ -6,7 +6,13 @@ use super::*;
 fn recorder() -> Metrics {
     let registry = Arc::default();
     let naming = Arc::new(MetricNaming::new(MetricNames::default()));
-    Metrics { registry, intervals: Arc::default(), naming, begun: Now(0) }
+    Metrics {
+        turned: watch::Sender::default(),
+        registry,
+        intervals: Arc::default(),
+        naming,
+        begun: Now(0),
+    }
 }
 
 fn count(metrics: &Metrics, name: &'static str, times: u64) {

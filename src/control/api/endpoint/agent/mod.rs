@@ -10,6 +10,8 @@ pub(in crate::api) mod monitor;
 
 mod history;
 
+mod tasks;
+
 use axum::response::Response;
 use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::name::NodeName;
@@ -36,6 +38,7 @@ pub(in crate::api) fn routes() -> Routes {
         .route("/v1/agent/outline", get(outline))
         .route("/v1/agent/leave", put(leave))
         .route("/v1/agent/host", get(host))
+        .route("/v1/agent/tasks", get(tasks::tasks))
         .route("/v1/agent/history", get(history::history))
         .route("/v1/agent/version", get(version))
         .route("/v1/agent/monitor", get(monitor::monitor))
