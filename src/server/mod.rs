@@ -112,6 +112,7 @@ pub use crate::server::telemetry::panics::log_panics;
 /// # Errors
 /// [`ServerFault`], where it cannot start. Nothing was printed about it yet.
 pub fn run(sources: &Sources) -> Result<ExitCode, ServerFault> {
+    let inherited = sockets::Inherited::take();
     let loaded = lictor_intake::load(sources)?.for_agent()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -129,9 +130,9 @@ pub fn run(sources: &Sources) -> Result<ExitCode, ServerFault> {
                 // a start changes nothing that a kill at the same moment would not leave behind as well.
                 biased;
                 () = signals.stop() => return Ok(ExitCode::FAILURE),
-                running = start::start(loaded, sources.clone()) => running?,
+                running = start::start(loaded, sources.clone(), inherited) => running?,
             };
-            Ok::<_, ServerFault>(running.until_stopped(signals, file_watch).await)
+            Ok::<_, ServerFault>(Box::pin(running.until_stopped(signals, file_watch)).await)
         })
     };
     let ended = catch_unwind(AssertUnwindSafe(run));

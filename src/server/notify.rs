@@ -38,7 +38,7 @@ pub(in crate::server) fn stopping() {
     send(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
 }
 
-fn send(states: &[NotifyState<'_>]) {
+pub(in crate::server) fn send(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
         warn(&error);
     }

@@ -36,7 +36,7 @@ use crate::server::relay::RelayedRequests;
 use crate::server::running::{Running, Stops};
 use crate::server::settings::{self, Identity};
 use crate::server::settle::settle;
-use crate::server::sockets::Sockets;
+use crate::server::sockets::{Inherited, Sockets};
 use crate::server::takeover::Takeover;
 use crate::server::telemetry::catalog_log::CatalogLog;
 use crate::server::telemetry::log::{self, LogHandle};
@@ -49,10 +49,11 @@ use crate::server::{ServerFault, certificates, debug_config, identity, memory};
 pub(in crate::server) async fn start(
     Loaded { config, outline, warnings, .. }: Loaded,
     sources: Sources,
+    inherited: Inherited,
 ) -> Result<Running, ServerFault> {
     let (data_dir, identity) = identify(&config)?;
     let tls = Tls::new(&config.tls, settings::server_names(&config))?;
-    let sockets = Sockets::bind(&config, &tls)?;
+    let sockets = Sockets::bind(&config, &tls, inherited)?;
     let http_addresses = sockets.http_addresses();
     let identity = Identity { dns: sockets.dns_addresses(), ..identity };
     announce(&config, &identity, &http_addresses);

@@ -40,6 +40,7 @@ pub use crate::server::dns::stream::serve_alone;
 use crate::server::dns::udp::{UdpSockets, UdpThreads};
 use crate::server::dns::zone_files::ZoneFiles;
 use crate::server::open_files::OpenFiles;
+use crate::server::sockets::Handover;
 
 /// DNS, as it runs.
 #[must_use = "listeners answer until `stop`"]
@@ -51,6 +52,7 @@ pub(in crate::server) struct Dns {
     pub(in crate::server) zone_files: ZoneFiles,
     udp: Vec<UdpThreads>,
     stream: StreamServer,
+    handover: Option<Handover>,
 }
 
 /// The catalog that DNS answers from.
@@ -94,6 +96,7 @@ impl Dns {
         files: &OpenFiles,
         rng: &mut fastrand::Rng,
     ) -> Result<Self, ServerFault> {
+        let handover = Handover::of(&sockets);
         let listeners = sockets.udp.iter().map(|sockets| sockets.address).collect();
         let (questions_max, seed) = (files.forwarded_questions, rng.u64(..));
         let forwarder = Forwarder::new(&config.forward, listeners, questions_max, seed).await?;
@@ -111,7 +114,7 @@ impl Dns {
             let fault = |source| ServerFault::Bind { purpose: "DNS over UDP", address, source };
             udp.push(threads.map_err(fault)?);
         }
-        Ok(Self { front, forwarder, zone_files, udp, stream })
+        Ok(Self { front, forwarder, zone_files, udp, stream, handover })
     }
 
     /// Asks by a new configuration.
@@ -134,6 +137,9 @@ impl Dns {
 
     /// Takes no more queries, and waits for answers that are under way.
     pub(in crate::server) async fn stop(self) {
+        if let Some(handover) = self.handover {
+            handover.give();
+        }
         self.stream.stop().await;
         for threads in self.udp {
             threads.stop();

@@ -4,6 +4,7 @@ use lictor_intake::{FlagSetting, LogLevel};
 
 use super::reload::changed_for_next_start;
 use super::*;
+use crate::server::sockets::Inherited;
 use crate::server::{log_panics, start};
 
 /// The exit code and the log of this test in a process of its own.
@@ -46,8 +47,13 @@ fn panic_in_consensus() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let code = runtime.block_on(async {
         let signals = AgentSignals::take().unwrap();
-        let running =
-            Box::pin(start::start(lictor_intake::load(&sources).unwrap(), sources)).await.unwrap();
+        let running = Box::pin(start::start(
+            lictor_intake::load(&sources).unwrap(),
+            sources,
+            Inherited::default(),
+        ))
+        .await
+        .unwrap();
         let raft = running.keeper.raft().unwrap().clone();
         let inside = raft.inside();
         tokio::join!(running.until_stopped(signals, None), inside.panic_in_core()).0

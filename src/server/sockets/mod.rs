@@ -4,6 +4,8 @@
 
 mod unix;
 
+mod handover;
+
 use std::io;
 use std::net::SocketAddr;
 
@@ -18,6 +20,7 @@ use crate::server::cluster::sockets::ClusterSockets;
 use crate::server::dns::DnsSockets;
 use crate::server::dns::udp::UdpSockets;
 use crate::server::http::HttpListener;
+pub(in crate::server) use crate::server::sockets::handover::{Handover, Inherited};
 pub(in crate::server) use crate::server::sockets::unix::SocketListener;
 
 /// All sockets of the program.
@@ -34,7 +37,18 @@ impl Sockets {
     ///
     /// # Errors
     /// [`ServerFault::Bind`] and [`ServerFault::Socket`], for the first one that cannot be bound.
-    pub(in crate::server) fn bind(config: &Config, tls: &Tls) -> Result<Self, ServerFault> {
+    pub(in crate::server) fn bind(
+        config: &Config,
+        tls: &Tls,
+        mut inherited: Inherited,
+    ) -> Result<Self, ServerFault> {
+        let addresses = config
+            .dns_addrs()
+            .iter()
+            .filter_map(|ip| Some(SocketAddr::new(*ip, config.ports.dns?)));
+        let wanted: Vec<_> =
+            addresses.map(|address| inherited.at(address).ok_or(address)).collect();
+        inherited.close();
         let mut http = Vec::new();
         for address in config.http_addrs() {
             match (address, config.ports.http) {
@@ -58,13 +72,9 @@ impl Sockets {
             let fault = |source| ServerFault::Bind { purpose: "HTTPS", address, source };
             http.push(HttpListener::Secure(bind_tcp(address).map_err(fault)?, tls.clone()));
         }
-        let mut dns = DnsSockets { udp: Vec::new(), tcp: Vec::new() };
-        for ip in config.dns_addrs() {
-            let Some(port) = config.ports.dns else { continue };
-            let (udp, tcp) = bind_dns(SocketAddr::new(*ip, port))?;
-            dns.udp.push(udp);
-            dns.tcp.push(tcp);
-        }
+        let (udp, tcp) =
+            wanted.into_iter().map(|kept| kept.or_else(bind_dns)).collect::<Result<_, _>>()?;
+        let dns = DnsSockets { udp, tcp };
         let (cluster, without_cluster) = match ClusterSockets::bind(config) {
             Ok(cluster) => (cluster, None),
             // It needs nobody else: a second one on the same machine starts too.

@@ -64,7 +64,8 @@ impl UdpThreads {
     /// Ends the threads and waits for them.
     pub(in crate::server) fn stop(self) {
         self.is_stopping.store(true, Ordering::Release);
-        for socket in &self.sockets {
+        // Those with a time limit wake by themselves, and go on to the next process.
+        for socket in self.sockets.iter().filter(|it| !matches!(it.read_timeout(), Ok(Some(_)))) {
             // Wakes a blocked receive; "not connected" is the expected word of a datagram socket.
             let _ = socket.shutdown(std::net::Shutdown::Both);
         }
@@ -104,7 +105,9 @@ fn serve(socket: &Socket, front: &Arc<Front>, later: &Later, is_stopping: &Atomi
             }
             meter.end(begun);
         });
-        if let Err(errno) = received {
+        if let Err(errno) = received
+            && errno != nix::errno::Errno::EAGAIN
+        {
             // ICMP errors of earlier replies arrive here and end with the call.
             tracing::trace!(%errno, "datagrams could not be received");
         }

@@ -1,0 +1,92 @@
+//! The sockets of DNS outlive a restart in systemd's store of file descriptors (sd_pid_notify_with_fds(3)), so that
+//! questions wait in the kernel for the next process.
+//!
+//! They are there only between an orderly stop and the next start: after a crash, resolvers are refused at once, and
+//! turn to another agent.
+
+use std::net::SocketAddr;
+use std::os::fd::{AsFd, OwnedFd};
+use std::time::Duration;
+
+use listenfd::ListenFd;
+use sd_notify::NotifyState;
+use socket2::Socket;
+use tokio::net::TcpListener;
+
+use crate::server::dns::DnsSockets;
+use crate::server::dns::udp::UdpSockets;
+use crate::server::notify;
+
+/// The sockets that the process before this one left.
+#[derive(Default)]
+pub(in crate::server) struct Inherited {
+    udp: Vec<std::net::UdpSocket>,
+    tcp: Vec<std::net::TcpListener>,
+}
+
+impl Inherited {
+    /// Takes them out of the store. Changes the environment, so call it before a second thread starts.
+    pub(in crate::server) fn take() -> Self {
+        let (mut passed, mut inherited) = (ListenFd::from_env(), Self::default());
+        for number in 0..passed.len() {
+            inherited.udp.extend(passed.take_udp_socket(number).ok().flatten());
+            inherited.tcp.extend(passed.take_tcp_listener(number).ok().flatten());
+        }
+        if 0 < passed.len() {
+            notify::send(&[NotifyState::FdStoreRemove, NAME]);
+        }
+        inherited
+    }
+
+    /// Those that are bound to an address.
+    pub(super) fn at(&mut self, address: SocketAddr) -> Option<(UdpSockets, TcpListener)> {
+        let tcp = self.tcp.extract_if(.., |it| it.local_addr().ok() == Some(address)).next()?;
+        let udp = self.udp.extract_if(.., |it| it.local_addr().ok() == Some(address));
+        let sockets =
+            Some(udp.map(Socket::from).collect::<Vec<_>>()).filter(|it| !it.is_empty())?;
+        tcp.set_nonblocking(true).ok()?;
+        Some((UdpSockets { sockets, address }, TcpListener::from_std(tcp).ok()?))
+    }
+
+    /// Closes the rest, whose ports the new configuration may need at other addresses.
+    pub(super) fn close(self) {
+        if !self.tcp.is_empty() {
+            // systemd closes its copies in the background, and does not say when.
+            std::thread::sleep(CLOSE_WAIT);
+        }
+    }
+}
+
+/// Copies of the sockets, for the next process.
+pub(in crate::server) struct Handover(Vec<OwnedFd>);
+
+impl Handover {
+    /// Nothing, unless the unit has a store.
+    pub(in crate::server) fn of(sockets: &DnsSockets) -> Option<Self> {
+        let room: usize = std::env::var("FDSTORE").ok()?.parse().ok()?;
+        let udp = sockets.udp.iter().flat_map(|group| &group.sockets);
+        let all = udp.clone().map(AsFd::as_fd).chain(sockets.tcp.iter().map(AsFd::as_fd));
+        let copies: Vec<_> = all.map(|it| it.try_clone_to_owned().ok()).collect::<Option<_>>()?;
+        // A shutdown would wake the threads at once, but end the sockets for the next process too.
+        let can_stop = || {
+            udp.into_iter().all(|socket| socket.set_read_timeout(Some(STOP_LOOK_INTERVAL)).is_ok())
+        };
+        (copies.len() <= room && can_stop()).then_some(Self(copies))
+    }
+
+    pub(in crate::server) fn give(self) {
+        let give = |socket: &OwnedFd| {
+            sd_notify::notify_with_fds(&[NotifyState::FdStore, NAME], &[socket.as_fd()])
+        };
+        if let Err(error) = self.0.iter().try_for_each(give) {
+            tracing::warn!(%error, "systemd did not take the sockets of DNS");
+        }
+    }
+}
+
+const NAME: NotifyState<'static> = NotifyState::FdName("dns");
+
+const CLOSE_WAIT: Duration = Duration::from_millis(300);
+
+/// How often an idle thread of UDP looks whether it is to end.
+const STOP_LOOK_INTERVAL: Duration = Duration::from_millis(250);
