@@ -56,6 +56,8 @@ mod cluster;
 
 mod moving;
 
+mod operating;
+
 mod page;
 
 mod prometheus;

@@ -40,11 +40,13 @@ class Agent:
         os.makedirs(self.data)
         own = f'node_name = "{self.name}" bind_addr = "{self.ip}" client_addr = "{self.ip}" data_dir = "{self.data}"'
         self.settings = [own, 'disable_update_check = true retry_interval = "1s"', *settings]
+        # What the program is started behind, and flags beside the settings.
+        self.under, self.flags = [], []
         self.process = None
 
     def start(self):
         with open(self.data + ".log", "ab") as log:
-            words = [self.binary, "agent", *(f"-hcl={text}" for text in self.settings)]
+            words = [*self.under, self.binary, "agent", *self.flags, *(f"-hcl={text}" for text in self.settings)]
             self.process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         return self
 

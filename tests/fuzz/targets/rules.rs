@@ -18,7 +18,7 @@ pub(crate) fn rules(bytes: &[u8]) {
     let accessor = UuidText::new("00000000-0000-0000-0000-000000000009").unwrap();
     let grants = Grants { accessor, policies: vec![], rules, is_management: false, expires: None };
     let default = DefaultPolicy::Deny;
-    let settings = RuleSettings { datacenter, default, lists_by_rule: false };
+    let settings = RuleSettings { missing: None, datacenter, default, lists_by_rule: false };
     let authorizer = grants.authorizer(&settings);
     for rule in &grants.rules {
         // A rule for a prefix is one for what is called exactly so, too.
