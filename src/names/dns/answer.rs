@@ -233,12 +233,10 @@ impl Scene<'_> {
         let timers = &self.config().settings.soa;
         let ttl = ttl.max(Ttl(timers.min_ttl));
         let seconds = |seconds: u32| i32::try_from(seconds).unwrap_or(i32::MAX);
-        // The low 32 bits: serials wrap by the rules of RFC 1982.
-        let serial = u32::try_from(self.known.view.revision().0 & 0xFFFF_FFFF).unwrap_or_default();
         let data = RData::SOA(SOA::new(
             domain.name_server.clone(),
             domain.hostmaster.clone(),
-            serial,
+            self.known.view.dns_serial(),
             seconds(timers.refresh),
             seconds(timers.retry),
             seconds(timers.expire),

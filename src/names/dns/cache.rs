@@ -39,7 +39,7 @@ pub(super) struct Cache {
     /// What denies names of our domain, by the place where that begins in the question: all else that a denial
     /// says is the same for all of them. A made-up name takes no place of its own.
     denials: Vec<Option<Sheet>>,
-    /// The View that the denials are from: their SOA tells its revision.
+    /// The View that the denials are from: their SOA tells its serial.
     denied_at: Revision,
 }
 
@@ -52,7 +52,7 @@ pub(super) enum Basis {
     Prepared(Revision, ServiceName, Revision),
     /// A node, at a revision.
     Node(NodeName, Revision),
-    /// Anything of the catalog: an SOA record tells its revision.
+    /// Anything of the catalog: an SOA record tells its serial.
     View(Revision),
 }
 
@@ -172,7 +172,7 @@ impl Basis {
         let whole = Self::View(view.revision());
         match outcome {
             Outcome::Prepared(executed) => executed.basis(answer, view),
-            // The SOA of "no such record" tells the View's revision.
+            // The SOA of "no such record" tells the View's serial.
             outcome if !answer.authorities.is_empty() => outcome.is_in_catalog().then_some(whole),
             Outcome::Instances(service) => {
                 let revision = view.service_revision(service.name.folded());

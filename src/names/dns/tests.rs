@@ -140,20 +140,20 @@ fn an_unready_view_denies_nothing() {
 }
 
 #[test]
-fn the_serial_is_the_revision() {
+fn the_serial_counts_changes_and_not_revisions() {
     let mut catalog = Catalog::default();
     register(&mut catalog, 0x1_0000_0005, 1, Meta::new());
     check(
         &View::new(catalog),
         "nobody.consul",
         "A",
-        &expect![[r"
+        &expect![[r#"
             status NXDOMAIN, flags qr aa rd, 119 bytes
             edns version 0, udp 1232, flags none
             ede 0 Other: no name has this form
             question nobody.consul. IN A
-            authority consul. 0 IN SOA ns.consul. hostmaster.consul. 5 3600 600 86400 0
-        "]],
+            authority consul. 0 IN SOA ns.consul. hostmaster.consul. 1 3600 600 86400 0
+        "#]],
     );
 }
 

@@ -115,6 +115,12 @@ pub struct Tables {
     /// How long its nodes wait for their agents from then on, if not for the usual time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_grace: Option<Duration>,
+    /// The serial of the live domain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dns_serial: Option<u32>,
+    /// The digest of the settings that it last grew for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dns_settings: Option<u64>,
 }
 
 /// A backup that is set aside until all its parts are there.

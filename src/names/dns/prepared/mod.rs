@@ -162,7 +162,7 @@ impl Executed<'_> {
             return None;
         }
         if !answer.authorities.is_empty() {
-            // The SOA tells the View's revision.
+            // The SOA tells the View's serial.
             return Some(Basis::View(view.revision()));
         }
         let name = &self.service.name;

@@ -26,6 +26,8 @@ mod acl;
 
 mod excerpt;
 
+mod serial;
+
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQuery;
 use lictor_base::model::session::Session;
@@ -35,6 +37,8 @@ pub use self::autopilot::AutopilotSet;
 pub use self::excerpt::{put_grants, put_node, skip_to};
 pub use self::list::CommandMetrics;
 use self::list::{applied, commands, kvs, timed};
+use self::serial::DnsTables;
+pub use self::serial::{DnsSettingsChanged, is_newer};
 use crate::acl::auth_method::{AuthMethod, BindingRule};
 use crate::acl::stored::{AclPolicy, AclRole, AclToken};
 use crate::catalog::apply::acl::auth_method;
@@ -60,7 +64,11 @@ pub fn apply(
     let mut changes = Changes::default();
     catalog.tables.clock = now;
     session::forget_lock_delays(catalog, &mut changes);
+    let before = DnsTables::of(catalog);
     let reply = command.decide(catalog, revision, &mut changes);
+    if before.differs(&DnsTables::of(catalog), &changes) {
+        serial::advance(catalog);
+    }
     for entry in &mut changes.history {
         (entry.revision, entry.time) = (revision, now);
     }
@@ -260,6 +268,12 @@ commands! {
         rule: auth_method::delete_rule(&it.id),
         metrics: applied("consul.fsm.acl.bindingrule", "delete"),
         shown: "delete a binding rule",
+    }
+    /// Gives the live domain a new serial.
+    DnsSettingsChanged(DnsSettingsChanged) {
+        rule: serial::note_settings(it.digest),
+        metrics: None,
+        shown: "note new settings of DNS",
     }
 }
 

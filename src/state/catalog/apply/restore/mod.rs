@@ -62,6 +62,8 @@ pub(super) fn restore(
     let (last, now) = (restored.tables.applied, catalog.tables.clock);
     let revision = revision.max(Revision(last.0.saturating_add(1)));
     let acl_bootstrapped = restored.tables.acl_bootstrapped;
+    // Secondaries may have a copy of either state.
+    let dns_serial = catalog.tables.dns_serial.max(restored.tables.dns_serial);
     *catalog = restored;
     catalog.staged = None;
     catalog.tables = Tables {
@@ -83,6 +85,8 @@ pub(super) fn restore(
         restored: revision,
         restored_at: now,
         restored_grace: restore.grace,
+        dns_serial,
+        dns_settings: None,
     };
     // Every key that is not there counts as deleted by the restore.
     catalog.tombstones = OrdMap::new();
