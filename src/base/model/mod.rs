@@ -82,3 +82,5 @@ pub mod drain;
 pub mod history;
 
 pub mod watch;
+
+pub mod zone_update;

@@ -17,6 +17,8 @@
 
 pub mod state;
 
+pub mod zones;
+
 pub mod command;
 
 pub mod operation;

@@ -11,6 +11,7 @@ use lictor_base::model::name::{CheckId, Key, KeyPrefix, NodeName, ServiceId, Ser
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQueryId;
 use lictor_base::model::session::{Session, SessionId};
+use lictor_base::model::zone_update::UpdateOutcome;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::operation::{Failure, OperationOutcome};
@@ -31,6 +32,8 @@ pub enum Reply {
     Transacted(Vec<OperationOutcome>),
     /// These operations of a transaction cannot be done; nothing changed.
     Aborted(Vec<Failure>),
+    /// What became of a dynamic update of a zone.
+    Updated(UpdateOutcome),
 }
 
 impl Reply {
@@ -42,6 +45,9 @@ impl Reply {
         match self {
             Self::Done(_) | Self::Transacted(_) => Ok(true),
             Self::CasMismatch | Self::NoLock(_) | Self::Aborted(_) => Ok(false),
+            Self::Updated(outcome) => {
+                Ok(matches!(outcome, UpdateOutcome::Done | UpdateOutcome::DoneWithout(_)))
+            }
             Self::Rejected(reject) => Err(reject),
         }
     }
@@ -212,6 +218,8 @@ pub enum Topic {
     PreparedQuery(PreparedQueryId),
     /// Any token, policy, role, auth method or binding rule changed, came or went.
     Acl,
+    /// The records of any zone that takes updates changed.
+    Zones,
 }
 
 /// What a Command touched.

@@ -18,12 +18,14 @@ use lictor_base::model::prepared_query::PreparedQueryId;
 use lictor_base::model::service::Service;
 use lictor_base::model::session::{Session, SessionId};
 use lictor_base::model::time::Now;
+use lictor_base::model::zone_update::{Receipt, UpdateOutcome};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::acl::AclTables;
 use crate::catalog::backup::Decoder;
 use crate::catalog::coordinates::NodeCoordinates;
 use crate::catalog::prepared::Prepared;
+use crate::catalog::zones::DynamicZone;
 
 /// The whole replicated state.
 #[derive(Clone, Debug, Default)]
@@ -69,6 +71,10 @@ pub struct Catalog {
     pub(in crate::catalog) prepared_dotted: OrdSet<String>,
     /// Tokens, policies and roles.
     pub(in crate::catalog) acl: AclTables,
+    /// Zones that take dynamic updates, by apex.
+    pub(in crate::catalog) zones: OrdMap<String, DynamicZone>,
+    /// The results of the updates whose signatures still count.
+    pub(in crate::catalog) receipts: OrdMap<Receipt, UpdateOutcome>,
     /// When tables as a whole last changed.
     pub(in crate::catalog) tables: Tables,
 }

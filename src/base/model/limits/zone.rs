@@ -1,5 +1,7 @@
 //! Limits of zone files.
 
+use std::time::Duration;
+
 /// All files of one zone, in bytes, each as often as it is included: room for some million names.
 pub const ZONE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
@@ -35,3 +37,36 @@ pub const GENERATE_TEMPLATE_BYTES_MAX: usize = 2_048;
 
 /// Characters of a number in a `$GENERATE`.
 pub const GENERATE_WIDTH_MAX: usize = 255;
+
+/// Records of a zone that takes updates.
+pub const DYNAMIC_ZONE_RECORDS_MAX: usize = 200_000;
+
+/// The data of all those records, in bytes.
+pub const DYNAMIC_ZONE_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// Records of one name there, and so of one set.
+pub const DYNAMIC_NAME_RECORDS_MAX: usize = 1_000;
+
+/// Their data, in bytes: with a head for each record, it fits into one answer.
+pub const DYNAMIC_NAME_BYTES_MAX: usize = 48 * 1024;
+
+/// Prerequisites and changes of one update.
+pub const UPDATE_RECORDS_MAX: usize = 1_000;
+
+/// Updates that a server takes from one key in a second.
+pub const UPDATES_PER_SECOND_MAX: u32 = 200;
+
+/// Signed messages, updates and requests for a transfer that one agent works on at a time.
+pub const PRIMARY_REQUESTS_MAX: usize = 1_024;
+
+/// Transfers whose messages a server holds at a time.
+pub const TRANSFERS_MAX: usize = 8;
+
+/// Time in which a secondary has to read a whole zone.
+pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// How far the clocks of a signer and a server may be apart (RFC 8945 §10).
+pub const TSIG_FUDGE_SECONDS: u16 = 300;
+
+/// Shortest time between two rounds of NOTIFY.
+pub const NOTIFY_INTERVAL: Duration = Duration::from_secs(5);

@@ -48,7 +48,7 @@ pub async fn start(mut options: RaftOptions, publisher: Publisher) -> Result<Raf
         None => in_memory(&health),
         Some(home) => open_in_background(obey_peers_file(home).await?, &health).await?,
     };
-    run(options, publisher, health, parts).await
+    Box::pin(run(options, publisher, health, parts)).await
 }
 
 /// What is opened before openraft starts.

@@ -62,7 +62,7 @@ async fn transact(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
         Reply::Transacted(found) => answer(&api, &call, Ok(&found), None),
         Reply::Aborted(failed) => answer(&api, &call, Err(told(&places, &failed)), None),
         Reply::Rejected(reject) => Err(Fault::Reject(reject)),
-        Reply::Done(_) | Reply::CasMismatch | Reply::NoLock(_) => {
+        Reply::Done(_) | Reply::CasMismatch | Reply::NoLock(_) | Reply::Updated(_) => {
             Err(Fault::Bug(format!("a transaction was answered with {reply:?}")))
         }
     }

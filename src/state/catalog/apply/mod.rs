@@ -28,10 +28,13 @@ mod excerpt;
 
 mod serial;
 
+mod zones;
+
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQuery;
 use lictor_base::model::session::Session;
 use lictor_base::model::time::Now;
+use lictor_base::model::zone_update::ZoneUpdate;
 
 pub use self::autopilot::AutopilotSet;
 pub use self::excerpt::{put_grants, put_node, skip_to};
@@ -268,6 +271,12 @@ commands! {
         rule: auth_method::delete_rule(&it.id),
         metrics: applied("consul.fsm.acl.bindingrule", "delete"),
         shown: "delete a binding rule",
+    }
+    /// Changes records of a zone, if its prerequisites hold.
+    ZoneUpdate(Box<ZoneUpdate>) {
+        rule: zones::update(it),
+        metrics: applied("consul.fsm.zone", "update"),
+        shown: format!("update zone `{}`", it.zone),
     }
     /// Gives the live domain a new serial.
     DnsSettingsChanged(DnsSettingsChanged) {

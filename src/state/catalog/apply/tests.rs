@@ -34,6 +34,7 @@ pub(super) fn check(lines: &str, ask: impl FnOnce(&Catalog) -> String, expected:
         let (reply, changes) = apply(&mut catalog, Revision(revision), now, &command);
         let reply = match reply {
             Reply::Done(_) => "done".to_owned(),
+            Reply::Updated(outcome) => format!("{outcome:?}"),
             Reply::CasMismatch => "mismatch".to_owned(),
             Reply::NoLock(why) => format!("{why:?}"),
             Reply::Rejected(reject) => reject.to_string(),

@@ -4,6 +4,7 @@ use lictor_base::model::name::{CheckId, Key, KeyPrefix, NodeName, ServiceId, Ser
 use lictor_base::model::prepared_query::PreparedQueryId;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::uuid_text::UuidText;
+use lictor_base::model::zone_update::Receipt;
 
 /// The letter of a table, then the parts of a key with a zero byte between them.
 pub(super) fn join(letter: u8, parts: &[&dyn KeyPart]) -> Vec<u8> {
@@ -38,6 +39,12 @@ key_parts! {
     Key, String => as_bytes;
     SessionId => to_string;
     u32 => to_be_bytes;
+}
+
+impl KeyPart for Receipt {
+    fn append_to(&self, bytes: &mut Vec<u8>) {
+        bytes.extend([self.until.0, self.mac].map(u64::to_be_bytes).as_flattened());
+    }
 }
 
 /// Whether each letter comes after the one before it.

@@ -122,8 +122,10 @@ impl Catalog {
         let parts = self.staged.iter().flat_map(|staged| staged.parts.values()).map(Bytes::len);
         let entries =
             self.nodes.values().map(|entry| 1 + entry.services.len() + entry.checks.len());
-        let count = self.kv.len() + self.tombstones.len() + self.sessions.len();
-        let texts = pairs.chain(parts).sum::<usize>() + self.acl.stored_bytes();
+        let count =
+            self.kv.len() + self.tombstones.len() + self.sessions.len() + self.receipts.len();
+        let zones = self.zones.values().map(|zone| zone.bytes + ROW_FIELDS_BYTES * zone.records);
+        let texts = pairs.chain(parts).chain(zones).sum::<usize>() + self.acl.stored_bytes();
         let fields = ROW_FIELDS_BYTES * count + ENTRY_BYTES * entries.sum::<usize>();
         u64::try_from(texts + fields).unwrap_or(u64::MAX)
     }

@@ -20,6 +20,7 @@ use lictor_base::model::service::Service;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
+use lictor_base::model::zone_update::{Receipt, ZoneRecord};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::command::StagePart;
@@ -81,6 +82,27 @@ tables! {
         keys: catalog.acl.bindings.keys().cloned().map(RowKey::BindingRule),
         value: catalog.acl.bindings.get(id)?,
         load: |rule| catalog.put_binding_rule(&Arc::new(rule)),
+    }
+    /// The records of one name in a zone that takes updates.
+    ZoneName(zone: String, name: String) {
+        letter: b'H',
+        called: Some("names of DNS zones"),
+        keys: catalog.zones.iter().flat_map(|(apex, zone)| {
+            zone.names.keys().map(|name| RowKey::ZoneName(apex.clone(), name.clone()))
+        }),
+        value: {
+            let records = catalog.zones.get(zone)?.names.get(name)?.to_vec();
+            ZoneNameRow { zone: zone.clone(), name: name.clone(), records }
+        },
+        load: |ZoneNameRow { zone, name, records }| catalog.zones.entry(zone).or_default().put(&name, records),
+    }
+    /// The result of a recent update.
+    Receipt(receipt: Receipt) {
+        letter: b'I',
+        called: None,
+        keys: catalog.receipts.keys().copied().map(RowKey::Receipt),
+        value: catalog.receipts.get_key_value(receipt)?,
+        load: |(receipt, outcome)| catalog.receipts.insert(receipt, outcome),
     }
     /// A node with its revision.
     Node(name: NodeName) {
@@ -202,6 +224,13 @@ tables! {
 /// The name that rows have for their node: a node that is spelled anew must not change them.
 fn folded(node: &NodeName) -> Option<NodeName> {
     NodeName::new(node.folded()).ok()
+}
+
+#[derive(Serialize, Deserialize)]
+struct ZoneNameRow {
+    zone: String,
+    name: String,
+    records: Vec<ZoneRecord>,
 }
 
 /// A node as it is stored.

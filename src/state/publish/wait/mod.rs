@@ -82,7 +82,8 @@ impl Waiters {
                 | Topic::Restore
                 | Topic::PreparedQueries
                 | Topic::PreparedQuery(_)
-                | Topic::Acl => self.lock().wake(topic),
+                | Topic::Acl
+                | Topic::Zones => self.lock().wake(topic),
             }
         }
     }
@@ -181,7 +182,8 @@ impl Registry {
                 | Topic::Restore
                 | Topic::PreparedQueries
                 | Topic::PreparedQuery(_)
-                | Topic::Acl => false,
+                | Topic::Acl
+                | Topic::Zones => false,
             });
         let mut count = 0;
         for (topic, waiting) in below {

@@ -157,7 +157,8 @@ async fn done(api: &Api, call: &Call, command: Command) -> Result<(), Fault> {
         other @ (Reply::CasMismatch
         | Reply::NoLock(_)
         | Reply::Transacted(_)
-        | Reply::Aborted(_)) => Err(Fault::Bug(format!("a restore came to {other:?}"))),
+        | Reply::Aborted(_)
+        | Reply::Updated(_)) => Err(Fault::Bug(format!("a restore came to {other:?}"))),
     }
 }
 

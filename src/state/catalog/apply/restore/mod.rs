@@ -7,6 +7,7 @@ use bytes::Bytes;
 use imbl::OrdMap;
 use lictor_base::model::number::Revision;
 
+use crate::catalog::apply::zones;
 use crate::catalog::backup::Decoder;
 use crate::catalog::command::{DropStaged, Restore, StagePart};
 use crate::catalog::reply::{Changes, Reject, Reply};
@@ -64,7 +65,7 @@ pub(super) fn restore(
     let acl_bootstrapped = restored.tables.acl_bootstrapped;
     // Secondaries may have a copy of either state.
     let dns_serial = catalog.tables.dns_serial.max(restored.tables.dns_serial);
-    *catalog = restored;
+    let zones_before = std::mem::replace(catalog, restored).zones;
     catalog.staged = None;
     catalog.tables = Tables {
         applied: revision,
@@ -88,6 +89,7 @@ pub(super) fn restore(
         dns_serial,
         dns_settings: None,
     };
+    zones::outnumber(catalog, &zones_before);
     // Every key that is not there counts as deleted by the restore.
     catalog.tombstones = OrdMap::new();
     *changes = Changes { is_everything: true, ..Changes::default() };

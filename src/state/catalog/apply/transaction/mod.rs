@@ -234,8 +234,8 @@ fn done(reply: Reply, stale: impl FnOnce() -> Conflict) -> Result<Vec<OperationO
         Reply::Done(_) => Ok(Vec::new()),
         Reply::Rejected(reject) => Err(Conflict::Rejected(reject)),
         Reply::CasMismatch => Err(stale()),
-        Reply::NoLock(_) | Reply::Transacted(_) | Reply::Aborted(_) => {
-            unreachable!("only locks and transactions are answered so: {reply:?}")
+        Reply::NoLock(_) | Reply::Transacted(_) | Reply::Aborted(_) | Reply::Updated(_) => {
+            unreachable!("only locks, transactions and zone updates are answered so: {reply:?}")
         }
     }
 }

@@ -1,0 +1,71 @@
+//! A dynamic update (RFC 2136), as the servers agree on it. Names are spelled as in a zone file, in lower case and with the
+//! last dot. Data is in wire form, with its names uncompressed and in lower case, so that equal records have equal bytes.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::model::time::Now;
+
+/// An update whose form and signature were checked, and whose key may make it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ZoneUpdate {
+    pub zone: String,
+    /// What the apex has before the zone's first change: SOA and NS.
+    pub seed: Vec<ZoneRecord>,
+    /// Each with the name that it is about.
+    pub prerequisites: Vec<(String, Prerequisite)>,
+    pub changes: Vec<(String, ZoneChange)>,
+    pub receipt: Receipt,
+}
+
+/// A record of class IN, without its name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ZoneRecord {
+    pub kind: u16,
+    pub ttl: u32,
+    pub data: Bytes,
+}
+
+/// RFC 2136 §2.4. Without a type, a prerequisite is about all records of the name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Prerequisite {
+    Present(Option<u16>),
+    Absent(Option<u16>),
+    /// The set of the type has exactly this data, which is sorted.
+    Equal(u16, Vec<Bytes>),
+}
+
+/// RFC 2136 §2.5.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ZoneChange {
+    Add(ZoneRecord),
+    /// Deletes the set of a type; without one, all sets.
+    DeleteSets(Option<u16>),
+    DeleteRecord(u16, Bytes),
+}
+
+/// Names a signed message, so that a repetition gets the first result at any server, and changes nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Receipt {
+    /// From when on no server accepts the signature.
+    pub until: Now,
+    /// The beginning of its MAC.
+    pub mac: u64,
+}
+
+/// What became of an update. Unless it is done, nothing has changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum UpdateOutcome {
+    Done,
+    /// Done, except for the change of this number, which would have put a CNAME beside other types.
+    DoneWithout(usize),
+    NameAbsent,
+    NamePresent,
+    SetAbsent,
+    SetPresent,
+    NameFull,
+    ZoneFull,
+}

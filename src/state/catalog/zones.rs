@@ -1,0 +1,53 @@
+//! The zones that take dynamic updates. The catalog has their records; the servers' files say which of them are served.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use lictor_base::model::zone_update::{Receipt, UpdateOutcome, ZoneRecord};
+
+use crate::catalog::state::Catalog;
+
+/// A zone that has been changed at least once.
+#[derive(Clone, Debug, Default)]
+pub struct DynamicZone {
+    /// The records of each name, at least one, in the order of type and data.
+    pub names: OrdMap<String, Arc<[ZoneRecord]>>,
+    pub(in crate::catalog) records: usize,
+    /// The length of the data of all records.
+    pub(in crate::catalog) bytes: usize,
+}
+
+impl DynamicZone {
+    pub(in crate::catalog) fn at(&self, name: &str) -> &[ZoneRecord] {
+        self.names.get(name).map(AsRef::as_ref).unwrap_or_default()
+    }
+
+    /// Replaces all records of a name.
+    pub fn put(&mut self, name: &str, mut records: Vec<ZoneRecord>) {
+        records.sort_by(|one, other| (one.kind, &one.data).cmp(&(other.kind, &other.data)));
+        self.records = self.records + records.len() - self.at(name).len();
+        self.bytes = self.bytes + data_bytes(&records) - data_bytes(self.at(name));
+        if records.is_empty() {
+            self.names.remove(name);
+        } else {
+            self.names.insert(name.to_owned(), records.into());
+        }
+    }
+}
+
+impl Catalog {
+    #[must_use]
+    pub fn dynamic_zone(&self, apex: &str) -> Option<&DynamicZone> {
+        self.zones.get(apex)
+    }
+
+    /// What became of an update that came before.
+    #[must_use]
+    pub fn update_outcome(&self, receipt: Receipt) -> Option<UpdateOutcome> {
+        self.receipts.get(&receipt).copied()
+    }
+}
+
+pub(in crate::catalog) fn data_bytes(records: &[ZoneRecord]) -> usize {
+    records.iter().map(|record| record.data.len()).sum()
+}
