@@ -16,6 +16,7 @@ use lictor_base::model::limits::{
 use lictor_base::model::metric_names::MetricNames;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::node::Meta;
+use lictor_base::model::primary_config::PrimaryConfig;
 use lictor_base::model::tls_config::TlsConfig;
 use lictor_base::model::watch::WatchDefinition;
 
@@ -95,6 +96,8 @@ pub struct Config {
     pub forward: ForwardConfig,
     /// Which clients may ask DNS.
     pub dns_access: Access,
+    /// Who may transfer and update zones.
+    pub dns_primary: PrimaryConfig,
     /// What is logged, how and where to.
     pub log: LogSettings,
     /// Kept check output, in bytes, at least 1.
@@ -216,6 +219,7 @@ impl Config {
             http: HttpConfig::default(),
             ports: Ports::default(),
             dns_access: Access::default(),
+            dns_primary: PrimaryConfig::default(),
             forward: ForwardConfig::default(),
             log: LogSettings::of(if dev { LogLevel::Debug } else { LogLevel::Info }),
             check_output_max_size: CHECK_OUTPUT_BYTES_MAX,
@@ -252,6 +256,7 @@ impl Config {
             is_recursive: !self.forward.recursors.is_empty(),
             translate_wan_addrs: self.settings.translate_wan_addrs,
             access: self.dns_access.clone(),
+            primary: if self.server { self.dns_primary.clone() } else { PrimaryConfig::default() },
             settings: self.dns.clone(),
         }
     }

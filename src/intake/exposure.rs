@@ -94,7 +94,7 @@ fn secrets_in(document: &Value) -> Vec<String> {
     {
         found.push("`acl.tokens`".to_owned());
     }
-    for key in ["service", "services", "check", "checks"] {
+    for key in ["service", "services", "check", "checks", "watches", "dns_keys"] {
         let Some(stated) = document.entry(key) else { continue };
         let definitions = match &stated.kind {
             Kind::List(items) | Kind::Blocks(items) => items.as_slice(),
@@ -138,5 +138,5 @@ const SECRETS: [&str; 6] = [
     "acl_replication_token",
 ];
 
-/// Fields of services and checks that hold a secret.
-const SECRET_FIELDS: [&str; 3] = ["token", "authorization", "x-consul-token"];
+/// Fields of definitions that hold a secret.
+const SECRET_FIELDS: [&str; 4] = ["token", "secret", "authorization", "x-consul-token"];

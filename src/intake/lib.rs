@@ -60,6 +60,8 @@ mod service;
 
 mod watch;
 
+mod primary;
+
 mod body;
 
 mod config;

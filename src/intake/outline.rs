@@ -179,6 +179,7 @@ fn flatten(value: &Value, path: &str, is_secret: bool, values: &mut Vec<(String,
             }
             return;
         }
+        Kind::Object(fields) if fields.is_empty() => "{}".to_owned(),
         Kind::Object(fields) => {
             for field in fields {
                 flatten(

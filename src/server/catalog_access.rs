@@ -182,9 +182,11 @@ impl CatalogAccess {
     /// What DNS answers from.
     pub(in crate::server) fn for_dns(&self) -> DnsCatalog {
         match &self.keeper {
-            CatalogKeeper::Consensus(_) => {
-                DnsCatalog::Own(self.reader.clone(), self.datacenters.clone())
-            }
+            CatalogKeeper::Consensus(_) => DnsCatalog::Own(
+                self.reader.clone(),
+                self.datacenters.clone(),
+                Some(Arc::clone(&self.propose)),
+            ),
             CatalogKeeper::Servers(remote) => DnsCatalog::Held(remote.held.clone()),
         }
     }

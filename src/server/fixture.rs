@@ -157,7 +157,7 @@ impl RunningAgent {
             Outgoing::Fetch(lacks) => {
                 Arc::clone(front).complete(lacks, bytes, transport, source).await
             }
-            Outgoing::Ignore => None,
+            Outgoing::Ignore | Outgoing::ForPrimary => None,
         }
     }
 

@@ -215,6 +215,18 @@ pub(in crate::server) fn spawn_catalog_tasks(
         });
     }
     let Some(raft) = keeper.raft() else { return };
+    let (served, notifying) = (Arc::clone(front), Arc::clone(front));
+    spawn_restarting("dynamic zones", stop, tasks, move |stop| {
+        Arc::clone(&served).follow_zones(stop)
+    });
+    let sources: Vec<_> = config
+        .dns_addrs()
+        .iter()
+        .map(|ip| if ip.is_unspecified() { config.bind_addr } else { *ip })
+        .collect();
+    spawn_restarting("secondaries", stop, tasks, move |stop| {
+        Arc::clone(&notifying).inform_secondaries(sources.clone(), stop)
+    });
     let (front, asked) = (Arc::clone(front), Arc::clone(&propose));
     spawn_restarting("age of the catalog", stop, tasks, move |stop| {
         Arc::clone(&front).watch_age(Arc::clone(&asked), stop)

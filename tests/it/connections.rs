@@ -233,6 +233,6 @@ const HANG: Duration = Duration::from_secs(30);
 /// Questions before `wait_for` gives up: some ten seconds of them.
 const TRIES_MAX: u32 = 5_000;
 
-/// The agent's own tasks wait four times for the catalog too, soon after its start: what a leader does about nodes and
-/// about sessions, who tells where this node is, and who states its services anew after a restore.
-const AGENT_WAITS: usize = 4;
+/// The agent's own tasks wait five times for the catalog too, soon after its start: what a leader does about nodes and
+/// about sessions, who tells where this node is, who states its services anew after a restore, and who shows zones.
+const AGENT_WAITS: usize = 5;

@@ -84,3 +84,5 @@ pub mod history;
 pub mod watch;
 
 pub mod zone_update;
+
+pub mod primary_config;

@@ -25,6 +25,7 @@ use crate::join;
 use crate::log;
 use crate::network;
 use crate::page;
+use crate::primary;
 use crate::read::{self, Notes};
 use crate::service;
 use crate::settings::Settings;
@@ -41,6 +42,7 @@ pub(crate) fn config(notes: &mut Notes, dev: bool, root: &Value) -> Config {
     config.dns = dns::settings(notes, root);
     config.dns_access = dns::access(notes, root);
     dns::domains(notes, root, &mut config);
+    config.dns_primary = primary::settings(notes, root, &config);
     config.forward = forward::settings(notes, root);
     forward::apart(notes, root, &config);
     config.acl = acl::settings(notes, root);

@@ -9,6 +9,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::primary::{KEY, SECONDARY, ZONE};
 use crate::probe::CHECK;
 use crate::schema::Type;
 use crate::service::SERVICE;
@@ -136,6 +137,12 @@ settings! {
         "alt_domain": Text, "none", Reload;
         /// folder of zone files
         "zones_dir": Text, "none", Reload => zones_dir: Option<PathBuf>, "ZonesDir";
+        /// keys by name, with the zones that they may [transfer and update](zones.md)
+        "dns_keys": MapOfObjects(&KEY), "none", Reload;
+        /// secondaries without a key by address, with the zones that they may transfer
+        "dns_secondaries": MapOfObjects(&SECONDARY), "none", Reload;
+        /// zones that take updates, by name
+        "dns_zones": MapOfObjects(&ZONE), "none", Reload;
         /// DNS servers for all other names, by address or host name; `system` stands for those of `/etc/resolv.conf`
         "recursors": Texts, "none", Reload;
         /// one such server

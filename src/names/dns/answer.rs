@@ -228,7 +228,7 @@ impl Scene<'_> {
         Answer { rcode, authorities, is_from_catalog: true, ..Answer::positive(Vec::new()) }
     }
 
-    fn soa(&self, ttl: Ttl) -> Offer {
+    pub(super) fn soa(&self, ttl: Ttl) -> Offer {
         let domain = self.domain();
         let timers = &self.config().settings.soa;
         let ttl = ttl.max(Ttl(timers.min_ttl));
@@ -313,7 +313,7 @@ impl Scene<'_> {
         if visitor.is_some_and(|visitor| visitor.wants_wan) { Side::Wan } else { Side::Lan }
     }
 
-    fn node(&self, node: &Node) -> Answer {
+    pub(super) fn node(&self, node: &Node) -> Answer {
         let ttl = self.config().settings.node_ttl;
         let reach = Reach::of_node(node, self.side());
         if let Some(host) = reach.alias() {

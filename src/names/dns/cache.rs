@@ -7,7 +7,7 @@
 
 use std::cell::Cell;
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use foldhash::fast::FixedState;
 use hickory_proto::rr::RecordType;
@@ -34,8 +34,8 @@ use crate::zone::Zones;
 pub(super) struct Cache {
     sheets: Kept<Key, Cached, Weight, FixedState>,
     /// The settings that they were made by, the zones beside them, of which one may stand above a name, and what
-    /// the agent's token may see.
-    made_by: Option<(Arc<Setup>, Arc<Zones>, Authorizer)>,
+    /// the agent's token may see. An idle thread keeps no old zone alive.
+    made_by: Option<(Arc<Setup>, Weak<Zones>, Authorizer)>,
     /// What denies names of our domain, by the place where that begins in the question: all else that a denial
     /// says is the same for all of them. A made-up name takes no place of its own.
     denials: Vec<Option<Sheet>>,
@@ -92,13 +92,13 @@ impl Cache {
         let view = known.view;
         let is_current = self.made_by.as_ref().is_some_and(|(config, zones, acl)| {
             Arc::ptr_eq(config, known.config)
-                && Arc::ptr_eq(zones, known.zones)
+                && zones.as_ptr() == Arc::as_ptr(known.zones)
                 && acl.is_same(known.acl)
         });
         if !is_current {
             self.sheets.clear();
             self.denials.clear();
-            let (config, zones) = (Arc::clone(known.config), Arc::clone(known.zones));
+            let (config, zones) = (Arc::clone(known.config), Arc::downgrade(known.zones));
             self.made_by = Some((config, zones, known.acl.clone()));
         }
         if !view.is_ready() || known.is_too_old() {

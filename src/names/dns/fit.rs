@@ -341,15 +341,15 @@ pub(super) fn header_only(head: AnswerHead, out: &mut Vec<u8>) {
 }
 
 /// This is an answer.
-const FLAG_QR: u16 = 0x8000;
+pub(super) const FLAG_QR: u16 = 0x8000;
 
 /// We are the authority.
-const FLAG_AA: u16 = 0x0400;
+pub(super) const FLAG_AA: u16 = 0x0400;
 
 /// Answers were left out.
-const FLAG_TC: u16 = 0x0200;
+pub(super) const FLAG_TC: u16 = 0x0200;
 
 /// The client wanted us to ask others.
-const FLAG_RD: u16 = 0x0100;
+pub(super) const FLAG_RD: u16 = 0x0100;
 
 const FLAG_RA: u16 = 0x0080;

@@ -4,7 +4,7 @@
 //! ([`target`]) → `Outcome` ([`resolve`]) → `Answer` ([`answer`]) → bytes. An alias sends its target through the stations
 //! in the middle once more ([`chain`]). The last station has two halves: a [`sheet::Sheet`] is the Answer in bytes, and
 //! [`fit::fit`] copies what is told of it into a message; a Sheet may be kept ([`cache`]). [`respond`] is the only maker
-//! of DNS answers, and [`explain`] shows what it came by.
+//! of DNS answers, and [`explain`] shows what it came by. Transfers, updates and signatures are [`primary`]'s.
 //!
 //! Invariants
 //! - An answer (QR=1) is never answered, the id always comes back, and nothing that a client sends ends in
@@ -44,6 +44,8 @@ mod qname;
 mod wire;
 
 mod subnet;
+
+mod cursor;
 
 mod question;
 
@@ -92,6 +94,8 @@ mod opt;
 mod cookie;
 
 mod cache;
+
+pub mod primary;
 
 pub mod explain;
 
@@ -178,6 +182,8 @@ pub enum Outgoing {
     Reply(Said),
     /// Ask others, and answer the query once [`Known::outside`] knows what came of it.
     Fetch(Vec<Lack>),
+    /// Hand it to [`primary`]: it is signed, an update, or a request for a transfer.
+    ForPrimary,
     /// Say nothing: it was no query, or nobody could receive the answer.
     Ignore,
 }
@@ -204,7 +210,13 @@ pub fn respond(
     worker: &mut Worker,
     out: &mut Vec<u8>,
 ) -> Outgoing {
-    let question = match question::read(incoming) {
+    let is_primary = !known.config.primary.is_empty();
+    let question = match question::read(incoming, is_primary) {
+        Ok(question) if is_primary && question.is_for_primary() => return Outgoing::ForPrimary,
+        // An agent that is no server has no keys, and passes it on.
+        Err(_) if !known.view.is_whole() && primary::is_signed_update(incoming) => {
+            return Outgoing::ForPrimary;
+        }
         Ok(question) => question,
         Err(Unanswered::Ignored) => return Outgoing::Ignore,
         Err(Unanswered::Bad(query)) => {

@@ -9,6 +9,7 @@ use hickory_proto::op::{OpCode, ResponseCode};
 use hickory_proto::rr::RecordType;
 
 use crate::dns::cookie;
+use crate::dns::cursor::Cursor;
 use crate::dns::qname::{LABEL_BYTES_MAX, QName};
 use crate::dns::subnet::{is_subnet, subnet_address};
 use crate::dns::{Incoming, Transport};
@@ -69,6 +70,8 @@ pub(super) struct Question<'q> {
     pub(super) edns: Option<Edns<'q>>,
     /// Whom the answer is for: the client that a resolver names (RFC 7871), else who asked.
     pub(super) client: IpAddr,
+    /// Where in the message its TSIG record begins.
+    pub(super) signature_at: Option<usize>,
 }
 
 /// A query that gets nothing but a code.
@@ -92,7 +95,21 @@ pub(super) enum Unanswered<'q> {
     Bad(Box<BadQuery<'q>>),
 }
 
-pub(super) fn read<'q>(incoming: &Incoming<'q>) -> Result<Question<'q>, Unanswered<'q>> {
+impl Question<'_> {
+    pub(super) fn is_transfer(&self) -> bool {
+        matches!(self.asked.kind, RecordType::AXFR | RecordType::IXFR)
+    }
+
+    pub(super) fn is_for_primary(&self) -> bool {
+        self.signature_at.is_some() || self.head.opcode == OpCode::Update || self.is_transfer()
+    }
+}
+
+/// Only a primary reads updates and requests for transfers. The zone of an update stands where the question does.
+pub(super) fn read<'q>(
+    incoming: &Incoming<'q>,
+    is_primary: bool,
+) -> Result<Question<'q>, Unanswered<'q>> {
     let mut cursor = Cursor { bytes: incoming.bytes, at: 0 };
     let (head, counts) = read_head(&mut cursor).ok_or(Unanswered::Ignored)?;
     // Nobody listens on port 0; a datagram that claims it was forged.
@@ -102,12 +119,13 @@ pub(super) fn read<'q>(incoming: &Incoming<'q>) -> Result<Question<'q>, Unanswer
     let bad = |asked: Option<Asked<'q>>, edns: Option<Edns<'q>>, rcode: ResponseCode| {
         Unanswered::Bad(Box::new(BadQuery { head, asked, edns, rcode }))
     };
-    if head.opcode != OpCode::Query {
+    if head.opcode != OpCode::Query && !(is_primary && head.opcode == OpCode::Update) {
         // RFC 8906 §8.1.4: NOTIMP, and nothing but the header, since the rest may have another shape.
         return Err(bad(None, None, ResponseCode::NotImp));
     }
     if counts.questions == 0
-        && let (Some(opt), Body::Whole) = read_records(&mut cursor, counts)
+        && head.opcode == OpCode::Query
+        && let (Some(opt), Body::Whole { .. }) = read_records(&mut cursor, counts)
         && opt.version == 0
         && opt.edns.options.cookie.is_some()
     {
@@ -123,9 +141,9 @@ pub(super) fn read<'q>(incoming: &Incoming<'q>) -> Result<Question<'q>, Unanswer
     };
     let (opt, body) = read_records(&mut cursor, counts);
     let edns = opt.as_ref().map(|opt| opt.edns);
-    if body == Body::Malformed {
+    let Body::Whole { signature_at } = body else {
         return Err(bad(Some(asked), edns, ResponseCode::FormErr));
-    }
+    };
     // RFC 6891 §6.1.3.
     if opt.is_some_and(|opt| opt.version != 0) {
         return Err(bad(Some(asked), edns, ResponseCode::BADVERS));
@@ -133,8 +151,7 @@ pub(super) fn read<'q>(incoming: &Incoming<'q>) -> Result<Question<'q>, Unanswer
     if !matches!(asked.class, CLASS_IN | CLASS_CHAOS | CLASS_ANY) {
         return Err(bad(Some(asked), edns, ResponseCode::Refused));
     }
-    if matches!(asked.kind, RecordType::AXFR | RecordType::IXFR) {
-        // Zones are not transferred, as in Consul.
+    if !is_primary && matches!(asked.kind, RecordType::AXFR | RecordType::IXFR) {
         return Err(bad(Some(asked), edns, ResponseCode::NotImp));
     }
     if asked.kind == RecordType::OPT {
@@ -142,7 +159,7 @@ pub(super) fn read<'q>(incoming: &Incoming<'q>) -> Result<Question<'q>, Unanswer
         return Err(bad(Some(asked), edns, ResponseCode::FormErr));
     }
     let named = edns.and_then(|edns| subnet_address(edns.options.subnet?));
-    Ok(Question { head, asked, edns, client: named.unwrap_or(incoming.source.ip()) })
+    Ok(Question { head, asked, edns, client: named.unwrap_or(incoming.source.ip()), signature_at })
 }
 
 /// How many entries each section says that it has.
@@ -190,7 +207,7 @@ struct Opt<'q> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Body {
     /// Yes, to the last byte.
-    Whole,
+    Whole { signature_at: Option<usize> },
     /// No.
     Malformed,
 }
@@ -204,13 +221,14 @@ fn read_records<'q>(cursor: &mut Cursor<'q>, counts: Counts) -> (Option<Opt<'q>>
             return (opt, Body::Malformed);
         }
     }
-    let mut is_signed = false;
+    let mut signature_at = None;
     let mut is_in_order = true;
     for _ in 0..counts.additionals {
+        let at = cursor.at;
         let Some(record) = read_record(cursor) else { return (opt, Body::Malformed) };
         // RFC 8945 §5.1: a signature that is not the last record makes the message malformed.
-        is_in_order &= !is_signed;
-        is_signed |= record.kind == RecordType::TSIG;
+        is_in_order &= signature_at.is_none();
+        signature_at = signature_at.or((record.kind == RecordType::TSIG).then_some(at));
         if record.kind != RecordType::OPT {
             continue;
         }
@@ -231,7 +249,7 @@ fn read_records<'q>(cursor: &mut Cursor<'q>, counts: Counts) -> (Option<Opt<'q>>
         }
     }
     let is_whole = is_in_order && cursor.at == cursor.bytes.len();
-    (opt, if is_whole { Body::Whole } else { Body::Malformed })
+    (opt, if is_whole { Body::Whole { signature_at } } else { Body::Malformed })
 }
 
 /// A record of a query, unread but for its frame.
@@ -266,9 +284,8 @@ fn read_record<'a>(cursor: &mut Cursor<'a>) -> Option<RawRecord<'a>> {
     }
     let kind = RecordType::from(cursor.u16()?);
     let class = cursor.u16()?;
-    let ttl = u32::from(cursor.u16()?) << 16 | u32::from(cursor.u16()?);
-    let length = cursor.u16()?;
-    Some(RawRecord { is_root, kind, class, ttl, data: cursor.take(usize::from(length))? })
+    let ttl = cursor.u32()?;
+    Some(RawRecord { is_root, kind, class, ttl, data: cursor.counted()? })
 }
 
 /// An OPT record's data as a list of options (RFC 6891 §6.1.2); nothing if it is none, or one of the options
@@ -299,41 +316,13 @@ fn read_options(data: &[u8]) -> Option<Options<'_>> {
     Some(options)
 }
 
-/// A place in a message.
-struct Cursor<'a> {
-    bytes: &'a [u8],
-    /// What was read of it, in bytes.
-    at: usize,
-}
-
-impl<'a> Cursor<'a> {
-    fn rest(&self) -> &'a [u8] {
-        self.bytes.get(self.at..).unwrap_or_default()
-    }
-
-    fn take(&mut self, length: usize) -> Option<&'a [u8]> {
-        let end = self.at.checked_add(length)?;
-        let taken = self.bytes.get(self.at..end)?;
-        self.at = end;
-        Some(taken)
-    }
-
-    fn u8(&mut self) -> Option<u8> {
-        self.take(1)?.first().copied()
-    }
-
-    fn u16(&mut self) -> Option<u16> {
-        Some(u16::from_be_bytes(self.take(2)?.try_into().ok()?))
-    }
-}
-
 pub(super) const CLASS_IN: u16 = 1;
 
 /// CHAOS: who the server is.
 pub(super) const CLASS_CHAOS: u16 = 3;
 
 /// Any class; we hold only one.
-const CLASS_ANY: u16 = 255;
+pub(super) const CLASS_ANY: u16 = 255;
 
 /// The bit that tells answers from queries.
 const FLAG_QR: u16 = 0x8000;

@@ -25,7 +25,7 @@ pub struct Setup {
 #[derive(Clone)]
 pub(super) struct Domain {
     /// Itself in wire form, folded.
-    wire: Box<[u8]>,
+    pub(super) apex: WireName,
     /// How many labels it has.
     pub(super) label_count: usize,
     /// `ns`: who serves it, where nobody else is known to.
@@ -57,14 +57,14 @@ impl Setup {
     /// The longest domain of ours, of so many labels at most, that a name ends with.
     pub(super) fn domain_of(&self, name: &QName<'_>, labels: usize) -> Option<&Domain> {
         let is_above =
-            |domain: &&Domain| domain.label_count <= labels && name.ends_with(&domain.wire);
+            |domain: &&Domain| domain.label_count <= labels && name.ends_with(domain.apex.bytes());
         self.domains().filter(is_above).max_by_key(|it| it.label_count)
     }
 
     /// Whether a domain of ours is a name or stands below it.
     pub(super) fn has_domain_below(&self, name: &QName<'_>) -> bool {
         let is_below = |domain: &Domain| {
-            QName::read(&domain.wire).is_some_and(|domain| domain.ends_with(name.folded()))
+            QName::read(domain.apex.bytes()).is_some_and(|domain| domain.ends_with(name.folded()))
         };
         self.domains().any(is_below)
     }
@@ -89,17 +89,17 @@ impl Deref for Setup {
 impl Domain {
     fn new(text: &str, config: &DnsConfig) -> Self {
         // Configured domains are short and made of letters, so that all of these are names.
-        let apex = host_name(text).unwrap_or_else(WireName::root);
+        let apex = host_name(&text.to_ascii_lowercase()).unwrap_or_else(WireName::root);
         let below = |word: &str, name| name_below(word, name).unwrap_or_else(WireName::root);
         let datacenter = below(config.datacenter.folded(), &apex);
         Self {
-            wire: apex.bytes().to_ascii_lowercase().into(),
             label_count: apex.labels().count(),
             name_server: below("ns", &apex).to_name(),
             hostmaster: below("hostmaster", &apex).to_name(),
             nodes: below("node", &datacenter),
             services: below("service", &datacenter),
             addresses: below("addr", &datacenter),
+            apex,
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::zone::set::{Set, Sets};
 #[derive(Clone, Debug)]
 pub(super) struct Chain {
     /// In the order of their owners (RFC 4034 §6.1); at least one.
-    links: Box<[SignedDenial]>,
+    pub(super) links: Box<[SignedDenial]>,
     /// How names become owners, where those are hashes.
     hashing: Option<Hashing>,
 }

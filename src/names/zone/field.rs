@@ -122,7 +122,7 @@ pub(super) fn sole_name(data: &RData) -> Option<Name> {
 }
 
 /// Bytes as hickory's data. What it does not read, or would write in other bytes, stays bytes.
-fn decode(code: u16, wire: &[u8], length: u16) -> Option<RData> {
+pub(super) fn decode(code: u16, wire: &[u8], length: u16) -> Option<RData> {
     let kind = RecordType::from(code);
     let read = RData::read(&mut BinDecoder::new(wire), kind, Restrict::new(length)).ok();
     // RFC 1035's types and their like have one form, that hickory reads and writes as it is.

@@ -13,7 +13,7 @@ use crate::zone::prove::Proof;
 use crate::zone::set::{Set, Sets};
 use crate::zone::tree::{Branch, downward};
 
-/// A zone as its file states it; it never changes.
+/// A zone as its file states it, or as the catalog has it at one moment.
 ///
 /// A lookup costs a hash probe for each label of the question that the zone has, one more for a wildcard,
 /// and that again for each alias that it follows; how many names there are does not matter.
@@ -24,13 +24,13 @@ pub struct StaticZone {
     /// Labels of the apex.
     apex_labels: usize,
     /// The apex and the names below it.
-    tree: Branch<Sets>,
+    pub(super) tree: Branch<Sets>,
     /// What denies names and types, where the zone is signed.
     chain: Option<Chain>,
-    soa: Set,
+    pub(super) soa: Set,
     /// How long it may be remembered that something is not there.
-    negative_ttl: Ttl,
-    names: usize,
+    pub(super) negative_ttl: Ttl,
+    pub(super) names: usize,
 }
 
 /// What a zone knows about a question.
@@ -229,6 +229,12 @@ impl StaticZone {
             Some(branch.value.0.iter().map(move |set| (owner.clone(), set)))
         });
         names.flatten()
+    }
+
+    /// The NSEC or NSEC3 sets of a signed zone with their signatures, which [`StaticZone::sets`] leaves out.
+    pub fn denials(&self) -> impl Iterator<Item = (Name, &Set)> {
+        let links = self.chain.iter().flat_map(|chain| &chain.links);
+        links.flat_map(|link| link.sets.0.iter().map(|set| (link.owner.clone(), set)))
     }
 
     /// The apex and all below it.

@@ -6,7 +6,7 @@
 //!   name, type × StaticZone ─ lookup ─► Found { steps, end } ─ prove, chain ─► Proof
 //! ```
 //! Invariants
-//! - A [`StaticZone`] never changes and keeps the rules of its kind: one SOA, NS at the apex, a CNAME
+//! - The [`StaticZone`] of a file never changes, and keeps the rules of its kind: one SOA, NS at the apex, a CNAME
 //!   alone, nothing but glue below a cut, nothing below a DNAME, one TTL in a set, no record twice.
 //! - What two of BIND, NSD and Knot load is loaded. Records that break a rule without harm, as those that a
 //!   delegation hides, are left out or put right, and each [`Oddity`] is one warning with their number.
@@ -22,8 +22,8 @@
 //! Words: a `Set` is the records of one name and type (the RFCs' RRset). A `Cut` is a name that is delegated to other
 //! servers.
 //!
-//! Deliberately absent: files and folders, which come in through [`Files`]; classes other than IN; zone
-//! transfers and updates; signing: a zone that another program signed is served with its proofs.
+//! Deliberately absent: files and folders, which come in through [`Files`]; classes other than IN;
+//! signing: a zone that another program signed is served with its proofs.
 //!
 //! Refused although two of the three load it: a zero byte, since a file with one is no text; `\256`, a backslash
 //! at a line's end, NULL as text and LOC sizes beyond RFC 1876, which they read in different ways; bytes that are no
@@ -90,6 +90,9 @@ mod prove;
 
 mod zones;
 
+mod dynamic;
+
+pub use self::dynamic::read_data;
 pub use self::findings::{OddRecords, Oddity};
 pub use self::lookup::{End, Glue, Referral, StaticZone, Step, ZoneAnswer};
 pub use self::prove::{Proof, ProofRecord};
@@ -156,6 +159,12 @@ pub fn parse(
 #[must_use]
 pub fn zone_name(text: &str) -> Option<Name> {
     word::name(Word { at: 0, raw: text, is_quoted: true }, Some(&Name::root())).ok()
+}
+
+/// A name as the configuration and the catalog spell it: in lower case, with the last dot.
+#[must_use]
+pub fn folded_name(name: &Name) -> String {
+    spell_name(&name.to_lowercase())
 }
 
 #[cfg(test)]

@@ -2,8 +2,10 @@
 
 use hickory_proto::rr::{RData, RecordType};
 use lictor_base::model::number::Ttl;
+use lictor_base::model::zone_update::ZoneRecord;
 
 use crate::zone::draft::DraftSet;
+use crate::zone::read_data;
 
 /// The records of one name and type (an RRset): at least one, with one TTL, none twice.
 #[derive(Clone, Debug)]
@@ -22,6 +24,14 @@ impl Set {
         let ttl = draft.ttl.unwrap_or(default_ttl);
         let set = Self { kind: RecordType::from(draft.code), ttl, data };
         (!set.data.is_empty()).then_some(set)
+    }
+
+    /// The set of records that have one type and TTL; none without a record.
+    pub(super) fn of(records: &[ZoneRecord]) -> Option<Self> {
+        let ZoneRecord { kind, ttl, .. } = *records.first()?;
+        let data =
+            records.iter().map(|record| read_data(kind, &record.data)).collect::<Option<_>>()?;
+        Some(Self { kind: kind.into(), ttl: Ttl(ttl), data })
     }
 
     /// The type of all records.

@@ -35,6 +35,20 @@ impl<T: Default> Branch<T> {
         branch
     }
 
+    /// Removes the names on a path that hold nothing and have none below them; returns whether this is such a one.
+    pub(super) fn prune<'l>(
+        &mut self,
+        mut labels: impl Iterator<Item = &'l [u8]>,
+        is_empty: fn(&T) -> bool,
+    ) -> bool {
+        if let (Some(label), Some(below)) = (labels.next().map(FoldedLabel::new), &mut self.below)
+            && below.0.get_mut(label.as_bytes()).is_some_and(|next| next.prune(labels, is_empty))
+        {
+            below.0.remove(label.as_bytes());
+        }
+        is_empty(&self.value) && self.below.as_ref().is_none_or(|below| below.0.is_empty())
+    }
+
     /// Takes a name out, with all that is below it.
     pub(super) fn detach<'l>(&mut self, labels: impl Iterator<Item = &'l [u8]>) -> Self {
         std::mem::take(self.grow(labels))

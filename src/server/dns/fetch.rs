@@ -195,7 +195,7 @@ impl Fetcher {
                 Ok(Some(reply))
             }
             Outgoing::Fetch(lacks) => Err(lacks),
-            Outgoing::Ignore => Ok(None),
+            Outgoing::Ignore | Outgoing::ForPrimary => Ok(None),
         }
     }
 

@@ -20,6 +20,12 @@ mod stream;
 
 mod zone_files;
 
+mod all_zones;
+
+mod primary;
+
+mod secondaries;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -28,6 +34,7 @@ use lictor_consensus::remote::HeldCatalog;
 use lictor_intake::Config;
 use lictor_names::forward::{self, Forwarder};
 use lictor_state::acl::Tokens;
+use lictor_state::cluster::Propose;
 use lictor_state::publish::Reader;
 use tokio::net::TcpListener;
 
@@ -58,15 +65,15 @@ pub(in crate::server) struct Dns {
 /// The catalog that DNS answers from.
 #[derive(Clone)]
 pub(in crate::server) enum DnsCatalog {
-    /// The whole one, at a server, which may know other datacenters.
-    Own(Reader, Option<KnownDatacenters>),
+    /// The whole one, at a server, which may know other datacenters, and may take updates.
+    Own(Reader, Option<KnownDatacenters>, Option<Arc<dyn Propose>>),
     /// What an agent that is no server holds of it; servers are asked for the rest.
     Held(HeldCatalog),
 }
 
 impl From<&Reader> for DnsCatalog {
     fn from(reader: &Reader) -> Self {
-        Self::Own(reader.clone(), None)
+        Self::Own(reader.clone(), None, None)
     }
 }
 
@@ -96,6 +103,9 @@ impl Dns {
         files: &OpenFiles,
         rng: &mut fastrand::Rng,
     ) -> Result<Self, ServerFault> {
+        if !config.server && !config.dns_primary.is_empty() {
+            tracing::warn!("`dns_keys`, `dns_secondaries` and `dns_zones` count only at servers");
+        }
         let handover = Handover::of(&sockets);
         let listeners = sockets.udp.iter().map(|sockets| sockets.address).collect();
         let (questions_max, seed) = (files.forwarded_questions, rng.u64(..));

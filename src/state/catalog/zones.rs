@@ -18,12 +18,20 @@ pub struct DynamicZone {
 }
 
 impl DynamicZone {
+    /// A zone of nothing but these records at its apex.
+    #[must_use]
+    pub fn new(apex: &str, records: Vec<ZoneRecord>) -> Self {
+        let mut zone = Self::default();
+        zone.put(apex, records);
+        zone
+    }
+
     pub(in crate::catalog) fn at(&self, name: &str) -> &[ZoneRecord] {
         self.names.get(name).map(AsRef::as_ref).unwrap_or_default()
     }
 
     /// Replaces all records of a name.
-    pub fn put(&mut self, name: &str, mut records: Vec<ZoneRecord>) {
+    pub(in crate::catalog) fn put(&mut self, name: &str, mut records: Vec<ZoneRecord>) {
         records.sort_by(|one, other| (one.kind, &one.data).cmp(&(other.kind, &other.data)));
         self.records = self.records + records.len() - self.at(name).len();
         self.bytes = self.bytes + data_bytes(&records) - data_bytes(self.at(name));

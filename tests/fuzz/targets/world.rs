@@ -85,6 +85,7 @@ impl World {
         }
         match outgoing {
             Outgoing::Reply(_) => Some(reply),
+            Outgoing::ForPrimary => panic!("this agent has no keys"),
             Outgoing::Ignore => None,
             Outgoing::Fetch(asks) => panic!("everything is known, and yet {asks:?} are missing"),
         }

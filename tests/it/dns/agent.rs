@@ -41,6 +41,7 @@ pub(super) fn ask_agent(
         let known = Known { view: &view, outside: &outside, ..*server };
         let (mut worker, mut bytes) = (Worker::without_cache(rng.clone()), Vec::new());
         let lacks = match respond(&known, incoming, &mut worker, &mut bytes) {
+            Outgoing::ForPrimary => panic!("this agent has no keys"),
             Outgoing::Ignore => return ("ignored\n".to_owned(), false),
             Outgoing::Reply(_) => {
                 let is_served = !agent.borrow().served.is_empty();

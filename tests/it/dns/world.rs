@@ -245,6 +245,7 @@ impl World {
         let asked_by_agent = outside.fetched.take();
         assert!(is_served || asked_by_agent == asked, "an agent that is no server");
         match outgoing {
+            Outgoing::ForPrimary => panic!("this agent has no keys"),
             Outgoing::Ignore => "ignored\n".to_owned(),
             Outgoing::Fetch(asks) => panic!("nobody answers {asks:?}"),
             Outgoing::Reply(_) => {

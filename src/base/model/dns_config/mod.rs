@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use crate::model::limits::UDP_ANSWER_BYTES_MAX;
 use crate::model::name::{Datacenter, NodeName};
 use crate::model::number::Ttl;
+use crate::model::primary_config::PrimaryConfig;
 
 /// What DNS answers depend on besides the catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +26,8 @@ pub struct DnsConfig {
     /// Whether clients get addresses of other datacenters that can be reached from here (`translate_wan_addrs`).
     pub translate_wan_addrs: bool,
     pub access: Access,
+    /// Empty at an agent that is no server.
+    pub primary: PrimaryConfig,
     /// What `dns_config` sets.
     pub settings: DnsSettings,
 }
@@ -156,6 +159,7 @@ impl DnsConfig {
             is_recursive: false,
             translate_wan_addrs: false,
             access: Access::default(),
+            primary: PrimaryConfig::default(),
             settings,
         }
     }

@@ -46,7 +46,7 @@ pub fn explain(
     rng: &mut fastrand::Rng,
     viewer: &Authorizer,
 ) -> Option<Explanation> {
-    let question = match question::read(incoming) {
+    let question = match question::read(incoming, false) {
         Ok(question) => question,
         Err(Unanswered::Ignored) => return None,
         Err(Unanswered::Bad(query)) => {

@@ -377,7 +377,7 @@ fn is_somebody_in(known: &Known<'_>, network: IpNet) -> bool {
 }
 
 /// The machines that run a healthy server; without one, the agent's own.
-fn servers<'k>(known: &Known<'k>) -> Vec<&'k Arc<Node>> {
+pub(super) fn servers<'k>(known: &Known<'k>) -> Vec<&'k Arc<Node>> {
     let Known { view, config, acl, .. } = known;
     // A name server must have a plain name and an address of its own (RFC 2181 §10.3: no alias).
     let is_usable = |node: &Node| node.name.is_host_label() && node.address.ip().is_some();

@@ -42,7 +42,7 @@ impl<'c> Zone<'c> {
     }
 
     /// The longest suffix, of so many labels at most.
-    fn longest(name: &QName<'_>, labels: usize, known: &Known<'c>) -> Self {
+    pub(in crate::dns) fn longest(name: &QName<'_>, labels: usize, known: &Known<'c>) -> Self {
         let domain = known.config.domain_of(name, labels).map(Self::Domain);
         let tree = match name {
             _ if labels < 2 => None,

@@ -1,5 +1,6 @@
 //! At an agent that is no server: what `dns` lacks of the catalog → what servers say.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,6 +67,21 @@ impl DnsServers {
         }
     }
 
+    /// Has a server carry out a signed update. Another try does no harm: the servers know it by its signature.
+    pub(in crate::server::dns) async fn pass_on(
+        &self,
+        update: &[u8],
+        client: IpAddr,
+    ) -> Option<Bytes> {
+        let request = ResolveRequest {
+            query: Bytes::copy_from_slice(update),
+            client,
+            wants_wan: false,
+            visit: None,
+        };
+        self.held.resolve(&request, UPDATE_PATIENCE).await.ok()
+    }
+
     /// Has a server answer a question; where none does, repeats what one said before.
     pub(in crate::server::dns) async fn ask(&self, ask: &Ask, audience: Audience) -> Fetched {
         let Ok(query) = ServerQuery::new(ask) else { return Fetched::Failed(Failure::Useless) };
@@ -122,3 +138,6 @@ const REPLY_BYTES_USUAL: usize = 256;
 
 #[cfg(test)]
 pub(super) mod tests;
+
+/// How long an update waits for a server: longer than an election.
+const UPDATE_PATIENCE: Duration = Duration::from_secs(3);

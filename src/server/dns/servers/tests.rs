@@ -66,7 +66,7 @@ impl Server {
         others: Option<KnownDatacenters>,
     ) -> Arc<Self> {
         let (publisher, reader) = publisher();
-        let front = front(DnsCatalog::Own(reader.clone(), others), config(datacenter, "s1"));
+        let front = front(DnsCatalog::Own(reader.clone(), others, None), config(datacenter, "s1"));
         let (catalog, is_up) = (Mutex::default(), watch::Sender::new(true));
         let server = Self { catalog, publisher, reader, front, is_up, calls: AtomicUsize::new(0) };
         server.apply(serde_json::json!({"op": "reap_tombstones", "revision": 0}));
@@ -173,7 +173,7 @@ impl Agent {
         let (mut worker, mut reply) = (self.front.worker(), Vec::new());
         let outgoing = self.front.respond(&self.front.moment(), &incoming, &mut worker, &mut reply);
         match outgoing {
-            Outgoing::Ignore => panic!("{name} is ignored"),
+            Outgoing::Ignore | Outgoing::ForPrimary => panic!("{name} is ignored"),
             Outgoing::Reply(_) => ("", reply),
             Outgoing::Fetch(lacks) => {
                 let front = Arc::clone(&self.front);

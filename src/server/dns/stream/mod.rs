@@ -36,6 +36,7 @@ use self::connection::ConnectionEnd;
 use self::places::{Places, Seat};
 use crate::server::dns::front::Front;
 use crate::server::dns::meter::Meter;
+use crate::server::dns::primary::Replies;
 
 /// Starts to answer on listeners, at most `connections_max` clients at one time, of which half may be one client's.
 /// Dropping the result ends it, connections included.
@@ -108,7 +109,7 @@ async fn serve(
 }
 
 /// A reply that is there, or one that takes time.
-type PendingReply = Either<Ready<Option<Vec<u8>>>, BoxFuture<'static, Option<Vec<u8>>>>;
+type PendingReply = Either<Ready<Replies>, BoxFuture<'static, Replies>>;
 
 /// What answers all connections.
 struct StreamAnswers {
@@ -139,15 +140,24 @@ impl StreamAnswers {
             Outgoing::Reply(said) => {
                 meter.count(&said);
                 meter.end(begun);
-                Either::Left(ready(Some(reply)))
+                Either::Left(ready(Some(reply).into()))
             }
             Outgoing::Fetch(lacks) => {
                 let front = Arc::clone(&self.front);
-                Either::Right(front.complete(lacks, bytes.to_vec(), Transport::Tcp, source).boxed())
+                Either::Right(
+                    front
+                        .complete(lacks, bytes.to_vec(), Transport::Tcp, source)
+                        .map(Replies::from)
+                        .boxed(),
+                )
             }
+            Outgoing::ForPrimary => match self.front.begin_as_primary(&incoming) {
+                Some(replies) => Either::Right(replies),
+                None => Either::Left(ready(Replies::default())),
+            },
             Outgoing::Ignore => {
                 meter.count_ignored();
-                Either::Left(ready(None))
+                Either::Left(ready(Replies::default()))
             }
         }
     }

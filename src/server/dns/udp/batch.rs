@@ -244,5 +244,5 @@ const BATCH: usize = 32;
 /// Room that stays for each reply of a batch, in bytes.
 const REPLY_BYTES_KEPT: usize = 4_096;
 
-/// Largest query that is read, in bytes. Queries are small; updates and signatures come over TCP.
+/// Largest query that is read, in bytes. Queries are small; large updates come over TCP.
 const DATAGRAM_BYTES_MAX: usize = 4_096;

@@ -3,14 +3,11 @@
 
 use std::sync::Arc;
 
-use lictor_names::dns::Transport;
-use lictor_names::dns::outside::Lack;
 use socket2::Socket;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::server::dns::front::Front;
 use crate::server::dns::udp::batch::{ReceivedQuery, send_one};
 
 /// Queries of one socket that wait for others.
@@ -31,17 +28,14 @@ impl Later {
         Self { socket, runtime: Handle::current(), tasks, stop }
     }
 
-    /// Answers a query once others said what it lacks.
+    /// Sends the reply to a query once it is made.
     pub(in crate::server::dns::udp) fn take(
         &self,
-        lacks: Vec<Lack>,
         datagram: &ReceivedQuery<'_>,
-        front: &Arc<Front>,
+        answer: impl Future<Output = Option<Vec<u8>>> + Send + 'static,
     ) {
         let (source, local) = (datagram.source, datagram.local);
         let (socket, stop) = (Arc::clone(&self.socket), self.stop.clone());
-        let front = Arc::clone(front);
-        let answer = front.complete(lacks, datagram.bytes.to_vec(), Transport::Udp, source);
         let answered = async move {
             let Some(Some(reply)) = stop.run_until_cancelled(answer).await else { return };
             if let Err(errno) = send_one(&socket, &reply, source, local) {

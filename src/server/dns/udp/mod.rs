@@ -99,7 +99,17 @@ fn serve(socket: &Socket, front: &Arc<Front>, later: &Later, is_stopping: &Atomi
                         meter.count(&said);
                         outbox.address(datagram.source, datagram.local, socket);
                     }
-                    Outgoing::Fetch(lacks) => later.take(lacks, &datagram, front),
+                    Outgoing::Fetch(lacks) => {
+                        let front = Arc::clone(front);
+                        later.take(
+                            &datagram,
+                            front.complete(lacks, bytes.to_vec(), Transport::Udp, source),
+                        );
+                    }
+                    Outgoing::ForPrimary => match front.begin_as_primary(&incoming) {
+                        Some(replies) => later.take(&datagram, async { replies.await.next() }),
+                        None => meter.count_ignored(),
+                    },
                     Outgoing::Ignore => meter.count_ignored(),
                 }
             }

@@ -43,10 +43,11 @@ pub(super) fn update(
 /// Works on a copy, so that all changes are made or none (§3.7).
 fn update_once(catalog: &mut Catalog, update: &ZoneUpdate, changes: &mut Changes) -> UpdateOutcome {
     let apex = &update.zone;
-    let mut before = catalog.zones.get(apex).cloned().unwrap_or_default();
-    if before.names.is_empty() {
-        before.put(apex, update.seed.clone());
-    }
+    let before = catalog
+        .zones
+        .get(apex)
+        .cloned()
+        .unwrap_or_else(|| DynamicZone::new(apex, update.seed.clone()));
     if let Some(unmet) =
         update.prerequisites.iter().find_map(|(name, it)| unmet(before.at(name), it))
     {
@@ -99,8 +100,7 @@ pub(super) fn outnumber(catalog: &mut Catalog, before: &OrdMap<String, DynamicZo
     }
     // A zone that the backup lacks is empty now, which its secondaries have to hear too.
     for (apex, old) in before.clone().relative_complement(catalog.zones.clone()) {
-        let mut zone = DynamicZone::default();
-        zone.put(
+        let mut zone = DynamicZone::new(
             &apex,
             old.at(&apex).iter().filter(|it| matches!(it.kind, SOA | NS)).cloned().collect(),
         );

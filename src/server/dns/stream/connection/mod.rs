@@ -8,7 +8,7 @@
 //! |---|---|
 //! | nothing | [`DNS_TCP_IDLE_TIMEOUT`](lictor_base::model::limits::DNS_TCP_IDLE_TIMEOUT), less where places run out (RFC 7766 §6.2.3) |
 //! | sends a part of a message | [`DNS_TCP_MESSAGE_TIMEOUT`] after its first byte, however many follow |
-//! | does not read | [`DNS_TCP_WRITE_TIMEOUT`] after a write began |
+//! | does not read | [`DNS_TCP_WRITE_TIMEOUT`] after a write began; [`TRANSFER_TIMEOUT`] after a transfer did |
 //! | sends what is no query: a reply, or less than a header | that message: where the length of one is wrong, so are all behind it |
 //! | makes us hold many bytes | that all connections together hold more than [`DNS_TCP_HELD_BYTES_MAX`](lictor_base::model::limits::DNS_TCP_HELD_BYTES_MAX) |
 //! | closes its side | the end of its replies (RFC 7766 §6.2.4 lets clients close when they like) |
@@ -17,6 +17,7 @@
 
 use std::fmt::{self, Display};
 use std::io;
+use std::iter::Peekable;
 use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -26,7 +27,7 @@ use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use lictor_base::model::limits::{
     DNS_TCP_ANSWERS_UNDER_WAY_MAX, DNS_TCP_MESSAGE_TIMEOUT, DNS_TCP_QUEUED_BYTES_MAX,
-    DNS_TCP_WRITE_TIMEOUT,
+    DNS_TCP_WRITE_TIMEOUT, TRANSFER_TIMEOUT,
 };
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::coop::consume_budget;
@@ -67,8 +68,8 @@ pub(super) enum Late {
 /// Serves one connection until it ends.
 ///
 /// `answer` is called for one message after the other; what it returns is polled once at once, and with
-/// others later where that did not finish it. It gives the reply, or nothing for what is no query.
-pub(super) async fn serve<S, A, F>(
+/// others later where that did not finish it. It gives the replies, or nothing for what is no query.
+pub(super) async fn serve<S, A, F, R>(
     stream: S,
     answer: A,
     seat: &Seat,
@@ -77,7 +78,8 @@ pub(super) async fn serve<S, A, F>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
     A: FnMut(&[u8]) -> F,
-    F: Future<Output = Option<Vec<u8>>> + Unpin,
+    F: Future<Output = R> + Unpin,
+    R: IntoIterator<Item = Vec<u8>>,
 {
     let codec = LengthDelimitedCodec::builder()
         .length_field_type::<u16>()
@@ -89,6 +91,7 @@ where
         received: BytesMut::new(),
         replies: BytesMut::new(),
         under_way: FuturesUnordered::new(),
+        transfer: None,
         is_amid: false,
         since: Instant::now(),
         end: None,
@@ -96,7 +99,7 @@ where
     connection.run(answer, seat, stop).await
 }
 
-struct Connection<S, F> {
+struct Connection<S, F, R: IntoIterator> {
     stream: S,
     /// Two bytes of length before each message (RFC 1035 §4.2.2).
     codec: LengthDelimitedCodec,
@@ -106,6 +109,8 @@ struct Connection<S, F> {
     replies: BytesMut,
     /// Answers that take time.
     under_way: FuturesUnordered<F>,
+    /// The further messages of a zone transfer, which are written before anything else is read.
+    transfer: Option<Peekable<R::IntoIter>>,
     /// Whether a message has begun and not ended.
     is_amid: bool,
     /// When it began, or a message ended or was answered, whichever was last.
@@ -115,19 +120,20 @@ struct Connection<S, F> {
 }
 
 /// What a wait brought.
-enum Event {
+enum Event<R> {
     /// So many bytes; none where the client has closed its side.
     Received(usize),
-    Answered(Option<Vec<u8>>),
+    Answered(R),
     /// Another connection needs this one's place.
     GiveWay,
     Stop,
 }
 
-impl<S, F> Connection<S, F>
+impl<S, F, R> Connection<S, F, R>
 where
     S: AsyncRead + AsyncWrite + Unpin,
-    F: Future<Output = Option<Vec<u8>>> + Unpin,
+    F: Future<Output = R> + Unpin,
+    R: IntoIterator<Item = Vec<u8>>,
 {
     async fn run(
         mut self,
@@ -197,22 +203,39 @@ where
     /// Whether another message may be answered.
     fn has_room(&self) -> bool {
         self.end.is_none()
+            && self.transfer.is_none()
             && self.replies.len() < DNS_TCP_QUEUED_BYTES_MAX
             && self.under_way.len() < DNS_TCP_ANSWERS_UNDER_WAY_MAX
     }
 
-    fn queue(&mut self, reply: Option<Vec<u8>>) -> Result<(), ConnectionEnd> {
-        match reply {
+    fn queue(&mut self, replies: R) -> Result<(), ConnectionEnd> {
+        let mut replies = replies.into_iter().peekable();
+        match replies.next() {
             Some(reply) => self.codec.encode(Bytes::from(reply), &mut self.replies)?,
             None => {
                 self.end.get_or_insert(ConnectionEnd::Malformed);
             }
         }
+        self.transfer = replies.peek().is_some().then_some(replies);
         Ok(())
     }
 
     /// Writes all replies that there are.
     async fn write_all(&mut self) -> Result<(), ConnectionEnd> {
+        self.write_queued().await?;
+        let deadline = self.since + TRANSFER_TIMEOUT;
+        for message in self.transfer.take().into_iter().flatten() {
+            self.codec.encode(Bytes::from(message), &mut self.replies)?;
+            self.write_queued().await?;
+            self.since = Instant::now();
+            if deadline < self.since {
+                return Err(ConnectionEnd::Late(Late::Reader));
+            }
+        }
+        Ok(())
+    }
+
+    async fn write_queued(&mut self) -> Result<(), ConnectionEnd> {
         let replies = std::mem::take(&mut self.replies);
         let write = async {
             self.stream.write_all(&replies).await?;
@@ -227,7 +250,7 @@ where
         &mut self,
         seat: &Seat,
         stop: &CancellationToken,
-    ) -> Result<Event, ConnectionEnd> {
+    ) -> Result<Event<R>, ConnectionEnd> {
         if self.under_way.is_empty() {
             seat.rest();
         }
@@ -271,7 +294,7 @@ where
     }
 
     /// Takes note of what happened.
-    fn take(&mut self, event: Event) -> Result<(), ConnectionEnd> {
+    fn take(&mut self, event: Event<R>) -> Result<(), ConnectionEnd> {
         let end = match event {
             Event::Received(0) if self.is_amid => ConnectionEnd::Malformed,
             Event::Received(0) => ConnectionEnd::Closed,

@@ -29,21 +29,23 @@ use tracing::Level;
 
 use crate::server::clock;
 use crate::server::dns::DnsCatalog;
+use crate::server::dns::all_zones::AllZones;
 use crate::server::dns::explain::tell_reason;
 use crate::server::dns::fetch::{FetchedFacts, Fetcher, WaitingQuery};
 use crate::server::dns::meter::Meter;
+use crate::server::dns::primary::Primary;
 use crate::server::dns::servers::DnsServers;
 use crate::server::dns::token::DnsToken;
 
 /// The View and the settings that answers are made of.
 pub(in crate::server) struct Front {
-    reader: Reader,
+    pub(in crate::server::dns) reader: Reader,
     /// Says what clients may see.
     pub(in crate::server) token: DnsToken,
     /// The settings; a reload swaps them.
     pub(in crate::server) config: ArcSwap<Setup>,
-    /// Zones from files; a reload swaps them.
-    zones: ArcSwap<Zones>,
+    pub(in crate::server::dns) zones: AllZones,
+    pub(in crate::server::dns) primary: Primary,
     /// At a server: how long ago the catalog was last known to be current, in milliseconds.
     age_ms: AtomicU64,
     /// What cookies are made with.
@@ -79,23 +81,26 @@ impl Front {
         forwarder: Arc<Forwarder>,
         rng: &mut fastrand::Rng,
     ) -> Self {
-        let (reader, servers, datacenters) = match catalog {
-            DnsCatalog::Own(reader, datacenters) => (reader, None, datacenters),
-            DnsCatalog::Held(held) => (held.reader(), Some(DnsServers::new(held)), None),
+        let (reader, servers, datacenters, propose) = match catalog {
+            DnsCatalog::Own(reader, datacenters, propose) => (reader, None, datacenters, propose),
+            DnsCatalog::Held(held) => (held.reader(), Some(DnsServers::new(held)), None, None),
         };
         let cookie_secret = CookieSecret(rng.u128(..).to_ne_bytes());
         let node = config.node.clone();
-        Self {
+        let front = Self {
             reader,
             token: DnsToken::new(tokens),
             config: ArcSwap::from_pointee(effective(config, &forwarder)),
-            zones: ArcSwap::from_pointee(zones),
+            zones: AllZones::default(),
+            primary: Primary::new(propose),
             age_ms: AtomicU64::new(0),
             cookie_secret,
             seed: rng.u64(..),
             fetcher: Fetcher::new(forwarder, servers, datacenters, &node, rng.fork()),
             node,
-        }
+        };
+        front.show_zones(Some(zones));
+        front
     }
 
     /// What is known now. Hold it for one batch: it keeps old state alive.
@@ -107,7 +112,7 @@ impl Front {
             acl,
             lacks_token,
             config: self.config.load(),
-            zones: self.zones.load(),
+            zones: self.zones.shown.load(),
             now,
             age: self.age(),
         }
@@ -126,7 +131,7 @@ impl Front {
         worker: &mut Worker,
         out: &mut Vec<u8>,
     ) -> Outgoing {
-        if moment.lacks_token {
+        if moment.lacks_token && !dns::primary::is_signed_update(incoming) {
             return Outgoing::Fetch(Vec::new());
         }
         let outside = self.fetcher.heard(FetchedFacts::NONE, None);
@@ -156,7 +161,11 @@ impl Front {
     ///
     /// # Errors
     /// A refusal, where the body is no query that can be answered from here.
-    pub(in crate::server) async fn answer_agent(&self, body: &[u8]) -> Result<Bytes, CallFault> {
+    pub(in crate::server) async fn answer_agent(
+        self: &Arc<Self>,
+        body: &[u8],
+    ) -> Result<Bytes, CallFault> {
+        let refused = || CallFault::Refused("such a query is not answered".to_owned());
         let ResolveRequest { query, client, wants_wan, visit } = ResolveRequest::read(body)?;
         self.token.look_up().await;
         let (source, transport) = (SocketAddr::new(client, UNKNOWN_PORT), Transport::Tcp);
@@ -166,6 +175,11 @@ impl Front {
         });
         let outside = self.fetcher.heard(FetchedFacts::NONE, visitor.as_ref());
         let incoming = Incoming { bytes: &query, transport, source };
+        // No transfer comes this way: the agent could name any client.
+        if dns::primary::is_signed_update(&incoming) {
+            let mut replies = self.begin_as_primary(&incoming).ok_or_else(refused)?.await;
+            return replies.next().map(Bytes::from).ok_or_else(refused);
+        }
         let reply = match self.fetcher.answer(self, &outside, &incoming) {
             Ok(reply) => reply,
             // Agents ask their own recursors.
@@ -176,7 +190,6 @@ impl Front {
                 self.fetcher.complete(self, waiting).await
             }
         };
-        let refused = || CallFault::Refused("such a query is not answered".to_owned());
         reply.map(Bytes::from).ok_or_else(refused)
     }
 
@@ -241,7 +254,8 @@ impl Front {
     pub(in crate::server) fn configure(&self, config: DnsConfig, zones: Zones) {
         let config = effective(config, self.fetcher.forwarder());
         self.config.store(Arc::new(config));
-        self.zones.store(Arc::new(zones));
+        self.show_zones(Some(zones));
+        self.primary.reconfigured.notify_one();
     }
 
     /// Watches how old this server's catalog becomes, until `stop`: answers say so, but none waits to find out.
@@ -295,7 +309,7 @@ fn tell_bug(panic: &Panic, query: &[u8], out: &mut Vec<u8>) -> Outgoing {
 }
 
 /// The shortest way to say that we failed: the query's head with QR and SERVFAIL.
-fn servfail(query: &[u8], out: &mut Vec<u8>) -> Outgoing {
+pub(super) fn servfail(query: &[u8], out: &mut Vec<u8>) -> Outgoing {
     let Some([id_high, id_low, flags, ..]) = query.get(..12) else { return Outgoing::Ignore };
     let (response, opcode_and_rd, code) = (0x80, flags & 0x79, 2);
     out.clear();
@@ -310,51 +324,4 @@ fn servfail(query: &[u8], out: &mut Vec<u8>) -> Outgoing {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::net::UdpSocket;
-
-    use lictor_base::model::forward_config::{ForwardConfig, Recursor};
-    use lictor_base::model::name::Datacenter;
-    use lictor_names::dns::QueryOptions;
-    use lictor_names::dns::outside::{Ask, Fetched};
-    use lictor_state::acl::AclsDisabled;
-    use lictor_state::catalog::{Catalog, View};
-    use lictor_state::publish::publisher;
-
-    use super::*;
-
-    /// What others said, with a bug in it.
-    struct Broken;
-
-    impl Outside for Broken {
-        fn look(&self, _: &Ask) -> Option<Fetched> {
-            panic!("a bug of the cache")
-        }
-    }
-
-    #[tokio::test]
-    async fn a_query_that_meets_a_bug_is_answered_with_servfail() {
-        // Somebody has to be there who could be asked.
-        let recursor = UdpSocket::bind("127.0.0.1:0").unwrap();
-        let recursors = vec![Recursor::At(recursor.local_addr().unwrap())];
-        let forward = ForwardConfig { recursors, ..ForwardConfig::default() };
-        let forwarder = Arc::new(Forwarder::new(&forward, Vec::new(), 1, 1).await.unwrap());
-        let (publisher, reader) = publisher();
-        publisher.replace(View::new(Catalog::default()));
-        let (datacenter, node) = (Datacenter::new("dc1").unwrap(), NodeName::new("n1").unwrap());
-        let (config, mut rng) = (DnsConfig::new(datacenter, node), fastrand::Rng::with_seed(1));
-        let tokens = Arc::new(AclsDisabled);
-        let catalog = DnsCatalog::Own(reader, None);
-        let front = Front::new(catalog, tokens, config, Zones::default(), forwarder, &mut rng);
-
-        let bytes = dns::query("example.com", "A", &QueryOptions::default(), 7).unwrap();
-        let source = SocketAddr::from(([127, 0, 0, 1], 53));
-        let incoming = Incoming { bytes: &bytes, transport: Transport::Udp, source };
-        let (mut worker, mut reply) = (front.worker(), Vec::new());
-        let outgoing =
-            front.respond_with(&front.moment(), &Broken, &incoming, &mut worker, &mut reply);
-        assert!(matches!(outgoing, Outgoing::Reply(_)));
-        // The id; QR, RD; SERVFAIL; nothing in any section.
-        assert_eq!(reply, [0, 7, 0x81, 2, 0, 0, 0, 0, 0, 0, 0, 0]);
-    }
-}
+mod tests;

@@ -1,0 +1,94 @@
+//! What a primary name server does beyond answers: it checks signatures, transfers zones and takes updates.
+//!
+//! ```text
+//!   bytes ─ admit ─► Replier, and a PrimaryTask or a Refusal ─ the shell does the task ─► Replier ─► signed bytes
+//! ```
+//! Invariants
+//! - Nothing of an update is read, and no zone is walked, before the key is known to be allowed.
+//! - The reply to a message with a good signature is signed, whatever it says.
+//! - A transfer shows one View.
+//!
+//! Deliberately absent: differences for IXFR, catalog zones, SIG(0), GSS-TSIG, and updates without a key.
+
+mod tsig;
+
+mod reply;
+
+mod transfer;
+
+mod live;
+
+mod update;
+
+mod served;
+
+use hickory_proto::op::{OpCode, ResponseCode};
+use lictor_base::model::zone_update::ZoneUpdate;
+
+pub use self::reply::Replier;
+pub use self::served::ServedZones;
+pub use self::transfer::{Transfer, notification, serial_of, transfer};
+pub use self::update::judge_outcome;
+use crate::dns::{Incoming, Known, question};
+
+/// What a message that was admitted asks for.
+pub enum PrimaryTask {
+    /// Answer this query, which is the message without its signature.
+    Query(Vec<u8>),
+    /// Call [`transfer()`], which takes time.
+    Transfer,
+    /// Have the servers agree on an update by the key of this name.
+    Update(String, Box<ZoneUpdate>),
+}
+
+/// Why a message is not carried out, or not all of it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    pub rcode: ResponseCode,
+    /// For the log.
+    pub cause: String,
+}
+
+impl Refusal {
+    pub fn new(rcode: ResponseCode, cause: impl Into<String>) -> Self {
+        Self { rcode, cause: cause.into() }
+    }
+}
+
+/// Checks a message of [`Outgoing::ForPrimary`](crate::dns::Outgoing::ForPrimary); nothing where it is none.
+#[must_use]
+pub fn admit(
+    known: &Known<'_>,
+    incoming: &Incoming<'_>,
+) -> Option<(Replier, Result<PrimaryTask, Refusal>)> {
+    let question = question::read(incoming, true).ok()?;
+    let mut replier = Replier::new(&question, incoming, known);
+    let mut check = || {
+        let verify = |at| tsig::verify(incoming.bytes, at, known, &mut replier.signer);
+        let signed = question.signature_at.map(verify).transpose()?;
+        if !known.config.access.allows(incoming.source.ip()) {
+            return Err(Refusal::new(
+                ResponseCode::Refused,
+                "`allow_clients` or `deny_clients` keeps this client out",
+            ));
+        }
+        match signed {
+            _ if question.head.opcode == OpCode::Update => {
+                update::admit(&question.asked, signed, known)
+            }
+            Some(signed) if !question.is_transfer() => Ok(PrimaryTask::Query(signed.message)),
+            _ => transfer::admit(&question.asked, signed.as_ref(), incoming, known),
+        }
+    };
+    let task = check();
+    Some((replier, task))
+}
+
+#[must_use]
+pub fn is_signed_update(incoming: &Incoming<'_>) -> bool {
+    question::read(incoming, true)
+        .is_ok_and(|it| it.head.opcode == OpCode::Update && it.signature_at.is_some())
+}
+
+#[cfg(test)]
+mod tests;

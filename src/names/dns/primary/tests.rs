@@ -1,0 +1,111 @@
+//! Other programs check the signatures and zones, in `tests/compat`. Here messages are damaged at every byte.
+
+use std::sync::Arc;
+
+use lictor_base::model::number::Revision;
+use lictor_base::model::primary_config::{DnsKey, DnsSecret, TSIG_ALGORITHMS, UpdateRight};
+use lictor_state::catalog::apply::apply;
+use lictor_state::catalog::{Catalog, Command, View};
+
+use super::tsig::Signer;
+use super::*;
+use crate::dns::tests::{config, known, source};
+use crate::dns::{Setup, Transport};
+use crate::zone::Zones;
+
+/// Zone `z`: if `x.z` is not in use, add an MX record to `a.b.z`, and delete all of `c.z`.
+const UPDATE: &[u8] = b"\0\x07\x28\0\0\x01\0\x01\0\x02\0\0\x01z\0\0\x06\0\x01\
+    \x01x\xc0\x0c\0\xff\0\xfe\0\0\0\0\0\0\
+    \x01a\x01b\xc0\x0c\0\x0f\0\x01\0\0\0\x3c\0\x04\0\x0a\xc0\x0c\
+    \x01c\xc0\x0c\0\xff\0\xff\0\0\0\0\0\0";
+
+struct TestPrimary {
+    config: Arc<Setup>,
+    catalog: Catalog,
+    served: ServedZones,
+}
+
+impl TestPrimary {
+    fn new() -> Self {
+        let mut config = config();
+        let update = [("z.".to_owned(), UpdateRight { names: None, types: None })].into();
+        let key = DnsKey {
+            algorithm: TSIG_ALGORITHMS[1],
+            secret: DnsSecret(vec![7; 32]),
+            transfer: [].into(),
+            notify: Vec::new(),
+            update,
+        };
+        config.primary.keys.insert("k.".to_owned(), key);
+        config.primary.zones.insert("z.".to_owned());
+        Self {
+            config: Arc::new(Setup::new(config)),
+            catalog: Catalog::default(),
+            served: ServedZones::default(),
+        }
+    }
+
+    fn sign(&self, mut bytes: Vec<u8>) -> Vec<u8> {
+        let mut signer = Signer::of_request("k", &self.config.primary.keys["k."], 7).unwrap();
+        signer.sign(&mut bytes, lictor_base::model::time::Now(1_000));
+        bytes
+    }
+
+    /// Applies the update, if the message is admitted as one.
+    fn take(&mut self, bytes: &[u8]) -> Option<Box<ZoneUpdate>> {
+        let view = View::new(self.catalog.clone());
+        self.served.follow(&view, &self.config);
+        let zones = Arc::new(Zones::new(self.served.zones().cloned()));
+        let known = Known { zones: &zones, ..known(&view, &self.config) };
+        let (mut replier, task) =
+            admit(&known, &Incoming { bytes, transport: Transport::Udp, source: source(53) })?;
+        assert_eq!(replier.code(ResponseCode::NoError, known.now)[..2], bytes[..2]);
+        let Ok(PrimaryTask::Update(_, update)) = task else { return None };
+        let _ =
+            apply(&mut self.catalog, Revision(1), known.now, &Command::ZoneUpdate(update.clone()));
+        Some(update)
+    }
+}
+
+fn damaged(
+    bytes: &[u8],
+    values: impl Iterator<Item = u8> + Clone,
+) -> impl Iterator<Item = Vec<u8>> {
+    (0..bytes.len()).flat_map(move |at| {
+        let changed = values
+            .clone()
+            .map(move |value| [&bytes[..at], &[bytes[at] ^ value], &bytes[at + 1..]].concat());
+        changed.chain([bytes[..at].to_vec()])
+    })
+}
+
+#[test]
+fn no_change_of_a_signed_message_makes_another_update() {
+    let mut primary = TestPrimary::new();
+    let signed = primary.sign(UPDATE.to_vec());
+    let original = primary.take(&signed).unwrap();
+    for bytes in damaged(&signed, (0..8).map(|bit| 1 << bit)) {
+        assert!(primary.take(&bytes).is_none_or(|update| update == original), "{bytes:02x?}");
+    }
+}
+
+#[test]
+fn whatever_a_key_signs_the_served_zone_is_that_of_the_catalog() {
+    let mut primary = TestPrimary::new();
+    for bytes in damaged(UPDATE, 1..=u8::MAX) {
+        primary.take(&primary.sign(bytes));
+    }
+    let stored = primary.catalog.dynamic_zone("z.").unwrap().names.iter();
+    let stored: Vec<_> = stored
+        .flat_map(|(name, records)| records.iter().map(|it| (name.clone(), it.kind)))
+        .collect();
+    let sets = primary.served.zones().flat_map(|zone| zone.sets());
+    let mut served: Vec<_> = sets
+        .flat_map(|(name, set)| {
+            vec![(crate::zone::folded_name(&name), u16::from(set.kind())); set.data().len()]
+        })
+        .collect();
+    served.sort();
+    assert!(500 < stored.len());
+    assert_eq!(served, stored);
+}

@@ -1,0 +1,250 @@
+//! A zone → the messages of its transfer (AXFR, RFC 5936; IXFR, RFC 1995), and the message that announces it (RFC 1996).
+
+use hickory_proto::op::{OpCode, ResponseCode};
+use hickory_proto::rr::{Name, RData, RecordType};
+use lictor_base::model::time::Now;
+use lictor_state::catalog::apply::is_newer;
+
+use crate::dns::answer::AnswerOrder;
+use crate::dns::cursor::Cursor;
+use crate::dns::fit::FLAG_AA;
+use crate::dns::pen::{HEADER_BYTES, Pen};
+use crate::dns::primary::live::LiveZone;
+use crate::dns::primary::tsig::{Signed, Signer, canonical};
+use crate::dns::primary::{PrimaryTask, Refusal, Replier};
+use crate::dns::qname::QName;
+use crate::dns::question::{self, Asked, CLASS_IN};
+use crate::dns::record::{Owner, Rr};
+use crate::dns::target::Zone;
+use crate::dns::{Incoming, Known, Transport};
+use crate::zone::{Set, StaticZone, folded_name, spell_name, type_word, zone_name};
+
+/// A transfer that is ready to be sent.
+pub struct Transfer {
+    pub zone: String,
+    pub messages: Vec<Vec<u8>>,
+    pub records: usize,
+    /// Why some secondaries will refuse it.
+    pub warning: Option<String>,
+}
+
+/// Where the records of a zone come from.
+pub(super) enum ZoneSource<'k> {
+    Live(LiveZone<'k>),
+    Stored(&'k StaticZone),
+}
+
+impl<'k> ZoneSource<'k> {
+    /// The zone that has this apex.
+    pub(super) fn at(apex: &QName<'_>, known: &'k Known<'k>) -> Result<Self, Refusal> {
+        let zone = Zone::longest(apex, apex.label_count(), known);
+        match Some(zone).filter(|zone| zone.label_count() == apex.label_count()) {
+            Some(Zone::Static(zone)) => Ok(Self::Stored(zone)),
+            _ if !known.view.is_ready() || known.is_too_old() => {
+                Err(Refusal::new(ResponseCode::ServFail, "this server has no current catalog"))
+            }
+            Some(Zone::Domain(domain)) => Ok(Self::Live(LiveZone { domain, known })),
+            _ => Err(Refusal::new(
+                ResponseCode::NotAuth,
+                format!("`{}` is no zone of this server", folded_name(&apex.to_name())),
+            )),
+        }
+    }
+
+    fn serial(&self) -> Option<u32> {
+        match self {
+            Self::Live(zone) => Some(zone.known.view.dns_serial()),
+            Self::Stored(zone) => match zone.soa().data() {
+                [RData::SOA(soa)] => Some(soa.serial),
+                _ => None,
+            },
+        }
+    }
+}
+
+pub(super) fn admit(
+    asked: &Asked<'_>,
+    signed: Option<&Signed<'_>>,
+    incoming: &Incoming<'_>,
+    known: &Known<'_>,
+) -> Result<PrimaryTask, Refusal> {
+    ZoneSource::at(&asked.name, known)?;
+    let (zone, client) = (folded_name(&asked.name.to_name()), incoming.source.ip().to_canonical());
+    let mut secondaries = known.config.primary.secondaries.iter();
+    let refused = |cause| Err(Refusal::new(ResponseCode::Refused, cause));
+    match signed {
+        Some(Signed { key, key_name, .. }) if !key.transfer.contains(&zone) => {
+            refused(format!("key `{key_name}` may not transfer `{zone}`"))
+        }
+        None if !secondaries
+            .any(|(address, zones)| address.ip() == client && zones.contains(&zone)) =>
+        {
+            refused(format!("a transfer of `{zone}` needs a key, or an entry in `dns_secondaries`"))
+        }
+        // RFC 5936 §4.2.
+        _ if asked.kind == RecordType::AXFR && has_one_reply(incoming) => {
+            Err(Refusal::new(ResponseCode::NotImp, "AXFR needs TCP"))
+        }
+        _ => Ok(PrimaryTask::Transfer),
+    }
+}
+
+/// Writes all messages for a request that was admitted, so that no slow reader holds on to the View.
+///
+/// # Errors
+/// [`Refusal`], where the zone is gone meanwhile, or has a record that fits into no message.
+pub fn transfer(
+    known: &Known<'_>,
+    incoming: &Incoming<'_>,
+    replier: &mut Replier,
+) -> Result<Transfer, Refusal> {
+    let failed = |cause| Refusal::new(ResponseCode::ServFail, cause);
+    let asked =
+        question::read(incoming, true).map_err(|_| failed("the request cannot be read"))?.asked;
+    let source = ZoneSource::at(&asked.name, known)?;
+    let soa = match &source {
+        ZoneSource::Live(zone) => zone.soa(),
+        ZoneSource::Stored(zone) => records(zone.apex(), zone.soa()),
+    };
+    let mut writer = TransferWriter::new(&asked);
+    writer.add(&soa);
+    // RFC 1995 §2, §4: the SOA alone says "you are current" or "use TCP", and a whole zone is a legal answer otherwise.
+    let serials = source
+        .serial()
+        .zip(serial_of_client(incoming.bytes).filter(|_| asked.kind == RecordType::IXFR));
+    if !has_one_reply(incoming) && serials.is_none_or(|(own, theirs)| is_newer(own, theirs)) {
+        match &source {
+            ZoneSource::Live(zone) => zone.each_set(&mut |set| writer.add(&set)),
+            ZoneSource::Stored(zone) => {
+                let sets = zone
+                    .sets()
+                    .chain(zone.denials())
+                    .filter(|(_, set)| set.kind() != RecordType::SOA);
+                sets.for_each(|(owner, set)| writer.add(&records(&owner, set)));
+            }
+        }
+        writer.add(&soa);
+    }
+    let zone = folded_name(&asked.name.to_name());
+    writer
+        .finish(zone, replier, known.now)
+        .ok_or_else(|| failed("a record of the zone fits into no message"))
+}
+
+fn has_one_reply(incoming: &Incoming<'_>) -> bool {
+    incoming.transport == Transport::Udp
+}
+
+/// The serial in the SOA record that follows the question of an IXFR.
+fn serial_of_client(bytes: &[u8]) -> Option<u32> {
+    let mut cursor = Cursor { bytes, at: HEADER_BYTES };
+    let _question = (cursor.name()?, cursor.u32()?);
+    let (_owner, kind, _class_ttl_and_length) = (cursor.name()?, cursor.u16()?, cursor.take(8)?);
+    let _names = (cursor.name()?, cursor.name()?);
+    cursor.u32().filter(|_| RecordType::from(kind) == RecordType::SOA)
+}
+
+fn records(owner: &Name, set: &Set) -> Vec<Rr> {
+    set.data()
+        .iter()
+        .map(|data| Rr {
+            owner: Owner::Named(owner.into()),
+            ttl: set.ttl(),
+            data: data.clone().into(),
+        })
+        .collect()
+}
+
+struct TransferWriter<'a> {
+    pen: Pen<'a>,
+    /// For each message, the number of its records and their bytes.
+    bodies: Vec<(u16, Vec<u8>)>,
+    warning: Option<String>,
+    is_broken: bool,
+}
+
+impl<'a> TransferWriter<'a> {
+    fn new(asked: &'a Asked<'a>) -> Self {
+        // In this order names point only at the question, so that a record may stand in any message.
+        let pen = Pen::new(Some(asked), true, AnswerOrder::Shuffled);
+        Self { pen, bodies: Vec::new(), warning: None, is_broken: false }
+    }
+
+    fn add(&mut self, set: &[Rr]) {
+        if let (None, Some(Rr { owner: Owner::Named(name), data, .. })) =
+            (&self.warning, set.get(BIND_SET_RECORDS_MAX))
+        {
+            let (name, count, kind) = (
+                spell_name(&name.to_name()),
+                set.len(),
+                type_word(data.to_rdata().record_type().into()),
+            );
+            self.warning = Some(format!(
+                "`{name}` has {count} {kind} records: BIND refuses the zone without `max-records-per-type 0;`"
+            ));
+        }
+        for record in set {
+            self.is_broken |=
+                self.pen.record(record).is_err() || RECORD_BYTES_MAX < self.pen.bytes.len();
+            match self
+                .bodies
+                .last_mut()
+                .filter(|(_, body)| body.len() + self.pen.bytes.len() <= BODY_BYTES)
+            {
+                Some((count, body)) => {
+                    *count += 1;
+                    body.append(&mut self.pen.bytes);
+                }
+                None => self.bodies.push((1, std::mem::take(&mut self.pen.bytes))),
+            }
+        }
+    }
+
+    fn finish(self, zone: String, replier: &mut Replier, now: Now) -> Option<Transfer> {
+        (!self.is_broken).then(|| Transfer {
+            zone,
+            records: self.bodies.iter().map(|(count, _)| usize::from(*count)).sum(),
+            messages: self
+                .bodies
+                .into_iter()
+                .map(|(count, body)| replier.records(count, &body, now))
+                .collect(),
+            warning: self.warning,
+        })
+    }
+}
+
+/// The serial of a zone, by its name in the configuration; nothing while it is not served.
+#[must_use]
+pub fn serial_of(known: &Known<'_>, zone: &str) -> Option<u32> {
+    ZoneSource::at(&QName::read(&canonical(&zone_name(zone)?))?, known).ok()?.serial()
+}
+
+/// A NOTIFY for a zone, signed if a key is named.
+#[must_use]
+pub fn notification(
+    known: &Known<'_>,
+    zone: &str,
+    key_name: Option<&str>,
+    id: u16,
+) -> Option<Vec<u8>> {
+    let header =
+        [id, u16::from(u8::from(OpCode::Notify)) << 11 | FLAG_AA, 1, 0, 0, 0].map(u16::to_be_bytes);
+    let tail = [RecordType::SOA.into(), CLASS_IN].map(u16::to_be_bytes);
+    let mut message =
+        [header.as_flattened(), &canonical(&zone_name(zone)?), tail.as_flattened()].concat();
+    if let Some(name) = key_name {
+        Signer::of_request(name, known.config.primary.keys.get(name)?, id)?
+            .sign(&mut message, known.now);
+    }
+    Some(message)
+}
+
+/// The records of one message, unless a single one is longer.
+const BODY_BYTES: usize = 16 * 1024;
+
+/// What a message has room for beside the longest question and signature.
+const RECORD_BYTES_MAX: usize = 64_800;
+
+/// BIND's default for `max-records-per-type`.
+const BIND_SET_RECORDS_MAX: usize = 100;

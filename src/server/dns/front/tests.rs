@@ -1,0 +1,45 @@
+use std::net::UdpSocket;
+
+use lictor_base::model::forward_config::{ForwardConfig, Recursor};
+use lictor_base::model::name::Datacenter;
+use lictor_names::dns::QueryOptions;
+use lictor_names::dns::outside::{Ask, Fetched};
+use lictor_state::acl::AclsDisabled;
+use lictor_state::catalog::{Catalog, View};
+use lictor_state::publish::publisher;
+
+use super::*;
+
+/// What others said, with a bug in it.
+struct Broken;
+
+impl Outside for Broken {
+    fn look(&self, _: &Ask) -> Option<Fetched> {
+        panic!("a bug of the cache")
+    }
+}
+
+#[tokio::test]
+async fn a_query_that_meets_a_bug_is_answered_with_servfail() {
+    // Somebody has to be there who could be asked.
+    let recursor = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let recursors = vec![Recursor::At(recursor.local_addr().unwrap())];
+    let forward = ForwardConfig { recursors, ..ForwardConfig::default() };
+    let forwarder = Arc::new(Forwarder::new(&forward, Vec::new(), 1, 1).await.unwrap());
+    let (publisher, reader) = publisher();
+    publisher.replace(View::new(Catalog::default()));
+    let (datacenter, node) = (Datacenter::new("dc1").unwrap(), NodeName::new("n1").unwrap());
+    let (config, mut rng) = (DnsConfig::new(datacenter, node), fastrand::Rng::with_seed(1));
+    let tokens = Arc::new(AclsDisabled);
+    let catalog = DnsCatalog::from(&reader);
+    let front = Front::new(catalog, tokens, config, Zones::default(), forwarder, &mut rng);
+
+    let bytes = dns::query("example.com", "A", &QueryOptions::default(), 7).unwrap();
+    let source = SocketAddr::from(([127, 0, 0, 1], 53));
+    let incoming = Incoming { bytes: &bytes, transport: Transport::Udp, source };
+    let (mut worker, mut reply) = (front.worker(), Vec::new());
+    let outgoing = front.respond_with(&front.moment(), &Broken, &incoming, &mut worker, &mut reply);
+    assert!(matches!(outgoing, Outgoing::Reply(_)));
+    // The id; QR, RD; SERVFAIL; nothing in any section.
+    assert_eq!(reply, [0, 7, 0x81, 2, 0, 0, 0, 0, 0, 0, 0, 0]);
+}

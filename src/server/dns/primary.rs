@@ -1,0 +1,282 @@
+//! Signed queries, updates and requests for transfers → replies. `dns::primary` decides; this waits, bounds and logs.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex};
+
+use futures_util::future::BoxFuture;
+use hickory_proto::op::ResponseCode;
+use lictor_base::model::limits::{
+    DNS_TCP_WRITE_TIMEOUT, PRIMARY_REQUESTS_MAX, TRANSFERS_MAX, UPDATES_PER_SECOND_MAX,
+};
+use lictor_base::model::lock::lock;
+use lictor_base::model::principal::Principal;
+use lictor_base::model::repeats::Repeats;
+use lictor_base::model::zone_update::{UpdateOutcome, ZoneUpdate};
+use lictor_base::supervise::spawn_blocking;
+use lictor_names::dns::outside::Nothing;
+use lictor_names::dns::primary::{self, PrimaryTask, Refusal, Replier, Transfer};
+use lictor_names::dns::{Incoming, Transport};
+use lictor_state::catalog::Command;
+use lictor_state::catalog::reply::Reply;
+use lictor_state::cluster::{Propose, ProposeFault};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+
+use crate::server::clock;
+use crate::server::dns::front::{Front, servfail};
+
+pub(super) struct Primary {
+    /// Nothing at an agent that is no server.
+    pub(super) propose: Option<Arc<dyn Propose>>,
+    /// Wakes the task for secondaries, which sleeps while there are none.
+    pub(super) reconfigured: Notify,
+    requests: Arc<Semaphore>,
+    transfers: Arc<Semaphore>,
+    /// The present second, and the updates of each key in it.
+    rates: Mutex<(u64, HashMap<String, u32>)>,
+    /// Anybody can send what is refused, so the log says it only a few times.
+    logged: Mutex<Repeats<(IpAddr, String)>>,
+}
+
+/// The messages that one request gets: none, one, or those of a transfer.
+#[derive(Default)]
+pub(super) struct Replies {
+    first: Option<Vec<u8>>,
+    /// With their place among the transfers that are held.
+    rest: Option<(std::vec::IntoIter<Vec<u8>>, OwnedSemaphorePermit)>,
+}
+
+impl From<Option<Vec<u8>>> for Replies {
+    fn from(first: Option<Vec<u8>>) -> Self {
+        Self { first, rest: None }
+    }
+}
+
+impl Iterator for Replies {
+    type Item = Vec<u8>;
+
+    fn next(&mut self) -> Option<Vec<u8>> {
+        self.first.take().or_else(|| self.rest.as_mut()?.0.next())
+    }
+}
+
+impl Primary {
+    pub(super) fn new(propose: Option<Arc<dyn Propose>>) -> Self {
+        Self {
+            propose,
+            reconfigured: Notify::new(),
+            requests: Arc::new(Semaphore::new(PRIMARY_REQUESTS_MAX)),
+            transfers: Arc::new(Semaphore::new(TRANSFERS_MAX)),
+            rates: Mutex::default(),
+            logged: Mutex::default(),
+        }
+    }
+
+    /// Logs what is wrong with a client or secondary, unless that was said often enough.
+    pub(super) fn warn(&self, client: IpAddr, message: &str, cause: &str) {
+        let (mut logged, now) = (lock(&self.logged), clock::now());
+        if logged.next().is_some_and(|due| due <= now) {
+            let count: u32 =
+                logged.poll(now).iter().map(|summary| summary.count).fold(0, u32::saturating_add);
+            if 0 < count {
+                tracing::warn!(
+                    count,
+                    "More faults of DNS keys, transfers and updates were not logged"
+                );
+            }
+        }
+        if logged.note(&(client, cause.replace(|it: char| it.is_ascii_digit(), "")), now) {
+            tracing::warn!(%client, cause, "{message}");
+        }
+    }
+
+    fn count_update(&self, key: &str) -> Result<(), Refusal> {
+        let ((second, counts), now) = (&mut *lock(&self.rates), clock::now().0 / 1_000);
+        if std::mem::replace(second, now) != now {
+            counts.clear();
+        }
+        let count = counts.entry(key.to_owned()).or_default();
+        *count += 1;
+        let cause =
+            || format!("key `{key}` sends more than {UPDATES_PER_SECOND_MAX} updates a second");
+        if *count <= UPDATES_PER_SECOND_MAX {
+            Ok(())
+        } else {
+            Err(Refusal::new(ResponseCode::Refused, cause()))
+        }
+    }
+
+    async fn commit(&self, update: &ZoneUpdate) -> Result<UpdateOutcome, Refusal> {
+        let failed = |cause: &str| Refusal::new(ResponseCode::ServFail, cause);
+        let propose = self.propose.as_ref().ok_or_else(|| failed("this agent is no server"))?;
+        let once =
+            || propose.propose(&Principal::Agent, Command::ZoneUpdate(Box::new(update.clone())));
+        let reply = match once().await {
+            // The next leader has the receipt, if the lost one made the update.
+            Err(ProposeFault::Unknown) => once().await,
+            reply => reply,
+        };
+        let Reply::Updated(outcome) = reply.map_err(|fault| failed(&fault.to_string()))? else {
+            return Err(failed("the leader has an older version, which takes no updates"));
+        };
+        Ok(outcome)
+    }
+}
+
+impl Front {
+    /// Begins to answer a message of [`Outgoing::ForPrimary`](lictor_names::dns::Outgoing::ForPrimary); nothing where too
+    /// many are under way.
+    pub(super) fn begin_as_primary(
+        self: &Arc<Self>,
+        incoming: &Incoming<'_>,
+    ) -> Option<BoxFuture<'static, Replies>> {
+        let place = Arc::clone(&self.primary.requests).try_acquire_owned().ok()?;
+        let (front, message) = (Arc::clone(self), HeldMessage::of(incoming));
+        Some(Box::pin(async move {
+            let _place = place;
+            front.answer_as_primary(message).await.unwrap_or_default()
+        }))
+    }
+
+    async fn answer_as_primary(self: Arc<Self>, message: HeldMessage) -> Option<Replies> {
+        let (incoming, client) = (message.incoming(), message.source.ip());
+        if let Some(servers) = self.fetcher.servers() {
+            let mut failure = Vec::new();
+            servfail(incoming.bytes, &mut failure);
+            return Some(
+                Some(servers.pass_on(incoming.bytes, client).await.map_or(failure, Vec::from))
+                    .into(),
+            );
+        }
+        let (mut replier, task) = primary::admit(&self.known(&self.moment(), &Nothing), &incoming)?;
+        let done = match task {
+            Ok(PrimaryTask::Query(query)) => {
+                let answer =
+                    self.complete(Vec::new(), query, message.transport, message.source).await;
+                return Some(answer.map(|answer| replier.answer(answer, clock::now())).into());
+            }
+            Ok(PrimaryTask::Transfer) => {
+                match timeout(
+                    DNS_TCP_WRITE_TIMEOUT,
+                    Arc::clone(&self.primary.transfers).acquire_owned(),
+                )
+                .await
+                {
+                    Ok(Ok(place)) => {
+                        return spawn_blocking(move || self.transfer(&message, replier, place))
+                            .await
+                            .ok();
+                    }
+                    _ => Err(Refusal::new(
+                        ResponseCode::ServFail,
+                        format!("{TRANSFERS_MAX} other transfers are under way"),
+                    )),
+                }
+            }
+            Ok(PrimaryTask::Update(key, update)) => self.update(&key, &update, client).await,
+            Err(refusal) => Err(refusal),
+        };
+        Some(self.conclude(replier, done, client))
+    }
+
+    fn transfer(
+        &self,
+        message: &HeldMessage,
+        mut replier: Replier,
+        place: OwnedSemaphorePermit,
+    ) -> Replies {
+        let client = message.source.ip();
+        match primary::transfer(
+            &self.known(&self.moment(), &Nothing),
+            &message.incoming(),
+            &mut replier,
+        ) {
+            Ok(Transfer { zone, messages, records, warning }) => {
+                metrics::counter!("lictor.dns.primary.transfers").increment(1);
+                tracing::debug!(zone, %client, records, "Transferring zone");
+                if let Some(cause) = warning {
+                    self.primary.warn(client, "A zone has a large set", &cause);
+                }
+                Replies { first: None, rest: Some((messages.into_iter(), place)) }
+            }
+            Err(refusal) => self.conclude(replier, Err(refusal), client),
+        }
+    }
+
+    async fn update(
+        self: &Arc<Self>,
+        key: &str,
+        update: &ZoneUpdate,
+        client: IpAddr,
+    ) -> Result<ResponseCode, Refusal> {
+        // Whoever repeats a message that they overheard must not use up the key's rate.
+        let known = self.reader.load().update_outcome(update.receipt);
+        let outcome = match known {
+            Some(outcome) => outcome,
+            None => {
+                self.primary.count_update(key)?;
+                let outcome = self.primary.commit(update).await?;
+                metrics::counter!("lictor.dns.primary.updates").increment(1);
+                let (first, changes) =
+                    (update.changes.first().map(|(name, _)| name), update.changes.len());
+                tracing::info!(zone = update.zone, key, %client, first, changes, ?outcome, "Zone update");
+                outcome
+            }
+        };
+        // The client's next question finds what it wrote.
+        self.catch_up_zones().await;
+        primary::judge_outcome(update, outcome)
+    }
+
+    fn conclude(
+        &self,
+        mut replier: Replier,
+        done: Result<ResponseCode, Refusal>,
+        client: IpAddr,
+    ) -> Replies {
+        let rcode = done.unwrap_or_else(|Refusal { rcode, cause }| {
+            metrics::counter!("lictor.dns.primary.refusals").increment(1);
+            self.primary.warn(client, "A DNS request was not carried out", &cause);
+            rcode
+        });
+        Some(replier.code(rcode, clock::now())).into()
+    }
+}
+
+/// An [`Incoming`] that owns its bytes.
+struct HeldMessage {
+    bytes: Vec<u8>,
+    transport: Transport,
+    source: SocketAddr,
+}
+
+impl HeldMessage {
+    fn of(&Incoming { bytes, transport, source }: &Incoming<'_>) -> Self {
+        Self { bytes: bytes.to_vec(), transport, source }
+    }
+
+    fn incoming(&self) -> Incoming<'_> {
+        Incoming { bytes: &self.bytes, transport: self.transport, source: self.source }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lictor_base::supervise::process::Process;
+    use tokio::time::{Duration, Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_key_has_its_own_rate() {
+        let primary = Primary::new(None);
+        let work = async {
+            assert!((0..UPDATES_PER_SECOND_MAX).all(|_| primary.count_update("a").is_ok()));
+            assert!(primary.count_update("a").is_err() && primary.count_update("b").is_ok());
+            sleep(Duration::from_secs(1)).await;
+            assert!(primary.count_update("a").is_ok());
+        };
+        Process::new("n1", 0, Instant::now()).run(work).await;
+    }
+}

@@ -1,0 +1,160 @@
+//! Keeps secondaries current: the leader sends NOTIFY for each new serial (RFC 1996), and each server asks for a new serial
+//! when it answers by other settings or rights.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use hickory_proto::op::ResponseCode;
+use lictor_base::model::dns_config::DnsSettings;
+use lictor_base::model::limits::NOTIFY_INTERVAL;
+use lictor_base::model::principal::Principal;
+use lictor_names::dns::outside::Nothing;
+use lictor_names::dns::primary::{notification, serial_of};
+use lictor_state::acl::Authorizer;
+use lictor_state::catalog::Command;
+use lictor_state::catalog::apply::DnsSettingsChanged;
+use lictor_state::cluster::Propose;
+use tokio::net::UdpSocket;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::server::clock;
+use crate::server::dns::front::Front;
+
+/// A NOTIFY that is due.
+struct Notice {
+    zone: String,
+    secondary: SocketAddr,
+    serial: u32,
+    message: Vec<u8>,
+}
+
+/// The last serial that a secondary has answered a NOTIFY for, by zone and secondary.
+#[derive(Default)]
+struct Confirmed(BTreeMap<(String, SocketAddr), u32>);
+
+impl Front {
+    /// Works until `stop`. A NOTIFY leaves from one of the `sources`, since secondaries listen only to their primaries.
+    pub(in crate::server) async fn inform_secondaries(
+        self: Arc<Self>,
+        sources: Vec<IpAddr>,
+        stop: CancellationToken,
+    ) {
+        let Some(propose) = &self.primary.propose else { return };
+        let (mut confirmed, mut settings) = (Confirmed::default(), None);
+        let work = async {
+            loop {
+                while self.config.load().primary.is_empty() {
+                    self.primary.reconfigured.notified().await;
+                }
+                self.note_settings(&**propose, &mut settings).await;
+                let due =
+                    if propose.cluster().is_leader { self.due(&confirmed) } else { Vec::new() };
+                // The other servers have the change by then, and a secondary may ask any of them.
+                sleep(LOOK_INTERVAL).await;
+                if !due.is_empty() {
+                    let next = Instant::now() + NOTIFY_INTERVAL.saturating_sub(LOOK_INTERVAL);
+                    self.notify(due, &sources, &mut confirmed).await;
+                    sleep_until(next).await;
+                }
+            }
+        };
+        stop.run_until_cancelled(work).await;
+    }
+
+    /// `before` has the digest and the rights for which the serial last grew, as far as this process knows.
+    async fn note_settings(&self, propose: &dyn Propose, before: &mut Option<(u64, Authorizer)>) {
+        let (config, (acl, _)) = (self.config.load_full(), self.token.judge(clock::now()));
+        let DnsSettings { node_ttl, service_ttl, only_passing, soa, .. } = &config.settings;
+        let digest = crc32fast::hash(
+            format!("{:?}", (node_ttl, service_ttl, only_passing, soa, acl.allows_all()))
+                .as_bytes(),
+        )
+        .into();
+        let is_same = match before {
+            Some((old, rights)) => *old == digest && rights.is_same(&acl),
+            // Rights come from files and tokens, and have no digest.
+            None => self.reader.load().tables().dns_settings == Some(digest) && acl.allows_all(),
+        };
+        let command = Command::DnsSettingsChanged(DnsSettingsChanged { digest });
+        if is_same || propose.propose(&Principal::Agent, command).await.is_ok() {
+            *before = Some((digest, acl));
+        }
+    }
+
+    fn due(&self, confirmed: &Confirmed) -> Vec<Notice> {
+        let moment = self.moment();
+        let known = self.known(&moment, &Nothing);
+        let config = &known.config.primary;
+        let signed = config.keys.iter().flat_map(|(name, key)| {
+            key.notify.iter().map(|address| (*address, &key.transfer, Some(name.as_str())))
+        });
+        let unsigned = config.secondaries.iter().map(|(address, zones)| (*address, zones, None));
+        let mut due = Vec::new();
+        for (secondary, zones, key) in signed.chain(unsigned) {
+            due.extend(zones.iter().filter_map(|zone| {
+                let last = confirmed.0.get(&(zone.clone(), secondary));
+                let serial = serial_of(&known, zone).filter(|serial| last != Some(serial))?;
+                let message = notification(&known, zone, key, rand::random())?;
+                Some(Notice { zone: zone.clone(), secondary, serial, message })
+            }));
+        }
+        due
+    }
+
+    /// A secondary that does not take it gets it again in each round, so that it is current soon after it works again.
+    async fn notify(&self, due: Vec<Notice>, sources: &[IpAddr], confirmed: &mut Confirmed) {
+        let sending =
+            due.into_iter().map(async |notice| (exchange(&notice, sources).await, notice));
+        let mut results =
+            stream::iter(sending.collect::<Vec<_>>()).buffer_unordered(NOTICES_AT_ONCE);
+        while let Some((result, Notice { zone, secondary, serial, .. })) = results.next().await {
+            match result {
+                Ok(()) => confirmed.0.extend([((zone, secondary), serial)]),
+                Err(fault) => self.primary.warn(
+                    secondary.ip(),
+                    "A secondary does not take NOTIFY",
+                    &format!("`{zone}`: {fault}"),
+                ),
+            }
+        }
+    }
+}
+
+async fn exchange(
+    Notice { secondary, message, .. }: &Notice,
+    sources: &[IpAddr],
+) -> io::Result<()> {
+    let any = if secondary.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    };
+    let kind = |ip: &IpAddr| (ip.is_ipv4(), ip.is_loopback());
+    let source = sources.iter().copied().find(|ip| kind(ip) == kind(&secondary.ip()));
+    let socket = UdpSocket::bind((source.unwrap_or(any), 0)).await?;
+    socket.connect(secondary).await?;
+    socket.send(message).await?;
+    let mut head = [0; 4];
+    timeout(ANSWER_TIMEOUT, socket.recv(&mut head))
+        .await
+        .map_err(|_| io::Error::other("no answer"))??;
+    let [id @ .., _, flags] = head;
+    match ResponseCode::from_low(flags) {
+        // §3.12: one that does not know NOTIFY need not hear it again.
+        ResponseCode::NoError | ResponseCode::NotImp if message.starts_with(&id) => Ok(()),
+        rcode => {
+            Err(io::Error::other(format!("it answers {rcode:?} to {}", socket.local_addr()?.ip())))
+        }
+    }
+}
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+const NOTICES_AT_ONCE: usize = 32;
