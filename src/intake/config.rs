@@ -140,6 +140,8 @@ pub struct Addresses {
 pub struct Ports {
     /// DNS, UDP and TCP: 8600.
     pub dns: Option<u16>,
+    pub dns_tls: Option<u16>,
+    pub dns_quic: Option<u16>,
     /// HTTP: 8500.
     pub http: Option<u16>,
     pub https: Option<u16>,
@@ -156,6 +158,8 @@ impl Default for Ports {
     fn default() -> Self {
         Self {
             dns: Some(8600),
+            dns_tls: None,
+            dns_quic: None,
             http: Some(8500),
             https: None,
             grpc: None,

@@ -106,7 +106,7 @@ impl Config {
 
     /// How its connections are encrypted.
     fn tls_json(&self) -> Value {
-        let TlsConfig { rpc, https, verify_outgoing, verify_server_hostname } = &self.tls;
+        let TlsConfig { rpc, https, verify_outgoing, verify_server_hostname, .. } = &self.tls;
         let ports = self.ports.https.into_iter();
         let at = |port| move |ip: &IpAddr| format!("tcp://{}", SocketAddr::new(*ip, port));
         let addresses = ports.flat_map(|port| self.https_addrs().iter().map(at(port)));
@@ -143,7 +143,10 @@ impl Config {
             "DNSNodeMetaTXT": self.dns.additional_node_meta_txt,
             "DNSNodeTTL": format!("{}s", self.dns.node_ttl.0),
             "DNSOnlyPassing": self.dns.only_passing,
+            "DNSOverHTTPS": self.tls.https_has_dns,
             "DNSPort": port(self.ports.dns),
+            "DNSQUICPort": port(self.ports.dns_quic),
+            "DNSTLSPort": port(self.ports.dns_tls),
             "DNSRecursorStrategy": self.forward.strategy.as_str(),
             "DNSRecursorTimeout": shown(self.forward.timeout),
             "DNSRecursors": texts(&self.forward.recursors),

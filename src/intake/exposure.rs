@@ -64,8 +64,7 @@ impl Config {
 
     /// A warning for each private key of a certificate that everybody on this machine may read.
     pub(crate) fn readable_keys(&self) -> impl Iterator<Item = String> {
-        let keys = [&self.tls.rpc.key_file, &self.tls.https.key_file];
-        let keys: BTreeSet<&PathBuf> = keys.into_iter().flatten().collect();
+        let keys: BTreeSet<&PathBuf> = self.tls.files().flat_map(|it| &it.key_file).collect();
         let readable = keys.into_iter().filter(|path| is_readable_by_all(path));
         readable.map(|path| exposed(path, "a private key"))
     }

@@ -136,6 +136,8 @@ fn ports(notes: &mut Notes, root: &Value, config: &mut Config) {
     let Some(ports) = root.entry("ports") else { return };
     let fields = [
         ("dns", &mut config.ports.dns),
+        ("dns_tls", &mut config.ports.dns_tls),
+        ("dns_quic", &mut config.ports.dns_quic),
         ("http", &mut config.ports.http),
         ("https", &mut config.ports.https),
         ("grpc", &mut config.ports.grpc),
@@ -159,14 +161,24 @@ fn ports(notes: &mut Notes, root: &Value, config: &mut Config) {
     // Two listeners of one protocol and address cannot share a port.
     let tcp = [
         ("dns", config.ports.dns),
+        ("dns_tls", config.ports.dns_tls),
         ("http", config.ports.http),
         ("https", config.ports.https),
         ("grpc", config.ports.grpc),
     ];
-    for (index, (key, port)) in tcp.iter().enumerate() {
-        let before = tcp.iter().take(index).find(|(_, other)| port.is_some() && other == port);
-        if let (Some(port), Some((other, _))) = (port.filter(|port| *port != 0), before) {
-            note(notes, ports, key, &format!("`ports.{key}` and `ports.{other}` are both {port}"));
+    let udp = [("dns", config.ports.dns), ("dns_quic", config.ports.dns_quic)];
+    for listeners in [&tcp[..], &udp] {
+        for (index, (key, port)) in listeners.iter().enumerate() {
+            let before =
+                listeners.iter().take(index).find(|(_, other)| port.is_some() && other == port);
+            if let (Some(port), Some((other, _))) = (port.filter(|port| *port != 0), before) {
+                note(
+                    notes,
+                    ports,
+                    key,
+                    &format!("`ports.{key}` and `ports.{other}` are both {port}"),
+                );
+            }
         }
     }
 }

@@ -127,6 +127,7 @@ pub(crate) static TLS: Table = Table {
         works("defaults", Type::Object(&TLS_OF_INTERFACE)),
         works("internal_rpc", Type::Object(&TLS_OF_INTERFACE)),
         works("https", Type::Object(&TLS_OF_INTERFACE)),
+        works("dns", Type::Object(&TLS_OF_DNS)),
         idle("grpc", Type::Object(&TLS_OF_INTERFACE)),
     ],
 };
@@ -144,6 +145,19 @@ static TLS_OF_INTERFACE: Table = Table {
         works("verify_outgoing", Type::Bool),
         works("verify_server_hostname", Type::Bool),
         idle("use_auto_cert", Type::Bool),
+    ],
+};
+
+static TLS_OF_DNS: Table = Table {
+    naming: Naming::AnyCase,
+    keys: &[
+        works("ca_file", Type::Text),
+        works("ca_path", Type::Text),
+        works("cert_file", Type::Text),
+        works("key_file", Type::Text),
+        works("tls_min_version", Type::Text),
+        works("tls_cipher_suites", Type::Text),
+        works("verify_incoming", Type::Bool),
     ],
 };
 

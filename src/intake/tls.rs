@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use lictor_base::model::tls_config::{CIPHER_SUITES, TlsConfig, TlsFiles};
 
+use crate::config::Ports;
 use crate::fault::Fault;
 use crate::keys::ACCEPTS;
 use crate::read::{self, Notes};
@@ -13,12 +14,36 @@ use crate::value::Value;
 struct Layers<'a> {
     root: &'a Value,
     objects: Vec<&'a Value>,
-    /// The flag of the whole file that asks only these clients for certificates.
-    verifies_own: &'static str,
+    /// The key that asks these clients for certificates, if one does.
+    verifying: Option<&'static str>,
 }
 
 /// Reads all of it. Without a certificate of its own, an agent answers no HTTPS.
-pub(crate) fn settings(notes: &mut Notes, root: &Value, https: &mut Option<u16>) -> TlsConfig {
+pub(crate) fn settings(notes: &mut Notes, root: &Value, ports: &mut Ports) -> TlsConfig {
+    let mut config = of_agents_and_api(notes, root, &mut ports.https);
+    if let Some(stated) = root.entry("dns_config")
+        && read::flag(stated, "https") == Some(true)
+    {
+        config.https_has_dns = true;
+        let place = || read::place(stated, "https");
+        if ports.https.is_none() {
+            let text = "nothing answers DNS over HTTPS: it needs `ports.https`, `cert_file` and `key_file`";
+            notes.warn(place(), text);
+        } else if config.https.verify_incoming {
+            let text =
+                "HTTPS asks clients for a certificate, so browsers cannot use DNS over HTTPS";
+            notes.warn(place(), text);
+        }
+    }
+    config.dns = ports.dns_tls.or(ports.dns_quic).map(|_| Layers::of_dns(root).files(notes));
+    if config.dns.as_ref().is_some_and(|files| files.cert_file.is_none()) {
+        let text = "without `cert_file`, DNS over TLS and QUIC has a certificate that no client can verify";
+        notes.warn(read::place(root, "ports"), text);
+    }
+    config
+}
+
+fn of_agents_and_api(notes: &mut Notes, root: &Value, https: &mut Option<u16>) -> TlsConfig {
     if read::flag(root, ACCEPTS) == Some(true) {
         // Such an agent ran before there was TLS, and so did those that it knows.
         if KEYS.iter().any(|key| root.entry(key).is_some()) {
@@ -37,6 +62,7 @@ pub(crate) fn settings(notes: &mut Notes, root: &Value, https: &mut Option<u16>)
         // A name counts only in a certificate that is checked.
         verify_outgoing: rpc.flag("verify_outgoing") || verify_server_hostname,
         verify_server_hostname,
+        ..TlsConfig::default()
     };
     if config.verify_outgoing && !config.rpc.has_authority() {
         let key = if verify_server_hostname { "verify_server_hostname" } else { "verify_outgoing" };
@@ -52,10 +78,25 @@ pub(crate) fn settings(notes: &mut Notes, root: &Value, https: &mut Option<u16>)
 }
 
 impl<'a> Layers<'a> {
+    /// `verifies_own` is the flag of the whole file that asks only these clients for certificates.
     fn new(root: &'a Value, purpose: &str, verifies_own: &'static str) -> Self {
+        let layers = Self::unverified(root, purpose);
+        let general = layers.flag(VERIFY_INCOMING).then_some(VERIFY_INCOMING);
+        let own = (read::flag(root, verifies_own) == Some(true)).then_some(verifies_own);
+        Self { verifying: general.or(own), ..layers }
+    }
+
+    /// Stub resolvers have no certificate, so only `tls.dns` itself can ask them for one.
+    fn of_dns(root: &'a Value) -> Self {
+        let own = root.entry("tls").and_then(|tls| read::flag(tls.entry("dns")?, VERIFY_INCOMING));
+        let verifying = (own == Some(true)).then_some(VERIFY_INCOMING);
+        Self { verifying, ..Self::unverified(root, "dns") }
+    }
+
+    fn unverified(root: &'a Value, purpose: &str) -> Self {
         let tls = root.entry("tls");
         let objects = [purpose, "defaults"].into_iter().filter_map(|key| tls?.entry(key));
-        Self { root, objects: objects.collect(), verifies_own }
+        Self { root, objects: objects.collect(), verifying: None }
     }
 
     /// The first of the objects that states a key.
@@ -91,8 +132,7 @@ impl<'a> Layers<'a> {
             ca_path: self.path("ca_path"),
             cert_file: self.path("cert_file"),
             key_file: self.path("key_file"),
-            verify_incoming: self.flag("verify_incoming")
-                || read::flag(self.root, self.verifies_own) == Some(true),
+            verify_incoming: self.verifying.is_some(),
             needs_tls13: self.needs_tls13(notes),
             cipher_suites: self.cipher_suites(notes),
         };
@@ -100,9 +140,7 @@ impl<'a> Layers<'a> {
             let key = if files.cert_file.is_some() { "cert_file" } else { "key_file" };
             self.problem(notes, key, "`cert_file` and `key_file` belong together");
         }
-        if files.verify_incoming {
-            let is_general = self.flag("verify_incoming");
-            let key = if is_general { "verify_incoming" } else { self.verifies_own };
+        if let Some(key) = self.verifying {
             if !files.has_authority() {
                 let text = "needs `ca_file` or `ca_path`: who issues the certificates of others";
                 self.problem(notes, key, &format!("`{key}` {text}"));
@@ -158,6 +196,8 @@ impl<'a> Layers<'a> {
         suites
     }
 }
+
+const VERIFY_INCOMING: &str = "verify_incoming";
 
 /// The keys that ask for TLS.
 const KEYS: [&str; 9] = [

@@ -91,7 +91,7 @@ pub(crate) async fn start(machine: FixtureMachine) -> Result<RunningAgent, Serve
         }
     };
     let tokens = catalog.known_tokens(&config, &identity.node);
-    let nothing = DnsSockets { udp: Vec::new(), tcp: Vec::new() };
+    let nothing = DnsSockets::default();
     let (node, answered) = (&identity.node, catalog.for_dns());
     let dns = Dns::start(nothing, &config, node, answered, &tokens, &files, &mut rng).await?;
     let own = Own { config: &config, identity: &identity, catalog: &catalog, dns: &dns };

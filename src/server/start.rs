@@ -110,7 +110,8 @@ async fn start_parts(
     statsd::spawn(&config.statsd, &program, &stops.http, &mut tasks);
     let services = program.services(&rules, catalog.relay(&config, &stops.http), &stops.http);
     let api = open_api(&config, &identity, services, &cluster.relayed);
-    let clients = start_http(sockets.http, &config, &files, api.clone(), &stops.http, &mut tasks);
+    let clients =
+        start_http(sockets.http, &config, &files, (api.clone(), &dns), &stops.http, &mut tasks);
     let (members, stop) = (&cluster.members, &stops.leading);
     spawn_catalog_tasks(&config, &identity.node, &catalog, members, &dns.front, stop, &mut tasks);
     settle(&config, &agent, &catalog, &identity.node, members).await;
@@ -303,7 +304,7 @@ fn start_http(
     listeners: Vec<HttpListener>,
     config: &Config,
     files: &OpenFiles,
-    api: Arc<dyn Respond>,
+    (api, dns): (Arc<dyn Respond>, &Dns),
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) -> Arc<Clients> {
@@ -311,7 +312,7 @@ fn start_http(
     let clients = Arc::new(Clients::new(CLIENT_METRICS, files.http_connections, per_client_max));
     let hall = Hall::new(api, &clients, config.http.head_bytes_max, stop);
     for listener in listeners {
-        tasks.spawn(listener.serve(hall.clone()));
+        tasks.spawn(listener.serve(hall.clone(), dns.for_https()));
     }
     clients
 }

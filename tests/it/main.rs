@@ -75,3 +75,5 @@ mod tidy;
 mod recipes;
 
 mod tls;
+
+mod quic;

@@ -9,6 +9,10 @@ pub struct TlsConfig {
     pub rpc: TlsFiles,
     /// For the HTTPS API (`tls.https`).
     pub https: TlsFiles,
+    /// Whether HTTPS carries DNS too, for which some clients need HTTP/2.
+    pub https_has_dns: bool,
+    /// For DNS over TLS and QUIC (`tls.dns`); nothing where both are off.
+    pub dns: Option<TlsFiles>,
     /// Whether this agent encrypts its calls to servers, and checks who issued their certificates.
     pub verify_outgoing: bool,
     /// Whether a server has to be called `server.DATACENTER.DOMAIN` in its certificate.
@@ -31,6 +35,13 @@ pub struct TlsFiles {
     pub needs_tls13: bool,
     /// The cipher suites for TLS 1.2, by name; none means all that are safe.
     pub cipher_suites: Vec<String>,
+}
+
+impl TlsConfig {
+    /// The files for each purpose.
+    pub fn files(&self) -> impl Iterator<Item = &TlsFiles> {
+        [&self.rpc, &self.https].into_iter().chain(&self.dns)
+    }
 }
 
 impl TlsFiles {

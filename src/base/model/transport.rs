@@ -3,17 +3,23 @@
 use serde::{Deserialize, Serialize};
 
 /// How a query came.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Transport {
     /// One datagram, and one back.
     Udp,
     /// A stream: answers may be as long as DNS allows.
     Tcp,
+    /// A stream in TLS (RFC 7858).
+    Tls,
+    /// One request of HTTPS, and one message back (RFC 8484).
+    Https,
+    /// A stream of QUIC for each query (RFC 9250).
+    Quic,
 }
 
 impl Transport {
-    /// The transport that a word names.
+    /// The transport in clear text that a word names.
     #[must_use]
     pub fn from_word(word: &str) -> Option<Self> {
         match word {
@@ -28,6 +34,9 @@ impl Transport {
         match self {
             Self::Udp => "udp",
             Self::Tcp => "tcp",
+            Self::Tls => "tls",
+            Self::Https => "https",
+            Self::Quic => "quic",
         }
     }
 }

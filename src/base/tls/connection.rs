@@ -1,4 +1,4 @@
-//! TCP connections between agents and of HTTPS → encrypted ones, where the settings ask for it.
+//! TCP connections between agents, of HTTPS and of DNS → encrypted ones, where the settings ask for it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use rustls::ServerConfig;
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
@@ -87,10 +88,33 @@ impl Tls {
         &self,
         stream: TcpStream,
     ) -> io::Result<tokio_rustls::server::TlsStream<TcpStream>> {
-        let config = self.0.contexts.load().https.clone();
-        let config = config.ok_or_else(|| io::Error::other("this agent has no certificate"))?;
+        let config = needed(self.0.contexts.load().https.as_ref())?;
         TlsAcceptor::from(config).accept(stream).await
     }
+
+    /// Encrypts a connection of DNS.
+    ///
+    /// # Errors
+    /// As [`Tls::accept_https`].
+    pub async fn accept_dns(
+        &self,
+        stream: TcpStream,
+    ) -> io::Result<tokio_rustls::server::TlsStream<TcpStream>> {
+        let config = needed(self.0.contexts.load().dns_tls.as_ref())?;
+        TlsAcceptor::from(config).accept(stream).await
+    }
+
+    /// What the next connection of DNS over QUIC is opened with.
+    ///
+    /// # Errors
+    /// Where the configuration has no port for encrypted DNS.
+    pub fn for_quic(&self) -> io::Result<Arc<ServerConfig>> {
+        needed(self.0.contexts.load().dns_quic.as_ref())
+    }
+}
+
+fn needed(config: Option<&Arc<ServerConfig>>) -> io::Result<Arc<ServerConfig>> {
+    config.cloned().ok_or_else(|| io::Error::other("this agent has no certificate"))
 }
 
 /// Why an agent is none of this datacenter's servers; nothing where it is one.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rcgen::CertifiedKey;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::server::NoClientAuth;
@@ -10,12 +11,15 @@ use rustls::{ALL_VERSIONS, ClientConfig, ServerConfig, SupportedProtocolVersion,
 use crate::model::tls_config::{TlsConfig, TlsFiles};
 use crate::tls::ending::{self, CertificateExpiry};
 use crate::tls::names::AnyName;
-use crate::tls::{ServerNames, TlsFault, files, trust};
+use crate::tls::{OwnCertificate, ServerNames, TlsFault, files, trust};
 
 /// For each purpose what a connection is opened with; nothing where it is not encrypted.
 #[derive(Default)]
 pub(in crate::tls) struct Contexts {
     pub(in crate::tls) https: Option<Arc<ServerConfig>>,
+    pub(in crate::tls) https_has_dns: bool,
+    pub(in crate::tls) dns_tls: Option<Arc<ServerConfig>>,
+    pub(in crate::tls) dns_quic: Option<Arc<ServerConfig>>,
     /// Calls of other agents.
     pub(in crate::tls) incoming: Option<Arc<ServerConfig>>,
     /// Calls to other agents.
@@ -30,12 +34,15 @@ pub(in crate::tls) struct Contexts {
 
 impl Contexts {
     pub(in crate::tls) fn new(config: &TlsConfig, names: ServerNames) -> Result<Self, TlsFault> {
-        let mut https = server(&config.https)?;
-        if let Some(https) = &mut https {
-            https.alpn_protocols = vec![b"http/1.1".to_vec()];
-        }
+        // The first one that a client offers is chosen: clients of the API stay with HTTP/1.1, and its limits.
+        let http: &[_] =
+            if config.https_has_dns { &[ALPN_HTTP1, ALPN_HTTP2] } else { &[ALPN_HTTP1] };
+        let dns = config.dns.as_ref().map(server_of_dns).transpose()?;
         Ok(Self {
-            https: https.map(Arc::new),
+            https: server(&config.https)?.map(|https| speaking(http, https)),
+            https_has_dns: config.https_has_dns,
+            dns_tls: dns.clone().map(|dns| speaking(&[b"dot"], dns)),
+            dns_quic: dns.map(|dns| speaking(&[b"doq"], dns)),
             incoming: server(&config.rpc)?.map(Arc::new),
             outgoing: if config.verify_outgoing { Some(Arc::new(client(config)?)) } else { None },
             verifies_incoming: config.rpc.verify_incoming,
@@ -47,7 +54,28 @@ impl Contexts {
 
 /// For connections that come in; nothing without a certificate.
 fn server(files: &TlsFiles) -> Result<Option<ServerConfig>, TlsFault> {
-    let Some((certificates, key)) = files::identity(files)? else { return Ok(None) };
+    files::identity(files)?.map(|own| server_with(files, own)).transpose()
+}
+
+/// Without a certificate it makes one up: clients that verify nothing still hide their questions (RFC 7858 §4.1).
+fn server_of_dns(files: &TlsFiles) -> Result<ServerConfig, TlsFault> {
+    let made_up = || -> Result<_, TlsFault> {
+        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]);
+        let CertifiedKey { cert, signing_key } = made.map_err(TlsFault::unusable)?;
+        Ok((vec![cert.into()], signing_key.into()))
+    };
+    server_with(files, files::identity(files)?.map_or_else(made_up, Ok)?)
+}
+
+fn speaking(protocols: &[&[u8]], mut config: ServerConfig) -> Arc<ServerConfig> {
+    config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
+    Arc::new(config)
+}
+
+fn server_with(
+    files: &TlsFiles,
+    (certificates, key): OwnCertificate,
+) -> Result<ServerConfig, TlsFault> {
     let provider = provider(files);
     let clients = if files.verify_incoming {
         trust::clients(files::authorities(files)?, Arc::clone(&provider))?
@@ -59,7 +87,7 @@ fn server(files: &TlsFiles) -> Result<Option<ServerConfig>, TlsFault> {
         .map_err(TlsFault::unusable)?
         .with_client_cert_verifier(clients)
         .with_single_cert(certificates, key);
-    config.map(Some).map_err(|fault| mismatch(files, &fault))
+    config.map_err(|fault| mismatch(files, &fault))
 }
 
 /// For connections to servers, which have to prove who they are.
@@ -107,3 +135,8 @@ fn mismatch(files: &TlsFiles, fault: &rustls::Error) -> TlsFault {
     let path = files.cert_file.as_deref().unwrap_or_else(|| "".as_ref());
     TlsFault::content(path, format!("cannot be used with its key: {fault}"))
 }
+
+const ALPN_HTTP1: &[u8] = b"http/1.1";
+
+/// What the handshake calls HTTP/2.
+pub const ALPN_HTTP2: &[u8] = b"h2";

@@ -21,7 +21,7 @@ pub(in crate::tls) struct CertificateExpiry {
 /// When the certificates in all files of a configuration end.
 pub(in crate::tls) fn read(config: &TlsConfig) -> Result<Vec<CertificateExpiry>, TlsFault> {
     let mut endings = BTreeMap::new();
-    for TlsFiles { ca_file, ca_path, cert_file, .. } in [&config.rpc, &config.https] {
+    for TlsFiles { ca_file, ca_path, cert_file, .. } in config.files() {
         let folder = ca_path.as_deref().map(files::in_folder).transpose()?;
         let authorities = ca_file.iter().cloned().chain(folder.into_iter().flatten());
         let own = cert_file.iter().map(|path| (path.clone(), true));

@@ -38,6 +38,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 
 pub use self::connection::{AgentConnection, Restriction};
+pub use self::contexts::ALPN_HTTP2;
 use self::contexts::Contexts;
 pub use self::fault::TlsFault;
 pub use self::files::{OwnCertificate, read_authorities, read_identity};
@@ -65,6 +66,12 @@ impl Tls {
     pub fn new(config: &TlsConfig, names: ServerNames) -> Result<Self, TlsFault> {
         let contexts = ArcSwap::from_pointee(Contexts::new(config, names)?);
         Ok(Self(Arc::new(TlsInner { contexts, datacenters: ArcSwap::default() })))
+    }
+
+    /// Whether HTTPS carries DNS too.
+    #[must_use]
+    pub fn https_has_dns(&self) -> bool {
+        self.0.contexts.load().https_has_dns
     }
 
     /// Opens the next connections as another one does, which read the files later.

@@ -72,9 +72,9 @@ impl Folder {
         let has = |check: &str| checks.split(' ').any(|word| word == check);
         let config = TlsConfig {
             rpc: TlsFiles { verify_incoming: has("in"), ..self.files(certificate) },
-            https: TlsFiles::default(),
             verify_outgoing: has("out") || has("name"),
             verify_server_hostname: has("name"),
+            ..TlsConfig::default()
         };
         Tls::new(&config, names()).unwrap()
     }

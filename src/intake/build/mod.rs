@@ -47,7 +47,7 @@ pub(crate) fn config(notes: &mut Notes, dev: bool, root: &Value) -> Config {
     forward::apart(notes, root, &config);
     config.acl = acl::settings(notes, root);
     config.encryption = encryption::settings(notes, root);
-    config.tls = tls::settings(notes, root, &mut config.ports.https);
+    config.tls = tls::settings(notes, root, &mut config.ports);
     config.autopilot = autopilot::settings(notes, root);
     http::read(notes, root, &mut config);
     page::read(notes, root, &mut config.page);

@@ -365,6 +365,12 @@ settings! {
         "tls_min_version": Text, "`tls12`", Reload;
         /// suites for TLS 1.2, with commas between; none means all that are safe
         "tls_cipher_suites": Text, "none", Reload;
+        /// port of [DNS over TLS](encrypted-dns.md), at the addresses of DNS
+        "ports.dns_tls": Integer, "off", Restart;
+        /// port of DNS over QUIC, at the addresses of DNS
+        "ports.dns_quic": Integer, "off", Restart;
+        /// answer DNS at `/dns-query` of the HTTPS port
+        "dns_config.https": Bool, "`false`", Reload;
         /// port of HTTPS
         "ports.https": Integer, "off", Restart;
         /// addresses of HTTPS

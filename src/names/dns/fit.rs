@@ -134,6 +134,9 @@ pub(super) fn fit(
     if !scratch.opt.is_empty() {
         page.out.extend_from_slice(&scratch.opt);
         additionals += 1;
+        if opt::wants_padding(envelope) {
+            opt::pad(page.out, scratch.opt.len());
+        }
     }
     let is_cut = match envelope.known.config.settings.truncation {
         Truncation::Never => false,
@@ -159,7 +162,7 @@ impl Budget {
         let plain = UDP_ANSWER_BYTES_PLAIN;
         let settings = &envelope.known.config.settings;
         match envelope.incoming.transport {
-            Transport::Tcp => {
+            Transport::Tcp | Transport::Tls | Transport::Https | Transport::Quic => {
                 Self { bytes: usize::from(u16::MAX), records: TCP_ANSWER_RECORDS_MAX }
             }
             // RFC 6891 §6.2.3: less than 512 is taken for 512.

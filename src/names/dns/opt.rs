@@ -7,7 +7,9 @@ use lictor_base::model::limits::{DNS_TCP_IDLE_TIMEOUT, UDP_SIZE_OFFERED};
 use crate::dns::Transport;
 use crate::dns::cookie;
 use crate::dns::fit::AnswerEnvelope;
-use crate::dns::question::{OPTION_COOKIE, OPTION_KEEPALIVE, OPTION_SERVER_ID, OPTION_SUBNET};
+use crate::dns::question::{
+    OPTION_COOKIE, OPTION_KEEPALIVE, OPTION_PADDING, OPTION_SERVER_ID, OPTION_SUBNET,
+};
 use crate::dns::sheet::Sheet;
 
 /// Writes it; nothing where the query has none.
@@ -39,7 +41,9 @@ pub(super) fn write(envelope: &AnswerEnvelope<'_>, sheet: &Sheet, out: &mut Vec<
         let made = cookie::make(sent, source, known.now, known.cookie_secret);
         option(out, OPTION_COOKIE, |out| out.extend_from_slice(&made));
     }
-    if options.wants_keepalive && envelope.incoming.transport == Transport::Tcp {
+    if options.wants_keepalive
+        && matches!(envelope.incoming.transport, Transport::Tcp | Transport::Tls)
+    {
         // RFC 7828 §3.1: in units of 100 ms.
         let units = u16::try_from(DNS_TCP_IDLE_TIMEOUT.as_millis() / 100).unwrap_or(u16::MAX);
         option(out, OPTION_KEEPALIVE, |out| out.extend_from_slice(&units.to_be_bytes()));
@@ -58,6 +62,28 @@ pub(super) fn write(envelope: &AnswerEnvelope<'_>, sheet: &Sheet, out: &mut Vec<
     }
     let length = u16::try_from(out.len() - length_at - 2).unwrap_or_default();
     fill(out, length_at, length);
+}
+
+/// Whether the answer's length is to be hidden. In clear text that would hide nothing (RFC 7830 §6).
+pub(super) fn wants_padding(envelope: &AnswerEnvelope<'_>) -> bool {
+    envelope.edns.is_some_and(|edns| match envelope.incoming.transport {
+        Transport::Udp | Transport::Tcp => false,
+        Transport::Tls | Transport::Https => edns.options.is_padded,
+        // RFC 9250 §5.4.
+        Transport::Quic => true,
+    })
+}
+
+/// Fills a message up to whole blocks (RFC 8467 §4.1). It ends with its OPT record, of so many bytes. The last block
+/// of the largest message stays free for a signature.
+pub(super) fn pad(message: &mut Vec<u8>, opt_bytes: usize) {
+    let padded = (message.len() + OPTION_HEAD_BYTES).next_multiple_of(BLOCK_BYTES);
+    if usize::from(u16::MAX) < padded + BLOCK_BYTES {
+        return;
+    }
+    let length_at = message.len() - opt_bytes + OPT_LENGTH_AT;
+    option(message, OPTION_PADDING, |out| out.resize(padded, 0));
+    fill(message, length_at, u16::try_from(padded - length_at - 2).unwrap_or_default());
 }
 
 fn option(out: &mut Vec<u8>, code: u16, write: impl FnOnce(&mut Vec<u8>)) {
@@ -83,6 +109,15 @@ const FLAG_DO: u8 = 0x80;
 
 /// Where a client subnet tells its scope; its prefix stands before that (RFC 7871 §6).
 const SUBNET_SCOPE_AT: usize = 3;
+
+/// Where in an OPT record the length of its options stands.
+const OPT_LENGTH_AT: usize = 9;
+
+/// The code and the length of an option.
+const OPTION_HEAD_BYTES: usize = 4;
+
+/// What padded answers are multiples of.
+const BLOCK_BYTES: usize = 468;
 
 /// Extended errors (RFC 8914 §2).
 const OPTION_EXTENDED_ERROR: u16 = 15;

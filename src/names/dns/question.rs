@@ -56,6 +56,8 @@ pub(super) struct Options<'q> {
     pub(super) wants_server_id: bool,
     /// Whether it wants to know how long a connection may be idle (RFC 7828 §3.1).
     pub(super) wants_keepalive: bool,
+    /// Whether it has padded its query (RFC 7830 §3).
+    pub(super) is_padded: bool,
     /// Whom the client asks for (ECS, RFC 7871 §6).
     pub(super) subnet: Option<&'q [u8]>,
 }
@@ -141,6 +143,12 @@ pub(super) fn read<'q>(
     };
     let (opt, body) = read_records(&mut cursor, counts);
     let edns = opt.as_ref().map(|opt| opt.edns);
+    // RFC 9250 §4.3.3: both are errors of the protocol, which end the connection.
+    if incoming.transport == Transport::Quic
+        && (head.id != 0 || edns.is_some_and(|edns| edns.options.wants_keepalive))
+    {
+        return Err(Unanswered::Ignored);
+    }
     let Body::Whole { signature_at } = body else {
         return Err(bad(Some(asked), edns, ResponseCode::FormErr));
     };
@@ -310,6 +318,7 @@ fn read_options(data: &[u8]) -> Option<Options<'_>> {
             // RFC 5001 §2.1: what a query says there has no meaning.
             OPTION_SERVER_ID => options.wants_server_id = true,
             OPTION_KEEPALIVE => options.wants_keepalive = true,
+            OPTION_PADDING => options.is_padded = true,
             _ => {}
         }
     }
@@ -347,6 +356,9 @@ pub(super) const OPTION_COOKIE: u16 = 10;
 
 /// How long a connection may be idle (RFC 7828).
 pub(super) const OPTION_KEEPALIVE: u16 = 11;
+
+/// Bytes that hide a message's length (RFC 7830).
+pub(super) const OPTION_PADDING: u16 = 12;
 
 /// The first byte of a compression pointer is at least this (RFC 1035 §4.1.4).
 const POINTER: u8 = 0xC0;

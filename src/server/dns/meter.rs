@@ -41,11 +41,7 @@ pub(in crate::server) struct Meter {
 impl Meter {
     /// Counts what is answered at once.
     pub(in crate::server) fn new(transport: Transport, node: &NodeName) -> Self {
-        let word = match transport {
-            Transport::Udp => "udp",
-            Transport::Tcp => "tcp",
-        };
-        Self::with_word(word, node)
+        Self::with_word(transport.as_str(), node)
     }
 
     /// Counts what is answered once others were asked.

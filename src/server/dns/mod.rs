@@ -44,6 +44,9 @@ use crate::server::dns::front::Front;
 use crate::server::dns::stream::StreamServer;
 #[doc(hidden)]
 pub use crate::server::dns::stream::serve_alone;
+pub(in crate::server) use crate::server::dns::stream::{
+    EncryptedListener, QuicListener, StreamService,
+};
 use crate::server::dns::udp::{UdpSockets, UdpThreads};
 use crate::server::dns::zone_files::ZoneFiles;
 use crate::server::open_files::OpenFiles;
@@ -84,9 +87,11 @@ impl From<&HeldCatalog> for DnsCatalog {
 }
 
 /// Sockets that are bound and do not answer yet.
+#[derive(Default)]
 pub(in crate::server) struct DnsSockets {
     pub(in crate::server) udp: Vec<UdpSockets>,
     pub(in crate::server) tcp: Vec<TcpListener>,
+    pub(in crate::server) encrypted: Vec<EncryptedListener>,
 }
 
 impl Dns {
@@ -116,7 +121,7 @@ impl Dns {
         let tokens = Arc::clone(tokens);
         let front =
             Arc::new(Front::new(catalog.into(), tokens, dns, zones, Arc::clone(&forwarder), rng));
-        let stream = stream::start(sockets.tcp, &front, files.dns_connections);
+        let stream = stream::start(sockets.tcp, sockets.encrypted, &front, files.dns_connections);
         let mut udp = Vec::new();
         for sockets in sockets.udp {
             let address: SocketAddr = sockets.address;
@@ -125,6 +130,11 @@ impl Dns {
             udp.push(threads.map_err(fault)?);
         }
         Ok(Self { front, forwarder, zone_files, udp, stream, handover })
+    }
+
+    /// What answers the queries that come to the HTTPS port.
+    pub(in crate::server) fn for_https(&self) -> Arc<StreamService> {
+        Arc::clone(&self.stream.service)
     }
 
     /// Asks by a new configuration.

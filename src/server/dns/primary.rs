@@ -47,6 +47,15 @@ pub(super) struct Replies {
     rest: Option<(std::vec::IntoIter<Vec<u8>>, OwnedSemaphorePermit)>,
 }
 
+impl Replies {
+    /// SERVFAIL, without a signature.
+    pub(super) fn failure(request: &[u8]) -> Self {
+        let mut reply = Vec::new();
+        servfail(request, &mut reply);
+        Some(reply).into()
+    }
+}
+
 impl From<Option<Vec<u8>>> for Replies {
     fn from(first: Option<Vec<u8>>) -> Self {
         Self { first, rest: None }
@@ -142,12 +151,10 @@ impl Front {
     async fn answer_as_primary(self: Arc<Self>, message: HeldMessage) -> Option<Replies> {
         let (incoming, client) = (message.incoming(), message.source.ip());
         if let Some(servers) = self.fetcher.servers() {
-            let mut failure = Vec::new();
-            servfail(incoming.bytes, &mut failure);
-            return Some(
-                Some(servers.pass_on(incoming.bytes, client).await.map_or(failure, Vec::from))
-                    .into(),
-            );
+            return Some(match servers.pass_on(incoming.bytes, client).await {
+                Some(reply) => Some(reply.into()).into(),
+                None => Replies::failure(incoming.bytes),
+            });
         }
         let (mut replier, task) = primary::admit(&self.known(&self.moment(), &Nothing), &incoming)?;
         let done = match task {

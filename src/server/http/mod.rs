@@ -11,6 +11,8 @@ mod first_line;
 
 mod conversation;
 
+mod secure;
+
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,9 +26,9 @@ use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
+use crate::server::dns::StreamService;
 use crate::server::http::conversation::converse;
 pub(in crate::server) use crate::server::http::conversation::without_wait;
 use crate::server::sockets::SocketListener;
@@ -52,6 +54,11 @@ impl Hall {
         let (clients, stop) = (Arc::clone(clients), stop.clone());
         Self { api, clients, head_bytes_max, stop }
     }
+
+    /// Serves HTTP in clear text.
+    pub(in crate::server) async fn serve_tcp(self, listener: TcpListener) {
+        serve(listener, self).await;
+    }
 }
 
 pub(in crate::server) enum HttpListener {
@@ -76,10 +83,10 @@ impl HttpListener {
     }
 
     /// Serves until the stop, then waits for the open requests.
-    pub(in crate::server) async fn serve(self, hall: Hall) {
+    pub(in crate::server) async fn serve(self, hall: Hall, dns: Arc<StreamService>) {
         match self {
-            Self::Tcp(listener) => serve(listener, hall).await,
-            Self::Secure(listener, tls) => serve(SecureListener(listener, tls), hall).await,
+            Self::Tcp(listener) => hall.serve_tcp(listener).await,
+            Self::Secure(listener, tls) => secure::serve(listener, tls, dns, hall).await,
             Self::Socket(listener) => serve(listener, hall).await,
         }
     }
@@ -91,12 +98,17 @@ trait HttpStream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> HttpStream for S {}
 
 /// A connection that came in, and of which nothing was read.
-trait HttpArrival: Send + 'static {
+trait HttpArrival: Sized + Send + 'static {
     /// What requests travel on.
     type Stream: HttpStream;
 
     /// Prepares it, and decrypts it where it has to be.
     fn open(self) -> impl Future<Output = io::Result<Self::Stream>> + Send;
+
+    /// The same for a connection that is admitted; nothing where it is none for the API, and was served to its end.
+    fn admit(self) -> impl Future<Output = io::Result<Option<Self::Stream>>> + Send {
+        async { self.open().await.map(Some) }
+    }
 }
 
 impl HttpArrival for TcpStream {
@@ -123,29 +135,6 @@ impl HttpArrival for UnixStream {
 
     async fn open(self) -> io::Result<Self> {
         Ok(self)
-    }
-}
-
-/// Takes connections of HTTPS.
-struct SecureListener(TcpListener, Tls);
-
-impl Accept for SecureListener {
-    type Stream = (TcpStream, Tls);
-    type Peer = SocketAddr;
-
-    async fn accept(&self) -> io::Result<((TcpStream, Tls), SocketAddr)> {
-        let (stream, peer) = self.0.accept().await?;
-        Ok(((stream, self.1.clone()), peer))
-    }
-}
-
-impl HttpArrival for (TcpStream, Tls) {
-    type Stream = TlsStream<TcpStream>;
-
-    async fn open(self) -> io::Result<TlsStream<TcpStream>> {
-        let stream = self.0.open().await?;
-        let accepted = timeout(TLS_HANDSHAKE_TIMEOUT, self.1.accept_https(stream)).await;
-        accepted.map_err(io::Error::from)?
     }
 }
 
@@ -211,9 +200,6 @@ async fn turn_away(
 /// What metrics call the connections.
 pub(in crate::server) const CLIENT_METRICS: ClientMetrics =
     ClientMetrics { connections: "lictor.http.connections", refused: "lictor.http.refused" };
-
-/// How long a client may take to agree on TLS.
-const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a client that is turned away may take to be told so.
 const TURN_AWAY_TIMEOUT: Duration = Duration::from_secs(10);

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::server::http::{CLIENT_METRICS, Hall, HttpListener};
+use crate::server::http::{CLIENT_METRICS, Hall};
 
 /// An agent, and the servers that it may ask.
 struct Pool {
@@ -327,7 +327,7 @@ async fn clients_speak_http_1_with_the_agent() {
     let hall =
         Hall::new(pool.agent.router.clone(), &clients, HTTP_HEAD_BYTES_MAX, &pool.agent.stop);
     let mut tasks = JoinSet::new();
-    tasks.spawn(HttpListener::Tcp(listener).serve(hall));
+    tasks.spawn(hall.serve_tcp(listener));
     let mut reader = TcpStream::connect(address).await.unwrap();
     let mut writer = TcpStream::connect(address).await.unwrap();
     let missing = exchange(&mut reader, "GET /v1/kv/a HTTP/1.1\nHost: a\n\n", "\r\n\r\n").await;

@@ -47,8 +47,7 @@ impl Running {
         self.config = loaded.config;
         self.outline.reload(loaded.outline);
         tell_reload(&before, &self.agent.local(), &settings);
-        let tls = &self.config.tls;
-        if tls.rpc.cert_file.is_some() || tls.https.cert_file.is_some() {
+        if self.config.tls.files().any(|files| files.cert_file.is_some()) {
             tracing::info!(
                 "certificates were read again: the next connections are opened with them"
             );

@@ -17,8 +17,8 @@ use tokio::net::TcpListener;
 
 use crate::server::ServerFault;
 use crate::server::cluster::sockets::ClusterSockets;
-use crate::server::dns::DnsSockets;
 use crate::server::dns::udp::UdpSockets;
+use crate::server::dns::{DnsSockets, EncryptedListener, QuicListener};
 use crate::server::http::HttpListener;
 pub(in crate::server) use crate::server::sockets::handover::{Handover, Inherited};
 pub(in crate::server) use crate::server::sockets::unix::SocketListener;
@@ -74,7 +74,7 @@ impl Sockets {
         }
         let (udp, tcp) =
             wanted.into_iter().map(|kept| kept.or_else(bind_dns)).collect::<Result<_, _>>()?;
-        let dns = DnsSockets { udp, tcp };
+        let dns = DnsSockets { udp, tcp, encrypted: bind_encrypted(config, tls)? };
         let (cluster, without_cluster) = match ClusterSockets::bind(config) {
             Ok(cluster) => (cluster, None),
             // It needs nobody else: a second one on the same machine starts too.
@@ -116,6 +116,23 @@ fn bind_dns(address: SocketAddr) -> Result<(UdpSockets, TcpListener), ServerFaul
             }
         }
     }
+}
+
+/// Binds the ports of DNS over TLS and QUIC.
+fn bind_encrypted(config: &Config, tls: &Tls) -> Result<Vec<EncryptedListener>, ServerFault> {
+    let mut listeners = Vec::new();
+    for ip in config.dns_addrs() {
+        if let Some(address) = config.ports.dns_tls.map(|port| SocketAddr::new(*ip, port)) {
+            let fault = |source| ServerFault::Bind { purpose: "DNS over TLS", address, source };
+            listeners.push(EncryptedListener::Tls(bind_tcp(address).map_err(fault)?, tls.clone()));
+        }
+        if let Some(address) = config.ports.dns_quic.map(|port| SocketAddr::new(*ip, port)) {
+            let fault = |source| ServerFault::Bind { purpose: "DNS over QUIC", address, source };
+            let bound = bind_alone(address).and_then(|it| QuicListener::new(it.into(), tls));
+            listeners.push(EncryptedListener::Quic(bound.map_err(fault)?));
+        }
+    }
+    Ok(listeners)
 }
 
 /// Binds a TCP listener whose port is free again as soon as the program ends.

@@ -1,4 +1,4 @@
-//! Bytes as a query, by UDP and TCP: what of it must come back, how long the reply may be, and that workers with and
+//! Bytes as a query, by UDP, TCP and TLS: what of it must come back, how long the reply may be, and that workers with and
 //! without a cache say the same.
 
 use std::sync::Arc;
@@ -22,7 +22,7 @@ fn check(world: &World, bytes: &[u8]) {
     let mut worker = Worker::new(fastrand::Rng::with_seed(0));
     // The same question in other letters comes first: what was kept for it has to serve this one too.
     let other = in_other_letters(bytes);
-    for transport in [Transport::Udp, Transport::Tcp] {
+    for transport in [Transport::Udp, Transport::Tcp, Transport::Tls] {
         let _ = world.ask(&other, transport, &Somebody, &mut worker);
         let reply = world.ask(bytes, transport, &Somebody, &mut worker);
         let is_query = HEAD_BYTES <= bytes.len() && bytes[2] & QR == 0;
@@ -55,7 +55,9 @@ fn check_reply(bytes: &[u8], transport: Transport, reply: &[u8]) {
     let may_lack = is_opt_due && sent.question.is_empty();
     assert!(message.edns.is_some() == is_opt_due || may_lack, "OPT\n{shown}");
     let size_max = match transport {
-        Transport::Tcp => usize::from(u16::MAX),
+        Transport::Tcp | Transport::Tls | Transport::Https | Transport::Quic => {
+            usize::from(u16::MAX)
+        }
         Transport::Udp => sent.udp_size.unwrap_or(512).clamp(512, UDP_ANSWER_BYTES_MAX).into(),
     };
     assert!(reply.len() <= size_max, "{} bytes, {size_max} are allowed\n{shown}", reply.len());

@@ -39,7 +39,7 @@ pub(super) fn differences(file: &File) -> Vec<String> {
                     Some(ask_udp_patiently(agent.dns, &question.bytes))
                 }
                 Transport::Udp => ask_udp(agent.dns, &question.bytes),
-                Transport::Tcp => ask_tcp(agent.dns, &question.bytes),
+                _ => ask_tcp(agent.dns, &question.bytes),
             };
             let came =
                 came.map_or_else(|| "ignored\n".to_owned(), |b| text::normalise(&text::show(&b)));

@@ -153,6 +153,9 @@ pub const DNS_TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same while three quarters of all places are taken.
 pub const DNS_TCP_IDLE_TIMEOUT_CROWDED: Duration = Duration::from_secs(2);
 
+/// Time that a client of HTTPS or of encrypted DNS has to agree on TLS.
+pub const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Time that a client has to send a message, beginning with its first byte.
 pub const DNS_TCP_MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -169,6 +172,9 @@ pub const DNS_TCP_HELD_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Bytes of one connection that do not count as held: a usual query or reply is less.
 pub const DNS_TCP_HELD_BYTES_FEW: usize = 2 * 1024;
+
+/// The head of a request for DNS over HTTP/2, in bytes; a longer query comes by POST.
+pub const DNS_HTTP2_HEAD_BYTES_MAX: u32 = 8 * 1024;
 
 /// Answers of one connection that may be under way; beyond it no further query is read.
 pub const DNS_TCP_ANSWERS_UNDER_WAY_MAX: usize = 64;

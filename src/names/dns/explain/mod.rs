@@ -268,12 +268,12 @@ impl Page<'_> {
                 format!("{written} of them are drawn by weight (`answers`)")
             };
         }
-        match self.envelope.incoming.transport {
-            Transport::Udp if written == budget.records => {
-                format!("`udp_answer_limit` is {written}")
-            }
-            Transport::Tcp if written == budget.records => format!("{written} are the most"),
-            Transport::Udp | Transport::Tcp => format!("{} bytes are the most", budget.bytes),
+        if written != budget.records {
+            format!("{} bytes are the most", budget.bytes)
+        } else if self.envelope.incoming.transport == Transport::Udp {
+            format!("`udp_answer_limit` is {written}")
+        } else {
+            format!("{written} are the most")
         }
     }
 }

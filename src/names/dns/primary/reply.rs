@@ -7,7 +7,7 @@ use lictor_base::model::time::Now;
 use crate::dns::fit::{AnswerEnvelope, Budget, FLAG_AA, FLAG_QR, FLAG_RD, FLAG_TC};
 use crate::dns::primary::tsig::Signer;
 use crate::dns::question::{AnswerHead, Question};
-use crate::dns::{Incoming, Known};
+use crate::dns::{Incoming, Known, opt};
 
 /// What the replies to one request need of it.
 pub struct Replier {
@@ -15,6 +15,7 @@ pub struct Replier {
     /// The question, or the zone of an update, as it was sent.
     question: Vec<u8>,
     has_edns: bool,
+    wants_padding: bool,
     bytes_max: usize,
     pub(super) signer: Option<Signer>,
 }
@@ -36,6 +37,7 @@ impl Replier {
             ]
             .concat(),
             has_edns: edns.is_some(),
+            wants_padding: opt::wants_padding(&envelope),
             bytes_max: Budget::new(&envelope, false).bytes,
             signer: None,
         }
@@ -66,7 +68,11 @@ impl Replier {
         let header = [id, flags, 1, count, 0, self.has_edns.into()].map(u16::to_be_bytes);
         let [high, low] = UDP_SIZE_OFFERED.to_be_bytes();
         let opt: &[u8] = if self.has_edns { &[0, 0, 41, high, low, 0, 0, 0, 0, 0, 0] } else { &[] };
-        [header.as_flattened(), &self.question, records, opt].concat()
+        let mut message = [header.as_flattened(), &self.question, records, opt].concat();
+        if self.wants_padding {
+            opt::pad(&mut message, opt.len());
+        }
+        message
     }
 
     fn sign(&mut self, mut message: Vec<u8>, now: Now) -> Vec<u8> {

@@ -132,7 +132,7 @@ pub fn transfer(
 }
 
 fn has_one_reply(incoming: &Incoming<'_>) -> bool {
-    incoming.transport == Transport::Udp
+    matches!(incoming.transport, Transport::Udp | Transport::Https)
 }
 
 /// The serial in the SOA record that follows the question of an IXFR.

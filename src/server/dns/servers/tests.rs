@@ -46,7 +46,7 @@ pub(in crate::server::dns) fn config(datacenter: &str, node: &str) -> DnsConfig 
     DnsConfig::new(Datacenter::new(datacenter).unwrap(), NodeName::new(node).unwrap())
 }
 
-fn front(catalog: DnsCatalog, config: DnsConfig) -> Arc<Front> {
+pub(in crate::server::dns) fn front(catalog: DnsCatalog, config: DnsConfig) -> Arc<Front> {
     // No name has to be looked up.
     let forwarder = Forwarder::new(&ForwardConfig::default(), Vec::new(), 1, 1).now_or_never();
     let forwarder = forwarder.unwrap().unwrap();

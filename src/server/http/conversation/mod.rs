@@ -51,13 +51,13 @@ pub(super) async fn converse(
     hall: Hall,
 ) {
     // In a box, so that the connection keeps no room for it.
-    let opening = Box::pin(hall.stop.run_until_cancelled(arrival.open()));
+    let opening = Box::pin(hall.stop.run_until_cancelled(arrival.admit()));
     let stream = match opening.await {
-        Some(Ok(stream)) => stream,
+        Some(Ok(Some(stream))) => stream,
         Some(Err(fault)) => {
             return tracing::debug!(error = %fault, ?whose, "a connection was not opened");
         }
-        None => return,
+        Some(Ok(None)) | None => return,
     };
     let conversation = Conversation::new(whose, &hall);
     let stream = Patient::new(stream, Arc::clone(&conversation.phase));

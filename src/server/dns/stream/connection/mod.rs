@@ -15,7 +15,6 @@
 //!
 //! The last two, and a stop, end reading; what was asked before is still answered.
 
-use std::fmt::{self, Display};
 use std::io;
 use std::iter::Peekable;
 use std::mem::MaybeUninit;
@@ -35,35 +34,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::codec::{Decoder, Encoder, LengthDelimitedCodec};
 use tokio_util::sync::CancellationToken;
 
+use crate::server::dns::stream::end::{ConnectionEnd, Late};
 use crate::server::dns::stream::places::Seat;
-
-/// Why a connection ended.
-#[derive(Debug)]
-pub(super) enum ConnectionEnd {
-    /// The client closed it, between two messages.
-    Closed,
-    /// What came was no query, or half a message.
-    Malformed,
-    /// The client let us wait too long.
-    Late(Late),
-    /// Its place was given to another connection.
-    GaveWay,
-    /// It held many bytes, and all connections together too many.
-    Burden,
-    Stopped,
-    /// The network failed, or the client hung up.
-    Failed(io::Error),
-}
-
-/// What was waited for too long.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Late {
-    Query,
-    /// The rest of a message.
-    Rest,
-    /// The client to read.
-    Reader,
-}
 
 /// Serves one connection until it ends.
 ///
@@ -239,10 +211,9 @@ where
         let replies = std::mem::take(&mut self.replies);
         let write = async {
             self.stream.write_all(&replies).await?;
-            self.stream.flush().await
+            Ok(self.stream.flush().await?)
         };
-        let late = |_| ConnectionEnd::Late(Late::Reader);
-        Ok(timeout(DNS_TCP_WRITE_TIMEOUT, write).await.map_err(late)??)
+        Late::Reader.after(DNS_TCP_WRITE_TIMEOUT, write).await
     }
 
     /// Waits until there is something to do.
@@ -335,39 +306,6 @@ fn poll_receive<S: AsyncRead + Unpin>(
     ready!(Pin::new(stream).poll_read(context, &mut buffer))?;
     received.extend_from_slice(buffer.filled());
     Poll::Ready(Ok(buffer.filled().len()))
-}
-
-impl From<io::Error> for ConnectionEnd {
-    fn from(fault: io::Error) -> Self {
-        Self::Failed(fault)
-    }
-}
-
-impl Late {
-    /// What was waited for, as metrics and the log call it.
-    pub(super) fn word(self) -> &'static str {
-        match self {
-            Self::Query => "query",
-            Self::Rest => "rest",
-            Self::Reader => "reader",
-        }
-    }
-}
-
-impl Display for ConnectionEnd {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Closed => f.write_str("the client closed it"),
-            Self::Malformed => f.write_str("what came was no query"),
-            Self::Late(Late::Query) => f.write_str("no query came"),
-            Self::Late(Late::Rest) => f.write_str("the rest of a message did not come in time"),
-            Self::Late(Late::Reader) => f.write_str("replies were not read"),
-            Self::GaveWay => f.write_str("another connection needed its place"),
-            Self::Burden => f.write_str("all connections together hold too many bytes"),
-            Self::Stopped => f.write_str("the server stops"),
-            Self::Failed(fault) => write!(f, "{fault}"),
-        }
-    }
 }
 
 /// Bytes that are received at one time: some 300 usual queries.

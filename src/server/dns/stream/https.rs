@@ -1,0 +1,220 @@
+//! Requests for `/dns-query` → DNS replies as responses (RFC 8484), over HTTP/1.1 and HTTP/2.
+//!
+//! A client is judged as over UDP, by its address and the agent's token for DNS: a token in its request means nothing.
+
+use std::future::poll_fn;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use axum::http::header::{ALLOW, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE};
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Method, Request, Response, StatusCode};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use futures_util::TryFutureExt as _;
+use h2::RecvStream;
+use h2::server::{Builder, Connection, SendResponse};
+use hickory_proto::op::Message;
+use hickory_proto::rr::{RData, Record};
+use lictor_base::accept::ByteStream;
+use lictor_base::model::limits::{
+    DNS_HTTP2_HEAD_BYTES_MAX, DNS_TCP_ANSWERS_UNDER_WAY_MAX, DNS_TCP_HELD_BYTES_FEW,
+    DNS_TCP_MESSAGE_TIMEOUT, DNS_TCP_WRITE_TIMEOUT,
+};
+use lictor_names::dns::Transport;
+use percent_encoding::percent_decode_str;
+use tokio::time::timeout;
+
+use crate::server::dns::front::UNKNOWN_PORT;
+use crate::server::dns::stream::StreamService;
+use crate::server::dns::stream::end::{ConnectionEnd, Late};
+use crate::server::dns::stream::multiplexed::{self, HeldBytes, HeldPart, Streams};
+
+impl StreamService {
+    pub(in crate::server) fn is_asked_by<B>(request: &Request<B>) -> bool {
+        request.uri().path() == PATH
+    }
+
+    /// Answers a request on a connection that the API's limits bound.
+    pub(in crate::server) async fn answer_http1(
+        self: Arc<Self>,
+        request: Request<Body>,
+        client: IpAddr,
+    ) -> Response<Body> {
+        let (head, body) = request.into_parts();
+        let response = match timeout(DNS_TCP_MESSAGE_TIMEOUT, to_bytes(body, BODY_BYTES_MAX)).await
+        {
+            Ok(Ok(body)) => {
+                self.answer_request(&head, &body, SocketAddr::new(client, UNKNOWN_PORT)).await
+            }
+            Ok(Err(_)) => refusal(TOO_LARGE),
+            Err(_) => refusal((StatusCode::REQUEST_TIMEOUT, "the query did not come in time")),
+        };
+        response.map(Body::from)
+    }
+
+    /// Serves a connection of HTTP/2 to its end.
+    pub(in crate::server) async fn serve_http2(&self, stream: impl ByteStream, client: SocketAddr) {
+        let Some(seat) = self.admit(client) else { return };
+        let handshake = Builder::new()
+            .max_concurrent_streams(DNS_TCP_ANSWERS_UNDER_WAY_MAX.try_into().unwrap_or(u32::MAX))
+            .max_header_list_size(DNS_HTTP2_HEAD_BYTES_MAX)
+            // The rest of a reply waits in its exchange, where it is counted and timed.
+            .max_send_buffer_size(DNS_TCP_HELD_BYTES_FEW)
+            .handshake(stream);
+        let mut connection =
+            match self.shake_hands(handshake.map_err(ConnectionEnd::failed), &seat).await {
+                Ok(connection) => connection,
+                Err(end) => return end.report(client),
+            };
+        let held = &HeldBytes::new(&seat);
+        let exchange = |(request, responder): (Request<RecvStream>, _)| async move {
+            let ((head, body), part) = (request.into_parts(), &mut held.part());
+            let body = Late::Rest.after(DNS_TCP_MESSAGE_TIMEOUT, receive(body, part)).await?;
+            let response = self.answer_request(&head, &body, client).await;
+            part.set(response.body().len())?;
+            let sent = send(response, responder).map_err(ConnectionEnd::failed);
+            Late::Reader.after(DNS_TCP_WRITE_TIMEOUT, sent).await
+        };
+        let end = multiplexed::serve(&mut connection, exchange, &seat, &self.stop).await;
+        end.report(client);
+        // GOAWAY tells the client which requests to repeat, behind the replies that are queued.
+        connection.graceful_shutdown();
+        let _ = timeout(GOAWAY_TIMEOUT, poll_fn(|context| connection.poll_closed(context))).await;
+    }
+
+    async fn answer_request(
+        &self,
+        head: &Parts,
+        body: &[u8],
+        client: SocketAddr,
+    ) -> Response<Bytes> {
+        let query = match query_of(head, body) {
+            Ok(query) => query,
+            Err(fault) => return refusal(fault),
+        };
+        let Some(reply) = self.answer(&query, Transport::Https, client).await.next() else {
+            return refusal((StatusCode::BAD_REQUEST, "this is no DNS query"));
+        };
+        // §5.1. Rights and nearness go by the client, so no shared cache may keep it.
+        let freshness = HeaderValue::try_from(format!("private, max-age={}", lifetime(&reply)));
+        // §4.2.1: 200, whatever the code of DNS is.
+        let mut response = response(DNS_MESSAGE, reply.into());
+        response.headers_mut().extend(freshness.map(|value| (CACHE_CONTROL, value)));
+        response
+    }
+}
+
+/// §4.1.
+fn query_of(head: &Parts, body: &[u8]) -> Result<Vec<u8>, (StatusCode, &'static str)> {
+    let kind =
+        head.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()?.split(';').next());
+    match head.method {
+        _ if head.uri.path() != PATH => {
+            Err((StatusCode::NOT_FOUND, "HTTP/2 serves only /dns-query; the API speaks HTTP/1.1"))
+        }
+        _ if BODY_BYTES_MAX < body.len() => Err(TOO_LARGE),
+        Method::GET => {
+            let mut parameters = head.uri.query().unwrap_or_default().split('&');
+            let text = parameters.find_map(|parameter| parameter.strip_prefix("dns="));
+            let text = text.map(|text| percent_decode_str(text).decode_utf8_lossy());
+            // Most encoders add `=`, although it is to be left out.
+            let query =
+                text.and_then(|text| URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok());
+            query.ok_or((StatusCode::BAD_REQUEST, "the parameter `dns` needs a query in base64url"))
+        }
+        Method::POST if kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case(DNS_MESSAGE)) => {
+            Ok(body.to_vec())
+        }
+        Method::POST => Err((
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            "the type of a query is application/dns-message",
+        )),
+        _ => Err((StatusCode::METHOD_NOT_ALLOWED, "queries come by GET or POST")),
+    }
+}
+
+/// For how many seconds all of a reply may be kept.
+fn lifetime(reply: &[u8]) -> u32 {
+    let Ok(message) = Message::from_vec(reply) else { return 0 };
+    let ttl = |record: &Record| match &record.data {
+        RData::SOA(soa) => record.ttl.min(soa.minimum),
+        _ => record.ttl,
+    };
+    let section = if message.answers.is_empty() { &message.authorities } else { &message.answers };
+    let denials = message.authorities.iter().filter(|record| matches!(record.data, RData::SOA(_)));
+    section.iter().chain(denials).map(ttl).min().unwrap_or_default()
+}
+
+fn refusal((status, text): (StatusCode, &str)) -> Response<Bytes> {
+    let mut response = response("text/plain; charset=utf-8", format!("{text}\n").into());
+    *response.status_mut() = status;
+    if status == StatusCode::METHOD_NOT_ALLOWED {
+        response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, POST"));
+    }
+    response
+}
+
+fn response(kind: &'static str, body: Bytes) -> Response<Bytes> {
+    let headers =
+        [(CONTENT_TYPE, HeaderValue::from_static(kind)), (CONTENT_LENGTH, body.len().into())];
+    let mut response = Response::new(body);
+    response.headers_mut().extend(headers);
+    response
+}
+
+impl<S: ByteStream> Streams for Connection<S, Bytes> {
+    type Stream = (Request<RecvStream>, SendResponse<Bytes>);
+
+    async fn accept(&mut self) -> Result<Self::Stream, ConnectionEnd> {
+        Self::accept(self).await.ok_or(ConnectionEnd::Closed)?.map_err(ConnectionEnd::failed)
+    }
+}
+
+/// A body, or enough of it to see that it is too long.
+async fn receive(
+    mut stream: RecvStream,
+    held: &mut HeldPart<'_>,
+) -> Result<Vec<u8>, ConnectionEnd> {
+    let mut body = Vec::new();
+    while body.len() <= BODY_BYTES_MAX
+        && let Some(chunk) = stream.data().await
+    {
+        let chunk = chunk.map_err(ConnectionEnd::failed)?;
+        stream.flow_control().release_capacity(chunk.len()).map_err(ConnectionEnd::failed)?;
+        body.extend(chunk);
+        held.set(body.len())?;
+    }
+    Ok(body)
+}
+
+async fn send(
+    response: Response<Bytes>,
+    mut responder: SendResponse<Bytes>,
+) -> Result<(), h2::Error> {
+    let (head, mut body) = response.into_parts();
+    let mut stream = responder.send_response(Response::from_parts(head, ()), false)?;
+    stream.reserve_capacity(body.len());
+    while !body.is_empty()
+        && let Some(room) = poll_fn(|context| stream.poll_capacity(context)).await
+    {
+        let part = body.split_to(room?.min(body.len()));
+        stream.send_data(part, body.is_empty())?;
+    }
+    Ok(())
+}
+
+const PATH: &str = "/dns-query";
+
+const DNS_MESSAGE: &str = "application/dns-message";
+
+const BODY_BYTES_MAX: usize = u16::MAX as usize;
+
+const TOO_LARGE: (StatusCode, &str) =
+    (StatusCode::PAYLOAD_TOO_LARGE, "a query has at most 65535 bytes");
+
+/// How long a client may take to see the end of its connection.
+const GOAWAY_TIMEOUT: Duration = Duration::from_millis(250);

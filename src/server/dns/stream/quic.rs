@@ -1,0 +1,199 @@
+//! DNS over QUIC (RFC 9250), on quinn.
+//!
+//! hickory's listener is quinn too, but waits for each handshake before it accepts the next connection, and keeps its
+//! endpoint private: one client that stalls would stop all others for 5 s at a time.
+//!
+//! Each client first has to return a Retry packet (§5.3), so a forged address gets no place and no certificate. 0-RTT and
+//! migration are off: updates could be replayed, and rights go by a client's address.
+
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::TryFutureExt as _;
+use lictor_base::model::limits::{
+    DNS_TCP_ANSWERS_UNDER_WAY_MAX, DNS_TCP_MESSAGE_TIMEOUT, DNS_TCP_QUEUED_BYTES_MAX,
+    DNS_TCP_WRITE_TIMEOUT, TRANSFER_TIMEOUT,
+};
+use lictor_base::tls::Tls;
+use lictor_names::dns::Transport;
+use quinn::crypto::rustls::QuicServerConfig;
+use quinn::{
+    Connecting, Connection, ConnectionError, Endpoint, EndpointConfig, Incoming, RecvStream,
+    SendStream, ServerConfig, TokioRuntime, TransportConfig, VarInt,
+};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::server::dns::primary::Replies;
+use crate::server::dns::stream::end::{ConnectionEnd, Late};
+use crate::server::dns::stream::multiplexed::{self, HeldBytes, HeldPart, Streams};
+use crate::server::dns::stream::places::Seat;
+use crate::server::dns::stream::{StreamService, finish};
+
+pub(in crate::server) struct QuicListener {
+    endpoint: Endpoint,
+    tls: Tls,
+}
+
+impl QuicListener {
+    /// # Errors
+    /// Where the system does not take the options that QUIC sets on a socket.
+    pub(in crate::server) fn new(socket: UdpSocket, tls: &Tls) -> io::Result<Self> {
+        let (config, runtime) = (Some(server_config(tls)?), Arc::new(TokioRuntime));
+        let endpoint = Endpoint::new(EndpointConfig::default(), config, socket, runtime)?;
+        Ok(Self { endpoint, tls: tls.clone() })
+    }
+
+    pub(super) fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.endpoint.local_addr()
+    }
+
+    /// Serves until the stop, then its connections to their end.
+    pub(super) async fn serve(self, service: Arc<StreamService>) {
+        let mut connections = JoinSet::new();
+        while let Some(Some(incoming)) =
+            service.stop.run_until_cancelled(self.endpoint.accept()).await
+        {
+            while connections.try_join_next().is_some() {}
+            let client = incoming.remote_address();
+            if !incoming.remote_address_validated() {
+                // It fails only for a client that has returned one.
+                let _ = incoming.retry();
+            } else if let Some(seat) = service.admit(client) {
+                let (connecting, service) = (self.accept(incoming), Arc::clone(&service));
+                connections.spawn(async move {
+                    converse(connecting, client, &service, &seat).await.report(client);
+                });
+            }
+        }
+        finish(connections).await;
+        // Clients learn of the end only by a packet.
+        let _ = timeout(FAREWELL_TIMEOUT, self.endpoint.wait_idle()).await;
+    }
+
+    /// Begins a handshake, with the certificate of the last reload.
+    fn accept(&self, incoming: Incoming) -> Result<Connecting, ConnectionEnd> {
+        incoming.accept_with(Arc::new(server_config(&self.tls)?)).map_err(ConnectionEnd::failed)
+    }
+}
+
+fn server_config(tls: &Tls) -> io::Result<ServerConfig> {
+    let crypto = QuicServerConfig::try_from(tls.for_quic()?).map_err(io::Error::other)?;
+    let number = |number: usize| VarInt::try_from(number).map_err(io::Error::other);
+    let mut transport = TransportConfig::default();
+    transport
+        .max_concurrent_bidi_streams(number(DNS_TCP_ANSWERS_UNDER_WAY_MAX)?)
+        .max_concurrent_uni_streams(number(0)?)
+        .receive_window(number(DNS_TCP_QUEUED_BYTES_MAX)?)
+        .send_window(SEND_WINDOW_BYTES)
+        .datagram_receive_buffer_size(None);
+    let mut config = ServerConfig::with_crypto(Arc::new(crypto));
+    config.transport_config(Arc::new(transport)).migration(false).max_incoming(WAITING_MAX);
+    config.incoming_buffer_size_total(WAITING_BYTES_MAX);
+    Ok(config)
+}
+
+async fn converse(
+    connecting: Result<Connecting, ConnectionEnd>,
+    client: SocketAddr,
+    service: &StreamService,
+    seat: &Seat,
+) -> ConnectionEnd {
+    let handshake = async { connecting?.map_err(ConnectionEnd::failed).await };
+    let mut connection = match service.shake_hands(handshake, seat).await {
+        Ok(connection) => connection,
+        Err(end) => return end,
+    };
+    let held = &HeldBytes::new(seat);
+    let exchange = |(sending, receiving)| async move {
+        let part = &mut held.part();
+        let query = Late::Rest.after(DNS_TCP_MESSAGE_TIMEOUT, receive(receiving, part)).await?;
+        let replies = service.answer(&query, Transport::Quic, client).await;
+        Late::Reader.after(TRANSFER_TIMEOUT, send(replies, sending, part)).await
+    };
+    let end = multiplexed::serve(&mut connection, exchange, seat, &service.stop).await;
+    // §4.3.
+    let code = match end {
+        ConnectionEnd::Malformed => DOQ_PROTOCOL_ERROR,
+        ConnectionEnd::Burden | ConnectionEnd::GaveWay => DOQ_EXCESSIVE_LOAD,
+        ConnectionEnd::Closed
+        | ConnectionEnd::Late(_)
+        | ConnectionEnd::Stopped
+        | ConnectionEnd::Failed(_) => DOQ_NO_ERROR,
+    };
+    connection.close(code.into(), b"");
+    end
+}
+
+impl Streams for Connection {
+    type Stream = (SendStream, RecvStream);
+
+    async fn accept(&mut self) -> Result<Self::Stream, ConnectionEnd> {
+        self.accept_bi().await.map_err(|fault| match fault {
+            ConnectionError::ApplicationClosed(_) => ConnectionEnd::Closed,
+            fault => ConnectionEnd::failed(fault),
+        })
+    }
+}
+
+/// §4.2: one message behind its length, and then the end of the stream.
+async fn receive(
+    mut stream: RecvStream,
+    held: &mut HeldPart<'_>,
+) -> Result<Vec<u8>, ConnectionEnd> {
+    let mut bytes = Vec::new();
+    while let Some(chunk) =
+        stream.read_chunk(usize::MAX, true).await.map_err(ConnectionEnd::failed)?
+    {
+        bytes.extend(chunk.bytes);
+        held.set(bytes.len())?;
+        if 2 + usize::from(u16::MAX) < bytes.len() {
+            break;
+        }
+    }
+    match bytes.split_first_chunk() {
+        Some((length, query)) if usize::from(u16::from_be_bytes(*length)) == query.len() => {
+            Ok(query.to_vec())
+        }
+        _ => Err(ConnectionEnd::Malformed),
+    }
+}
+
+async fn send(
+    replies: Replies,
+    mut stream: SendStream,
+    held: &mut HeldPart<'_>,
+) -> Result<(), ConnectionEnd> {
+    let mut replies = replies.peekable();
+    replies.peek().ok_or(ConnectionEnd::Malformed)?;
+    for reply in replies {
+        held.set(reply.len())?;
+        let length = u16::try_from(reply.len()).map_err(ConnectionEnd::failed)?.to_be_bytes();
+        let framed = [&length[..], &reply].concat();
+        let write = stream.write_all(&framed).map_err(ConnectionEnd::failed);
+        Late::Reader.after(DNS_TCP_WRITE_TIMEOUT, write).await?;
+    }
+    stream.finish().map_err(ConnectionEnd::failed)?;
+    // quinn holds the bytes until the client has acknowledged them.
+    let taken = stream.stopped().map_err(ConnectionEnd::failed);
+    Late::Reader.after(DNS_TCP_WRITE_TIMEOUT, taken).await.map(drop)
+}
+
+const DOQ_NO_ERROR: u8 = 0;
+
+const DOQ_PROTOCOL_ERROR: u8 = 2;
+
+const DOQ_EXCESSIVE_LOAD: u8 = 4;
+
+/// What a connection may have sent and not seen acknowledged.
+const SEND_WINDOW_BYTES: u64 = 64 * 1024;
+
+/// First packets that wait to be accepted, like the backlog of TCP.
+const WAITING_MAX: usize = 4_096;
+
+/// All that their senders have sent behind them.
+const WAITING_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+const FAREWELL_TIMEOUT: Duration = Duration::from_millis(100);

@@ -1,0 +1,119 @@
+//! The bounds of connections with a stream for each query, on HTTP/2 and a virtual clock.
+
+use std::time::Duration;
+
+use axum::http::{Request, StatusCode};
+use bytes::Bytes;
+use h2::client::{Builder, ResponseFuture, SendRequest};
+use lictor_base::model::limits::{
+    DNS_TCP_HELD_BYTES_MAX, DNS_TCP_IDLE_TIMEOUT, DNS_TCP_MESSAGE_TIMEOUT, DNS_TCP_WRITE_TIMEOUT,
+    TLS_HANDSHAKE_TIMEOUT,
+};
+use lictor_names::dns::{QueryOptions, query};
+use lictor_state::publish::publisher;
+use tokio::io::{DuplexStream, duplex};
+use tokio::time::{Instant, sleep};
+
+use super::*;
+use crate::server::dns::DnsCatalog;
+use crate::server::dns::servers::tests::{config, front};
+
+const CLIENT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
+
+/// How many whole seconds a connection lasts whose client does this, and then nothing.
+async fn lasts<T>(client: impl AsyncFnOnce(DuplexStream, &StreamService) -> T) -> Duration {
+    let front = front(DnsCatalog::from(&publisher().1), config("dc1", "n1"));
+    let service = StreamService::new(&front, Places::new(4, 2));
+    let ((near, far), begun) = (duplex(1 << 20), Instant::now());
+    let (_kept, ended) = tokio::join!(client(near, &service), async {
+        service.serve_http2(far, CLIENT).await;
+        begun.elapsed()
+    });
+    Duration::from_secs(ended.as_secs())
+}
+
+/// A client that takes so many bytes of each answer.
+async fn connect(stream: DuplexStream, window: u32) -> (SendRequest<Bytes>, JoinSet<()>) {
+    let (sender, connection) =
+        Builder::new().initial_window_size(window).handshake(stream).await.unwrap();
+    (sender, [async { drop(connection.await) }].into_iter().collect())
+}
+
+fn post(
+    sender: &mut SendRequest<Bytes>,
+    body: Vec<u8>,
+    is_whole: bool,
+) -> (ResponseFuture, h2::SendStream<Bytes>) {
+    let request =
+        Request::post("https://a/dns-query").header("content-type", "application/dns-message");
+    let (response, mut stream) = sender.send_request(request.body(()).unwrap(), false).unwrap();
+    stream.send_data(body.into(), is_whole).unwrap();
+    (response, stream)
+}
+
+fn question() -> Vec<u8> {
+    query("consul", "SOA", &QueryOptions::default(), 0).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_wait_for_a_client_ends() {
+    assert_eq!(lasts(async |silent, _| silent).await, TLS_HANDSHAKE_TIMEOUT);
+    for (window, is_whole, expected) in [
+        (65_535, true, DNS_TCP_IDLE_TIMEOUT),
+        (65_535, false, DNS_TCP_MESSAGE_TIMEOUT),
+        (1, true, DNS_TCP_WRITE_TIMEOUT),
+    ] {
+        let pause = Duration::from_secs(3);
+        let client = async |stream, _: &_| {
+            let mut client = connect(stream, window).await;
+            sleep(pause).await;
+            (post(&mut client.0, question(), is_whole), client)
+        };
+        assert_eq!(lasts(client).await, pause + expected, "{window} {is_whole}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_requests_are_refused_and_the_connection_goes_on() {
+    let client = async |stream, _: &_| {
+        let (mut sender, driver) = connect(stream, 65_535).await;
+        let api = Request::get("https://a/v1/status/leader").body(()).unwrap();
+        assert_eq!(
+            sender.send_request(api, true).unwrap().0.await.unwrap().status(),
+            StatusCode::NOT_FOUND
+        );
+        for (body, expected) in [
+            (vec![0; 70_000], StatusCode::PAYLOAD_TOO_LARGE),
+            (vec![0], StatusCode::BAD_REQUEST),
+            (question(), StatusCode::OK),
+        ] {
+            assert_eq!(post(&mut sender, body, true).0.await.unwrap().status(), expected);
+        }
+        (sender, driver)
+    };
+    assert_eq!(lasts(client).await, DNS_TCP_IDLE_TIMEOUT);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_connection_gives_way_to_one_of_tcp() {
+    let client = async |stream, service: &StreamService| {
+        let mut client = connect(stream, 65_535).await;
+        assert_eq!(post(&mut client.0, question(), true).0.await.unwrap().status(), StatusCode::OK);
+        sleep(Duration::from_secs(1)).await;
+        ([(); 2].map(|()| service.admit(CLIENT).unwrap()), client)
+    };
+    assert_eq!(lasts(client).await, Duration::from_secs(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn half_queries_count_as_held_bytes() {
+    let client = async |stream, service: &StreamService| {
+        let other = service.admit(([192, 0, 2, 1], 1).into()).unwrap();
+        assert!(other.hold(DNS_TCP_HELD_BYTES_MAX - 5_000));
+        let mut client = connect(stream, 65_535).await;
+        let first = post(&mut client.0, vec![0; 3_000], false);
+        sleep(Duration::from_secs(1)).await;
+        (other, first, post(&mut client.0, vec![0; 3_000], false), client)
+    };
+    assert_eq!(lasts(client).await, Duration::from_secs(1));
+}

@@ -1,0 +1,110 @@
+//! DNS over QUIC, by clients that break its rules or stall. `tests/compat/names` has kdig ask.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use lictor_base::tls::{Trusted, client_config};
+use lictor_names::dns::{QueryOptions, query, text};
+use quinn::crypto::rustls::QuicClientConfig;
+use quinn::{ClientConfig, Connection, ConnectionError, Endpoint};
+use tokio::net::UdpSocket;
+
+use crate::harness::Agent;
+
+fn start() -> (Agent, SocketAddr, Endpoint) {
+    let agent = Agent::dev().args(["-hcl", "ports { dns_quic = 0 }"]).start();
+    let line = agent.wait_for_line("network=quic");
+    let address = line.split_whitespace().find_map(|word| word.strip_prefix("address="));
+    let mut tls = client_config(Trusted::Anybody, None).unwrap();
+    tls.alpn_protocols = vec![b"doq".to_vec()];
+    let mut endpoint = Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
+    let crypto = Arc::new(QuicClientConfig::try_from(tls).unwrap());
+    endpoint.set_default_client_config(ClientConfig::new(crypto));
+    (agent, address.unwrap().parse().unwrap(), endpoint)
+}
+
+async fn connect(endpoint: &Endpoint, server: SocketAddr) -> Connection {
+    endpoint.connect(server, "localhost").unwrap().await.unwrap()
+}
+
+/// A query behind its length; its OPT record has these options.
+fn framed(id: u16, options: &[u8]) -> Vec<u8> {
+    let mut bytes = query("consul.service.consul", "A", &QueryOptions::default(), id).unwrap();
+    *bytes.last_mut().unwrap() = options.len().try_into().unwrap();
+    bytes.extend(options);
+    [&u16::try_from(bytes.len()).unwrap().to_be_bytes()[..], &bytes].concat()
+}
+
+async fn ask(connection: &Connection, bytes: &[u8]) -> Option<String> {
+    let (mut sending, mut receiving) = connection.open_bi().await.ok()?;
+    sending.write_all(bytes).await.ok()?;
+    sending.finish().ok()?;
+    Some(text::show(&receiving.read_to_end(1 << 17).await.ok()?[2..]))
+}
+
+async fn assert_answers(connection: &Connection) {
+    let answer = ask(connection, &framed(0, &[])).await.unwrap();
+    assert!(answer.starts_with("status NOERROR, flags qr aa rd, 468 bytes"), "{answer}");
+}
+
+#[tokio::test]
+async fn a_broken_rule_ends_the_connection_with_a_protocol_error() {
+    let (_agent, server, endpoint) = start();
+    let good = framed(0, &[]);
+    for (what, bytes) in [
+        ("an id", framed(7, &[])),
+        ("keepalive", framed(0, &[0, 11, 0, 0])),
+        ("half a query", good[..20].to_vec()),
+        ("two queries", good.repeat(2)),
+        ("no end", vec![255; 100_000]),
+    ] {
+        let connection = connect(&endpoint, server).await;
+        assert_answers(&connection).await;
+        assert_eq!(ask(&connection, &bytes).await, None, "{what}");
+        let end = connection.closed().await;
+        let is_protocol_error = |code| code == quinn::VarInt::from_u32(2);
+        assert!(
+            matches!(&end, ConnectionError::ApplicationClosed(it) if is_protocol_error(it.error_code)),
+            "{what}: {end}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn stalled_handshakes_and_cancelled_streams_hold_nobody_up() {
+    let (agent, server, endpoint) = start();
+    // One after the other, these would take longer than a client waits for its connection.
+    let mut stalled = Vec::new();
+    for _ in 0..20 {
+        stalled.push(stall(&endpoint, server).await);
+    }
+    let connection = connect(&endpoint, server).await;
+    for _ in 0..200 {
+        let (mut sending, _) = connection.open_bi().await.unwrap();
+        sending.write_all(&[0]).await.unwrap();
+        sending.reset(3_u8.into()).unwrap();
+        assert_answers(&connection).await;
+    }
+    agent.wait_for_line("the handshake did not end in time");
+}
+
+/// Passes packets on until the server has answered a client that returned its Retry, and then none.
+async fn stall(endpoint: &Endpoint, server: SocketAddr) -> UdpSocket {
+    let relay = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let _connecting = endpoint.connect(relay.local_addr().unwrap(), "localhost").unwrap();
+    let (client, mut packet, mut has_retried) = (endpoint.local_addr().unwrap(), [0; 2_000], false);
+    loop {
+        let (length, from) = relay.recv_from(&mut packet).await.unwrap();
+        // RFC 9000 §17.2.5; the second bit may be greased.
+        let is_retry = packet[0] & 0xB0 == 0xB0;
+        if from == server && !is_retry {
+            assert!(has_retried, "the server believed an address");
+            return relay;
+        }
+        has_retried |= is_retry;
+        relay
+            .send_to(&packet[..length], if from == server { client } else { server })
+            .await
+            .unwrap();
+    }
+}
