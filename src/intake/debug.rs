@@ -133,6 +133,8 @@ impl Config {
             "DNSAnswers": self.dns.answers.iter().collect::<BTreeMap<_, _>>(),
             "DNSAllowClients": self.dns_access.allowed,
             "DNSDenyClients": self.dns_access.denied,
+            "DNSBrowsingMeta": self.dns.browsing_meta,
+            "DNSEnableBrowsing": self.dns.enable_browsing,
             "DNSEnableIdentity": self.dns.enable_identity,
             "DNSMaxUDPSize": self.dns.max_udp_size,
             "DNSMaxStale": format!("{}s", self.dns.stale_age_max.as_secs()),

@@ -164,6 +164,7 @@ const SAMPLES: &[(&str, &str)] = &[
     ("default_query_time", "\"7s\""),
     ("dns_config.allow_clients", "[\"127.0.0.0/8\"]"),
     ("dns_config.answers", "{ a = 2 }"),
+    ("dns_config.browsing_meta", "[\"path\"]"),
     ("dns_config.enable_truncate", "true"),
     ("dns_config.max_udp_size", "1232"),
     ("dns_config.recursor_strategy", "\"random\""),

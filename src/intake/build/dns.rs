@@ -38,6 +38,8 @@ pub(crate) fn settings(notes: &mut Notes, root: &Value) -> DnsSettings {
     let meta_txt = read::flag(stated, "enable_additional_node_meta_txt");
     set(&mut dns.additional_node_meta_txt, meta_txt);
     set(&mut dns.enable_identity, read::flag(stated, "enable_identity"));
+    set(&mut dns.enable_browsing, read::flag(stated, "enable_browsing"));
+    dns.browsing_meta = read::texts(stated, "browsing_meta");
     set(&mut dns.stale_age_max, read::duration(stated, "max_stale"));
     if read::flag(stated, "allow_stale") == Some(false) {
         dns.stale_age_max = STALE_AGE_MIN;

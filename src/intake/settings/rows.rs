@@ -181,6 +181,10 @@ settings! {
         "dns_config.enable_additional_node_meta_txt": Bool, "`true`", Reload;
         /// tell clients the version and the node (`version.bind`, `id.server`, NSID)
         "dns_config.enable_identity": Bool, "`true`", Reload;
+        /// list services and instances, for [DNS-SD](dns-names.md#browsing)
+        "dns_config.enable_browsing": Bool, "`true`", Reload;
+        /// keys of the metadata of services that DNS-SD shows; `*` stands for all
+        "dns_config.browsing_meta": Texts, "none", Reload;
         /// networks that may ask
         "dns_config.allow_clients": Texts, "everybody", Reload;
         /// networks that may not ask; the longest prefix decides

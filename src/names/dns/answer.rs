@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use hickory_proto::op::ResponseCode;
-use hickory_proto::rr::rdata::{NS, PTR, SOA};
+use hickory_proto::rr::rdata::{NS, SOA};
 use hickory_proto::rr::{Name, RData, RecordType};
 use lictor_base::model::dns_config::DnsConfig;
 use lictor_base::model::node::Node;
@@ -23,7 +23,7 @@ use crate::dns::resolve::Outcome;
 use crate::dns::setup::Domain;
 use crate::dns::target::{Target, Zone};
 use crate::dns::wire::WireName;
-use crate::dns::{Known, lot};
+use crate::dns::{Known, browse, lot};
 
 /// A code with its sections, in which nothing is left out yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -158,12 +158,9 @@ pub(super) fn answer(scene: &Scene<'_>, outcome: &Outcome<'_>, rng: &mut fastran
         Outcome::Prepared(executed) => scene.prepared(executed, rng),
         Outcome::Node(node) => scene.node(node),
         Outcome::Addresses(ips) => Answer::positive(scene.addresses(ips.iter())),
-        Outcome::NodeAt(node) => {
-            Answer::positive(scene.pointer(node_name(&node.name, scene.domain())))
-        }
-        Outcome::ServiceAt(name) => {
-            Answer::positive(scene.pointer(service_name(name, scene.domain())))
-        }
+        Outcome::NodeAt(node) => scene.pointers(node_name(&node.name, scene.domain()).as_slice()),
+        Outcome::ServiceAt(name) => scene.pointers(service_name(name, scene.domain()).as_slice()),
+        Outcome::Listed(names) => scene.pointers(names),
     };
     if answer.answers.is_empty() {
         return scene.negative(ResponseCode::NoError, scene.no_family_ttl(outcome));
@@ -342,10 +339,10 @@ impl Scene<'_> {
         ips.map(|ip| Offer::alone(Owner::Question, ttl, Data::Address(ip))).collect()
     }
 
-    fn pointer(&self, name: Option<WireName>) -> Vec<Offer> {
-        let Some(name) = name.filter(|_| self.wants(RecordType::PTR)) else { return Vec::new() };
-        let data = RData::PTR(PTR(name.to_name()));
-        vec![Offer::alone(Owner::Question, self.config().settings.node_ttl, data)]
+    fn pointers(&self, names: &[WireName]) -> Answer {
+        let names = names.iter().filter(|_| self.wants(RecordType::PTR));
+        let ttl = self.config().settings.node_ttl;
+        Answer::positive(names.map(|name| browse::pointer(name, ttl)).collect())
     }
 }
 

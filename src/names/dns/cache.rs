@@ -181,7 +181,7 @@ impl Basis {
             Outcome::Node(node) => {
                 Some(Self::Node(node.name.clone(), view.node_revision(node.name.folded())))
             }
-            Outcome::NodeAt(_) | Outcome::ServiceAt(_) => Some(whole),
+            Outcome::NodeAt(_) | Outcome::ServiceAt(_) | Outcome::Listed(_) => Some(whole),
             Outcome::NotReady(_)
             | Outcome::Refused(_)
             | Outcome::NoName(_)

@@ -9,6 +9,7 @@
 //! Nothing is allocated once the [`Scratch`] has grown: a message is made of copies.
 
 use hickory_proto::op::ResponseCode;
+use hickory_proto::rr::RecordType;
 use lictor_base::model::dns_config::{STALE_AGE_MIN, Truncation};
 use lictor_base::model::limits::{TCP_ANSWER_RECORDS_MAX, UDP_ANSWER_BYTES_PLAIN};
 
@@ -161,6 +162,8 @@ impl Budget {
     pub(super) fn new(envelope: &AnswerEnvelope<'_>, is_from_catalog: bool) -> Self {
         let plain = UDP_ANSWER_BYTES_PLAIN;
         let settings = &envelope.known.config.settings;
+        // Who browses wants all instances, or to hear that some are missing.
+        let is_list = envelope.asked.is_some_and(|asked| asked.kind == RecordType::PTR);
         match envelope.incoming.transport {
             Transport::Tcp | Transport::Tls | Transport::Https | Transport::Quic => {
                 Self { bytes: usize::from(u16::MAX), records: TCP_ANSWER_RECORDS_MAX }
@@ -168,7 +171,7 @@ impl Budget {
             // RFC 6891 §6.2.3: less than 512 is taken for 512.
             Transport::Udp => match envelope.edns.map_or(plain, |edns| edns.udp_size.max(plain)) {
                 // For clients that know nothing newer.
-                size if size <= plain && is_from_catalog => Self {
+                size if size <= plain && is_from_catalog && !is_list => Self {
                     bytes: usize::from(plain),
                     records: settings.udp_answer_limit.clamp(1, 8).into(),
                 },

@@ -26,12 +26,17 @@ pub(super) fn missing<'k>(
     let view = known.view;
     let is_covered = match &target.meaning {
         Meaning::Apex | Meaning::NameServer => view.covers_service(CONSUL_SERVICE),
-        Meaning::Service { name, .. } => view.covers_service(name),
+        Meaning::Service { name, .. } | Meaning::Instance { service: name, .. } => {
+            view.covers_service(name)
+        }
         Meaning::Node { name } => view.covers_node(name),
-        Meaning::Query { .. } => return Some(ask_server(asked, asker, known)),
+        Meaning::Query { .. } | Meaning::ServiceTypes => {
+            return Some(ask_server(asked, asker, known));
+        }
         Meaning::Network(_)
         | Meaning::Supernet
         | Meaning::Empty
+        | Meaning::BrowseDomain
         | Meaning::Resolver
         | Meaning::Addresses(_)
         | Meaning::Reverse(_)
@@ -56,7 +61,9 @@ pub(super) fn missing<'k>(
 fn key(target: &Target<'_>) -> Option<ExcerptKey> {
     match &target.meaning {
         Meaning::Node { name } => NodeName::new(name).ok().map(ExcerptKey::Node),
-        Meaning::Service { name, .. } => ServiceName::new(name).ok().map(ExcerptKey::Service),
+        Meaning::Service { name, .. } | Meaning::Instance { service: name, .. } => {
+            ServiceName::new(name).ok().map(ExcerptKey::Service)
+        }
         _ => ServiceName::new(CONSUL_SERVICE).ok().map(ExcerptKey::Service),
     }
 }

@@ -65,6 +65,8 @@ mod answer;
 
 mod instances;
 
+mod browse;
+
 mod reach;
 
 mod numbered;

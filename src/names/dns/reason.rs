@@ -95,6 +95,8 @@ pub(super) enum Reason {
     UnknownTag { instances: usize },
     /// All instances are left out because of their checks.
     Unhealthy(Unhealthy),
+    /// No healthy instance has the label that was asked for.
+    UnknownInstance,
     /// There is no such prepared query.
     UnknownQuery,
     /// The prepared query means none of the service's instances.
@@ -136,6 +138,7 @@ impl fmt::Display for Reason {
                 write!(out, "0 of {instances} instances carry the tag")
             }
             Self::Unhealthy(unhealthy) => unhealthy.fmt(out),
+            Self::UnknownInstance => out.write_str("no healthy instance has this name"),
             Self::UnknownQuery => out.write_str("no such prepared query"),
             Self::Unfit { instances } => {
                 write!(out, "0 of {instances} instances fit the prepared query")

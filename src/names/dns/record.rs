@@ -195,7 +195,7 @@ fn quote_key(key: &str) -> String {
 pub(super) const SRV_PRIORITY: u16 = 1;
 
 /// Longest string of a TXT record, in bytes.
-const STRING_BYTES_MAX: usize = 255;
+pub(super) const STRING_BYTES_MAX: usize = 255;
 
 /// What the keys of metadata begin with whose value is the whole text.
 const BARE_KEY_PREFIX: &str = "rfc1035-";

@@ -85,6 +85,7 @@ pub(super) struct ServiceLine {
     /// Its addresses by tag.
     pub(super) tagged: Pairs,
     pub(super) weights: Option<(u16, u16)>,
+    pub(super) meta: Pairs,
 }
 
 #[derive(Debug, Default)]
@@ -307,10 +308,11 @@ fn parse_service(name: &str, node: &str, rest: &[&str]) -> Result<Step, String> 
             "port" => service.port = number(key, value)?,
             "addr" => service.address = Some(value.to_owned()),
             "tags" => service.tags = value.split(',').map(str::to_owned).collect(),
-            "tagged" => {
-                let (tag, address) =
-                    value.split_once('=').ok_or(format!("`{value}` is no `KEY=ADDRESS`"))?;
-                service.tagged.push((tag.to_owned(), address.to_owned()));
+            "tagged" | "meta" => {
+                let (name, text) =
+                    value.split_once('=').ok_or(format!("`{value}` is no `KEY=VALUE`"))?;
+                let pairs = if key == "meta" { &mut service.meta } else { &mut service.tagged };
+                pairs.push((name.to_owned(), text.to_owned()));
             }
             "weight" => {
                 let (passing, warning) = value.split_once('/').unwrap_or((value, "1"));

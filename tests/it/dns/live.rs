@@ -106,9 +106,8 @@ fn configure(config: &mut Value, key: &str, value: &str) {
             config["dns_config"][key] = json!(format!("{value}s"));
         }
         (key @ ("soa" | "answers"), name) => config["dns_config"][key][name] = value,
-        (key @ ("allow_clients" | "deny_clients"), _) => {
-            let networks = value.as_str().unwrap().split(',').collect::<Vec<_>>();
-            config["dns_config"][key] = json!(networks);
+        (key @ ("allow_clients" | "deny_clients" | "browsing_meta"), _) => {
+            config["dns_config"][key] = value.as_str().unwrap().split(',').collect();
         }
         (key, _) => config["dns_config"][key] = value,
     }
@@ -176,7 +175,7 @@ fn service(line: &ServiceLine) -> Value {
         .map(|(tag, address)| (tag.clone(), json!({ "Address": address, "Port": line.port })));
     let tagged: Value = tagged.collect();
     json!({
-        "TaggedAddresses": tagged,
+        "TaggedAddresses": tagged, "Meta": object(&line.meta),
         "ID": line.id, "Service": line.name, "Port": line.port, "Address": line.address,
         "Tags": line.tags, "Weights": { "Passing": passing, "Warning": warning },
     })

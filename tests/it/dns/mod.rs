@@ -22,7 +22,7 @@
 //!   with SERVFAIL. In-process, `dns` is told so once it asks, and what it asks stands before the answer:
 //!   `ask NAME TYPE [do] [cd]`, in its order. The running program asks a real one on loopback.
 //! - `node NAME ADDRESS [meta KEY=VALUE]… [tagged KEY=ADDRESS]…`, `service NAME on NODE [id=ID] [port=N]
-//!   [addr=ADDRESS] [tags=A,B] [tagged=KEY=ADDRESS]… [weight=PASSING/WARNING]`, `check ID on NODE
+//!   [addr=ADDRESS] [tags=A,B] [tagged=KEY=ADDRESS]… [meta=KEY=VALUE]… [weight=PASSING/WARNING]`, `check ID on NODE
 //!   [service=ID] STATUS` register at the place where they stand: questions above them do not see it. Double
 //!   quotes keep blanks inside a word.
 //! - `query NAME for SERVICE [template] [regexp=R] [ttl=DURATION] [tags=A,!B] [near=NODE] [nodemeta=KEY=VALUE]
@@ -96,6 +96,7 @@ mod files {
         rfc1035_malformed rfc1464_meta rfc2181_large_sets rfc2308_families rfc2308_negative rfc2782_names
         rfc3225_dnssec_ok rfc3597_unknown_types rfc4035_parents rfc4035_signed rfc4592_delegating
         rfc4592_empty_nonterminals rfc4592_wildcards rfc5001_identity rfc5155_hashed rfc6672_dname
+        rfc6763_browse rfc6763_browse_off
         rfc6891_truncation rfc7828_keepalive rfc7871_client_subnet rfc7873_cookies rfc8482_any rfc8906_edns
         rfc9460_svcb rfc9462_resolver rfc9471_glue
     }
@@ -208,7 +209,7 @@ fn malformed_files_fail_with_their_line() {
         "1: a node's address is followed by `meta KEY=VALUE` or `tagged KEY=ADDRESS`",
     );
     check("node n1 192.0.2.1 tagged lan", "1: `lan` is no `KEY=VALUE`");
-    check("service web on n1 tagged=lan", "1: `lan` is no `KEY=ADDRESS`");
+    check("service web on n1 tagged=lan", "1: `lan` is no `KEY=VALUE`");
     check("query q1 web", "1: a query needs `NAME for SERVICE`");
     check("query q1 for web colour=red", "1: a query has no `colour`");
     check(

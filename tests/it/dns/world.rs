@@ -269,6 +269,10 @@ impl World {
                 config.settings.answers.insert(name, value.parse().map_err(|_| fault())?);
             }
             ("enable_identity", "") => config.settings.enable_identity = flag()?,
+            ("enable_browsing", "") => config.settings.enable_browsing = flag()?,
+            ("browsing_meta", "") => {
+                config.settings.browsing_meta = value.split(',').map(str::to_owned).collect();
+            }
             ("allow_clients", "") => config.access.allowed = nets(value)?,
             ("deny_clients", "") => config.access.denied = nets(value)?,
             ("max_stale", "") => {
@@ -402,7 +406,7 @@ fn service(line: &ServiceLine) -> Result<Service, String> {
         tags: line.tags.iter().map(|tag| Tag::new(tag)).collect::<Result<_, _>>().map_err(fault)?,
         address: address.map_err(|fault| fault.to_string())?,
         tagged_addresses: tagged(&line.tagged, line.port),
-        meta: BTreeMap::new(),
+        meta: line.meta.iter().cloned().collect(),
         port: line.port,
         weights: Weights { passing, warning },
         enable_tag_override: false,

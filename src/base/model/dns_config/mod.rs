@@ -57,6 +57,10 @@ pub struct DnsSettings {
     pub additional_node_meta_txt: bool,
     /// Whether clients are told who answers and which version it is (CHAOS names, NSID).
     pub enable_identity: bool,
+    /// Whether services and instances are listed (DNS-SD).
+    pub enable_browsing: bool,
+    /// The keys of a service's metadata that are shown there; `*` stands for all.
+    pub browsing_meta: Vec<String>,
     /// How old a catalog may be that answers are made of.
     pub stale_age_max: Duration,
     pub soa: SoaTimers,
@@ -140,6 +144,8 @@ impl Default for DnsSettings {
             disable_compression: false,
             additional_node_meta_txt: true,
             enable_identity: true,
+            enable_browsing: true,
+            browsing_meta: Vec::new(),
             stale_age_max: STALE_AGE_MAX_DEFAULT,
             soa: SoaTimers::default(),
         }

@@ -96,7 +96,10 @@ pub(super) fn judge_by(
     };
     // All are judged, since those that are kept are met in their order.
     let drafts = service.instances.values().map(|instance| (instance, draft(instance)));
-    drafts.filter(|(instance, _)| is_seen(instance, viewer)).map(|(_, draft)| draft).collect()
+    drafts
+        .filter(|(instance, _)| is_seen(instance, viewer) && scene.is_meant(instance))
+        .map(|(_, draft)| draft)
+        .collect()
 }
 
 /// An instance that may be told, with what became of it at the answer station.

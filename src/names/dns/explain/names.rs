@@ -27,7 +27,9 @@ impl Witness for Names {
         let revision = match (&target.zone, &target.meaning) {
             (Zone::Static(_) | Zone::Outside, _) | (_, Meaning::InDatacenter { .. }) => None,
             (Zone::Domain(_) | Zone::Reverse4 | Zone::Reverse6, _) if !view.is_ready() => None,
-            (_, Meaning::Service { name, .. }) => Some(view.service_revision(name)),
+            (_, Meaning::Service { name, .. } | Meaning::Instance { service: name, .. }) => {
+                Some(view.service_revision(name))
+            }
             (_, Meaning::Query { name }) => Some(prepared::revision(view, name)),
             (_, Meaning::Node { name }) => Some(view.node_revision(name)),
             (Zone::Domain(_) | Zone::Reverse4 | Zone::Reverse6, _) => Some(view.revision()),
@@ -36,12 +38,17 @@ impl Witness for Names {
             Meaning::Service { name, tag } => {
                 instances::judge_all(scene, outcome, (name, tag.as_deref()), &self.viewer)
             }
+            Meaning::Instance { service, .. } => {
+                instances::judge_all(scene, outcome, (service, None), &self.viewer)
+            }
             Meaning::Query { name } => prepared::judge_all(scene, outcome, name, &self.viewer),
             Meaning::Apex
             | Meaning::NameServer
             | Meaning::Network(_)
             | Meaning::Supernet
             | Meaning::Empty
+            | Meaning::ServiceTypes
+            | Meaning::BrowseDomain
             | Meaning::Resolver
             | Meaning::Node { .. }
             | Meaning::Addresses(_)

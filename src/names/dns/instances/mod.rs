@@ -18,6 +18,7 @@ use smallvec::SmallVec;
 
 use crate::dns::addresses::Addresses;
 use crate::dns::answer::{Answer, AnswerOrder, Scene};
+use crate::dns::browse;
 use crate::dns::numbered::Numbered;
 use crate::dns::qname::NAME_BYTES_MAX;
 use crate::dns::reach::Reach;
@@ -64,7 +65,8 @@ impl Scene<'_> {
             Meaning::Service { tag, .. } => tag.as_deref(),
             _ => None,
         };
-        judge(instance, tag, self.config(), self.known.acl) == Verdict::Kept
+        self.is_meant(instance)
+            && judge(instance, tag, self.config(), self.known.acl) == Verdict::Kept
     }
 
     pub(super) fn terms(&self, service: &ServiceEntry) -> ServiceTerms {
@@ -90,7 +92,17 @@ impl Scene<'_> {
         bytes_max: usize,
         saw: &mut impl FnMut(&Arc<Instance>, InstanceFate),
     ) -> Answer {
+        if let Some(kind) = self.browsed_type() {
+            return self.instance_pointers(&kind, instances, terms.ttl, saw);
+        }
         match self.kind() {
+            RecordType::TXT if matches!(self.target.meaning, Meaning::Instance { .. }) => {
+                let text = |instance: &Arc<Instance>| {
+                    saw(instance, InstanceFate::Offered(0));
+                    Offer::alone(Owner::Question, terms.ttl, browse::text(instance, self.config()))
+                };
+                Answer::positive(instances.take(1).map(text).collect())
+            }
             RecordType::SRV => self.locations(instances, terms.ttl, bytes_max, saw),
             // Types that the name does not hold are asked of what it is an alias of.
             _ => self.instance_addresses(instances, terms, bytes_max, saw),
@@ -171,7 +183,7 @@ impl Scene<'_> {
     }
 
     /// One SRV for each place (RFC 2782), with its addresses.
-    fn locations<'i>(
+    pub(super) fn locations<'i>(
         &self,
         mut instances: impl Iterator<Item = &'i Arc<Instance>>,
         ttl: Ttl,

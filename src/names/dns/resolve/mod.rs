@@ -3,30 +3,30 @@
 //!
 //! Outcomes borrow: nothing of the catalog or of a zone is copied.
 
+mod service;
+
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use hickory_proto::rr::{RData, RecordType};
 use ipnet::IpNet;
-use lictor_base::model::limits::NAME_BYTES_MAX;
 use lictor_base::model::name::{NameFault, NodeName, ServiceName};
 use lictor_base::model::node::Node;
 use lictor_base::model::service::CONSUL_SERVICE;
 use lictor_state::acl::Authorizer;
-use lictor_state::catalog::Instance;
 use lictor_state::catalog::state::ServiceEntry;
 
+use self::service::{is_told, resolve_instance, resolve_service};
 use crate::dns::Known;
 use crate::dns::addresses::Addresses;
-use crate::dns::held;
 use crate::dns::outside::{Ask, Fetched, Lack};
 use crate::dns::prepared::{Executed, resolve_query};
 use crate::dns::qname::QName;
 use crate::dns::question::{Asked, Question};
-use crate::dns::reason::{Reason, Unhealthy, Why};
+use crate::dns::reason::{Reason, Why};
 use crate::dns::target::{self, Meaning, Target, Zone};
-use crate::dns::verdict::{Verdict, judge};
 use crate::dns::wire::WireName;
+use crate::dns::{browse, held};
 use crate::zone::{End, StaticZone, ZoneAnswer};
 
 /// What is known about a name.
@@ -57,6 +57,8 @@ pub(super) enum Outcome<'k> {
     NodeAt(&'k Arc<Node>),
     /// The service that has the address.
     ServiceAt(&'k ServiceName),
+    /// The names that DNS-SD lists there.
+    Listed(Vec<WireName>),
     /// What a zone says.
     InZone(&'k StaticZone, ZoneAnswer<'k>),
     /// What somebody else says.
@@ -109,6 +111,7 @@ impl Outcome<'_> {
             | Self::Prepared(_)
             | Self::Node(_)
             | Self::NodeAt(_)
+            | Self::Listed(_)
             | Self::ServiceAt(_) => true,
             Self::NotReady(_)
             | Self::Refused(_)
@@ -247,6 +250,9 @@ fn resolve_meaning<'k>(
         Meaning::Network(_) | Meaning::Supernet => Outcome::Network,
         Meaning::Empty | Meaning::Resolver => Outcome::NoData,
         Meaning::Service { name, tag } => resolve_service(known, name, tag.as_deref()),
+        Meaning::Instance { service, label } => resolve_instance(known, service, label),
+        Meaning::ServiceTypes => Outcome::Listed(browse::service_types(&asked.name, known)),
+        Meaning::BrowseDomain => Outcome::Listed(browse::domain(&asked.name).into_iter().collect()),
         Meaning::Node { name } => {
             match view.node(name).filter(|entry| acl.node_read(&entry.node.name)) {
                 Some(entry) => Outcome::Node(&entry.node),
@@ -289,53 +295,6 @@ pub(super) fn resolve_outside<'k>(
     }
 }
 
-fn resolve_service<'k>(known: &Known<'k>, name: &str, tag: Option<&str>) -> Outcome<'k> {
-    let Known { view, config, acl, .. } = known;
-    let Some(service) = view.service(name).filter(|service| acl.service_read(&service.name)) else {
-        // `_tcp.service.consul` has `_web._tcp.service.consul` below it (RFC 4592 §2.2.2).
-        return if tag.is_none() && name.starts_with('_') {
-            Outcome::NoData
-        } else if is_hidden(acl, || ServiceName::new(name), Authorizer::service_read) {
-            Outcome::NoName(Reason::Hidden)
-        } else {
-            Outcome::NoName(Reason::UnknownService)
-        };
-    };
-    let mut hidden = 0;
-    let mut critical = 0;
-    let mut warning = 0;
-    for instance in service.instances.values() {
-        match judge(instance, tag, config, acl) {
-            // The others are judged as far as the answer has room for them.
-            Verdict::Kept => return Outcome::Instances(service),
-            Verdict::Hidden => hidden += 1,
-            Verdict::OtherTag => {}
-            Verdict::Critical => critical += 1,
-            Verdict::Warning => warning += 1,
-        }
-    }
-    if let Some(tag) = tag
-        && service
-            .instances
-            .values()
-            .any(|instance| is_told(instance, known) && has_tag_below(instance, tag))
-    {
-        return Outcome::NoData;
-    }
-    let seen = service.instances.len() - hidden;
-    if seen == 0 {
-        return Outcome::NoName(Reason::Hidden);
-    }
-    if critical + warning == 0 {
-        return Outcome::NoName(Reason::UnknownTag { instances: seen });
-    }
-    Outcome::NoName(Reason::Unhealthy(Unhealthy { instances: critical + warning, warning }))
-}
-
-fn is_told(instance: &Instance, known: &Known<'_>) -> bool {
-    judge(instance, None, known.config, known.acl) == Verdict::Kept
-}
-
 /// Whether a name may not be seen, be it there or not: who asks must not find out which.
 pub(super) fn is_hidden<N>(
     acl: &Authorizer,
@@ -343,17 +302,6 @@ pub(super) fn is_hidden<N>(
     may_see: impl Fn(&Authorizer, &N) -> bool,
 ) -> bool {
     !acl.allows_all() && name().is_ok_and(|name| !may_see(acl, &name))
-}
-
-/// Whether an instance has a tag such as `a.b`, whose name stands below that of the tag `b`. One that is too long
-/// for DNS has no name.
-fn has_tag_below(instance: &Instance, folded_tag: &str) -> bool {
-    instance
-        .service
-        .tags
-        .iter()
-        .filter(|tag| tag.folded().len() <= NAME_BYTES_MAX)
-        .any(|tag| tag.folded().strip_suffix(folded_tag).is_some_and(|rest| rest.ends_with('.')))
 }
 
 /// The machine wins over services; of several, the first by name, so that the answer stays the same.

@@ -4,6 +4,7 @@
 //! [TAG.]SERVICE.service[.DC]      _SERVICE._TAG[.service][.DC]      NODE.node[.DC]      HEX[-HEX].addr[.DC]
 //! NAME.query[.DC]                 _NAME._tcp.query[.DC]
 //! DC is `dc1` or `dc1.dc`         4.3.2.1.in-addr.arpa              32 nibbles.ip6.arpa
+//! _TAG._sub._SERVICE._tcp[.service][.DC]    ID@NODE._SERVICE._tcp[.service][.DC]    WORD._dns-sd._udp[.service][.DC]
 //! ```
 //! Labels are read from the right, and the first keyword decides; what stands left of a service is one
 //! tag, dots included; what stands left of `query` is a prepared query's name, dots included too.
@@ -53,6 +54,15 @@ pub(super) enum Meaning<'a> {
         /// The tag that they must carry.
         tag: Option<Cow<'a, str>>,
     },
+    /// One instance of a service, by its label in DNS-SD.
+    Instance {
+        service: Cow<'a, str>,
+        label: Cow<'a, str>,
+    },
+    /// All services, as DNS-SD lists them.
+    ServiceTypes,
+    /// The domain that DNS-SD is to browse.
+    BrowseDomain,
     Node {
         name: Cow<'a, str>,
     },
@@ -153,7 +163,7 @@ fn meaning_in_domain<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> Meaning
         Suffix::Unreadable => return Meaning::Absent(Absence::Form),
     }
     match keyword {
-        Keyword::Service => meaning_of_service(before),
+        Keyword::Service => meaning_of_service(before, config),
         Keyword::Node if before.is_empty() => Meaning::Empty,
         Keyword::Node => Meaning::Node { name: join(before) },
         Keyword::Addr => meaning_of_addr(before),
@@ -221,7 +231,7 @@ fn meaning_without_keyword<'a>(words: &[Cow<'a, str>], config: &DnsConfig) -> Me
     if let Some(at) = words.iter().rposition(|word| word.starts_with('_')) {
         let (before, after) = words.split_at(at + 1);
         return match read_datacenter(after, config) {
-            Suffix::None | Suffix::Here => meaning_of_service(before),
+            Suffix::None | Suffix::Here => meaning_of_service(before, config),
             Suffix::Elsewhere(name) => {
                 Meaning::InDatacenter { name, otherwise: Absence::Datacenter }
             }
@@ -235,7 +245,12 @@ fn meaning_without_keyword<'a>(words: &[Cow<'a, str>], config: &DnsConfig) -> Me
     }
 }
 
-fn meaning_of_service<'a>(labels: &[Cow<'a, str>]) -> Meaning<'a> {
+fn meaning_of_service<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> Meaning<'a> {
+    if config.settings.enable_browsing
+        && let Some(meaning) = meaning_in_browsing(labels)
+    {
+        return meaning;
+    }
     let Some((last, before)) = labels.split_last() else { return Meaning::Empty };
     if let ([first], Some(tag)) = (before, without_underscore(last))
         && let Some(name) = without_underscore(first)
@@ -245,6 +260,24 @@ fn meaning_of_service<'a>(labels: &[Cow<'a, str>]) -> Meaning<'a> {
     }
     let tag = (!before.is_empty()).then(|| join(before));
     Meaning::Service { name: last.clone(), tag }
+}
+
+/// The names that DNS-SD has beside those of RFC 2782 (RFC 6763 §4.1, §7.1, §9, §11).
+fn meaning_in_browsing<'a>(labels: &[Cow<'a, str>]) -> Option<Meaning<'a>> {
+    let [before @ .., kind, transport] = labels else { return None };
+    let name = without_underscore(kind).filter(|_| transport == "_tcp" || transport == "_udp")?;
+    let is_meta = name == "dns-sd" && transport == "_udp";
+    Some(match before {
+        [] if is_meta => Meaning::Empty,
+        [word] if is_meta && word == "_services" => Meaning::ServiceTypes,
+        [word] if is_meta && matches!(&**word, "b" | "db" | "lb") => Meaning::BrowseDomain,
+        [word] if word == "_sub" => Meaning::Empty,
+        [tag, word] if word == "_sub" => {
+            Meaning::Service { name, tag: without_underscore(tag).or_else(|| Some(tag.clone())) }
+        }
+        [label] if label.contains('@') => Meaning::Instance { service: name, label: label.clone() },
+        _ => return None,
+    })
 }
 
 /// A name, or one with its transport in the form of RFC 2782, which says nothing.
