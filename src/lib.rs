@@ -26,6 +26,8 @@
 //! |---|---|
 //! | the program starts and stops | `server/start.rs`, `server/running` |
 //! | a DNS question finds instances in the catalog | `names/dns/resolve` looks the name up, `names/dns/instances` picks the instances that the answer names, by the rule of `names/dns/verdict.rs` |
+//! | a zone is transferred, or changed by an update | `names/dns/primary` checks and writes messages, `server/dns/primary.rs` waits and bounds, `state/catalog/apply/zones.rs` judges updates, `server/dns/secondaries.rs` sends NOTIFY |
+//! | DNS travels over TLS, HTTPS or QUIC | `server/dns/stream`, `server/http/secure.rs` |
 //! | a key is written | `control/api/endpoint/kv.rs` takes the request, `state/catalog/apply/kv.rs` changes the catalog |
 //! | a blocking query waits for a change | `control/api/read/blocking.rs`, `state/publish/wait` |
 //! | a health check runs | `control/agent/schedule`, `control/agent/probe` |
@@ -94,7 +96,7 @@
 //! | `Principal` | who asks: a client by its token, or this agent | `Authorizer`: what a principal may do · `Identity`: name, id and address of this machine |
 //! | `Cluster` | the servers, their leader, and how far the log is | `LeaderContact`: when this machine last heard the leader · `ServerHealth`: which servers work |
 //! | `PreparedQuery` | a stored search for instances of a service, run by its name | `Question`: what a DNS client asks |
-//! | `StaticZone` | the records of a zone file | `Domain`: the suffix that the catalog answers for (`consul.`) |
+//! | `StaticZone` | the records of a zone, ready for lookups | `DynamicZone`: a zone that takes updates, as the catalog has it · `Domain`: the suffix that the catalog answers for (`consul.`) |
 //! | `Relay` | has a server answer the HTTP requests of an agent that is none | `forward`: DNS queries for recursors |
 //! | `Recursor` | a DNS server that answers for all other names | a server of the cluster |
 //! | `UserEvent` | an event that `consul event` fires for all agents | an event of `tracing`, which is a line of the log |

@@ -1,5 +1,6 @@
 //! The programs of `tests/cluster`, which torment clusters of real servers.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use crate::program::require;
@@ -12,7 +13,12 @@ fn the_checker_finds_what_is_wrong_with_small_histories() {
 
 /// Runs Python in a folder of the repository, which has to succeed.
 pub(crate) fn run_python(folder: &str, words: &[&str]) {
-    let mut command = Command::new(require("python3", "python3"));
+    run_python_at(require("python3", "python3"), folder, words);
+}
+
+/// The same with another Python than that of the PATH.
+pub(crate) fn run_python_at(python: PathBuf, folder: &str, words: &[&str]) {
+    let mut command = Command::new(python);
     command.current_dir(repository().join(folder)).env("LICTOR", env!("CARGO_BIN_EXE_lictor"));
     let output = command.args(words).output().unwrap();
     let said = [output.stdout, output.stderr].concat();

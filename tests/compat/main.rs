@@ -21,6 +21,8 @@
 //!
 //! `resolver` has `lictor resolver` set up, check and mend the resolvers of a machine.
 //!
+//! `names` has secondaries, clients of dynamic updates and of encrypted DNS follow the manual.
+//!
 //! `cluster` runs the programs of `tests/cluster`, `page` has a browser use the web page, and
 //! `prometheus` has the alerts of the manual fire.
 //!
@@ -55,6 +57,8 @@ mod quotes;
 mod cluster;
 
 mod moving;
+
+mod names;
 
 mod operating;
 

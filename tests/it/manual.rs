@@ -1,8 +1,9 @@
 //! README.md and the pages of the manual: what they show is what happens.
 
 use std::collections::BTreeSet;
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io::Read as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -50,6 +51,8 @@ fn configurations_on_the_pages_are_valid() {
             let (config, _) = block.split_once("```").expect("a fence ends");
             let file = folder.path().join(format!("{count}.hcl"));
             fs::write(&file, config.replace("/etc/lictor/", &certificates)).unwrap();
+            // Some have secrets.
+            fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
             let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
             let said = command.arg("validate").arg(file).output().unwrap();
             let text = String::from_utf8_lossy(&[said.stdout, said.stderr].concat()).into_owned();

@@ -20,12 +20,13 @@ ACL = f"""primary_datacenter = "dc1"
 acl {{ enabled = true default_policy = "deny" tokens {{ master = "{MASTER}" agent = "{MASTER}" }} }}"""
 SERVER = "server = true bootstrap_expect = {} performance {{ raft_multiplier = 1 }}"
 # No test depends on it but a hanging one.
-PATIENCE = 120
+PATIENCE = int(os.environ.get("PATIENCE", 120))
+# Each process has a network of its own.
+NETWORK = f"127.{1 + os.getpid() // 256 % 250}.{os.getpid() % 256}"
 
 
 def address(number):
-    """Each process has a network of its own."""
-    return f"127.{1 + os.getpid() // 256 % 250}.{os.getpid() % 256}.{number}"
+    return f"{NETWORK}.{number}"
 
 
 def until(is_true, what):

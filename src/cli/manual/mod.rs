@@ -20,6 +20,8 @@ const PAGES: &[(&str, &str)] = &[
     ("watches", include_str!("watches.md")),
     ("dns-names", include_str!("dns-names.md")),
     ("resolvers", include_str!("resolvers.md")),
+    ("encrypted-dns", include_str!("encrypted-dns.md")),
+    ("zones", include_str!("zones.md")),
     ("http-api", include_str!("http-api.md")),
     ("clients", include_str!("clients.md")),
     ("log", include_str!("log.md")),

@@ -1,4 +1,4 @@
-//! Limits of zone files.
+//! Limits of zone files, transfers and updates.
 
 use std::time::Duration;
 

@@ -43,6 +43,7 @@ fn limits() -> Vec<(&'static str, String)> {
         dns(),
         recursors(),
         zones(),
+        primary(),
         http(),
         open_files(),
         agent(),
@@ -130,6 +131,8 @@ fn dns() -> Vec<(&'static str, String)> {
             "idle TCP connection while three quarters of the places are taken",
             time(max::DNS_TCP_IDLE_TIMEOUT_CROWDED),
         ),
+        ("time for a TLS handshake", time(max::TLS_HANDSHAKE_TIMEOUT)),
+        ("headers of a query over HTTP/2", bytes(wide(max::DNS_HTTP2_HEAD_BYTES_MAX.into()))),
         ("time for a TCP message to arrive", time(max::DNS_TCP_MESSAGE_TIMEOUT)),
         ("time for a client to read TCP replies", time(max::DNS_TCP_WRITE_TIMEOUT)),
         ("answers in progress on a TCP connection", number(max::DNS_TCP_ANSWERS_UNDER_WAY_MAX)),
@@ -165,6 +168,22 @@ fn zones() -> Vec<(&'static str, String)> {
         ("files that include each other", number(max::ZONE_INCLUDE_DEPTH_MAX)),
         ("steps of a `$GENERATE`", number(wide(max::GENERATE_STEPS_MAX.into()))),
         ("iterations of NSEC3", number(max::NSEC3_ITERATIONS_MAX.into())),
+    ]
+}
+
+fn primary() -> Vec<(&'static str, String)> {
+    let fudge = Duration::from_secs(max::TSIG_FUDGE_SECONDS.into());
+    vec![
+        ("records of a zone that takes updates", number(max::DYNAMIC_ZONE_RECORDS_MAX)),
+        ("data of those records", bytes(max::DYNAMIC_ZONE_BYTES_MAX)),
+        ("records of one name there, and so of one set", number(max::DYNAMIC_NAME_RECORDS_MAX)),
+        ("data of one name", bytes(max::DYNAMIC_NAME_BYTES_MAX)),
+        ("prerequisites and changes of one update", number(max::UPDATE_RECORDS_MAX)),
+        ("updates of one key in a second", number(wide(max::UPDATES_PER_SECOND_MAX.into()))),
+        ("signed messages and transfers in progress", number(max::PRIMARY_REQUESTS_MAX)),
+        ("transfers in progress", number(max::TRANSFERS_MAX)),
+        ("time for a secondary to read a zone", time(max::TRANSFER_TIMEOUT)),
+        ("difference between the clocks of a signer and a server", time(fudge)),
     ]
 }
 

@@ -1,0 +1,149 @@
+"""RFC 2136 and RFC 8945, as nsupdate and dnspython speak them."""
+
+import concurrent.futures
+import socket
+import struct
+import time
+import unittest.mock
+
+import dns.message
+import dns.query
+import dns.tsig
+
+from network import (FIRST, LICTOR, PATIENCE, Place, key_of, leader_of, main, manual, meanwhile, send, serial, short,
+                     transfer, until, update)
+
+CERTBOT = manual("zones", 'dns_keys "certbot"')
+ALL = 'dns_keys "all" { secret = "a2tra2tra2tra2tra2tr" transfer = ["acme.test"] update "acme.test" {} }\n'
+KEY, ZONE = key_of(ALL), "acme.test"
+
+
+def exchange(wire, ip=FIRST):
+    with socket.socket(type=socket.SOCK_DGRAM) as client:
+        client.settimeout(PATIENCE)
+        client.sendto(wire, (ip, 8600))
+        return client.recv(65535)
+
+
+def claim(name, address):
+    return update(ZONE, KEY, ("absent", name), ("add", name, 60, "A", address))
+
+
+class Updates(Place):
+    def test_prerequisites_changes_and_rights(self):
+        server = self.server(LICTOR, 1, CERTBOT + ALL)
+        self.sh(server, manual("zones", "nsupdate"))
+        self.assertEqual(short(server.dns, "_acme-challenge.www.acme.test", "TXT"), ['"hello"'])
+        certbot, add = key_of(CERTBOT), ("add", "new", 60, "A", "192.0.2.9")
+        self.assertEqual(send(update(ZONE, KEY, *(("add", "a", 60, "A", f"192.0.2.{it}") for it in (1, 2)))), "NOERROR")
+        before = serial(ZONE)
+        for code, zone, key, *steps in [
+            ("NXDOMAIN", ZONE, KEY, ("present", "www"), add),
+            ("YXDOMAIN", ZONE, KEY, ("absent", "A"), add),
+            ("NXRRSET", ZONE, KEY, ("present", "a", "TXT"), add),
+            ("NXRRSET", ZONE, KEY, ("present", "a", "A", "192.0.2.1"), add),
+            ("YXRRSET", ZONE, KEY, ("absent", "a", "A"), add),
+            ("NOERROR", ZONE, KEY, ("present", "a", "A", "192.0.2.2", "192.0.2.1")),
+            ("NOERROR", ZONE, KEY, ("add", "a", 60, "CNAME", "b")),
+            ("NOERROR", ZONE, KEY, ("delete", "@"), ("delete", "@", "NS", "ns.consul.")),
+            ("NOTZONE", ZONE, KEY, add, ("add", "a.other.test.", 60, "A", "192.0.2.1")),
+            ("NOTAUTH", "other.test", KEY, add),
+            ("REFUSED", "consul", KEY, add),
+            ("REFUSED", ZONE, None, add),
+            ("REFUSED", ZONE, certbot, ("add", "www", 60, "TXT", "x")),
+            ("REFUSED", ZONE, certbot, ("add", "_acme-challenge", 60, "A", "192.0.2.1")),
+            ("REFUSED", ZONE, KEY, *[("delete", "new")] * 1001),
+        ]:
+            self.assertEqual(send(update(zone, key, *steps), over=dns.query.tcp), code, steps[:2])
+            self.assertEqual(serial(ZONE), before, steps[:2])
+        for cause in ["CNAME cannot stand beside", "`other.test.` is no zone", "`consul.` takes no updates",
+                      "needs a key", "may not change TXT of `www.acme.test.`", "at most 1000 records"]:
+            until(lambda: cause in server.log(), cause)
+        self.assertEqual(send(update(ZONE, KEY, ("delete", "a", "A", "192.0.2.1"))), "NOERROR")
+        self.assertEqual(short(server.dns, "a.acme.test"), ["192.0.2.2"])
+        self.assertLess(before, serial(ZONE))
+
+    def test_signatures_of_each_algorithm_and_their_faults(self):
+        names = ["hmac-sha1", "hmac-sha256", "hmac-sha384", "hmac-sha512"]
+        blocks = [f'dns_keys "{name}" {{ algorithm = "{name}" secret = "a2tr" }}\n' for name in names]
+        server = self.server(LICTOR, 1, "".join(blocks))
+
+        def query(key):
+            message = dns.message.make_query("consul.service.consul", "A", use_edns=0)
+            message.use_tsig(key, algorithm=key.algorithm)
+            return message
+
+        for block in blocks:
+            self.assertEqual(send(query(key_of(block))), "NOERROR")
+        key, sign = key_of(blocks[1]), dns.tsig.HMACTSig.sign
+        def cut(length):
+            return unittest.mock.patch.object(dns.tsig.HMACTSig, "sign", lambda self: sign(self)[:length])
+        for used, patch, codes, cause in [
+            (dns.tsig.Key("other", b"kkk"), cut(32), (9, 17), "has no such key"),
+            (dns.tsig.Key(key.name, b"kkk", "hmac-md5.sig-alg.reg.int"), cut(32), (9, 17), "the client uses hmac-md5"),
+            (dns.tsig.Key(key.name, b"other"), cut(32), (9, 16), "the secrets may differ"),
+            (key, unittest.mock.patch("time.time", return_value=time.time() - 4_000), (9, 18), " s behind"),
+            (key, cut(16), (9, 22), "the MAC has 16 bytes instead of 32"),
+            (key, cut(8), (1, 0), ""),
+        ]:
+            with patch:
+                wire = query(used).to_wire()
+            reply = exchange(wire)
+            # The server's time follows BADTIME.
+            error = struct.unpack("!H", reply[-10:-8] if codes[1] == 18 else reply[-4:-2])[0]
+            self.assertEqual((reply[3] & 15, error), codes, cause)
+            until(lambda: cause in server.log(), cause)
+
+    def test_one_of_two_wins_and_a_repetition_changes_nothing(self):
+        *servers, client = self.cluster(3, of_servers=CERTBOT + ALL)
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            for number in range(20):
+                codes = pool.map(lambda agent: send(claim(f"n{number}", agent.ip), agent.ip), [*servers, client])
+                self.assertEqual(sorted(codes), ["NOERROR"] + ["YXDOMAIN"] * 3)
+        wire = claim("once", "192.0.2.1").to_wire()
+        self.assertEqual([exchange(wire, agent.ip)[3] for agent in (*servers, client)], [0] * 4)
+        self.assertEqual(send(update(ZONE, KEY, ("delete", "once"))), "NOERROR")
+        self.assertEqual((exchange(wire)[3], short(servers[0].dns, "once.acme.test")), (0, []))
+
+        # The leader is lost amid updates, and returns.
+        leader = leader_of(servers)
+        other, numbers = next(it for it in servers if it is not leader), iter(range(10**6))
+        def write():
+            name = f"w{next(numbers)}"
+            return name, send(claim(name, "192.0.2.1"), other.ip)
+        with meanwhile(write) as results:
+            until(lambda: len(results) > 3, "updates")
+            leader.kill()
+            seen = len(results)
+            until(lambda: [code for _, code in results[seen + 1:]].count("NOERROR") > 3, "updates without it")
+        self.assertLessEqual({code for _, code in results}, {"NOERROR", "SERVFAIL"})
+        leader.start().ready()
+        until(lambda: all(transfer(ZONE, KEY, it.ip) == transfer(ZONE, KEY) for it in servers), "equal zones")
+        zone = transfer(ZONE, KEY, leader.ip)
+        self.assertEqual([name for name, code in results if code == "NOERROR" and not zone.get_node(name)], [])
+
+    def test_zones_outlive_a_restart_and_are_part_of_snapshots(self):
+        server = self.server(LICTOR, 1, CERTBOT + ALL)
+        self.assertEqual(send(claim("saved", "192.0.2.1")), "NOERROR")
+        self.sh(server, "lictor snapshot save a.snap")
+        self.assertEqual(send(claim("later", "192.0.2.2")), "NOERROR")
+        before = transfer(ZONE, KEY), serial(ZONE), serial("consul")
+        server.kill()
+        server.start().ready()
+        until(lambda: short(server.dns, "later.acme.test"), "the zone")
+        self.assertEqual(transfer(ZONE, KEY), before[0])
+        self.sh(server, "lictor snapshot restore a.snap")
+        until(lambda: not short(server.dns, "later.acme.test"), "the restored zone")
+        self.assertEqual(short(server.dns, "saved.acme.test"), ["192.0.2.1"])
+        self.assertTrue(before[1] < serial(ZONE) and before[2] < serial("consul"))
+
+    def test_the_messages_of_external_dns(self):
+        """It reads the zone, and changes 50 records a message, each with a TXT record that names its owner."""
+        self.server(LICTOR, 1, CERTBOT + ALL)
+        records = [(f"s{it}", *data) for it in range(25) for data in (("A", "192.0.2.1"), ("TXT", "heritage=external-dns"))]
+        for steps, names in ([("add", name, 0, *data) for name, *data in records], 26), ([("delete", *it) for it in records], 1):
+            self.assertEqual(send(update(ZONE, KEY, *steps), over=dns.query.tcp), "NOERROR")
+            self.assertEqual(len(transfer(ZONE, KEY).nodes), names)
+
+
+main()
