@@ -30,6 +30,23 @@ pub(crate) fn settings(notes: &mut Notes, root: &Value, config: &Config) -> Prim
             address(key, place).and_then(|address| Ok((address, each(value, "transfer", name)?)));
         note(secondary.map(|secondary| primary.secondaries.extend([secondary])));
     }
+    for Field { key, place, .. } in blocks(root, "dns_keys") {
+        let Some(read) = name(key, place).ok().and_then(|key| primary.keys.get(&key)) else {
+            continue;
+        };
+        if read.secret.0.len() < SECRET_BYTES_MIN {
+            notes.warn(place, format!("the secret of `{key}` is short enough to be guessed: `lictor keygen` prints one"));
+        }
+        // Only the files of `zones_dir` know which zones they have.
+        let is_served = |zone: &String| {
+            config.settings.zones_dir.is_some()
+                || is_domain(zone, config)
+                || primary.zones.contains(zone)
+        };
+        for zone in read.transfer.iter().filter(|zone| !is_served(zone)) {
+            notes.warn(place, format!("`{key}` may transfer `{zone}`, and there is no such zone"));
+        }
+    }
     for right in blocks(root, "dns_keys").iter().flat_map(|key| blocks(&key.value, "update")) {
         if name(&right.key, &right.place).is_ok_and(|zone| !primary.zones.contains(&zone)) {
             notes.warn(
@@ -43,7 +60,7 @@ pub(crate) fn settings(notes: &mut Notes, root: &Value, config: &Config) -> Prim
 
 fn zone(block: &Field, config: &Config) -> Result<String, Fault> {
     let apex = name(&block.key, &block.place)?;
-    if config.alt_domain.iter().chain([&config.domain]).any(|domain| apex == format!("{domain}.")) {
+    if is_domain(&apex, config) {
         let fault = Fault::at(
             &block.place,
             format!("`{apex}` is the catalog's domain, and takes no updates"),
@@ -51,6 +68,10 @@ fn zone(block: &Field, config: &Config) -> Result<String, Fault> {
         return Err(fault.hint("name a zone below it, or beside it"));
     }
     Ok(apex)
+}
+
+fn is_domain(apex: &str, config: &Config) -> bool {
+    config.alt_domain.iter().chain([&config.domain]).any(|domain| apex == format!("{domain}."))
 }
 
 fn key(Field { key, place, value }: &Field) -> Result<(String, DnsKey), Fault> {
@@ -118,6 +139,8 @@ fn address(text: &str, place: &Place) -> Result<SocketAddr, Fault> {
             .hint("write `10.0.0.53`, `10.0.0.53:5353` or `[2001:db8::1]:53`")
     })
 }
+
+const SECRET_BYTES_MIN: usize = 12;
 
 pub(crate) static KEY: Table = Table {
     naming: Naming::AnyCase,

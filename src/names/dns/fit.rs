@@ -166,7 +166,10 @@ impl Budget {
         let is_list = envelope.asked.is_some_and(|asked| asked.kind == RecordType::PTR);
         match envelope.incoming.transport {
             Transport::Tcp | Transport::Tls | Transport::Https | Transport::Quic => {
-                Self { bytes: usize::from(u16::MAX), records: TCP_ANSWER_RECORDS_MAX }
+                // The query may have been signed, and its client cannot ask again for more room.
+                let may_sign = !envelope.known.config.primary.keys.is_empty();
+                let bytes = usize::from(u16::MAX) - if may_sign { SIGNATURE_BYTES_MAX } else { 0 };
+                Self { bytes, records: TCP_ANSWER_RECORDS_MAX }
             }
             // RFC 6891 §6.2.3: less than 512 is taken for 512.
             Transport::Udp => match envelope.edns.map_or(plain, |edns| edns.udp_size.max(plain)) {
@@ -345,6 +348,9 @@ pub(super) fn header_only(head: AnswerHead, out: &mut Vec<u8>) {
     out.clear();
     out.extend(head.id.to_be_bytes().into_iter().chain(flags).chain([0; 8]));
 }
+
+/// A TSIG record with the longest name and MAC.
+const SIGNATURE_BYTES_MAX: usize = 360;
 
 /// This is an answer.
 pub(super) const FLAG_QR: u16 = 0x8000;

@@ -24,6 +24,8 @@ mod all_zones;
 
 mod primary;
 
+mod transfer_places;
+
 mod secondaries;
 
 use std::net::SocketAddr;

@@ -6,9 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
 use hickory_proto::op::ResponseCode;
-use lictor_base::model::limits::{
-    DNS_TCP_WRITE_TIMEOUT, PRIMARY_REQUESTS_MAX, TRANSFERS_MAX, UPDATES_PER_SECOND_MAX,
-};
+use lictor_base::model::limits::{PRIMARY_REQUESTS_MAX, UPDATES_PER_SECOND_MAX};
 use lictor_base::model::lock::lock;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::repeats::Repeats;
@@ -20,11 +18,11 @@ use lictor_names::dns::{Incoming, Transport};
 use lictor_state::catalog::Command;
 use lictor_state::catalog::reply::Reply;
 use lictor_state::cluster::{Propose, ProposeFault};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::sync::{Notify, Semaphore};
 
 use crate::server::clock;
 use crate::server::dns::front::{Front, servfail};
+use crate::server::dns::transfer_places::{TransferPlace, TransferPlaces};
 
 pub(super) struct Primary {
     /// Nothing at an agent that is no server.
@@ -32,7 +30,7 @@ pub(super) struct Primary {
     /// Wakes the task for secondaries, which sleeps while there are none.
     pub(super) reconfigured: Notify,
     requests: Arc<Semaphore>,
-    transfers: Arc<Semaphore>,
+    transfers: TransferPlaces,
     /// The present second, and the updates of each key in it.
     rates: Mutex<(u64, HashMap<String, u32>)>,
     /// Anybody can send what is refused, so the log says it only a few times.
@@ -44,7 +42,7 @@ pub(super) struct Primary {
 pub(super) struct Replies {
     first: Option<Vec<u8>>,
     /// With their place among the transfers that are held.
-    rest: Option<(std::vec::IntoIter<Vec<u8>>, OwnedSemaphorePermit)>,
+    rest: Option<(std::vec::IntoIter<Vec<u8>>, TransferPlace)>,
 }
 
 impl Replies {
@@ -76,7 +74,7 @@ impl Primary {
             propose,
             reconfigured: Notify::new(),
             requests: Arc::new(Semaphore::new(PRIMARY_REQUESTS_MAX)),
-            transfers: Arc::new(Semaphore::new(TRANSFERS_MAX)),
+            transfers: TransferPlaces::new(),
             rates: Mutex::default(),
             logged: Mutex::default(),
         }
@@ -163,24 +161,16 @@ impl Front {
                     self.complete(Vec::new(), query, message.transport, message.source).await;
                 return Some(answer.map(|answer| replier.answer(answer, clock::now())).into());
             }
-            Ok(PrimaryTask::Transfer) => {
-                match timeout(
-                    DNS_TCP_WRITE_TIMEOUT,
-                    Arc::clone(&self.primary.transfers).acquire_owned(),
-                )
-                .await
-                {
-                    Ok(Ok(place)) => {
-                        return spawn_blocking(move || self.transfer(&message, replier, place))
-                            .await
-                            .ok();
-                    }
-                    _ => Err(Refusal::new(
-                        ResponseCode::ServFail,
-                        format!("{TRANSFERS_MAX} other transfers are under way"),
-                    )),
+            Ok(PrimaryTask::Transfer) => match self.primary.transfers.take(client).await {
+                Some(place) => {
+                    return spawn_blocking(move || self.transfer(&message, replier, place))
+                        .await
+                        .ok();
                 }
-            }
+                None => {
+                    Err(Refusal::new(ResponseCode::ServFail, "too many transfers are under way"))
+                }
+            },
             Ok(PrimaryTask::Update(key, update)) => self.update(&key, &update, client).await,
             Err(refusal) => Err(refusal),
         };
@@ -191,7 +181,7 @@ impl Front {
         &self,
         message: &HeldMessage,
         mut replier: Replier,
-        place: OwnedSemaphorePermit,
+        place: TransferPlace,
     ) -> Replies {
         let client = message.source.ip();
         match primary::transfer(

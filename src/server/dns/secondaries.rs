@@ -1,7 +1,7 @@
 //! Keeps secondaries current: the leader sends NOTIFY for each new serial (RFC 1996), and each server asks for a new serial
 //! when it answers by other settings or rights.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -70,11 +70,11 @@ impl Front {
     async fn note_settings(&self, propose: &dyn Propose, before: &mut Option<(u64, Authorizer)>) {
         let (config, (acl, _)) = (self.config.load_full(), self.token.judge(clock::now()));
         let DnsSettings { node_ttl, service_ttl, only_passing, soa, .. } = &config.settings;
-        let digest = crc32fast::hash(
-            format!("{:?}", (node_ttl, service_ttl, only_passing, soa, acl.allows_all()))
-                .as_bytes(),
-        )
-        .into();
+        // A zone below the domain takes names from it.
+        let zones: BTreeSet<_> =
+            self.zones.shown.load().iter().map(|it| it.apex().clone()).collect();
+        let stated = (node_ttl, service_ttl, only_passing, soa, zones, acl.allows_all());
+        let digest = crc32fast::hash(format!("{stated:?}").as_bytes()).into();
         let is_same = match before {
             Some((old, rights)) => *old == digest && rights.is_same(&acl),
             // Rights come from files and tokens, and have no digest.

@@ -8,7 +8,8 @@ import time
 import dns.message
 import dns.query
 
-from network import FIRST, LICTOR, Place, isolation, key_of, leader_of, main, manual, register, send, serial, short, transfer, until
+from network import (FIRST, LICTOR, Place, isolation, key_of, leader_of, machines, main, manual, register, send, serial,
+                     short, transfer, until)
 
 PRIMARY = manual("zones", 'dns_keys "secondary"')
 KEY = key_of(PRIMARY)
@@ -109,6 +110,26 @@ class Secondaries(Place):
         server.run("reload")
         until(lambda: serial("consul") > first, "a new serial")
         self.assertEqual(len(transfer("consul", KEY).find_rdataset("web.service", "A")), 1)
+        second = serial("consul")
+        self.write("conf/a.hcl", PRIMARY + 'dns_config { only_passing = true } dns_zones "web.service.consul" {}')
+        server.run("reload")
+        until(lambda: serial("consul") > second, "a serial without these names")
+
+    def test_no_zone_goes_out_empty_or_too_large_for_bind(self):
+        server = self.server(LICTOR, 1, PRIMARY, machines.ACL)
+        with self.assertRaisesRegex(Exception, "SERVFAIL"):
+            transfer("consul", KEY)
+        until(lambda: "sees no node" in server.log(), "the cause")
+        server.run("acl", "set-agent-token", "dns", machines.MASTER)
+        register(server, "a" * 60, "192.0.2.1")
+        for first in range(1, 1_000, 100):
+            services = [{"ID": str(port), "Service": "web", "Port": port} for port in range(first, first + 100)]
+            server.put("txn", [{"Service": {"Verb": "set", "Node": "a" * 60, "Service": it}} for it in services])
+        self.programs = self.start_secondaries(server)[:1]
+        until(lambda: short(SECONDARIES[0], "web.service.consul") == ["192.0.2.1"], "BIND")
+        self.assertIn("only a part of the instances of `web`", server.log())
+        signed = self.sh(server, manual("zones", "AXFR -y").replace("consul AXFR", "web.service.consul SRV +tcp"))
+        self.assertRegex(signed, r"ANSWER: 6\d\d,(?s:.*)TSIG.* NOERROR")
 
     def test_only_who_is_named_gets_a_zone(self):
         zone = "@ 60 SOA ns.example. h 1 60 60 60 60\n@ 60 NS ns.example.\n"
@@ -130,11 +151,12 @@ class Secondaries(Place):
         query = dns.message.make_query("large.test", "AXFR")
         query.use_tsig(KEY, algorithm=KEY.algorithm)
         query = query.to_wire()
-        for _ in range(4):
+        for address in "10.0.0.53", "10.0.0.54":
             reader = self.enterContext(socket.socket())
+            reader.bind((address, 0))
             reader.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1024)
             reader.connect((FIRST, 8600))
-            reader.send(struct.pack("!H", len(query)) + query)
+            reader.send((struct.pack("!H", len(query)) + query) * 16)
             self.assertTrue(reader.recv(1))
         self.assertEqual(server.dig("consul.service.consul"), [FIRST])
         self.assertEqual(len(transfer("large.test", KEY).nodes), 1 + count)

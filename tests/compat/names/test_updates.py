@@ -8,6 +8,7 @@ import unittest.mock
 
 import dns.message
 import dns.query
+import dns.rdata
 import dns.tsig
 
 from network import (FIRST, LICTOR, PATIENCE, Place, key_of, leader_of, main, manual, meanwhile, send, serial, short,
@@ -52,6 +53,9 @@ class Updates(Place):
             ("REFUSED", ZONE, None, add),
             ("REFUSED", ZONE, certbot, ("add", "www", 60, "TXT", "x")),
             ("REFUSED", ZONE, certbot, ("add", "_acme-challenge", 60, "A", "192.0.2.1")),
+            ("REFUSED", ZONE, KEY, ("add", "*", 60, "NS", "a.")),
+            ("REFUSED", ZONE, KEY, ("add", "x", 60, "SSHFP", "1 2 abcd")),
+            ("REFUSED", ZONE, KEY, ("add", "x", 60, dns.rdata.GenericRdata(1, 257, b"\0\3a-bv"))),
             ("REFUSED", ZONE, KEY, *[("delete", "new")] * 1001),
         ]:
             self.assertEqual(send(update(zone, key, *steps), over=dns.query.tcp), code, steps[:2])
@@ -59,6 +63,8 @@ class Updates(Place):
         for cause in ["CNAME cannot stand beside", "`other.test.` is no zone", "`consul.` takes no updates",
                       "needs a key", "may not change TXT of `www.acme.test.`", "at most 1000 records"]:
             until(lambda: cause in server.log(), cause)
+        sound = [("SSHFP", "1 2 " + "ab" * 32), ("CAA", '0 issue "a-b"'), ("MX", "1 a"), ("HTTPS", "1 . alpn=h2")]
+        self.assertEqual(send(update(ZONE, KEY, *(("add", "x", 60, *it) for it in sound))), "NOERROR")
         self.assertEqual(send(update(ZONE, KEY, ("delete", "a", "A", "192.0.2.1"))), "NOERROR")
         self.assertEqual(short(server.dns, "a.acme.test"), ["192.0.2.2"])
         self.assertLess(before, serial(ZONE))

@@ -62,6 +62,12 @@ pub const PRIMARY_REQUESTS_MAX: usize = 1_024;
 /// Transfers whose messages a server holds at a time.
 pub const TRANSFERS_MAX: usize = 8;
 
+/// Those of them that go to one address.
+pub const TRANSFERS_OF_CLIENT_MAX: usize = 2;
+
+/// A set of the catalog's zone in a transfer, in bytes: BIND refuses a whole zone for one set beyond 64 KiB.
+pub const TRANSFER_SET_BYTES_MAX: usize = 60 * 1024;
+
 /// Time in which a secondary has to read a whole zone.
 pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
 

@@ -182,6 +182,8 @@ fn primary() -> Vec<(&'static str, String)> {
         ("updates of one key in a second", number(wide(max::UPDATES_PER_SECOND_MAX.into()))),
         ("signed messages and transfers in progress", number(max::PRIMARY_REQUESTS_MAX)),
         ("transfers in progress", number(max::TRANSFERS_MAX)),
+        ("transfers in progress to one address", number(max::TRANSFERS_OF_CLIENT_MAX)),
+        ("set of a service in a transfer", bytes(max::TRANSFER_SET_BYTES_MAX)),
         ("time for a secondary to read a zone", time(max::TRANSFER_TIMEOUT)),
         ("difference between the clocks of a signer and a server", time(fudge)),
     ]

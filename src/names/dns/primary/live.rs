@@ -1,5 +1,5 @@
 //! The catalog → the records of its domain as a zone. They are made by the station that makes answers, but each set is
-//! whole: no limit applies, and nothing is drawn.
+//! whole, up to the size that BIND takes: no setting limits it, and nothing is drawn.
 //!
 //! Left out is what no zone can hold or list: prepared queries, other datacenters, and `addr` names that nobody points at.
 //! So are the names of DNS-SD, whose list of all services would have BIND refuse most zones.
@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use hickory_proto::rr::rdata::NS;
 use hickory_proto::rr::{RData, RecordType};
+use lictor_base::model::limits::TRANSFER_SET_BYTES_MAX;
+use lictor_base::model::name::ServiceName;
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Ttl;
 use lictor_state::catalog::Instance;
@@ -38,8 +40,8 @@ impl LiveZone<'_> {
             .unwrap_or_default()
     }
 
-    /// Shows every set but the SOA; some are empty.
-    pub(super) fn each_set(&self, see: &mut impl FnMut(Vec<Rr>)) {
+    /// Shows every set but the SOA; some are empty. Returns a service whose sets were cut, if there is one.
+    pub(super) fn each_set(&self, see: &mut impl FnMut(Vec<Rr>)) -> Option<&ServiceName> {
         let Known { view, acl, config, .. } = self.known;
         self.name_servers(see);
         // The other spellings of names would make the zone three times as large.
@@ -64,10 +66,13 @@ impl LiveZone<'_> {
         for entry in view.nodes().filter(|entry| acl.node_read(&entry.node.name)) {
             self.node(&entry.node, see);
         }
-        let mut spelled = HashSet::new();
+        let (mut spelled, mut cut) = (HashSet::new(), None);
         for service in view.services() {
-            self.service(service, &mut spelled, see);
+            if self.service(service, &mut spelled, see) {
+                cut = Some(&service.name);
+            }
         }
+        cut
     }
 
     fn name_servers(&self, see: &mut impl FnMut(Vec<Rr>)) {
@@ -100,21 +105,21 @@ impl LiveZone<'_> {
         }
     }
 
-    /// `spelled` has the `addr` names that were shown already.
+    /// `spelled` has the `addr` names that were shown already. Returns whether a set was cut.
     fn service(
         &self,
         service: &ServiceEntry,
         spelled: &mut HashSet<Vec<u8>>,
         see: &mut impl FnMut(Vec<Rr>),
-    ) {
-        let name = service.name.folded();
+    ) -> bool {
+        let (name, mut is_cut) = (service.name.folded(), false);
         for (tag, instances) in self.by_tag(service) {
             let meaning = Meaning::Service { name: name.into(), tag: tag.map(Into::into) };
             let whole = |scene: &Scene<'_>| {
                 scene.answer_seen(
                     instances.iter().copied(),
                     scene.terms(service),
-                    usize::MAX,
+                    TRANSFER_SET_BYTES_MAX,
                     &mut |_, _| {},
                 )
             };
@@ -131,6 +136,7 @@ impl LiveZone<'_> {
                     .iter()
                     .filter_map(|kind| self.answer(name.as_ref()?, *kind, &meaning, whole))
                 {
+                    is_cut |= answer.is_drawn;
                     self.spelled_addresses(&answer, spelled, see);
                     // Instances at host names: a CNAME stands alone, and their SRV records have the other name.
                     if answer
@@ -146,6 +152,7 @@ impl LiveZone<'_> {
                 }
             }
         }
+        is_cut
     }
 
     /// The instances that may be told: all of them, and those of each tag.

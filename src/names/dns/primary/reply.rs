@@ -7,7 +7,7 @@ use lictor_base::model::time::Now;
 use crate::dns::fit::{AnswerEnvelope, Budget, FLAG_AA, FLAG_QR, FLAG_RD, FLAG_TC};
 use crate::dns::primary::tsig::Signer;
 use crate::dns::question::{AnswerHead, Question};
-use crate::dns::{Incoming, Known, opt};
+use crate::dns::{Incoming, Known, Transport, opt};
 
 /// What the replies to one request need of it.
 pub struct Replier {
@@ -38,7 +38,12 @@ impl Replier {
             .concat(),
             has_edns: edns.is_some(),
             wants_padding: opt::wants_padding(&envelope),
-            bytes_max: Budget::new(&envelope, false).bytes,
+            bytes_max: match incoming.transport {
+                Transport::Udp => Budget::new(&envelope, false).bytes,
+                Transport::Tcp | Transport::Tls | Transport::Https | Transport::Quic => {
+                    u16::MAX.into()
+                }
+            },
             signer: None,
         }
     }

@@ -24,7 +24,7 @@ pub struct Transfer {
     pub zone: String,
     pub messages: Vec<Vec<u8>>,
     pub records: usize,
-    /// Why some secondaries will refuse it.
+    /// Why some secondaries will refuse it, or what it lacks.
     pub warning: Option<String>,
 }
 
@@ -48,6 +48,18 @@ impl<'k> ZoneSource<'k> {
                 ResponseCode::NotAuth,
                 format!("`{}` is no zone of this server", folded_name(&apex.to_name())),
             )),
+        }
+    }
+
+    /// The same for a transfer. Secondaries would replace their copy by an empty zone where a token was lost.
+    fn to_transfer(apex: &QName<'_>, known: &'k Known<'k>) -> Result<Self, Refusal> {
+        let sees_a_node = || known.view.nodes().any(|entry| known.acl.node_read(&entry.node.name));
+        match Self::at(apex, known)? {
+            Self::Live(_) if !sees_a_node() => Err(Refusal::new(
+                ResponseCode::ServFail,
+                "this server's token for DNS sees no node, and the zone would be empty",
+            )),
+            source => Ok(source),
         }
     }
 
@@ -101,7 +113,7 @@ pub fn transfer(
     let failed = |cause| Refusal::new(ResponseCode::ServFail, cause);
     let asked =
         question::read(incoming, true).map_err(|_| failed("the request cannot be read"))?.asked;
-    let source = ZoneSource::at(&asked.name, known)?;
+    let source = ZoneSource::to_transfer(&asked.name, known)?;
     let soa = match &source {
         ZoneSource::Live(zone) => zone.soa(),
         ZoneSource::Stored(zone) => records(zone.apex(), zone.soa()),
@@ -114,7 +126,13 @@ pub fn transfer(
         .zip(serial_of_client(incoming.bytes).filter(|_| asked.kind == RecordType::IXFR));
     if !has_one_reply(incoming) && serials.is_none_or(|(own, theirs)| is_newer(own, theirs)) {
         match &source {
-            ZoneSource::Live(zone) => zone.each_set(&mut |set| writer.add(&set)),
+            ZoneSource::Live(zone) => {
+                if let Some(service) = zone.each_set(&mut |set| writer.add(&set)) {
+                    writer.warning = Some(format!(
+                        "the zone has only a part of the instances of `{service}`: BIND takes no set beyond 64 KiB"
+                    ));
+                }
+            }
             ZoneSource::Stored(zone) => {
                 let sets = zone
                     .sets()

@@ -183,6 +183,10 @@ fn change(Stated { name, class, record }: &Stated) -> Result<ZoneChange, Refusal
         (CLASS_IN, _) if UNSUPPORTED.contains(&kind) => {
             Err(refused(format!("an update cannot add {} records", type_word(kind))))
         }
+        (CLASS_IN, _) if is_unsound(name, record) => Err(refused(format!(
+            "this {} record of `{name}` would have secondaries refuse the zone",
+            type_word(kind)
+        ))),
         // RFC 2181 §8: a TTL with the top bit set counts as 0.
         (CLASS_IN, _) if is_data => Ok(ZoneChange::Add(ZoneRecord {
             kind,
@@ -197,6 +201,26 @@ fn change(Stated { name, class, record }: &Stated) -> Result<ZoneChange, Refusal
             "{} of `{name}` has a wrong class, TTL or data",
             type_word(kind)
         ))),
+    }
+}
+
+/// Whether a record has the form of its type, and yet breaks a rule that BIND insists on.
+fn is_unsound(name: &str, record: &ZoneRecord) -> bool {
+    match (RecordType::from(record.kind), &*record.data) {
+        // RFC 4592 §4.2.
+        (RecordType::NS, _) => name.starts_with("*."),
+        // A digest has the length of its hash: SHA-1, SHA-256 and SHA-384.
+        (RecordType::SSHFP, [_, hash, digest @ ..])
+        | (RecordType::DS | RecordType::CDS, [_, _, _, hash, digest @ ..]) => {
+            [(1, 20), (2, 32), (4, 48)]
+                .iter()
+                .any(|(known, length)| known == hash && digest.len() != *length)
+        }
+        // RFC 8659 §4.1.
+        (RecordType::CAA, [_, length, rest @ ..]) => {
+            !rest.iter().take(usize::from(*length)).all(u8::is_ascii_alphanumeric)
+        }
+        _ => false,
     }
 }
 
