@@ -63,6 +63,11 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     }
     if let Some(id) = &flags.id {
         let id = if id == "anonymous" { ANONYMOUS_ACCESSOR } else { id };
+        if !id.chars().all(|letter| letter.is_ascii_hexdigit() || letter == '-') {
+            return Err(Fault::Refused(format!(
+                "`{id}` is neither `anonymous` nor the start of an accessor id"
+            )));
+        }
         missing.tokens.retain(|token| token.accessor.starts_with(id));
     }
     flags.listing.print(&missing, output, |missing| match missing.tokens.as_slice() {
@@ -73,6 +78,15 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
 
 fn show(LackingToken { accessor, description, rules }: &LackingToken) -> String {
     let mut lines = vec![format!("# Token {accessor} {description:?}")];
-    lines.extend(rules.iter().map(|CountedRule { rule, count }| format!("{rule} # {count} ×")));
+    lines.extend(rules.iter().map(|CountedRule { rule, count }| {
+        // Agents without a token register as anonymous. With these rules, anybody could point names elsewhere.
+        let registers = (rule.starts_with("node") || rule.starts_with("service"))
+            && rule.ends_with("\"write\" }");
+        if registers && accessor == ANONYMOUS_ACCESSOR {
+            format!("# {rule} # {count} ×: give the agent or service a token instead")
+        } else {
+            format!("{rule} # {count} ×")
+        }
+    }));
     lines.join("\n")
 }

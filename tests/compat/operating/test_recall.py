@@ -1,6 +1,6 @@
 """What the agents of a cluster remember together: changes, and rules that tokens miss."""
 
-from place import ACL, LICTOR, Place, leader_of, manual, until
+from place import ACL, LICTOR, MASTER, Place, leader_of, manual, until
 
 
 def register(agent, name):
@@ -58,10 +58,12 @@ class Recall(Place):
         agents = self.cluster(3, ACL, manual("security", "log_missing_rules"))
         client = agents[-1]
         register(agents[0], "db")
+        register(client, "web")
+        stray = {"Node": "stray", "Address": "192.0.2.1"}
+        self.assertEqual(client.ask("PUT", "catalog/register", stray, token="")[0], 200)
 
         def works():
             asked = [agent.ask("PUT", f"kv/app/{agent.name}", "1", token="")[0] for agent in agents]
-            asked.append(client.ask("PUT", "agent/service/register", {"Name": "web"}, token="")[0])
             return set(asked) == {200} and client.dig("db.service.consul") and client.dig("web.service.consul")
 
         until(works, "allow")
@@ -72,10 +74,25 @@ class Recall(Place):
         self.assertIn("`deny` would refuse it", client.log())
         self.assertIn(b"lictor_acl_missing_rules", client.ask("GET", "agent/metrics?format=prometheus")[1])
         self.sh(client, manual("security", "anonymous.hcl"))
-        self.assertEqual(client.run("acl", "missing"), "# No rule is missing.\n")
+        self.assertEqual(client.run("acl", "missing").splitlines()[1:],
+                         ['# node "stray" { policy = "write" } # 1 ×: give the agent or service a token instead'])
+        client.run("acl", "missing", "-id", "anonymus", code=1)
         for agent in agents:
             agent.kill()
             agent.settings.append('acl { default_policy = "deny" }')
             agent.start()
         until(works, "deny")
         self.assertEqual(client.ask("PUT", "kv/other", "1", token="")[0], 403)
+        self.assertEqual(client.ask("PUT", "catalog/register", stray | {"Address": "192.0.2.2"}, token="")[0], 403)
+
+    def test_the_restart_empties_the_list_and_logs_a_service_without_a_token(self):
+        settings = manual("security", "log_missing_rules") + f'acl {{ tokens {{ master = "{MASTER}" }} }}'
+        server, client = self.cluster(1, settings, 'service { name = "web" }')
+        for agent in server, client:
+            token = server.put("acl/token", {"NodeIdentities": [{"NodeName": agent.name, "Datacenter": "dc1"}]})
+            agent.run("acl", "set-agent-token", "agent", token["SecretID"])
+        for agent in server, client:
+            agent.stop()
+            agent.start().ready()
+        until(lambda: "ACLs keep this out of the catalog" in client.log(), "the line")
+        self.assertEqual(server.run("acl", "missing"), "# No rule is missing.\n")
