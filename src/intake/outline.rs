@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use lictor_base::model::secret_name::is_secret_name;
 use lictor_names::zone::{StaticZone, spell_name};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -203,6 +204,7 @@ fn flatten(value: &Value, path: &str, is_secret: bool, values: &mut Vec<(String,
 fn is_secret_key(key: &str) -> bool {
     let key = key.to_lowercase();
     key == "encrypt"
+        || is_secret_name(&key)
         || ["token", "secret", "password", "header", "body", "args", "script", "handler"]
             .iter()
             .any(|word| key.contains(word))

@@ -86,3 +86,5 @@ pub mod watch;
 pub mod zone_update;
 
 pub mod primary_config;
+
+pub mod secret_name;

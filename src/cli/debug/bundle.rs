@@ -21,6 +21,8 @@ pub(super) struct Bundle {
 
 impl Bundle {
     pub(super) fn begin(path: &Path, is_archive: bool) -> Result<Self, Fault> {
+        // Without a slash at its end.
+        let path = path.components().as_path();
         let folder =
             path.to_str().and_then(|it| it.strip_suffix(".tar.gz")).map_or(path, Path::new);
         let archive = is_archive.then(|| PathBuf::from(format!("{}.tar.gz", folder.display())));

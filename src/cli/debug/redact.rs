@@ -3,6 +3,7 @@
 
 use std::sync::LazyLock;
 
+use lictor_base::model::secret_name::{SECRET_NAME, is_secret_name};
 use regex::Regex;
 use serde_json::Value;
 
@@ -18,7 +19,7 @@ pub(super) fn json(value: &mut Value) {
         Value::Array(items) => items.iter_mut().for_each(json),
         Value::Object(fields) => {
             for (key, value) in fields {
-                if value.is_string() && SECRET_KEY.is_match(key) {
+                if value.is_string() && is_secret_name(key) {
                     *value = "hidden".into();
                 } else {
                     json(value);
@@ -31,18 +32,19 @@ pub(super) fn json(value: &mut Value) {
 
 #[expect(clippy::expect_used, reason = "the patterns are constants, and a test uses them all")]
 fn compile(pattern: &str) -> Regex {
-    Regex::new(&format!("(?i){}", pattern.replace("NAME", NAMES))).expect("a valid pattern")
+    Regex::new(&format!("(?i){}", pattern.replace("NAME", SECRET_NAME))).expect("a valid pattern")
 }
 
-/// What the name of a secret ends in.
-const NAMES: &str = "(?:token|secret(?:_?id)?|pass(?:word|wd)?|key|auth(?:orization)?|cookie|credentials?|signature)";
-
-static SECRET_KEY: LazyLock<Regex> = LazyLock::new(|| compile("NAME$"));
-
 /// Each has a group for what stands before the secret, and perhaps one for what follows.
-static PATTERNS: LazyLock<[Regex; 3]> = LazyLock::new(|| {
-    [r"(://)[^/\s]+(@)", r#"((?:bearer|basic) )[^\s"\\]+"#, r#"(NAME\\?"?[=:] ?\\?"?)[^\s&"\\]+"#]
-        .map(compile)
+static PATTERNS: LazyLock<[Regex; 4]> = LazyLock::new(|| {
+    [
+        r"(://)[^/\s]+(@)",
+        r#"((?:bearer|basic) )[^\s"\\]+"#,
+        r#"(NAME\\?"? ?[=:] ?\\?"?(?:token |bearer |basic )?)[^\s&"\\]+"#,
+        // A handler may have printed the value that it got.
+        r"(Failed to run watch handler.* error=).*",
+    ]
+    .map(compile)
 });
 
 #[cfg(test)]
@@ -56,6 +58,8 @@ mod tests {
                 { "db_Password": secret, "ACLTokenTTL": "30s" },
                 format!("GET http://{secret}@db/ping?api_key={secret}&deep=1 failed"),
                 format!(r#"output="{{\"token\": \"{secret}\"}}" Bearer {secret}"#),
+                format!("password = {secret} Authorization: Token {secret} /?pwd={secret}&sig={secret}"),
+                format!("Failed to run watch handler: watch=nodes error={secret}"),
             ])
         };
         let mut value = with("a:b");

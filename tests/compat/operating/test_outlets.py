@@ -88,7 +88,7 @@ class Outlets(Place):
         key = base64.b64encode(os.urandom(32)).decode()
         server = self.server(LICTOR, 1, ACL, f"""encrypt = "{key}" node_meta {{ db_password = "hunter2" }}
             http_config {{ response_headers {{ Authorization = "hunter2" }} }}
-            watches {{ type = "key" key = "a" token = "{MASTER}" args = ["cat"] }}
+            watches {{ type = "key" key = "a" token = "{MASTER}" handler = "cat; exit 1" }}
             service {{ name = "web" token = "{MASTER}" meta {{ api_key = "hunter2" }}
                 check {{ http = "http://u:hunter2@{address(9)}:1/?token=hunter2" interval = "1s" status = "passing" }} }}""")
 
@@ -98,7 +98,7 @@ class Outlets(Place):
             server.must("DELETE", "kv/a")
 
         with meanwhile(work):
-            self.sh(server, "lictor debug -duration 2s -output b")
+            self.sh(server, "lictor debug -duration 2s -output b/")
         with tarfile.open(f"{self.folder}/b.tar.gz") as bundle:
             files = {file.name[2:]: bundle.extractfile(file).read().decode() for file in bundle if file.isfile()}
         self.assertIn("/v1/kv/a", files["agent.log"])
