@@ -262,13 +262,19 @@ impl<'a> Trace<'a> {
         Hop::wrong("agent", text, remedy)
     }
 
-    /// Whether the addresses can be the agent's. If it draws some of many instances for each answer, any can.
+    /// Whether one of the addresses is the agent's. It may draw a few for each answer, so it is asked until it has named
+    /// no new one for long.
     fn is_from_agent(&self, found: &Lookup) -> bool {
         let (Lookup::Found(found), Lookup::Found(expected)) = (found, &self.expected) else {
             return false;
         };
-        !found.is_disjoint(expected)
-            || (0..DRAWS_MAX).any(|_| lookup::ask(self.agent.address, &self.name) != self.expected)
+        let (mut named, mut draws_left) = (expected.clone(), DRAWS_WITHOUT_NEWS);
+        while found.is_disjoint(&named) && 0 < draws_left {
+            let Lookup::Found(drawn) = lookup::ask(self.agent.address, &self.name) else { break };
+            draws_left = if drawn.is_subset(&named) { draws_left - 1 } else { DRAWS_WITHOUT_NEWS };
+            named.extend(drawn);
+        }
+        !found.is_disjoint(&named)
     }
 }
 
@@ -277,8 +283,8 @@ fn is_local(server: SocketAddr) -> bool {
     UdpSocket::bind((server.ip(), 0)).is_ok()
 }
 
-/// How often the agent has to give the same addresses before they count as all that the name has.
-const DRAWS_MAX: usize = 64;
+/// How often the agent has to repeat addresses before they count as all that the name has.
+const DRAWS_WITHOUT_NEWS: usize = 500;
 
 const C_LIBRARY: &str = "\
 # DNS has the answer, but the C library does not pass it on. The usual causes:
