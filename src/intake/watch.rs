@@ -74,7 +74,10 @@ fn http(stated: &Value) -> Result<(WatchHandler, Duration), String> {
         map.fields().iter().map(|field| (field.key.clone(), read::texts(map, &field.key)))
     });
     let handler = WatchHandler::Http {
-        url: text("path").ok_or("its `http_handler_config` has no `path`")?.to_owned(),
+        url: text("path")
+            .filter(|url| url.contains("://"))
+            .ok_or("its `http_handler_config` needs a URL as `path`")?
+            .to_owned(),
         method: text("method").unwrap_or("POST").to_owned(),
         header: header.collect(),
         tls_skip_verify: read::flag(&stated, "tls_skip_verify") == Some(true),

@@ -215,6 +215,9 @@ fn hint_of_answer(code: u16, body: &str) -> Option<&'static str> {
              dir of this server, and repeat the command",
         ),
         403 => Some("say which token to use with `-token`, `-token-file` or CONSUL_HTTP_TOKEN"),
+        404 if body.is_empty() => {
+            Some("the agent or its server may be of an older version, which lacks this")
+        }
         413 => Some("the agent's `limits.kv_max_value_size` bounds a value, 512 KiB by default"),
         400 if body.contains("HTTP request to an HTTPS server") => {
             Some("the agent speaks HTTPS there: set CONSUL_HTTP_SSL=true")

@@ -17,12 +17,19 @@ pub(super) struct DrainFlags {
     /// With `-enable`: returns only when DNS caches have forgotten the instances
     #[arg(long)]
     pub(super) drain: bool,
-    /// How long `-drain` waits beyond the TTL, for requests that are under way
-    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
-    grace: Duration,
+    /// How long `-drain` waits beyond the TTL, for requests that are under way; 5s by default
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    grace: Option<Duration>,
     /// Drains the last healthy instance of a service without a question
     #[arg(long)]
     force: bool,
+}
+
+impl DrainFlags {
+    /// Whether a script may believe that it drains, and does not.
+    pub(super) fn lack_drain(&self) -> bool {
+        !self.drain && (self.grace.is_some() || self.force)
+    }
 }
 
 /// Asks before a service loses its last healthy instance. A script is refused, since nobody would answer.
@@ -58,7 +65,7 @@ pub(super) fn wait(
         let report = ask(client, id)?;
         if report.is_out {
             let ttl = Duration::from_secs(report.ttl.into());
-            let [all, ttl] = [ttl + flags.grace, ttl].map(GoDuration);
+            let [all, ttl] = [ttl + flags.grace.unwrap_or(GRACE), ttl].map(GoDuration);
             output.line(&format!("Waiting {all}: the longest TTL is {ttl}"))?;
             sleep(all.0);
             // Somebody may have ended the maintenance meanwhile.
@@ -80,6 +87,8 @@ fn ask(client: &AgentClient, id: &str) -> Result<DrainReport, Fault> {
         &Request::get("Error draining", "/v1/dns/drain").with("service", Some(id.to_owned())),
     )
 }
+
+const GRACE: Duration = Duration::from_secs(5);
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -67,6 +67,9 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
         (false, _) if flags.drain.drain => {
             return refused("-drain may only be provided with -enable");
         }
+        _ if flags.drain.lack_drain() => {
+            return refused("-grace and -force may only be provided with -drain");
+        }
         (false, false) if !flags.service.is_empty() => {
             return refused("Service requires either -enable or -disable");
         }
