@@ -9,6 +9,7 @@ use lictor_base::model::dns_config::DnsConfig;
 use crate::dns::qname::QName;
 use crate::dns::record::{host_name, name_below};
 use crate::dns::wire::WireName;
+use crate::zone::zone_name;
 
 /// Settings that answers are made by.
 #[derive(Clone, Debug)]
@@ -19,6 +20,8 @@ pub struct Setup {
     domain: Domain,
     /// `alt_domain`.
     alt_domain: Option<Domain>,
+    /// The apexes of `dns_zones`, folded.
+    dynamic_zones: Vec<WireName>,
 }
 
 /// A domain of ours, and the names below it that answers are full of.
@@ -46,7 +49,9 @@ impl Setup {
     pub fn new(config: DnsConfig) -> Self {
         let domain = Domain::new(&config.domain, &config);
         let alt_domain = config.alt_domain.as_deref().map(|text| Domain::new(text, &config));
-        Self { config, domain, alt_domain }
+        let apexes = config.primary.zones.iter().filter_map(|apex| zone_name(apex));
+        let dynamic_zones = apexes.map(|apex| WireName::from(&apex)).collect();
+        Self { config, domain, alt_domain, dynamic_zones }
     }
 
     /// The domain that names stand in that are made for no other one.
@@ -59,6 +64,11 @@ impl Setup {
         let is_above =
             |domain: &&Domain| domain.label_count <= labels && name.ends_with(domain.apex.bytes());
         self.domains().filter(is_above).max_by_key(|it| it.label_count)
+    }
+
+    /// Whether a name is in one of `dns_zones`, be that zone loaded or not.
+    pub(super) fn is_in_dynamic_zone(&self, name: &QName<'_>) -> bool {
+        self.dynamic_zones.iter().any(|apex| name.ends_with(apex.bytes()))
     }
 
     /// Whether a domain of ours is a name or stands below it.

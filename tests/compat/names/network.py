@@ -30,6 +30,12 @@ def main():
     unittest.main()
 
 
+def with_own_service(server):
+    """Waits for the service `consul`, which the leader registers a moment after the server is ready."""
+    until(lambda: server.dig("consul.service.consul"), "the service of the servers")
+    return server
+
+
 def key_of(block):
     """The key of a `dns_keys` block."""
     def stated(word):

@@ -12,7 +12,7 @@ import dns.rdata
 import dns.tsig
 
 from network import (FIRST, LICTOR, PATIENCE, Place, key_of, leader_of, main, manual, meanwhile, send, serial, short,
-                     transfer, until, update)
+                     transfer, until, update, with_own_service)
 
 CERTBOT = manual("zones", 'dns_keys "certbot"')
 ALL = 'dns_keys "all" { secret = "a2tra2tra2tra2tra2tr" transfer = ["acme.test"] update "acme.test" {} }\n'
@@ -72,7 +72,7 @@ class Updates(Place):
     def test_signatures_of_each_algorithm_and_their_faults(self):
         names = ["hmac-sha1", "hmac-sha256", "hmac-sha384", "hmac-sha512"]
         blocks = [f'dns_keys "{name}" {{ algorithm = "{name}" secret = "a2tr" }}\n' for name in names]
-        server = self.server(LICTOR, 1, "".join(blocks))
+        server = with_own_service(self.server(LICTOR, 1, "".join(blocks)))
 
         def query(key):
             message = dns.message.make_query("consul.service.consul", "A", use_edns=0)
@@ -124,9 +124,17 @@ class Updates(Place):
             until(lambda: [code for _, code in results[seen + 1:]].count("NOERROR") > 3, "updates without it")
         self.assertLessEqual({code for _, code in results}, {"NOERROR", "SERVFAIL"})
         leader.start().ready()
+        until(lambda: short(leader.dns, ZONE, "SOA"), "the zone at the server that is back")
         until(lambda: all(transfer(ZONE, KEY, it.ip) == transfer(ZONE, KEY) for it in servers), "equal zones")
         zone = transfer(ZONE, KEY, leader.ip)
         self.assertEqual([name for name, code in results if code == "NOERROR" and not zone.get_node(name)], [])
+
+    def test_a_server_without_a_catalog_denies_no_name_of_a_zone(self):
+        server = self.agent(LICTOR, 1, "server = true bootstrap_expect = 3", CERTBOT + ALL).start()
+        until(lambda: "Started DNS server" in server.log(), "the server")
+        self.assertEqual(send(dns.message.make_query("a.acme.test", "A")), "SERVFAIL")
+        self.assertEqual(send(claim("a", "192.0.2.1")), "SERVFAIL")
+        self.assertEqual(send(dns.message.make_query("a.other.test", "A")), "REFUSED")
 
     def test_zones_outlive_a_restart_and_are_part_of_snapshots(self):
         server = self.server(LICTOR, 1, CERTBOT + ALL)

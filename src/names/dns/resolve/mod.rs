@@ -163,6 +163,10 @@ fn resolve_in_place<'k>(
             Outcome::InZone(zone, found)
         }
         Zone::Outside if target.meaning == Meaning::Resolver => Outcome::NoData,
+        // Its zone is not loaded yet, and a recursor would deny the name.
+        Zone::Outside if known.config.is_in_dynamic_zone(&asked.name) => {
+            Outcome::NotReady(Why::NotReady)
+        }
         Zone::Outside => resolve_outside(asked, asker, known),
         // Another datacenter knows its names, whatever is known here.
         Zone::Domain(_) if held::is_elsewhere(target, known) => {
