@@ -26,7 +26,7 @@ class Certificates(Place):
 
     def assert_issued(self, path):
         self.assertIn("BEGIN CERTIFICATE", self.read(path))
-        self.assertEqual(self.server.log().count("Zone update"), 2)
+        until(lambda: self.server.log().count("Zone update") == 2, "a line for each update")
         self.assertEqual(short(self.server.dns, "_acme-challenge.www.acme.test", "TXT"), [])
 
     def test_certbot(self):

@@ -9,7 +9,7 @@ import dns.message
 import dns.query
 
 from network import (FIRST, LICTOR, Place, isolation, key_of, leader_of, machines, main, manual, register, send, serial,
-                     short, transfer, until)
+                     short, transfer, until, with_own_service)
 
 PRIMARY = manual("zones", 'dns_keys "secondary"')
 KEY = key_of(PRIMARY)
@@ -75,8 +75,8 @@ class Secondaries(Place):
         until(lambda: client.ask("PUT", "kv/a", "b")[0] == 200, "a new leader")
         register(client, "b", "192.0.2.2")
         self.all_answer("web.service.consul", ["192.0.2.1", "192.0.2.2"])
-        self.assertEqual(len(short(SECONDARIES[0], "many.service.consul")), 101)
-        self.assertIn("max-records-per-type", "".join(it.log() for it in servers))
+        until(lambda: len(short(SECONDARIES[0], "many.service.consul")) == 101, "all instances at BIND")
+        until(lambda: any("max-records-per-type" in it.log() for it in servers), "the warning")
 
         for agent in *servers, client:
             agent.kill()
@@ -90,7 +90,7 @@ class Secondaries(Place):
         self.all_answer("web.service.consul", ["192.0.2.2"])
 
     def test_the_serial_and_the_zone_follow_what_dns_sees(self):
-        server = self.with_files(PRIMARY + "dns_config { a_record_limit = 1 }")
+        server = with_own_service(self.with_files(PRIMARY + "dns_config { a_record_limit = 1 }"))
         register(server, "a", "192.0.2.1")
         register(server, "b", "192.0.2.2", "warning")
         until(lambda: "does not take NOTIFY" in server.log(), "the first round")
@@ -127,7 +127,7 @@ class Secondaries(Place):
             server.put("txn", [{"Service": {"Verb": "set", "Node": "a" * 60, "Service": it}} for it in services])
         self.programs = self.start_secondaries(server)[:1]
         until(lambda: short(SECONDARIES[0], "web.service.consul") == ["192.0.2.1"], "BIND")
-        self.assertIn("only a part of the instances of `web`", server.log())
+        until(lambda: "only a part of the instances of `web`" in server.log(), "the warning")
         signed = self.sh(server, manual("zones", "AXFR -y").replace("consul AXFR", "web.service.consul SRV +tcp"))
         self.assertRegex(signed, r"ANSWER: 6\d\d,(?s:.*)TSIG.* NOERROR")
 
@@ -158,7 +158,7 @@ class Secondaries(Place):
             reader.connect((FIRST, 8600))
             reader.send((struct.pack("!H", len(query)) + query) * 16)
             self.assertTrue(reader.recv(1))
-        self.assertEqual(server.dig("consul.service.consul"), [FIRST])
+        self.assertEqual(server.dig("m1.node.consul"), [FIRST])
         self.assertEqual(len(transfer("large.test", KEY).nodes), 1 + count)
 
 

@@ -11,7 +11,7 @@ import unittest.mock
 
 import dns.message
 
-from network import FIRST, LICTOR, Place, isolation, machines, main, manual, register, short, until
+from network import FIRST, LICTOR, Place, isolation, machines, main, manual, register, short, until, with_own_service
 
 KDIG = f"kdig @{FIRST} +tls-ca=consul-agent-ca.pem +retry=0 +timeout=20"
 
@@ -78,7 +78,7 @@ class Encrypted(Place):
 
     def test_only_its_own_switch_asks_stubs_for_certificates(self):
         server = self.start(f'ca_file = "{self.folder}/consul-agent-ca.pem" verify_incoming = true')
-        self.assertIn("browsers cannot use DNS over HTTPS", server.log())
+        until(lambda: "browsers cannot use DNS over HTTPS" in server.log(), "the warning")
         own = "+tls-certfile=dc1-server-consul-0.pem +tls-keyfile=dc1-server-consul-0-key.pem"
         def answered(*cases):
             return ["10.0.0.2" in self.sh(server, f"{KDIG} {words} web.service.consul", code=None) for words in cases]
@@ -88,8 +88,8 @@ class Encrypted(Place):
         self.assertEqual(answered("+tls", "+quic", f"+tls {own}"), [False, False, True])
 
     def test_without_a_certificate_questions_are_still_hidden(self):
-        server = self.server(LICTOR, 1, "ports { dns_tls = 853 dns_quic = 853 }")
-        self.assertIn("no client can verify", server.log())
+        server = with_own_service(self.server(LICTOR, 1, "ports { dns_tls = 853 dns_quic = 853 }"))
+        until(lambda: "no client can verify" in server.log(), "the warning")
         for transport in "+tls", "+quic":
             self.assertEqual(self.sh(server, f"kdig @{FIRST} {transport} +short consul.service.consul").strip(), FIRST)
 

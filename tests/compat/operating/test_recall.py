@@ -15,18 +15,11 @@ def flap(agent, name, words):
 class Recall(Place):
     def test_each_agent_tells_a_bad_night(self):
         *servers, client = self.cluster(3)
-
-        # Agents look once a second who leads, and the first leader that they see is no change.
-        def change_leader():
-            client.ask("POST", "operator/raft/transfer-leader")
-            return "leader:" in client.run("status", "-since", "8h")
-
-        until(change_leader, "a change that was seen")
-        until(lambda: client.ask("PUT", "kv/a", "b")[0] == 200 and leader_of(servers), "a leader")
         leader = leader_of(servers)
         other = next(server for server in servers if server is not leader)
         register(client, "web")
         register(other, "db")
+        until(lambda: other.dig("web.service.consul") and other.dig("db.service.consul"), "both services")
         flap(client, "web", ["fail", "pass"] * 14)
         flap(other, "db", ["fail", "pass"] * 3 + ["fail"])
         leader.kill()
@@ -45,6 +38,16 @@ class Recall(Place):
         for server in servers:
             server.kill()
         self.assertIn("critical 14 times", client.run("status", "-since", "8h"))
+
+    def test_a_new_leader_is_named(self):
+        *_, client = self.cluster(3)
+
+        # Agents look once a second who leads, and the first leader that they see is no change.
+        def change_leader():
+            client.ask("POST", "operator/raft/transfer-leader")
+            return "leader: m" in client.run("status", "-since", "8h")
+
+        until(change_leader, "a change that was seen")
 
     def test_a_flapping_check_is_held_and_comes_back(self):
         server = self.server(LICTOR, 1, 'check_flap_hold = "1s"')
