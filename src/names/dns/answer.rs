@@ -188,12 +188,14 @@ impl Scene<'_> {
         self.asked.kind
     }
 
-    /// What the name is an alias of, unless the alias itself was asked for.
+    /// What the name is an alias of, if that is to be looked up.
     fn alias(&self, answer: &Answer) -> Option<Name> {
-        match self.kind() {
-            RecordType::CNAME | RecordType::ANY => None,
-            _ => answer.answers.first()?.record.data.alias().cloned(),
-        }
+        answer.answers.first()?.record.data.alias().filter(|_| self.follows_aliases()).cloned()
+    }
+
+    /// Whether the client asks for something else than an alias itself.
+    pub(super) fn follows_aliases(&self) -> bool {
+        !matches!(self.kind(), RecordType::CNAME | RecordType::ANY)
     }
 
     /// Whether records of this type were asked for.

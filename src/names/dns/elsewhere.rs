@@ -2,6 +2,7 @@
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
+use lictor_base::model::limits::DNS_CHAIN_MAX;
 use lictor_base::model::number::Ttl;
 
 use crate::dns::answer::{Answer, AnswerOrder, Scene};
@@ -112,8 +113,19 @@ impl Scene<'_> {
             is_authoritative: true,
             // One from before says its own age.
             is_from_catalog: told.stale.is_none(),
+            leads_to: self.open_alias(told),
             ..self.told(fetched)
         }
+    }
+
+    /// Where a server's aliases lead that it has not followed: it asks no recursor on behalf of others.
+    fn open_alias(&self, Told { rcode, answers, authorities, .. }: &Told) -> Option<Name> {
+        let RData::CNAME(target) = &answers.last()?.data else { return None };
+        let is_open = *rcode == ResponseCode::NoError
+            && authorities.is_empty()
+            && answers.len() < DNS_CHAIN_MAX
+            && answers.iter().all(|record| record.name != target.0);
+        (is_open && self.follows_aliases()).then(|| target.0.clone())
     }
 
     fn offer(&self, record: &Record) -> Offer {
