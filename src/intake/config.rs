@@ -1,6 +1,6 @@
 //! What an agent may be told, typed: every field is legal and its default filled in.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -252,6 +252,11 @@ impl Config {
     /// The settings of DNS answers, for an agent of this name.
     #[must_use]
     pub fn dns(&self, node: &NodeName) -> DnsConfig {
+        let (primary, zones_of_servers) = if self.server {
+            (self.dns_primary.clone(), BTreeSet::new())
+        } else {
+            (PrimaryConfig::default(), self.dns_primary.zones.clone())
+        };
         DnsConfig {
             domain: self.domain.clone(),
             alt_domain: self.alt_domain.clone(),
@@ -260,7 +265,8 @@ impl Config {
             is_recursive: !self.forward.recursors.is_empty(),
             translate_wan_addrs: self.settings.translate_wan_addrs,
             access: self.dns_access.clone(),
-            primary: if self.server { self.dns_primary.clone() } else { PrimaryConfig::default() },
+            primary,
+            zones_of_servers,
             settings: self.dns.clone(),
         }
     }

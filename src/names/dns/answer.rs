@@ -174,9 +174,11 @@ impl Scene<'_> {
     pub(super) fn domain(&self) -> &Domain {
         match self.target.zone {
             Zone::Domain(domain) => domain,
-            Zone::Static(_) | Zone::Reverse4 | Zone::Reverse6 | Zone::Outside => {
-                self.known.config.main_domain()
-            }
+            Zone::Static(_)
+            | Zone::Unloaded(_)
+            | Zone::Reverse4
+            | Zone::Reverse6
+            | Zone::Outside => self.known.config.main_domain(),
         }
     }
 
@@ -189,7 +191,7 @@ impl Scene<'_> {
     }
 
     /// What the name is an alias of, if that is to be looked up.
-    fn alias(&self, answer: &Answer) -> Option<Name> {
+    pub(super) fn alias(&self, answer: &Answer) -> Option<Name> {
         answer.answers.first()?.record.data.alias().filter(|_| self.follows_aliases()).cloned()
     }
 

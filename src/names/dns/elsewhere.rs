@@ -9,6 +9,7 @@ use crate::dns::answer::{Answer, AnswerOrder, Scene};
 use crate::dns::outside::{Fetched, Told};
 use crate::dns::reason::Why;
 use crate::dns::record::{Offer, Owner, Rr, Set};
+use crate::dns::target::Zone;
 use crate::zone::{self, End, Proof, ProofRecord, Referral, StaticZone, ZoneAnswer};
 
 impl Scene<'_> {
@@ -109,6 +110,9 @@ impl Scene<'_> {
         let Fetched::Told(told) = fetched else {
             return Answer { why: Some(Why::NoServer), ..Answer::bare(ResponseCode::ServFail) };
         };
+        if matches!(self.target.zone, Zone::Unloaded(_)) {
+            return self.in_zone_of_servers(self.told(fetched));
+        }
         Answer {
             is_authoritative: true,
             // One from before says its own age.
@@ -116,6 +120,22 @@ impl Scene<'_> {
             leads_to: self.open_alias(told),
             ..self.told(fetched)
         }
+    }
+
+    /// What a server says of a dynamic zone. This agent follows an alias by itself, so that a service behind it is
+    /// answered by this agent's rights and recursors, and also while no server is there.
+    fn in_zone_of_servers(&self, mut told: Answer) -> Answer {
+        if let Some(name) = self.alias(&told) {
+            told.answers.truncate(1);
+            return Answer {
+                leads_to: Some(name),
+                why: told.why,
+                ..Answer::positive(told.answers)
+            };
+        }
+        let is_server = |offer: &Offer| matches!(offer.record.data.to_rdata(), RData::NS(_));
+        let is_referral = told.answers.is_empty() && told.authorities.iter().any(is_server);
+        Answer { is_authoritative: !is_referral, is_rest_required: is_referral, ..told }
     }
 
     /// Where a server's aliases lead that it has not followed: it asks no recursor on behalf of others.

@@ -49,8 +49,8 @@ impl Setup {
     pub fn new(config: DnsConfig) -> Self {
         let domain = Domain::new(&config.domain, &config);
         let alt_domain = config.alt_domain.as_deref().map(|text| Domain::new(text, &config));
-        let apexes = config.primary.zones.iter().filter_map(|apex| zone_name(apex));
-        let dynamic_zones = apexes.map(|apex| WireName::from(&apex)).collect();
+        let apexes = config.primary.zones.union(&config.zones_of_servers);
+        let dynamic_zones = apexes.filter_map(|apex| Some((&zone_name(apex)?).into())).collect();
         Self { config, domain, alt_domain, dynamic_zones }
     }
 
@@ -66,17 +66,17 @@ impl Setup {
         self.domains().filter(is_above).max_by_key(|it| it.label_count)
     }
 
-    /// Whether a name is in one of `dns_zones`, be that zone loaded or not.
-    pub(super) fn is_in_dynamic_zone(&self, name: &QName<'_>) -> bool {
-        self.dynamic_zones.iter().any(|apex| name.ends_with(apex.bytes()))
+    /// The same among the apexes of `dns_zones`, be their zones loaded or not.
+    pub(super) fn dynamic_zone_of(&self, name: &QName<'_>, labels: usize) -> Option<&WireName> {
+        let is_above =
+            |apex: &&WireName| name.ends_with(apex.bytes()) && apex.labels().count() <= labels;
+        self.dynamic_zones.iter().filter(is_above).max_by_key(|apex| apex.bytes().len())
     }
 
-    /// Whether a domain of ours is a name or stands below it.
-    pub(super) fn has_domain_below(&self, name: &QName<'_>) -> bool {
-        let is_below = |domain: &Domain| {
-            QName::read(domain.apex.bytes()).is_some_and(|domain| domain.ends_with(name.folded()))
-        };
-        self.domains().any(is_below)
+    /// Whether a domain of ours, or a zone of `dns_zones`, is a name or stands below it.
+    pub(super) fn has_apex_below(&self, name: &QName<'_>) -> bool {
+        let mut apexes = self.domains().map(|domain| &domain.apex).chain(&self.dynamic_zones);
+        apexes.any(|apex| QName::read(apex.bytes()).is_some_and(|it| it.ends_with(name.folded())))
     }
 
     fn domains(&self) -> impl Iterator<Item = &Domain> {

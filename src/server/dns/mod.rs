@@ -110,8 +110,9 @@ impl Dns {
         files: &OpenFiles,
         rng: &mut fastrand::Rng,
     ) -> Result<Self, ServerFault> {
-        if !config.server && !config.dns_primary.is_empty() {
-            tracing::warn!("`dns_keys`, `dns_secondaries` and `dns_zones` count only at servers");
+        let primary = &config.dns_primary;
+        if !config.server && (!primary.keys.is_empty() || !primary.secondaries.is_empty()) {
+            tracing::warn!("`dns_keys` and `dns_secondaries` count only at servers");
         }
         let handover = Handover::of(&sockets);
         let listeners = sockets.udp.iter().map(|sockets| sockets.address).collect();

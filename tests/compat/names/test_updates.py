@@ -1,6 +1,7 @@
 """RFC 2136 and RFC 8945, as nsupdate and dnspython speak them."""
 
 import concurrent.futures
+import re
 import socket
 import struct
 import time
@@ -11,8 +12,8 @@ import dns.query
 import dns.rdata
 import dns.tsig
 
-from network import (FIRST, LICTOR, PATIENCE, Place, key_of, leader_of, main, manual, meanwhile, send, serial, short,
-                     transfer, until, update, with_own_service)
+from network import (FIRST, LICTOR, PATIENCE, Place, key_of, leader_of, main, manual, meanwhile, register, send, serial,
+                     short, transfer, until, update, with_own_service)
 
 CERTBOT = manual("zones", 'dns_keys "certbot"')
 ALL = 'dns_keys "all" { secret = "a2tra2tra2tra2tra2tr" transfer = ["acme.test"] update "acme.test" {} }\n'
@@ -151,13 +152,68 @@ class Updates(Place):
         self.assertEqual(short(server.dns, "saved.acme.test"), ["192.0.2.1"])
         self.assertTrue(before[1] < serial(ZONE) and before[2] < serial("consul"))
 
+    def test_an_agent_that_is_no_server_answers_for_the_zones_that_it_names(self):
+        zones = [ZONE, "1.10.in-addr.arpa", "_acme-challenge.old.service.consul"]
+        named = "".join(f'dns_zones "{zone}" {{}} ' for zone in zones)
+        key = ALL.replace('update "acme.test" {}', "".join(f'update "{zone}" {{}} ' for zone in zones))
+        server, client = self.cluster(1, named, 'recursors = ["10.0.0.53:5300"]', of_servers=key)
+        self.unbound(server, 53, 'access-control: 10.0.0.0/8 allow local-data: "lb.example. 0 A 203.0.113.1"')
+        until(lambda: short("10.0.0.53:5300", "lb.example"), "the recursor")
+        register(server, "a", "192.0.2.80")
+        records = [("many", "A", f"192.0.2.{it}") for it in range(1, 6)] + [
+            ("*.apps", "CNAME", "many"), ("web", "CNAME", "web.service.consul."), ("out", "CNAME", "lb.example."),
+            ("lost", "CNAME", "none"), ("loop", "CNAME", "loop"), ("sub", "NS", "ns.sub"), ("ns.sub", "A", "192.0.2.53")]
+        for zone, added in zip(zones, [records, [("4.3", "PTR", "pc.acme.test.")], [("@", "TXT", "token")]]):
+            steps = (("add", name, 60, *data) for name, *data in added)
+            self.assertEqual(send(update(zone, KEY, *steps), client.ip), "NOERROR")
+
+        def answer(agent, name, kind="A"):
+            reply = dns.query.udp(dns.message.make_query(name, kind), agent.ip, port=8600, timeout=PATIENCE)
+            # Each agent has a serial of its own for the catalog's domain.
+            sections = (re.sub(r"(?m)^(consul\. .*? SOA).*", r"\1", "\n".join(map(str, part))) for part in reply.sections)
+            return reply.flags, [sorted(text.splitlines()) for text in sections]
+
+        def compare():
+            names = ["many", "x.apps", "web", "out", "lost", "loop", "x.sub", "none", "apps"]
+            questions = [(f"{name}.{ZONE}", kind) for name in names for kind in ("A", "AAAA", "CNAME")]
+            for question in *questions, (ZONE, "SOA"), ("4.3." + zones[1], "PTR"), (zones[2], "TXT"), ("old.service.consul", "A"):
+                self.assertEqual(answer(client, *question), answer(server, *question))
+        compare()
+        self.assertEqual(short(client.dns, "out.acme.test"), ["203.0.113.1", "lb.example."])
+
+        server.kill()
+        self.assertEqual(short(client.dns, "web.acme.test"), ["192.0.2.80", "web.service.consul."])
+        for name, kind, code in ("many", "A", "NOERROR"), ("many", "AAAA", "NOERROR"), ("none", "A", "SERVFAIL"):
+            self.assertEqual(send(dns.message.make_query(f"{name}.{ZONE}", kind), client.ip), code)
+        server.start().ready()
+        until(lambda: send(dns.message.make_query("none.acme.test", "A"), client.ip) == "NXDOMAIN", "the server")
+        compare()
+
     def test_the_messages_of_external_dns(self):
-        """It reads the zone, and changes 50 records a message, each with a TXT record that names its owner."""
-        self.server(LICTOR, 1, CERTBOT + ALL)
-        records = [(f"s{it}", *data) for it in range(25) for data in (("A", "192.0.2.1"), ("TXT", "heritage=external-dns"))]
-        for steps, names in ([("add", name, 0, *data) for name, *data in records], 26), ([("delete", *it) for it in records], 1):
-            self.assertEqual(send(update(ZONE, KEY, *steps), over=dns.query.tcp), "NOERROR")
-            self.assertEqual(len(transfer(ZONE, KEY).nodes), names)
+        """It reads the zone, and changes 50 names a message, record by record, each with a TXT record that names its owner."""
+        block = manual("zones", 'dns_keys "external-dns"')
+        server, key, zone = self.server(LICTOR, 1, block), key_of(block), "k8s.test"
+        owner = '"heritage=external-dns,external-dns/owner=default"'
+
+        def change(*steps):
+            return send(update(zone, key, *steps), over=dns.query.tcp)
+
+        def listed():
+            records = transfer(zone, key).iterate_rdatas()
+            return {(str(name), it.rdtype.name, str(it)) for name, _, it in records if it.rdtype.name not in ("SOA", "NS")}
+
+        wanted = {(f"s{it}", "A", "192.0.2.1") for it in range(21)}
+        wanted |= {("@", "A", "192.0.2.2"), ("s1", "AAAA", "2001:db8::1"), ("*.apps", "CNAME", "lb.example."), ("lb", "CNAME", "s1")}
+        wanted |= {(f"owner-{kind.lower()}.{name}".removesuffix(".@"), "TXT", owner) for name, kind, _ in wanted}
+        self.assertEqual(change(*(("add", name, 0, *data) for name, *data in wanted)), "NOERROR")
+        self.assertEqual(listed(), wanted)
+        self.assertEqual(short(server.dns, "shop.apps.k8s.test"), ["lb.example."])
+
+        self.assertEqual(change(("delete", "lb", "CNAME", "s1"), ("add", "lb", 0, "CNAME", "s2")), "NOERROR")
+        self.assertEqual(listed() ^ wanted, {("lb", "CNAME", "s1"), ("lb", "CNAME", "s2")})
+        self.assertEqual(change(("add", "a-k8s.test.", 0, "TXT", owner)), "NOTZONE")
+        self.assertEqual(change(*(("delete", *it) for it in listed())), "NOERROR")
+        self.assertEqual(listed(), set())
 
 
 main()

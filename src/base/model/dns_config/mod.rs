@@ -1,6 +1,6 @@
 //! What an operator may set about DNS answers: Consul's `dns_config` and the domains.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -28,6 +28,8 @@ pub struct DnsConfig {
     pub access: Access,
     /// Empty at an agent that is no server.
     pub primary: PrimaryConfig,
+    /// At an agent that is no server: the zones of `dns_zones`, whose names it asks servers for.
+    pub zones_of_servers: BTreeSet<String>,
     /// What `dns_config` sets.
     pub settings: DnsSettings,
 }
@@ -166,6 +168,7 @@ impl DnsConfig {
             translate_wan_addrs: false,
             access: Access::default(),
             primary: PrimaryConfig::default(),
+            zones_of_servers: BTreeSet::new(),
             settings,
         }
     }

@@ -25,7 +25,8 @@ impl Witness for Names {
     fn see(&mut self, scene: &Scene<'_>, outcome: &Outcome<'_>) {
         let (target, view) = (scene.target, scene.known.view);
         let revision = match (&target.zone, &target.meaning) {
-            (Zone::Static(_) | Zone::Outside, _) | (_, Meaning::InDatacenter { .. }) => None,
+            (Zone::Static(_) | Zone::Unloaded(_) | Zone::Outside, _)
+            | (_, Meaning::InDatacenter { .. }) => None,
             (Zone::Domain(_) | Zone::Reverse4 | Zone::Reverse6, _) if !view.is_ready() => None,
             (_, Meaning::Service { name, .. } | Meaning::Instance { service: name, .. }) => {
                 Some(view.service_revision(name))

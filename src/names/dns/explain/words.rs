@@ -19,6 +19,7 @@ use crate::zone::{self, End, ZoneAnswer};
 pub(super) fn zone_report(zone: Zone<'_>) -> ZoneReport {
     let (kind, apex) = match zone {
         Zone::Static(zone) => (ZoneKind::StaticZone, zone::spell_name(zone.apex())),
+        Zone::Unloaded(apex) => (ZoneKind::StaticZone, zone::spell_name(&apex.to_name())),
         Zone::Domain(domain) => (ZoneKind::Domain, format!("{domain}.")),
         Zone::Reverse4 => (ZoneKind::Reverse, "in-addr.arpa.".to_owned()),
         Zone::Reverse6 => (ZoneKind::Reverse, "ip6.arpa.".to_owned()),
@@ -49,6 +50,7 @@ pub(super) fn of_meaning(target: &Target<'_>) -> String {
         Meaning::Absent(absence) => Reason::Absent(*absence).to_string(),
         Meaning::Elsewhere => match target.zone {
             Zone::Static(_) => "a name of a zone file".to_owned(),
+            Zone::Unloaded(_) => "a name of a zone that the servers keep".to_owned(),
             Zone::Domain(_) | Zone::Reverse4 | Zone::Reverse6 | Zone::Outside => {
                 "a name of somebody else's".to_owned()
             }

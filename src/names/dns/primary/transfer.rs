@@ -38,20 +38,16 @@ impl<'k> ZoneSource<'k> {
     /// The zone that has this apex.
     pub(super) fn at(apex: &QName<'_>, known: &'k Known<'k>) -> Result<Self, Refusal> {
         let zone = Zone::longest(apex, apex.label_count(), known);
-        let name = folded_name(&apex.to_name());
+        let no_catalog =
+            || Refusal::new(ResponseCode::ServFail, "this server has no current catalog");
         match Some(zone).filter(|zone| zone.label_count() == apex.label_count()) {
             Some(Zone::Static(zone)) => Ok(Self::Stored(zone)),
-            // A zone of `dns_zones` is loaded a moment after the catalog.
-            _ if !known.view.is_ready()
-                || known.is_too_old()
-                || known.config.primary.zones.contains(&name) =>
-            {
-                Err(Refusal::new(ResponseCode::ServFail, "this server has no current catalog"))
-            }
+            Some(Zone::Unloaded(_)) => Err(no_catalog()),
+            _ if !known.view.is_ready() || known.is_too_old() => Err(no_catalog()),
             Some(Zone::Domain(domain)) => Ok(Self::Live(LiveZone { domain, known })),
             _ => Err(Refusal::new(
                 ResponseCode::NotAuth,
-                format!("`{name}` is no zone of this server"),
+                format!("`{}` is no zone of this server", folded_name(&apex.to_name())),
             )),
         }
     }

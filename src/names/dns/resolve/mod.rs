@@ -162,11 +162,11 @@ fn resolve_in_place<'k>(
             }
             Outcome::InZone(zone, found)
         }
-        Zone::Outside if target.meaning == Meaning::Resolver => Outcome::NoData,
-        // Its zone is not loaded yet, and a recursor would deny the name.
-        Zone::Outside if known.config.is_in_dynamic_zone(&asked.name) => {
+        Zone::Unloaded(_) if known.config.zones_of_servers.is_empty() => {
             Outcome::NotReady(Why::NotReady)
         }
+        Zone::Unloaded(_) => held::ask_server(asked, asker, known),
+        Zone::Outside if target.meaning == Meaning::Resolver => Outcome::NoData,
         Zone::Outside => resolve_outside(asked, asker, known),
         // Another datacenter knows its names, whatever is known here.
         Zone::Domain(_) if held::is_elsewhere(target, known) => {
@@ -229,7 +229,7 @@ fn resolve_in_zone<'k>(
             Zone::Static(other) => other.apex() == zone.apex(),
             // The zone itself says that it leads out.
             Zone::Outside => true,
-            Zone::Domain(_) | Zone::Reverse4 | Zone::Reverse6 => false,
+            Zone::Unloaded(_) | Zone::Domain(_) | Zone::Reverse4 | Zone::Reverse6 => false,
         };
         (!is_here).then(|| (at, name.0.clone()))
     });

@@ -119,7 +119,7 @@ pub(super) fn locate<'a>(asked: &'a Asked<'_>, known: &Known<'a>) -> Target<'a> 
     }
     let networks = reverse::networks(labels.as_deref().unwrap_or_default(), zone);
     let meaning = match (labels, zone) {
-        (_, Zone::Outside | Zone::Static(_)) => Meaning::Elsewhere,
+        (_, Zone::Outside | Zone::Static(_) | Zone::Unloaded(_)) => Meaning::Elsewhere,
         // Names of the catalog are UTF-8: no other can be registered.
         (None, Zone::Domain(_) | Zone::Reverse4 | Zone::Reverse6) => Meaning::Absent(Absence::Form),
         (Some(labels), Zone::Domain(_)) => meaning_in_domain(&labels, config),

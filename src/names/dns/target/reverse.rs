@@ -24,7 +24,7 @@ pub(super) fn meaning6<'a>(labels: &[Cow<'a, str>]) -> Meaning<'a> {
 /// that it knows of. So each network is a zone, and so is what stands above it.
 pub(super) fn networks(labels: &[Cow<'_, str>], zone: Zone<'_>) -> usize {
     let (labels_max, is_part): (usize, fn(&str) -> bool) = match zone {
-        Zone::Static(_) | Zone::Domain(_) | Zone::Outside => return 0,
+        Zone::Static(_) | Zone::Unloaded(_) | Zone::Domain(_) | Zone::Outside => return 0,
         Zone::Reverse4 => (REVERSE4_ZONE_LABELS, |label| read_octet(label).is_some()),
         Zone::Reverse6 => (REVERSE6_ZONE_LABELS, |label| read_nibble(label).is_some()),
     };

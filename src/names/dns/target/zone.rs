@@ -6,13 +6,16 @@ use crate::dns::Known;
 use crate::dns::qname::QName;
 use crate::dns::question::Asked;
 use crate::dns::setup::Domain;
-use crate::zone::StaticZone;
+use crate::dns::wire::WireName;
+use crate::zone::{StaticZone, Zones};
 
 /// A suffix that we answer for.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::dns) enum Zone<'c> {
-    /// A zone from a file.
+    /// A zone from a file, or one of `dns_zones` at a server.
     Static(&'c StaticZone),
+    /// The apex of one of `dns_zones` whose records are not here: only servers have them, a moment after their start.
+    Unloaded(&'c WireName),
     /// A domain of ours.
     Domain(&'c Domain),
     /// The addresses of IPv4, backwards.
@@ -33,7 +36,7 @@ impl<'c> Zone<'c> {
             _ => Self::Outside,
         };
         match above {
-            Self::Static(_) | Self::Domain(_) => above,
+            Self::Static(_) | Self::Unloaded(_) | Self::Domain(_) => above,
             // The reverse trees are told of for lack of anybody else, and are nobody's parents.
             Self::Reverse4 | Self::Reverse6 | Self::Outside => {
                 Self::longest(&asked.name, labels, known)
@@ -50,21 +53,19 @@ impl<'c> Zone<'c> {
             name if name.ends_with(REVERSE6) => Some(Self::Reverse6),
             _ => None,
         };
-        let own = domain.or(tree);
-        if known.zones.is_empty() {
-            return own.unwrap_or(Self::Outside);
-        }
-        let zone = known.zones.within(&name.to_name(), labels).map(Self::Static);
-        match (own, zone) {
-            (Some(own), Some(zone)) if own.label_count() < zone.label_count() => zone,
-            (own, zone) => own.or(zone).unwrap_or(Self::Outside),
-        }
+        let within = |zones: &'c Zones| zones.within(&name.to_name(), labels).map(Self::Static);
+        let loaded = Some(&**known.zones).filter(|zones| !zones.is_empty()).and_then(within);
+        let unloaded = known.config.dynamic_zone_of(name, labels).map(Self::Unloaded);
+        // Of suffixes that are equally long, the last one counts.
+        let all = [unloaded, loaded, domain.or(tree)].into_iter().flatten();
+        all.max_by_key(|zone| zone.label_count()).unwrap_or(Self::Outside)
     }
 
     /// How many labels the suffix has.
     pub(in crate::dns) fn label_count(self) -> usize {
         match self {
             Self::Static(zone) => zone.apex().iter().len(),
+            Self::Unloaded(apex) => apex.labels().count(),
             Self::Domain(domain) => domain.label_count,
             Self::Reverse4 | Self::Reverse6 => 2,
             Self::Outside => 0,
@@ -76,7 +77,7 @@ impl<'c> Zone<'c> {
 /// (RFC 8020).
 pub(in crate::dns) fn is_above_zone(name: &QName<'_>, known: &Known<'_>) -> bool {
     let (zones, trees) = (known.zones, [REVERSE4, REVERSE6]);
-    known.config.has_domain_below(name)
+    known.config.has_apex_below(name)
         || trees.iter().any(|tree| QName::read(tree).is_some_and(|it| it.ends_with(name.folded())))
         || !zones.is_empty() && zones.has_at_or_below(&name.to_name())
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::Record;
 use lictor_base::model::dns_config::STALE_AGE_MIN;
 use lictor_base::model::limits::{FIRST_EXCERPT_TIMEOUT, SERVED_ANSWERS_BYTES_MAX};
@@ -96,8 +97,9 @@ impl DnsServers {
                 let Some(told) = query.told(&bytes) else {
                     return Fetched::Failed(Failure::Useless);
                 };
-                // Made-up names would push out real ones, and a "no" may be wrong by then.
-                if told.answers.is_empty() {
+                // Made-up names would push out real ones, and a name may exist by then. "No such type" is kept,
+                // since resolvers wait for AAAA before they use A.
+                if told.rcode == ResponseCode::NXDomain {
                     self.kept.remove(ask);
                 } else {
                     self.kept.insert(ask.clone(), KeptReply { bytes, at: Instant::now() });
