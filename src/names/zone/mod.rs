@@ -92,12 +92,17 @@ mod zones;
 
 mod dynamic;
 
+mod soundness;
+
+mod substitution;
+
 pub use self::dynamic::read_data;
 pub use self::findings::{OddRecords, Oddity};
 pub use self::lookup::{End, Glue, Referral, StaticZone, Step, ZoneAnswer};
 pub use self::prove::{Proof, ProofRecord};
 pub use self::set::Set;
 pub use self::show::{show_data, type_code, type_word};
+pub use self::soundness::is_sound;
 pub use self::source::{File, Files, NoFiles};
 pub use self::word::spell_name;
 pub use self::zones::Zones;

@@ -1,13 +1,15 @@
 //! `key=value` words ⇄ the parameters of SVCB and HTTPS records, in the order of their keys (RFC 9460).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
+use crate::zone::bare;
 use crate::zone::field::Words;
+use crate::zone::layout::DataField;
 use crate::zone::lexer::{Trouble, Word};
 use crate::zone::word;
 
@@ -46,18 +48,70 @@ pub(super) fn put(words: &mut Words<'_, '_>, wire: &mut Vec<u8>) -> Result<(), T
 /// Parameters as words; nothing where a value is none of its key.
 pub(super) fn show(wire: &[u8]) -> Option<String> {
     let mut words = Vec::new();
-    let mut rest = wire;
-    while let Some((key, after)) = rest.split_first_chunk::<2>() {
-        let (length, after) = after.split_first_chunk::<2>()?;
-        let (value, after) = after.split_at_checked(usize::from(u16::from_be_bytes(*length)))?;
-        let key = u16::from_be_bytes(*key);
+    for (key, value) in pairs(wire)? {
         words.push(match show_value(key, value)? {
             text if text.is_empty() => name_of(key),
             text => format!("{}={text}", name_of(key)),
         });
-        rest = after;
     }
     Some(words.join(" "))
+}
+
+/// Whether each value is one of its key, and the parameters agree with each other (RFC 9460 §7, §8; RFC 9461 §5).
+pub(super) fn are_sound(wire: &[u8]) -> bool {
+    let Some(pairs) = pairs(wire) else { return false };
+    let stated: BTreeSet<u16> = pairs.iter().map(|(key, _)| *key).collect();
+    let is_sound = |&(key, value): &(u16, &[u8])| match key {
+        MANDATORY => {
+            let mut keys = value.as_chunks::<2>().0.iter().map(|key| u16::from_be_bytes(*key));
+            keys.clone().is_sorted_by(|one, next| one < next)
+                && keys.all(|key| key != MANDATORY && stated.contains(&key))
+        }
+        ALPN => {
+            let mut rest = value;
+            while let Some(after) = bare::skip(DataField::Tag, rest) {
+                rest = after;
+            }
+            rest.is_empty() && !value.is_empty()
+        }
+        NO_DEFAULT_ALPN => stated.contains(&ALPN),
+        DOH_PATH => str::from_utf8(value).is_ok_and(is_doh_path),
+        _ => true,
+    };
+    show(wire).is_some() && pairs.iter().all(is_sound)
+}
+
+/// A template of a path, with the variable `dns` (RFC 6570 §2).
+fn is_doh_path(path: &str) -> bool {
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    let is_text = |text: &str| {
+        !text.contains(|it: char| it.is_control() || " \"'<>\\^`|}".contains(it))
+            && text.split('%').skip(1).all(is_escape)
+    };
+    let is_name = |name: &&str| {
+        !name.is_empty() && name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_')
+    };
+    let (mut parts, mut names) = (path.split('{'), Vec::new());
+    let is_template = parts.next().is_some_and(|first| first.starts_with('/') && is_text(first))
+        && parts.all(|part| {
+            let Some((list, text)) = part.split_once('}') else { return false };
+            let list = list.strip_prefix(['+', '#', '.', '/', ';', '?', '&']).unwrap_or(list);
+            names.extend(list.split(','));
+            is_text(text)
+        });
+    is_template && names.iter().all(is_name) && names.contains(&"dns")
+}
+
+/// Keys and their values; nothing where bytes end too soon.
+fn pairs(mut wire: &[u8]) -> Option<Vec<(u16, &[u8])>> {
+    let mut pairs = Vec::new();
+    while let Some((key, rest)) = wire.split_first_chunk::<2>() {
+        let (length, rest) = rest.split_first_chunk::<2>()?;
+        let (value, rest) = rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))?;
+        pairs.push((u16::from_be_bytes(*key), value));
+        wire = rest;
+    }
+    Some(pairs)
 }
 
 fn name_of(key: u16) -> String {
@@ -134,7 +188,7 @@ fn bytes(key: u16, value: Option<Word<'_>>, word: Word<'_>) -> Result<Vec<u8>, T
     let mut bytes = Vec::new();
     match key {
         MANDATORY => {
-            let mut keys = std::collections::BTreeSet::new();
+            let mut keys = BTreeSet::new();
             for item in items() {
                 let key = key_of(item).filter(|key| *key != MANDATORY);
                 if !keys.insert(key.ok_or_else(|| wrong("a list of keys"))?) {
@@ -249,6 +303,8 @@ const IPV4_HINT: u16 = 4;
 const ECH: u16 = 5;
 
 const IPV6_HINT: u16 = 6;
+
+const DOH_PATH: u16 = 7;
 
 const OHTTP: u16 = 8;
 

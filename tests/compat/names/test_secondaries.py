@@ -1,27 +1,43 @@
-"""The page `zones`: transfers. RECORDS says how large the large zone is."""
+"""The page `zones`: transfers. RECORDS says how large the large zone is, DAMAGES how often each record is damaged."""
 
 import os
+import random
 import socket
 import struct
+import subprocess
 import time
+from pathlib import Path
 
 import dns.message
 import dns.query
+import dns.rdata
 
 from network import (FIRST, LICTOR, Place, isolation, key_of, leader_of, machines, main, manual, register, send, serial,
-                     short, transfer, until, with_own_service)
+                     short, transfer, until, update, with_own_service)
 
 PRIMARY = manual("zones", 'dns_keys "secondary"')
 KEY = key_of(PRIMARY)
 SECONDARIES = [f"10.0.0.{number}:53" for number in (53, 54, 55, 56)]
 
 
+def record_of(line):
+    """The type and the bytes of a line of `records.txt`, as BIND reads it."""
+    said = subprocess.run(["named-rrchecker", "-u"], input=f"IN {line}\n", text=True, capture_output=True, check=True)
+    _, kind, _, _, *digits = said.stdout.split()
+    return int(kind.removeprefix("TYPE")), bytes.fromhex("".join(digits))
+
+
+def damaged(data):
+    changed = {data[:at] + bytes([byte]) + data[at + 1:] for at in range(len(data) + 1) for byte in b"\0\1\2\3\4(+[\\{\x80\xfd"}
+    return sorted(changed | {data[:at] for at in range(len(data))})
+
+
 class Secondaries(Place):
-    def start_secondaries(self, agent):
+    def start_secondaries(self, agent, zone="consul"):
         """What stands before the manual's lines only says where each program lives."""
         def start(lines, part, name, *flags):
             folder = os.path.dirname(self.write(f"{name}/conf", ""))
-            conf = self.write(f"{name}/conf", lines.replace("HERE", folder) + "\n" + manual("zones", part))
+            conf = self.write(f"{name}/conf", lines.replace("HERE", folder) + "\n" + manual("zones", part).replace("consul", zone))
             return self.spawn(agent, name, *flags, "-c", conf)
 
         # unbound cannot choose the address that it transfers from.
@@ -130,6 +146,29 @@ class Secondaries(Place):
         until(lambda: "only a part of the instances of `web`" in server.log(), "the warning")
         signed = self.sh(server, manual("zones", "AXFR -y").replace("consul AXFR", "web.service.consul SRV +tcp"))
         self.assertRegex(signed, r"ANSWER: 6\d\d,(?s:.*)TSIG.* NOERROR")
+
+    def test_all_four_take_whatever_an_update_may_add(self):
+        keys = [f'dns_keys "k{it}" {{ secret = "a2tra2tra2tra2tra2tr" update "z.example" {{}} }}\n' for it in range(20)]
+        rights = (PRIMARY + manual("zones", "dns_secondaries")).replace("consul", "z.example")
+        server = self.server(LICTOR, 1, 'dns_zones "z.example" {}', rights, *keys)
+        until(lambda: short(server.dns, "z.example", "SOA"), "the zone")
+        codes, draw = [], random.Random(1)
+
+        def add(kind, data):
+            step = "add", f"r{len(codes)}", 60, dns.rdata.GenericRdata(1, kind, data)
+            # Each key has a rate of its own.
+            codes.append(send(update("z.example", key_of(keys[len(codes) % len(keys)]), step)))
+            return codes[-1]
+
+        for line in Path(__file__).with_name("records.txt").read_text().splitlines():
+            kind, data = record_of(line)
+            self.assertEqual(add(kind, data), "NOERROR", line)
+            others = damaged(data)
+            for other in draw.sample(others, min(len(others), int(os.environ.get("DAMAGES", 25)))):
+                add(kind, other)
+        self.assertEqual(set(codes), {"NOERROR", "FORMERR", "REFUSED"})
+        self.programs = self.start_secondaries(server, "z.example")
+        self.all_answer("r0.z.example", ["192.0.2.1"])
 
     def test_only_who_is_named_gets_a_zone(self):
         zone = "@ 60 SOA ns.example. h 1 60 60 60 60\n@ 60 NS ns.example.\n"

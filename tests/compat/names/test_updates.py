@@ -57,6 +57,7 @@ class Updates(Place):
             ("REFUSED", ZONE, KEY, ("add", "*", 60, "NS", "a.")),
             ("REFUSED", ZONE, KEY, ("add", "x", 60, "SSHFP", "1 2 abcd")),
             ("REFUSED", ZONE, KEY, ("add", "x", 60, dns.rdata.GenericRdata(1, 257, b"\0\3a-bv"))),
+            ("REFUSED", ZONE, KEY, ("add", "x", 60, "NAPTR", '1 1 u E2U+sip "!^+46.*$!sip:a@b!" .')),
             ("REFUSED", ZONE, KEY, *[("delete", "new")] * 1001),
         ]:
             self.assertEqual(send(update(zone, key, *steps), over=dns.query.tcp), code, steps[:2])

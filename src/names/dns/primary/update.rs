@@ -20,7 +20,7 @@ use crate::dns::primary::transfer::ZoneSource;
 use crate::dns::primary::tsig::{Signed, canonical};
 use crate::dns::primary::{PrimaryTask, Refusal};
 use crate::dns::question::{Asked, CLASS_ANY, CLASS_IN};
-use crate::zone::{folded_name, read_data, type_word};
+use crate::zone::{folded_name, is_sound, read_data, type_word};
 
 /// A record of the message, whose class says what it stands for.
 struct Stated {
@@ -179,14 +179,18 @@ fn prerequisites(section: Vec<Stated>) -> Result<Vec<(String, Prerequisite)>, Re
 fn change(Stated { name, class, record }: &Stated) -> Result<ZoneChange, Refusal> {
     let ZoneRecord { kind, ttl, data } = record.clone();
     let is_data = read_data(kind, &data).is_some();
+    // RFC 4592 §4.2.
+    let is_wild_cut = RecordType::from(kind) == RecordType::NS && name.starts_with("*.");
     match (*class, ttl) {
         (CLASS_IN, _) if UNSUPPORTED.contains(&kind) => {
             Err(refused(format!("an update cannot add {} records", type_word(kind))))
         }
-        (CLASS_IN, _) if is_unsound(name, record) => Err(refused(format!(
-            "this {} record of `{name}` would have secondaries refuse the zone",
-            type_word(kind)
-        ))),
+        (CLASS_IN, _) if is_data && (is_wild_cut || !is_sound(kind, &data)) => {
+            Err(refused(format!(
+                "this {} record of `{name}` would have secondaries refuse the zone",
+                type_word(kind)
+            )))
+        }
         // RFC 2181 §8: a TTL with the top bit set counts as 0.
         (CLASS_IN, _) if is_data => Ok(ZoneChange::Add(ZoneRecord {
             kind,
@@ -201,26 +205,6 @@ fn change(Stated { name, class, record }: &Stated) -> Result<ZoneChange, Refusal
             "{} of `{name}` has a wrong class, TTL or data",
             type_word(kind)
         ))),
-    }
-}
-
-/// Whether a record has the form of its type, and yet breaks a rule that BIND insists on.
-fn is_unsound(name: &str, record: &ZoneRecord) -> bool {
-    match (RecordType::from(record.kind), &*record.data) {
-        // RFC 4592 §4.2.
-        (RecordType::NS, _) => name.starts_with("*."),
-        // A digest has the length of its hash: SHA-1, SHA-256 and SHA-384.
-        (RecordType::SSHFP, [_, hash, digest @ ..])
-        | (RecordType::DS | RecordType::CDS, [_, _, _, hash, digest @ ..]) => {
-            [(1, 20), (2, 32), (4, 48)]
-                .iter()
-                .any(|(known, length)| known == hash && digest.len() != *length)
-        }
-        // RFC 8659 §4.1.
-        (RecordType::CAA, [_, length, rest @ ..]) => {
-            !rest.iter().take(usize::from(*length)).all(u8::is_ascii_alphanumeric)
-        }
-        _ => false,
     }
 }
 

@@ -1,0 +1,127 @@
+//! The rule of a NAPTR record, `!PATTERN!REPLACEMENT!FLAGS` → whether it is one (RFC 3402 §3.2). The pattern is an extended
+//! regular expression of POSIX. The `regex` crate has another grammar: it takes `^+46`, for which BIND refuses a zone.
+
+/// Whether the text is such a rule, or empty.
+pub(super) fn is_substitution(text: &[u8]) -> bool {
+    let Some((delimiter, rest)) = text.split_first() else { return true };
+    let mut is_escaped = false;
+    let parts = rest.split(|byte| {
+        let is_end = byte == delimiter && !is_escaped;
+        is_escaped = *byte == b'\\' && !is_escaped;
+        is_end
+    });
+    let [pattern, replacement, flags] = *parts.collect::<Vec<_>>() else { return false };
+    !matches!(delimiter, b'0'..=b'9' | b'\\' | b'i')
+        && !text.contains(&0)
+        && flags.iter().all(|flag| *flag == b'i')
+        && count_groups(pattern).is_some_and(|groups| refers_to_groups(replacement, groups))
+}
+
+/// What a pattern has last.
+#[derive(Clone, Copy, PartialEq)]
+enum Last {
+    /// Its start, or `|`.
+    Start,
+    /// `(`.
+    Opening,
+    /// Something that can be repeated.
+    Atom,
+    /// An anchor, or a repetition.
+    Piece,
+}
+
+/// Nothing where it is no pattern.
+fn count_groups(mut rest: &[u8]) -> Option<u8> {
+    let (mut groups, mut open, mut last) = (0_u8, 0_u8, Last::Start);
+    while !rest.is_empty() {
+        (last, rest) = match (rest, last) {
+            ([b'\\', digit @ b'1'..=b'9', ..], _) if groups < digit - b'0' => return None,
+            ([b'*' | b'+' | b'?', rest @ ..], Last::Atom) | ([b'^' | b'$', rest @ ..], _) => {
+                (Last::Piece, rest)
+            }
+            ([b'{', b'0'..=b'9', ..], Last::Atom) => (Last::Piece, after_bound(rest)?),
+            ([b'|', rest @ ..], Last::Atom | Last::Piece) => (Last::Start, rest),
+            ([] | [b'\\'] | [b'*' | b'+' | b'?' | b'|', ..] | [b'{', b'0'..=b'9', ..], _) => {
+                return None;
+            }
+            ([b'[', rest @ ..], _) => (Last::Atom, after_brackets(rest)?),
+            ([b'(', rest @ ..], _) => {
+                (groups, open) = (groups.checked_add(1)?, open + 1);
+                (Last::Opening, rest)
+            }
+            ([b')', ..], Last::Start) if 0 < open => return None,
+            ([b')', rest @ ..], _) => {
+                open = open.saturating_sub(1);
+                (Last::Atom, rest)
+            }
+            ([b'\\', _, rest @ ..] | [_, rest @ ..], _) => (Last::Atom, rest),
+        };
+    }
+    (open == 0 && last != Last::Start).then_some(groups)
+}
+
+/// What follows `{N}`, `{N,}` or `{N,M}`.
+fn after_bound(pattern: &[u8]) -> Option<&[u8]> {
+    let end = pattern.iter().position(|byte| *byte == b'}')?;
+    let bound = str::from_utf8(pattern.get(1..end)?).ok().filter(|it| !it.contains('+'))?;
+    let (least, most) = bound.split_once(',').unwrap_or((bound, ""));
+    let least: u8 = least.parse().ok()?;
+    let most = if most.is_empty() { least } else { most.parse().ok()? };
+    pattern.get(end + 1..).filter(|_| least <= most)
+}
+
+/// What follows a list of characters, ranges and classes, which begins behind `[`.
+fn after_brackets(list: &[u8]) -> Option<&[u8]> {
+    let list = list.strip_prefix(b"^").unwrap_or(list);
+    let mut rest = list;
+    loop {
+        let is_first = rest.len() == list.len();
+        rest = match rest {
+            [b']', rest @ ..] if !is_first => return Some(rest),
+            [b'[', b':', rest @ ..] => {
+                let after = |class: &&str| rest.strip_prefix(class.as_bytes())?.strip_prefix(b":]");
+                CLASSES.iter().find_map(after)?
+            }
+            [b'[', mark @ (b'.' | b'='), _, end, b']', rest @ ..] if mark == end => rest,
+            [] | [b'[', b'.' | b'=', ..] | [_, b'-', b'[', b':' | b'.' | b'=', ..] => return None,
+            // A dash stands for itself at either end only.
+            [b'-', next, ..] if !is_first && *next != b']' => return None,
+            [low, b'-', high, rest @ ..] if *high != b']' => (low <= high).then_some(rest)?,
+            [_, rest @ ..] => rest,
+        };
+    }
+}
+
+fn refers_to_groups(mut replacement: &[u8], groups: u8) -> bool {
+    loop {
+        replacement = match replacement {
+            [] => return true,
+            [b'\\', digit @ b'0'..=b'9', ..] if !(1..=groups).contains(&(digit - b'0')) => {
+                return false;
+            }
+            [b'\\', _, rest @ ..] | [_, rest @ ..] => rest,
+        };
+    }
+}
+
+const CLASSES: [&str; 12] = [
+    "alnum", "alpha", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space",
+    "upper", "xdigit",
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rules_are_judged_as_bind_does() {
+        let good = r"!^.*$!sip:a@b! !^\+46(.*)$!\1!i /a|(b)\1{2,}()/\2\/\\0/ #[^]a-z[:digit:]-]{1,3}){,#x#";
+        let bad = r"!^+46!x! !a!b !a!b!c !!b! 1a1b1 !a**!! !(a!! !a|!! !(a|)!! !a!\1! !(a)!\0! !\1!! !a{2,1}!!
+            !a{256}!! ![z-a]!! ![a-c-e]!! ![[:word:]]!! ![]!!";
+        for (rules, expected) in [(good, true), (bad, false)] {
+            for rule in rules.split_whitespace() {
+                assert_eq!(is_substitution(rule.as_bytes()), expected, "{rule}");
+            }
+        }
+    }
+}
