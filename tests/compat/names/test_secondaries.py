@@ -170,6 +170,12 @@ class Secondaries(Place):
         self.programs = self.start_secondaries(server, "z.example")
         self.all_answer("r0.z.example", ["192.0.2.1"])
 
+    def test_bind_takes_the_zone_of_a_datacenter_that_is_called_like_a_kind_of_name(self):
+        for number, datacenter in enumerate(["service", "node", "addr", "query"], 1):
+            server = with_own_service(self.server(LICTOR, number, PRIMARY, f'datacenter = "{datacenter}"'))
+            self.write("zone", transfer("consul", KEY, server.ip).to_text())
+            self.assertRegex(self.sh(server, "named-checkzone -i local consul zone"), "OK")
+
     def test_only_who_is_named_gets_a_zone(self):
         zone = "@ 60 SOA ns.example. h 1 60 60 60 60\n@ 60 NS ns.example.\n"
         folder = os.path.dirname(self.write("zones/file.test.zone", zone))

@@ -52,7 +52,7 @@ impl LiveZone<'_> {
             (&["addr"], &["addr", here]),
             (&["_tcp"], &["_tcp", "service"]),
         ];
-        for (name, target) in aliases {
+        for (name, target) in aliases.into_iter().filter(|_| self.has_long_names()) {
             let data = self
                 .name(target)
                 .and_then(|target| read_data(RecordType::DNAME.into(), target.bytes()));
@@ -75,10 +75,16 @@ impl LiveZone<'_> {
         cut
     }
 
+    /// Whether names can state the datacenter: not where it is called `service`, or like another word of their grammar.
+    fn has_long_names(&self) -> bool {
+        !target::is_keyword(self.known.config.datacenter.folded())
+    }
+
     fn name_servers(&self, see: &mut impl FnMut(Vec<Rr>)) {
         let (domain, servers) = (self.domain, resolve::servers(self.known));
         let mut names: Vec<_> = servers
             .iter()
+            .filter(|_| self.has_long_names())
             .filter_map(|node| Some(node_name(&node.name, domain)?.to_name()))
             .collect();
         names.extend(names.is_empty().then(|| domain.name_server.clone()));

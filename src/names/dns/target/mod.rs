@@ -180,6 +180,10 @@ fn join<'a>(labels: &[Cow<'a, str>]) -> Cow<'a, str> {
     }
 }
 
+pub(super) fn is_keyword(word: &str) -> bool {
+    Keyword::from_word(word).is_some()
+}
+
 /// The words that say what kind of thing is asked for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Keyword {
