@@ -13,6 +13,7 @@ use lictor_consensus::raft::fixture::{SimDisk, start_on};
 use lictor_consensus::remote::{HeldCatalog, ServerRoute};
 use lictor_consensus::rpc::serve_streams;
 use lictor_intake::Config;
+pub(crate) use lictor_names::dns::primary::sign_request;
 use lictor_names::dns::query::QueryOptions;
 use lictor_names::dns::{self, Incoming, Outgoing, Transport};
 use lictor_state::cluster::Propose;
@@ -144,12 +145,16 @@ impl RunningAgent {
 
     /// Asks its DNS, and returns the message that a client would get.
     pub(crate) async fn ask(&self, name: &str, kind: &str) -> Option<Vec<u8>> {
-        let bytes = dns::query(name, kind, &QueryOptions::default(), 1).unwrap();
+        self.exchange(dns::query(name, kind, &QueryOptions::default(), 1).unwrap()).await
+    }
+
+    /// Sends its DNS a message, and returns the first one that a client would get.
+    pub(crate) async fn exchange(&self, bytes: Vec<u8>) -> Option<Vec<u8>> {
         let (source, transport) = (SocketAddr::from(([127, 0, 0, 1], 5_353)), Transport::Tcp);
         let front = &self.shared.dns.front;
+        let incoming = Incoming { bytes: &bytes, transport, source };
         let (outgoing, reply) = {
             let (mut worker, mut reply) = (front.worker(), Vec::new());
-            let incoming = Incoming { bytes: &bytes, transport, source };
             (front.respond(&front.moment(), &incoming, &mut worker, &mut reply), reply)
         };
         match outgoing {
@@ -157,7 +162,8 @@ impl RunningAgent {
             Outgoing::Fetch(lacks) => {
                 Arc::clone(front).complete(lacks, bytes, transport, source).await
             }
-            Outgoing::Ignore | Outgoing::ForPrimary => None,
+            Outgoing::ForPrimary => front.begin_as_primary(&incoming)?.await.next(),
+            Outgoing::Ignore => None,
         }
     }
 

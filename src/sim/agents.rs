@@ -106,6 +106,7 @@ impl Agents {
         fs_err::create_dir_all(&data_dir).unwrap();
         let mut config = agent_config(node, format!("a{number:07}-0000-4000-8000-000000000000"));
         config.data_dir = Some(data_dir);
+        config.dns_primary.zones = self.servers.primary().zones;
         config.join.retry = self.servers.seeds();
         let seed = state.rng.u64(..);
         let machine = FixtureMachine { config, host: host.clone(), disk: None, seed };

@@ -95,6 +95,7 @@ struct Totals {
     acknowledged: usize,
     agents: usize,
     agent_answers: usize,
+    names: usize,
     terms: u64,
     crashes: u64,
     time: Duration,
@@ -110,6 +111,7 @@ impl Totals {
         self.acknowledged += results.filter(|result| written(result)).count();
         self.agents += usize::from(script.agents);
         self.agent_answers += findings.agent_history.answers.len();
+        self.names += findings.claims.0.len();
         self.terms += findings.terms;
         self.crashes += findings.crashes;
         self.time += findings.time;
@@ -126,6 +128,9 @@ impl Totals {
         );
         if 0 < self.agents {
             let _ = write!(text, "; {} agents gave {} answers", self.agents, self.agent_answers);
+        }
+        if 0 < self.names {
+            let _ = write!(text, "; updates claimed {} names", self.names);
         }
         if 0 < *crashes {
             let _ = write!(text, "; bugs ended the consensus {crashes} times");

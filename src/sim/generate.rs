@@ -18,6 +18,7 @@ pub(super) fn generate(seed: u64) -> Script {
         agents: 0,
         seed,
         is_forgetful: false,
+        has_updates: false,
         steps: Vec::new(),
     };
     // Without a majority of its disks, a cluster is lost: either voters lose their disks, or there are fewer voters. And
@@ -45,6 +46,7 @@ pub(super) fn generate(seed: u64) -> Script {
         add_agents(&mut draft.script, &mut rng);
     }
     draft.script.is_forgetful = rng.u8(0..4) == 0;
+    draft.script.has_updates = rng.u8(0..3) == 0;
     draft.script
 }
 

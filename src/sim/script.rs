@@ -7,13 +7,17 @@
 //! agents 2
 //! seed 17
 //! forgetful
+//! updates
 //! 2s split leader f1 | f1 f2 f3 f4
 //! 2s expect write 5s
 //! 9s heal
 //! ```
 //! The first lines say how many servers found the cluster, how many clients it has and what they do (without a list:
 //! everything), how many agents there are that are no servers (without this line: none), and what determines the chances
-//! of this run. With `forgetful`, logs soon forget what is applied, so that servers which were away are sent whole states. Each other line is a [`Step`], in the order of their times, which begin when there is a first leader.
+//! of this run. With `forgetful`, logs soon forget what is applied, so that servers which were away are sent whole states.
+//! With `updates`, two clients compete for the names of a dynamic zone.
+//!
+//! Each other line is a [`Step`], in the order of their times, which begin when there is a first leader.
 //! Servers are `n1`, `n2`, …; `leader` is the one that leads at that time, and `f1`, `f2`, … are those after it. Agents
 //! are `a1`, `a2`, …; they can be started, stopped, killed, moved, paused, muted and deafened.
 
@@ -37,6 +41,8 @@ pub(super) struct Script {
     pub(super) seed: u64,
     /// Whether logs soon forget what is applied.
     pub(super) is_forgetful: bool,
+    /// Whether clients update a dynamic zone.
+    pub(super) has_updates: bool,
     pub(super) steps: Vec<Step>,
 }
 
@@ -146,6 +152,7 @@ impl FromStr for Script {
             agents: 0,
             seed: 0,
             is_forgetful: false,
+            has_updates: false,
             steps: Vec::new(),
         };
         for (number, line) in text.lines().enumerate() {
@@ -169,6 +176,7 @@ impl Script {
             ["agents", count] => self.agents = parse_count(count)?,
             ["seed", seed] => self.seed = seed.parse().map_err(|_| "this is no seed")?,
             ["forgetful"] => self.is_forgetful = true,
+            ["updates"] => self.has_updates = true,
             [at, ref action @ ..] => {
                 let at = parse_time(at)?;
                 if self.steps.last().is_some_and(|last| at < last.at) {
@@ -255,7 +263,7 @@ fn parse_count(text: &str) -> Result<u8, String> {
 
 impl fmt::Display for Script {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { servers, clients, kinds, agents, seed, is_forgetful, steps } = self;
+        let Self { servers, clients, kinds, agents, seed, is_forgetful, has_updates, steps } = self;
         write!(out, "servers {servers}\nclients {clients}")?;
         kinds.iter().try_for_each(|kind| write!(out, " {kind}"))?;
         if 0 < *agents {
@@ -264,6 +272,9 @@ impl fmt::Display for Script {
         writeln!(out, "\nseed {seed}")?;
         if *is_forgetful {
             writeln!(out, "forgetful")?;
+        }
+        if *has_updates {
+            writeln!(out, "updates")?;
         }
         steps.iter().try_for_each(|step| writeln!(out, "{step}"))
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::{Key, NodeName};
+use lictor_base::model::primary_config::PrimaryConfig;
 use lictor_base::model::principal::Principal;
 use lictor_base::supervise::process::Process;
 use lictor_consensus::raft::RaftNode;
@@ -41,6 +42,8 @@ struct ServersState {
     founders: u8,
     /// Whether logs forget what is applied, so that servers which were away are sent the whole state.
     is_forgetful: bool,
+    /// The dynamic zones and keys of all servers and agents.
+    primary: PrimaryConfig,
     started: BTreeMap<u8, StartedServer>,
     disks: BTreeMap<u8, SimDisk>,
     /// How many data dirs there were.
@@ -93,6 +96,7 @@ impl Servers {
         let state = ServersState {
             founders,
             is_forgetful: false,
+            primary: PrimaryConfig::default(),
             started: BTreeMap::new(),
             disks: BTreeMap::new(),
             data_dirs: 0,
@@ -107,6 +111,15 @@ impl Servers {
     /// Has the logs of servers that are new from now on forget what is applied, so that whole states are sent.
     pub(crate) fn forget_soon(&self) {
         lock(&self.state).is_forgetful = true;
+    }
+
+    /// Gives servers and agents that start from now on these zones and keys.
+    pub(super) fn serve(&self, primary: PrimaryConfig) {
+        lock(&self.state).primary = primary;
+    }
+
+    pub(super) fn primary(&self) -> PrimaryConfig {
+        lock(&self.state).primary.clone()
     }
 
     /// Starts so many servers, which found a cluster together, and waits until one leads.
@@ -313,7 +326,7 @@ impl ServersState {
     fn config(&self, number: u8, disk: u64) -> Config {
         let mut config =
             agent_config(name(number), format!("{disk:08}-0000-4000-8000-000000000000"));
-        config.server = true;
+        (config.server, config.dns_primary) = (true, self.primary.clone());
         config.data_dir = Some(self.folder.path().join(disk.to_string()));
         config.join.retry = self.seeds();
         if self.founders == 0 {

@@ -16,7 +16,9 @@ use lictor_state::catalog::{Command, View};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::server::fixture::RunningAgent;
+use crate::sim::agent_history::find_differences;
 use crate::sim::client::{CHECKER, RequestKind};
+use crate::sim::updater::Claims;
 use crate::sim::world::{World, leader};
 
 impl World {
@@ -55,6 +57,45 @@ impl World {
         Ok(())
     }
 
+    /// Waits until the agents hold what the catalog has. Writes that nobody answered may still change it.
+    pub(super) async fn await_agreement(&self) -> Result<(), String> {
+        let begun = Instant::now();
+        for number in self.agents.numbers() {
+            let mut give_up = begun + AGREEMENT_MAX;
+            while let Some(differences) = self.differences(number) {
+                let now = Instant::now();
+                if self.uses_outsider(number) && now < begun + OUTSIDER_MAX {
+                    give_up = now + AGREEMENT_MAX;
+                }
+                if give_up <= now {
+                    let time = GoDuration(now - begun);
+                    return Err(format!("a{number} is not up to date after {time}: {differences}"));
+                }
+                sleep(POLL).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// What an agent holds that is other than the catalog has it; nothing where it is up to date.
+    fn differences(&self, number: u8) -> Option<String> {
+        let Some(agent) = self.agents.agent(number) else { return Some("it has ended".to_owned()) };
+        let Some(leader) = leader(&self.servers) else { return Some("nobody leads".to_owned()) };
+        let catalog = self.servers.reader(leader).load_full();
+        let differences = find_differences(&agent.held.reader().load(), &catalog);
+        let age = agent.held.age();
+        let is_current = differences.is_empty() && age.is_zero();
+        (!is_current).then(|| format!("its age is {}; {}", GoDuration(age), differences.join("; ")))
+    }
+
+    /// Whether an agent uses a server that does not belong to the cluster, and has to notice it.
+    fn uses_outsider(&self, number: u8) -> bool {
+        let server = self.agents.agent(number).and_then(|agent| agent.route.current());
+        let ip = server.map(|server| server.ip());
+        let number = self.known.iter().find(|known| Some(self.servers.ip(**known)) == ip);
+        number.is_some_and(|number| !self.is_member(*number))
+    }
+
     /// Waits until DNS tells all healthy instances at every agent. No client writes any more.
     pub(super) async fn await_dns(
         &self,
@@ -78,6 +119,19 @@ impl World {
                     }
                     sleep(POLL).await;
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until DNS at every agent gives each name of the dynamic zone to the client that was told so.
+    pub(super) async fn await_zone(&self, claims: &Claims, give_up: Instant) -> Result<(), String> {
+        for (name, agent, process) in self.everybody() {
+            while let Some(difference) = process.run(claims.find_difference(&agent)).await {
+                if give_up <= Instant::now() {
+                    return Err(too_late(&format!("DNS of {name} says that {difference}")));
+                }
+                sleep(POLL).await;
             }
         }
         Ok(())
@@ -146,6 +200,12 @@ fn too_late(what: &str) -> String {
 
 /// The time after the last fault within which all is as before.
 pub(super) const WHOLE_AFTER: Duration = Duration::from_secs(10);
+
+/// How long agents may be behind when nothing changes any more.
+pub(super) const AGREEMENT_MAX: Duration = Duration::from_secs(2);
+
+/// After this time, agents have left a server that hears no leader.
+const OUTSIDER_MAX: Duration = Duration::from_secs(8);
 
 /// How often to look.
 const POLL: Duration = Duration::from_millis(20);

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::sim::agent_history::{AgentHistory, STEADY, find_differences};
+use crate::sim::agent_history::{AgentHistory, STEADY};
 use crate::sim::agents::Agents;
 use crate::sim::client::{CHECKER, REQUEST_KINDS, Recorder, RequestKind, SimClient};
 use crate::sim::history::{ClientOperation, missing_writes};
@@ -25,13 +25,15 @@ use crate::sim::oracle::find_violations;
 use crate::sim::registrar::{Registrar, SERVICES};
 use crate::sim::script::{Action, Script};
 use crate::sim::servers::Servers;
-use crate::sim::wholeness::WHOLE_AFTER;
+use crate::sim::updater::{Claims, Updater};
+use crate::sim::wholeness::{AGREEMENT_MAX, WHOLE_AFTER};
 
 /// What came out of a run.
 #[derive(Debug, Default)]
 pub(super) struct RunFindings {
     pub(super) history: Vec<ClientOperation>,
     pub(super) agent_history: AgentHistory,
+    pub(super) claims: Claims,
     /// What no correct cluster could have done.
     pub(super) wrong: Vec<String>,
     /// The last term: about how many elections there were.
@@ -95,6 +97,9 @@ impl World {
         if script.is_forgetful {
             servers.forget_soon();
         }
+        if script.has_updates {
+            servers.serve(Updater::settings());
+        }
         let agents = Agents::new(&servers, script.agents, !script.seed);
         let (changes, receiver) = unbounded_channel();
         let mut tasks = JoinSet::new();
@@ -121,7 +126,8 @@ impl World {
         self.wait_until("the servers run", |servers| servers.running() == known).await?;
         self.wait_until("there is a first leader", |servers| leader(servers).is_some()).await?;
         let stop = CancellationToken::new();
-        let mut clients = self.start_clients(script, &stop);
+        let claims = Arc::default();
+        let mut clients = self.start_clients(script, &claims, &stop);
         let agent_history = Arc::default();
         if 0 < script.agents {
             self.start_agents(&agent_history, &stop, &mut clients).await?;
@@ -152,11 +158,13 @@ impl World {
             findings.agent_history = std::mem::take(&mut *lock(&agent_history));
             findings.wrong.extend(findings.agent_history.find_violations(&catalog));
             findings.wrong.extend(self.await_agreement().await.err());
+            let give_up = whole_by.max(Instant::now() + AGREEMENT_MAX);
             if 0 < script.agents {
                 let services = [&[STEADY], &SERVICES[..]].concat();
-                let give_up = whole_by.max(Instant::now() + AGREEMENT_MAX);
                 findings.wrong.extend(self.await_dns(&services, give_up).await.err());
             }
+            findings.claims = std::mem::take(&mut *lock(&claims));
+            findings.wrong.extend(self.await_zone(&findings.claims, give_up).await.err());
         }
         findings.history = self.recorder.take();
         findings.wrong.extend(find_violations(&findings.history));
@@ -167,11 +175,22 @@ impl World {
         Ok(())
     }
 
-    fn start_clients(&mut self, script: &Script, stop: &CancellationToken) -> JoinSet<()> {
+    fn start_clients(
+        &mut self,
+        script: &Script,
+        claims: &Arc<Mutex<Claims>>,
+        stop: &CancellationToken,
+    ) -> JoinSet<()> {
         let mut clients = JoinSet::new();
         for number in 1..=script.clients {
             let client = self.client(number, &script.kinds);
             clients.spawn(client.work(stop.clone()));
+        }
+        for number in (1..=2).filter(|_| script.has_updates) {
+            let (servers, agents) = (self.servers.clone(), self.agents.clone());
+            let (address, claims) = ([192, 0, 2, number].into(), Arc::clone(claims));
+            let updater = Updater { address, servers, agents, claims, rng: self.rng.fork() };
+            clients.spawn(updater.work(stop.clone()));
         }
         clients
     }
@@ -251,7 +270,7 @@ impl World {
     }
 
     /// Whether the leader knows a server as a member of the cluster.
-    fn is_member(&self, number: u8) -> bool {
+    pub(super) fn is_member(&self, number: u8) -> bool {
         let (leader, server) = (leader(&self.servers), self.servers.server(number));
         let cluster = leader.map(|leader| self.servers.node(leader).cluster());
         // Nobody is excused while there is no leader.
@@ -308,45 +327,6 @@ impl World {
         Arc::clone(&views[0])
     }
 
-    /// Waits until the agents hold what the catalog has. Writes that nobody answered may still change it.
-    async fn await_agreement(&self) -> Result<(), String> {
-        let begun = Instant::now();
-        for number in self.agents.numbers() {
-            let mut give_up = begun + AGREEMENT_MAX;
-            while let Some(differences) = self.differences(number) {
-                let now = Instant::now();
-                if self.uses_outsider(number) && now < begun + OUTSIDER_MAX {
-                    give_up = now + AGREEMENT_MAX;
-                }
-                if give_up <= now {
-                    let time = GoDuration(now - begun);
-                    return Err(format!("a{number} is not up to date after {time}: {differences}"));
-                }
-                sleep(POLL).await;
-            }
-        }
-        Ok(())
-    }
-
-    /// What an agent holds that is other than the catalog has it; nothing where it is up to date.
-    fn differences(&self, number: u8) -> Option<String> {
-        let Some(agent) = self.agents.agent(number) else { return Some("it has ended".to_owned()) };
-        let Some(leader) = leader(&self.servers) else { return Some("nobody leads".to_owned()) };
-        let catalog = self.servers.reader(leader).load_full();
-        let differences = find_differences(&agent.held.reader().load(), &catalog);
-        let age = agent.held.age();
-        let is_current = differences.is_empty() && age.is_zero();
-        (!is_current).then(|| format!("its age is {}; {}", GoDuration(age), differences.join("; ")))
-    }
-
-    /// Whether an agent uses a server that does not belong to the cluster, and has to notice it.
-    fn uses_outsider(&self, number: u8) -> bool {
-        let server = self.agents.agent(number).and_then(|agent| agent.route.current());
-        let ip = server.map(|server| server.ip());
-        let number = self.known.iter().find(|known| Some(self.servers.ip(**known)) == ip);
-        number.is_some_and(|number| !self.is_member(*number))
-    }
-
     async fn wait_until(&self, what: &str, is_so: impl Fn(&Servers) -> bool) -> Result<(), String> {
         let give_up = Instant::now() + RECOVERY_MAX;
         while !is_so(&self.servers) {
@@ -379,12 +359,6 @@ const RECOVERY_MAX: Duration = Duration::from_secs(20);
 
 /// How long a server that met a bug is down.
 const RESTART_AFTER: Duration = Duration::from_secs(1);
-
-/// How long agents may be behind when nothing changes any more.
-const AGREEMENT_MAX: Duration = Duration::from_secs(2);
-
-/// After this time, agents have left a server that hears no leader.
-const OUTSIDER_MAX: Duration = Duration::from_secs(8);
 
 /// How often to look whether something happened.
 const POLL: Duration = Duration::from_millis(20);

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::model::limits::TSIG_FUDGE_SECONDS;
 use crate::model::time::Now;
 
 /// An update whose form and signature were checked, and whose key may make it.
@@ -55,6 +56,21 @@ pub struct Receipt {
     pub mac: u64,
 }
 
+impl Receipt {
+    /// For a signature of this time, in seconds since 1970, which servers accept for `fudge` seconds more.
+    #[must_use]
+    pub fn new(time: u64, fudge: u64, mac: u64) -> Self {
+        Self { until: Now((time + fudge + SERVERS_APART_SECONDS) * 1_000), mac }
+    }
+
+    /// A moment that had passed when the client signed.
+    #[must_use]
+    pub fn signed_after(self) -> Now {
+        let seconds = u64::from(TSIG_FUDGE_SECONDS) + SERVERS_APART_SECONDS;
+        Now(self.until.0.saturating_sub(seconds * 1_000))
+    }
+}
+
 /// What became of an update. Unless it is done, nothing has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -69,3 +85,6 @@ pub enum UpdateOutcome {
     NameFull,
     ZoneFull,
 }
+
+/// A receipt outlives its signature, since another server's clock may be behind the leader's.
+const SERVERS_APART_SECONDS: u64 = 60;

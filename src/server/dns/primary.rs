@@ -39,7 +39,7 @@ pub(super) struct Primary {
 
 /// The messages that one request gets: none, one, or those of a transfer.
 #[derive(Default)]
-pub(super) struct Replies {
+pub(in crate::server) struct Replies {
     first: Option<Vec<u8>>,
     /// With their place among the transfers that are held.
     rest: Option<(std::vec::IntoIter<Vec<u8>>, TransferPlace)>,
@@ -134,7 +134,7 @@ impl Primary {
 impl Front {
     /// Begins to answer a message of [`Outgoing::ForPrimary`](lictor_names::dns::Outgoing::ForPrimary); nothing where too
     /// many are under way.
-    pub(super) fn begin_as_primary(
+    pub(in crate::server) fn begin_as_primary(
         self: &Arc<Self>,
         incoming: &Incoming<'_>,
     ) -> Option<BoxFuture<'static, Replies>> {

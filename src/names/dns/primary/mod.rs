@@ -28,6 +28,7 @@ use lictor_base::model::zone_update::ZoneUpdate;
 pub use self::reply::Replier;
 pub use self::served::ServedZones;
 pub use self::transfer::{Transfer, notification, serial_of, transfer};
+pub use self::tsig::sign_request;
 pub use self::update::judge_outcome;
 use crate::dns::{Incoming, Known, question};
 

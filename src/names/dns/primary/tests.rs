@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use lictor_base::model::number::Revision;
 use lictor_base::model::primary_config::{DnsKey, DnsSecret, TSIG_ALGORITHMS, UpdateRight};
+use lictor_base::model::time::Now;
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::{Catalog, Command, View};
 
-use super::tsig::Signer;
 use super::*;
 use crate::dns::tests::{config, known, source};
 use crate::dns::{Setup, Transport};
@@ -45,10 +45,9 @@ impl TestPrimary {
         }
     }
 
-    fn sign(&self, mut bytes: Vec<u8>) -> Vec<u8> {
-        let mut signer = Signer::of_request("k", &self.config.primary.keys["k."], 7).unwrap();
-        signer.sign(&mut bytes, lictor_base::model::time::Now(1_000));
-        bytes
+    /// Empty, where the bytes are too few for an id.
+    fn sign(&self, bytes: Vec<u8>) -> Vec<u8> {
+        sign_request(bytes, "k", &self.config.primary.keys["k."], Now(1_000)).unwrap_or_default()
     }
 
     /// Applies the update, if the message is admitted as one.

@@ -10,7 +10,7 @@ use crate::dns::cursor::Cursor;
 use crate::dns::fit::FLAG_AA;
 use crate::dns::pen::{HEADER_BYTES, Pen};
 use crate::dns::primary::live::LiveZone;
-use crate::dns::primary::tsig::{Signed, Signer, canonical};
+use crate::dns::primary::tsig::{Signed, canonical, sign_request};
 use crate::dns::primary::{PrimaryTask, Refusal, Replier};
 use crate::dns::qname::QName;
 use crate::dns::question::{self, Asked, CLASS_IN};
@@ -250,13 +250,12 @@ pub fn notification(
     let header =
         [id, u16::from(u8::from(OpCode::Notify)) << 11 | FLAG_AA, 1, 0, 0, 0].map(u16::to_be_bytes);
     let tail = [RecordType::SOA.into(), CLASS_IN].map(u16::to_be_bytes);
-    let mut message =
+    let message =
         [header.as_flattened(), &canonical(&zone_name(zone)?), tail.as_flattened()].concat();
-    if let Some(name) = key_name {
-        Signer::of_request(name, known.config.primary.keys.get(name)?, id)?
-            .sign(&mut message, known.now);
+    match key_name {
+        Some(name) => sign_request(message, name, known.config.primary.keys.get(name)?, known.now),
+        None => Some(message),
     }
-    Some(message)
 }
 
 /// The records of one message, unless a single one is longer.

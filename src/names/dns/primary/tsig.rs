@@ -110,25 +110,24 @@ pub(super) fn verify<'k>(
     }
     reply_with(Some(key), ResponseCode::NoError);
     let mac = expected.first_chunk().copied().map_or(0, u64::from_be_bytes);
-    let receipt =
-        Receipt { until: Now((record.time + fudge + SERVERS_APART_SECONDS) * 1_000), mac };
-    Ok(Signed { key_name, key, message, receipt })
+    Ok(Signed { key_name, key, message, receipt: Receipt::new(record.time, fudge, mac) })
+}
+
+/// Signs a request of ours; nothing where it has no id, or the key's name is no name.
+#[must_use]
+pub fn sign_request(mut message: Vec<u8>, name: &str, key: &DnsKey, now: Now) -> Option<Vec<u8>> {
+    let last = TsigRecord {
+        key_name: zone_name(name)?,
+        algorithm: zone_name(key.algorithm.0)?,
+        original_id: u16::from_be_bytes(*message.first_chunk()?),
+        fudge: TSIG_FUDGE_SECONDS,
+        ..TsigRecord::default()
+    };
+    Signer { key: Some(hmac_key(key)), last, is_first: true }.sign(&mut message, now);
+    Some(message)
 }
 
 impl Signer {
-    /// For a request of ours with this id.
-    pub(super) fn of_request(name: &str, key: &DnsKey, original_id: u16) -> Option<Self> {
-        let (key_name, algorithm) = (zone_name(name)?, zone_name(key.algorithm.0)?);
-        let last = TsigRecord {
-            key_name,
-            algorithm,
-            original_id,
-            fudge: TSIG_FUDGE_SECONDS,
-            ..TsigRecord::default()
-        };
-        Some(Self { key: Some(hmac_key(key)), last, is_first: true })
-    }
-
     /// How much longer a signature makes a reply.
     pub(super) fn length(&self) -> usize {
         self.last.to_bytes().len()
@@ -242,6 +241,3 @@ fn count_additionals(message: &mut [u8], more: i16) {
 
 /// ANY, and 0.
 const CLASS_AND_TTL: [u8; 6] = [0, 255, 0, 0, 0, 0];
-
-/// A receipt outlives its signature, since another server's clock may be behind the leader's.
-const SERVERS_APART_SECONDS: u64 = 60;

@@ -28,8 +28,10 @@ pub(super) fn update(
     if let Some(outcome) = catalog.update_outcome(update.receipt) {
         return Reply::Updated(outcome);
     }
+    // Two clocks have to agree: a leader's that is ahead would drop receipts whose signatures other servers accept.
+    let now = catalog.tables.clock.min(update.receipt.signed_after());
     while let Some(&(oldest, _)) = catalog.receipts.get_min()
-        && oldest.until < catalog.tables.clock
+        && oldest.until < now
     {
         catalog.receipts.remove(&oldest);
         changes.rows.insert(RowKey::Receipt(oldest));
@@ -198,7 +200,7 @@ mod tests {
     use crate::catalog::Command;
     use crate::catalog::apply::apply;
 
-    /// Adds so many names, each with a record of so many bytes, in a message that is signed until 1,000 ms later.
+    /// Adds so many names, each with a record of so many bytes, in a message that is signed at this second.
     fn add(catalog: &mut Catalog, now: u64, names: usize, bytes: usize) -> Reply {
         let record = ZoneRecord { kind: 16, ttl: 0, data: vec![0; bytes].into() };
         let update = ZoneUpdate {
@@ -208,9 +210,9 @@ mod tests {
             changes: (0..names)
                 .map(|it| (format!("{it}.z."), ZoneChange::Add(record.clone())))
                 .collect(),
-            receipt: Receipt { until: Now(now + 1_000), mac: 0 },
+            receipt: Receipt::new(now, 300, 0),
         };
-        apply(catalog, Revision(now), Now(now), &Command::ZoneUpdate(Box::new(update))).0
+        apply(catalog, Revision(now), Now(now * 1_000), &Command::ZoneUpdate(Box::new(update))).0
     }
 
     #[test]

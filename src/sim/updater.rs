@@ -1,0 +1,132 @@
+//! Two clients that compete for the names of a dynamic zone while faults happen → what no correct cluster does with updates.
+//!
+//! Each claims the names in turn, with its own address and the prerequisite that the name is free. It sends a message that
+//! gets no verdict again, unchanged, to any server or agent, as clients over UDP do.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use fastrand::Rng;
+use hickory_proto::op::{Message, OpCode, Query, ResponseCode};
+use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
+use lictor_base::model::lock::lock;
+use lictor_base::model::primary_config::{
+    DnsKey, DnsSecret, PrimaryConfig, TSIG_ALGORITHMS, UpdateRight,
+};
+use lictor_base::supervise::process::START;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::server::fixture::{RunningAgent, sign_request};
+use crate::sim::agents::Agents;
+use crate::sim::servers::Servers;
+
+/// One of the clients.
+pub(super) struct Updater {
+    pub(super) address: Ipv4Addr,
+    pub(super) servers: Servers,
+    pub(super) agents: Agents,
+    pub(super) claims: Arc<Mutex<Claims>>,
+    pub(super) rng: Rng,
+}
+
+/// By the number of a name, and the address of a client: whether that client was told that it has the name.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Claims(pub(super) BTreeMap<u16, BTreeMap<Ipv4Addr, bool>>);
+
+impl Updater {
+    /// The zone, and the key of the clients.
+    pub(super) fn settings() -> PrimaryConfig {
+        let (keys, zones) = ([(KEY.to_owned(), key())].into(), [ZONE.to_owned()].into());
+        PrimaryConfig { keys, zones, ..PrimaryConfig::default() }
+    }
+
+    pub(super) async fn work(mut self, stop: CancellationToken) {
+        let work = async {
+            for number in 0..=u16::MAX {
+                let has_won = self.insist(&claim(number, self.address)).await;
+                lock(&self.claims).0.entry(number).or_default().insert(self.address, has_won);
+            }
+        };
+        stop.run_until_cancelled(work).await;
+    }
+
+    async fn insist(&mut self, message: &[u8]) -> bool {
+        loop {
+            sleep(Duration::from_millis(self.rng.u64(0..PAUSE_MS_MAX))).await;
+            let reply = timeout(PATIENCE, self.send(message.to_vec())).await.ok().flatten();
+            let code = reply.map(|reply| ResponseCode::from_low(reply[3]));
+            // The network loses some replies of its own.
+            match code.filter(|_| 0 < self.rng.u8(0..8)) {
+                Some(ResponseCode::NoError) => return true,
+                Some(ResponseCode::YXDomain) => return false,
+                _ => {}
+            }
+        }
+    }
+
+    async fn send(&mut self, message: Vec<u8>) -> Option<Vec<u8>> {
+        if let Some(number) = self.rng.choice(self.agents.numbers().collect::<Vec<_>>())
+            && self.rng.bool()
+        {
+            let agent = self.agents.agent(number)?;
+            return agent.call(agent.running.exchange(message)).await?;
+        }
+        let server = self.servers.server(self.rng.choice(self.servers.running())?)?;
+        server.call(server.agent.exchange(message)).await?
+    }
+}
+
+impl Claims {
+    /// The first name of which an agent says something else than the clients were told.
+    pub(super) async fn find_difference(&self, agent: &RunningAgent) -> Option<String> {
+        for (number, claims) in &self.0 {
+            let name = name_of(*number).to_string();
+            let reply = Message::from_vec(&agent.ask(&name, "A").await.unwrap()).unwrap();
+            let owners: Vec<_> = reply.answers.iter().filter_map(|it| it.data.ip_addr()).collect();
+            let is_right = |(client, has_won): (&Ipv4Addr, &bool)| matches!(*owners, [owner] if (owner == *client) == *has_won);
+            if !claims.iter().all(is_right) {
+                return Some(format!("{name} is {owners:?}, and clients were told {claims:?}"));
+            }
+        }
+        None
+    }
+}
+
+/// RFC 2136 §2.4.5, §2.5.1. It is signed at the start, since no run is as long as a signature lasts.
+fn claim(number: u16, address: Ipv4Addr) -> Vec<u8> {
+    let mut message = Message::query();
+    (message.metadata.id, message.metadata.op_code) = (number, OpCode::Update);
+    message.add_query(Query::query(ZONE.parse().unwrap(), RecordType::SOA));
+    let mut is_free = Record::update0(name_of(number), 0, RecordType::ANY);
+    is_free.dns_class = DNSClass::NONE;
+    message.add_answer(is_free);
+    message.add_authority(Record::from_rdata(name_of(number), 60, RData::A(address.into())));
+    sign_request(message.to_vec().unwrap(), KEY, &key(), START).unwrap()
+}
+
+fn name_of(number: u16) -> Name {
+    format!("n{number}.{ZONE}").parse().unwrap()
+}
+
+fn key() -> DnsKey {
+    DnsKey {
+        algorithm: TSIG_ALGORITHMS[1],
+        secret: DnsSecret(vec![7; 32]),
+        transfer: [].into(),
+        notify: Vec::new(),
+        update: [(ZONE.to_owned(), UpdateRight { names: None, types: None })].into(),
+    }
+}
+
+const ZONE: &str = "dyn.test.";
+
+const KEY: &str = "key.";
+
+/// How long a client waits for a reply.
+const PATIENCE: Duration = Duration::from_millis(500);
+
+/// How long it waits at most before it sends a message, in milliseconds.
+const PAUSE_MS_MAX: u64 = 200;
