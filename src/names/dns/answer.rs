@@ -191,7 +191,7 @@ impl Scene<'_> {
     }
 
     /// What the name is an alias of, if that is to be looked up.
-    pub(super) fn alias(&self, answer: &Answer) -> Option<Name> {
+    fn alias(&self, answer: &Answer) -> Option<Name> {
         answer.answers.first()?.record.data.alias().filter(|_| self.follows_aliases()).cloned()
     }
 

@@ -7,9 +7,11 @@ use lictor_base::model::number::Ttl;
 
 use crate::dns::answer::{Answer, AnswerOrder, Scene};
 use crate::dns::outside::{Fetched, Told};
+use crate::dns::qname::QName;
 use crate::dns::reason::Why;
 use crate::dns::record::{Offer, Owner, Rr, Set};
 use crate::dns::target::Zone;
+use crate::dns::wire::WireName;
 use crate::zone::{self, End, Proof, ProofRecord, Referral, StaticZone, ZoneAnswer};
 
 impl Scene<'_> {
@@ -110,23 +112,24 @@ impl Scene<'_> {
         let Fetched::Told(told) = fetched else {
             return Answer { why: Some(Why::NoServer), ..Answer::bare(ResponseCode::ServFail) };
         };
+        let leads_to = self.open_alias(told);
+        let answer = Answer { is_authoritative: true, leads_to, ..self.told(fetched) };
         if matches!(self.target.zone, Zone::Unloaded(_)) {
-            return self.in_zone_of_servers(self.told(fetched));
+            return self.in_zone_of_servers(answer);
         }
-        Answer {
-            is_authoritative: true,
-            // One from before says its own age.
-            is_from_catalog: told.stale.is_none(),
-            leads_to: self.open_alias(told),
-            ..self.told(fetched)
-        }
+        // One from before says its own age.
+        Answer { is_from_catalog: told.stale.is_none(), ..answer }
     }
 
-    /// What a server says of a dynamic zone. This agent follows an alias by itself, so that a service behind it is
-    /// answered by this agent's rights and recursors, and also while no server is there.
+    /// What a server says of a dynamic zone. This agent follows an alias into the catalog by itself, so that the service
+    /// is answered by this agent's rights, and from what it holds while no server is there.
     fn in_zone_of_servers(&self, mut told: Answer) -> Answer {
-        if let Some(name) = self.alias(&told) {
-            told.answers.truncate(1);
+        let inward = told.answers.iter().enumerate().find_map(|(at, offer)| {
+            let name = offer.record.data.alias().filter(|name| self.is_in_catalog(name))?;
+            Some((at, name.clone()))
+        });
+        if let Some((at, name)) = inward.filter(|_| self.follows_aliases()) {
+            told.answers.truncate(at + 1);
             return Answer {
                 leads_to: Some(name),
                 why: told.why,
@@ -134,8 +137,15 @@ impl Scene<'_> {
             };
         }
         let is_server = |offer: &Offer| matches!(offer.record.data.to_rdata(), RData::NS(_));
-        let is_referral = told.answers.is_empty() && told.authorities.iter().any(is_server);
-        Answer { is_authoritative: !is_referral, is_rest_required: is_referral, ..told }
+        let is_referral = told.authorities.iter().any(is_server);
+        let is_authoritative = !is_referral || !told.answers.is_empty();
+        Answer { is_authoritative, is_rest_required: is_referral, ..told }
+    }
+
+    fn is_in_catalog(&self, name: &Name) -> bool {
+        QName::read(WireName::from(name).bytes()).is_some_and(|name| {
+            matches!(Zone::longest(&name, name.label_count(), self.known), Zone::Domain(_))
+        })
     }
 
     /// Where a server's aliases lead that it has not followed: it asks no recursor on behalf of others.

@@ -4,6 +4,7 @@
 //! An agent that is no server holds the services and nodes that it was asked for (`remote`). It never denies a name because it does
 //! not hold it.
 
+use hickory_proto::op::ResponseCode;
 use lictor_base::model::dns_config::STALE_AGE_MIN;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::service::CONSUL_SERVICE;
@@ -76,7 +77,7 @@ pub(super) fn resolve_reverse<'k>(
 ) -> Outcome<'k> {
     let served = ask_server(asked, asker, known);
     let (is_found, is_failed) = match &served {
-        Outcome::Served(Fetched::Told(told)) => (!told.answers.is_empty(), false),
+        Outcome::Served(Fetched::Told(told)) => (!told.answers.is_empty(), told.stale.is_some()),
         Outcome::Served(Fetched::Failed(_)) => (false, true),
         _ => (true, false),
     };
@@ -87,6 +88,25 @@ pub(super) fn resolve_reverse<'k>(
         // The address may be one of ours, which others do not know.
         Outcome::Told(Fetched::Told(told)) if is_failed && told.answers.is_empty() => served,
         outcome => outcome,
+    }
+}
+
+/// Looks up a name of a dynamic zone. Where no server says it, recursors may have it from a secondary; their "no" does
+/// not count.
+pub(super) fn resolve_in_dynamic_zone<'k>(
+    asked: &Asked<'_>,
+    asker: Asker,
+    known: &Known<'k>,
+) -> Outcome<'k> {
+    let served = ask_server(asked, asker, known);
+    if !matches!(served, Outcome::Served(Fetched::Failed(_))) {
+        return served;
+    }
+    let outside = resolve::resolve_outside(asked, asker, known);
+    match &outside {
+        Outcome::Told(Fetched::Told(told)) if told.rcode == ResponseCode::NoError => outside,
+        Outcome::Missing(_) => outside,
+        _ => served,
     }
 }
 
@@ -122,7 +142,7 @@ pub(super) fn resolve_in_datacenter<'k>(
     }
 }
 
-pub(super) fn ask_server<'k>(asked: &Asked<'_>, asker: Asker, known: &Known<'k>) -> Outcome<'k> {
+fn ask_server<'k>(asked: &Asked<'_>, asker: Asker, known: &Known<'k>) -> Outcome<'k> {
     let ask = asker.ask(asked);
     match known.outside.look_at_server(&ask) {
         Some(fetched) => Outcome::Served(fetched),

@@ -157,13 +157,16 @@ class Updates(Place):
         zones = [ZONE, "1.10.in-addr.arpa", "_acme-challenge.old.service.consul"]
         named = "".join(f'dns_zones "{zone}" {{}} ' for zone in zones)
         key = ALL.replace('update "acme.test" {}', "".join(f'update "{zone}" {{}} ' for zone in zones))
-        server, client = self.cluster(1, named, 'recursors = ["10.0.0.53:5300"]', of_servers=key)
-        self.unbound(server, 53, 'access-control: 10.0.0.0/8 allow local-data: "lb.example. 0 A 203.0.113.1"')
+        of_servers = key + 'dns_zones "other.test" {}'
+        server, client = self.cluster(1, named, 'recursors = ["10.0.0.53:5300"]', of_servers=of_servers)
+        self.unbound(server, 53, 'access-control: 10.0.0.0/8 allow local-data: "lb.example. 0 A 203.0.113.1" '
+                                 'local-data: "copy.acme.test. 0 A 203.0.113.2"')
         until(lambda: short("10.0.0.53:5300", "lb.example"), "the recursor")
         register(server, "a", "192.0.2.80")
         records = [("many", "A", f"192.0.2.{it}") for it in range(1, 6)] + [
             ("*.apps", "CNAME", "many"), ("web", "CNAME", "web.service.consul."), ("out", "CNAME", "lb.example."),
-            ("lost", "CNAME", "none"), ("loop", "CNAME", "loop"), ("sub", "NS", "ns.sub"), ("ns.sub", "A", "192.0.2.53")]
+            ("lost", "CNAME", "none"), ("loop", "CNAME", "loop"), ("sub", "NS", "ns.sub"), ("ns.sub", "A", "192.0.2.53"),
+            ("far", "CNAME", "a.other.test."), ("below", "CNAME", "x.sub"), ("twice", "CNAME", "web")]
         for zone, added in zip(zones, [records, [("4.3", "PTR", "pc.acme.test.")], [("@", "TXT", "token")]]):
             steps = (("add", name, 60, *data) for name, *data in added)
             self.assertEqual(send(update(zone, KEY, *steps), client.ip), "NOERROR")
@@ -175,14 +178,20 @@ class Updates(Place):
             return reply.flags, [sorted(text.splitlines()) for text in sections]
 
         def compare():
-            names = ["many", "x.apps", "web", "out", "lost", "loop", "x.sub", "none", "apps"]
+            names = ["many", "x.apps", "web", "out", "lost", "loop", "x.sub", "none", "apps", "far", "below", "twice"]
             questions = [(f"{name}.{ZONE}", kind) for name in names for kind in ("A", "AAAA", "CNAME")]
             for question in *questions, (ZONE, "SOA"), ("4.3." + zones[1], "PTR"), (zones[2], "TXT"), ("old.service.consul", "A"):
                 self.assertEqual(answer(client, *question), answer(server, *question))
         compare()
         self.assertEqual(short(client.dns, "out.acme.test"), ["203.0.113.1", "lb.example."])
 
+        # The last that the agent hears of the alias is that it leads nowhere.
+        register(server, "a", "192.0.2.80", "critical")
+        until(lambda: short(client.dns, "web.acme.test") == ["web.service.consul."], "the failure")
+        register(server, "a", "192.0.2.80")
+        until(lambda: client.dig("web.service.consul"), "the recovery")
         server.kill()
+        self.assertEqual(short(client.dns, "copy.acme.test"), ["203.0.113.2"])
         self.assertEqual(short(client.dns, "web.acme.test"), ["192.0.2.80", "web.service.consul."])
         for name, kind, code in ("many", "A", "NOERROR"), ("many", "AAAA", "NOERROR"), ("none", "A", "SERVFAIL"):
             self.assertEqual(send(dns.message.make_query(f"{name}.{ZONE}", kind), client.ip), code)

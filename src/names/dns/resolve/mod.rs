@@ -165,7 +165,7 @@ fn resolve_in_place<'k>(
         Zone::Unloaded(_) if known.config.zones_of_servers.is_empty() => {
             Outcome::NotReady(Why::NotReady)
         }
-        Zone::Unloaded(_) => held::ask_server(asked, asker, known),
+        Zone::Unloaded(_) => held::resolve_in_dynamic_zone(asked, asker, known),
         Zone::Outside if target.meaning == Meaning::Resolver => Outcome::NoData,
         Zone::Outside => resolve_outside(asked, asker, known),
         // Another datacenter knows its names, whatever is known here.

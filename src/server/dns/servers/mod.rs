@@ -99,7 +99,7 @@ impl DnsServers {
                 };
                 // Made-up names would push out real ones, and a name may exist by then. "No such type" is kept,
                 // since resolvers wait for AAAA before they use A.
-                if told.rcode == ResponseCode::NXDomain {
+                if told.rcode == ResponseCode::NXDomain && told.answers.is_empty() {
                     self.kept.remove(ask);
                 } else {
                     self.kept.insert(ask.clone(), KeptReply { bytes, at: Instant::now() });
