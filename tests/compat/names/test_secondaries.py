@@ -175,6 +175,7 @@ class Secondaries(Place):
             server = with_own_service(self.server(LICTOR, number, PRIMARY, f'datacenter = "{datacenter}"'))
             self.write("zone", transfer("consul", KEY, server.ip).to_text())
             self.assertRegex(self.sh(server, "named-checkzone -i local consul zone"), "OK")
+            self.assertRegex(self.read("zone"), r"_tcp .* DNAME")
 
     def test_only_who_is_named_gets_a_zone(self):
         zone = "@ 60 SOA ns.example. h 1 60 60 60 60\n@ 60 NS ns.example.\n"

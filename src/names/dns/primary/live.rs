@@ -52,7 +52,8 @@ impl LiveZone<'_> {
             (&["addr"], &["addr", here]),
             (&["_tcp"], &["_tcp", "service"]),
         ];
-        for (name, target) in aliases.into_iter().filter(|_| self.has_long_names()) {
+        let is_usable = |(name, _): &(&[&str], _)| self.has_long_names() || !name.contains(&here);
+        for (name, target) in aliases.into_iter().filter(is_usable) {
             let data = self
                 .name(target)
                 .and_then(|target| read_data(RecordType::DNAME.into(), target.bytes()));
