@@ -96,10 +96,20 @@ fn is_doh_path(path: &str) -> bool {
         && parts.all(|part| {
             let Some((list, text)) = part.split_once('}') else { return false };
             let list = list.strip_prefix(['+', '#', '.', '/', ';', '?', '&']).unwrap_or(list);
-            names.extend(list.split(','));
+            names.extend(list.split(',').map(without_modifier));
             is_text(text)
         });
     is_template && names.iter().all(is_name) && names.contains(&"dns")
+}
+
+/// RFC 6570 §2.4: `*`, or a length of up to four digits.
+fn without_modifier(variable: &str) -> &str {
+    let is_length =
+        |text: &str| !text.starts_with(['0', '+']) && matches!(text.parse(), Ok(1..10_000_u16));
+    match variable.split_once(':') {
+        Some((name, length)) if is_length(length) => name,
+        _ => variable.strip_suffix('*').unwrap_or(variable),
+    }
 }
 
 /// Keys and their values; nothing where bytes end too soon.

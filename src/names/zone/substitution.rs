@@ -80,7 +80,10 @@ fn after_brackets(list: &[u8]) -> Option<&[u8]> {
             [b']', rest @ ..] if !is_first => return Some(rest),
             [b'[', b':', rest @ ..] => {
                 let after = |class: &&str| rest.strip_prefix(class.as_bytes())?.strip_prefix(b":]");
-                CLASSES.iter().find_map(after)?
+                match CLASSES.iter().find_map(after)? {
+                    // Not by POSIX, but usual, and BIND takes it.
+                    [b'-', b'_' | b'.', rest @ ..] | rest => rest,
+                }
             }
             [b'[', mark @ (b'.' | b'='), _, end, b']', rest @ ..] if mark == end => rest,
             [] | [b'[', b'.' | b'=', ..] | [_, b'-', b'[', b':' | b'.' | b'=', ..] => return None,
@@ -115,7 +118,7 @@ mod tests {
 
     #[test]
     fn rules_are_judged_as_bind_does() {
-        let good = r"!^.*$!sip:a@b! !^\+46(.*)$!\1!i /a|(b)\1{2,}()/\2\/\\0/ #[^]a-z[:digit:]-]{1,3}){,#x#";
+        let good = r"!^.*$!sip:a@b! !^\+46(.*)$!\1!i /a|(b)\1{2,}()/\2\/\\0/ #[^]a-z[:digit:]-]{1,3}){,#x# ![[:alnum:]-_]!!";
         let bad = r"!^+46!x! !a!b !a!b!c !!b! 1a1b1 !a**!! !(a!! !a|!! !(a|)!! !a!\1! !(a)!\0! !\1!! !a{2,1}!!
             !a{256}!! ![z-a]!! ![a-c-e]!! ![[:word:]]!! ![]!!";
         for (rules, expected) in [(good, true), (bad, false)] {
