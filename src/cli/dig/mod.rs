@@ -1,10 +1,11 @@
 //! A name → a query to the agent's DNS → the whole answer as text, or why it is so.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use clap::Args;
+use lictor_base::model::address::any_source_for;
 use lictor_names::dns::query::{self, EdnsOptions, QueryOptions};
 use lictor_names::dns::text;
 
@@ -110,9 +111,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
 
 /// Asks over UDP, again when nothing comes. Answers to other questions are passed over.
 pub(super) fn ask_udp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
-    let local: IpAddr =
-        if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((local, 0))?;
+    let socket = UdpSocket::bind(any_source_for(server))?;
     // Connected, so that only this server's answers come in, and a closed port is heard of.
     socket.connect(server)?;
     socket.set_read_timeout(Some(UDP_TIMEOUT))?;

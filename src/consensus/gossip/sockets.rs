@@ -1,13 +1,14 @@
 //! What the messages of a pool travel on: the sockets of the system, or those of a simulated network.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use lictor_base::accept::{Accept, ByteStream};
+use lictor_base::model::address::any_source_for;
 use tokio::net::{TcpListener, TcpStream, UdpSocket, lookup_host};
 use tokio::time::timeout;
 
@@ -141,9 +142,7 @@ impl StreamDialer for SystemSockets {
 
 /// Asks for the message "port unreachable" of ICMP.
 async fn is_udp_closed(to: SocketAddr) -> io::Result<bool> {
-    let any: IpAddr =
-        if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0)).await?;
+    let socket = UdpSocket::bind(any_source_for(to)).await?;
     socket.connect(to).await?;
     // Agents ignore an empty datagram.
     socket.send(&[]).await?;

@@ -5,9 +5,10 @@
 //! schedule of its own. What is left of it then is these few lines.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
+use lictor_base::model::address::any_source_for;
 use lictor_base::model::limits::{UDP_REPLY_BYTES_MAX, WRONG_REPLIES_MAX};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
@@ -37,11 +38,7 @@ pub(in crate::forward) async fn exchange(
 
 /// A fresh socket has a port that the kernel draws; being connected, it hears nobody else (RFC 5452 §9.2).
 async fn over_udp(recursor: SocketAddr, asked: &Asked, half: Duration) -> io::Result<Verdict> {
-    let any = match recursor.ip() {
-        IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-        IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
-    };
-    let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
+    let socket = UdpSocket::bind(any_source_for(recursor)).await?;
     socket.connect(recursor).await?;
     socket.send(&asked.bytes).await?;
     // Datagrams get lost. The same bytes from the same port give a forger nothing that the first did not.

@@ -3,12 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use hickory_proto::op::ResponseCode;
+use lictor_base::model::address::any_source_for;
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::limits::NOTIFY_INTERVAL;
 use lictor_base::model::principal::Principal;
@@ -129,14 +130,10 @@ async fn exchange(
     Notice { secondary, message, .. }: &Notice,
     sources: &[IpAddr],
 ) -> io::Result<()> {
-    let any = if secondary.is_ipv4() {
-        Ipv4Addr::UNSPECIFIED.into()
-    } else {
-        Ipv6Addr::UNSPECIFIED.into()
-    };
     let kind = |ip: &IpAddr| (ip.is_ipv4(), ip.is_loopback());
     let source = sources.iter().copied().find(|ip| kind(ip) == kind(&secondary.ip()));
-    let socket = UdpSocket::bind((source.unwrap_or(any), 0)).await?;
+    let socket =
+        UdpSocket::bind(source.map_or(any_source_for(*secondary), |ip| (ip, 0).into())).await?;
     socket.connect(secondary).await?;
     socket.send(message).await?;
     let mut head = [0; 4];

@@ -1,10 +1,10 @@
 //! The metrics of each interval → datagrams for statsd or DogStatsD. Nothing that is counted waits for the network.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use lictor_base::model::address::any_source_for;
 use lictor_control::api::{MetricsSnapshot, MetricsSpan, Program as _, Sample};
 use lictor_intake::StatsdSettings;
 use tokio::net::{UdpSocket, UnixDatagram, lookup_host};
@@ -71,12 +71,7 @@ impl StatsdSink {
         let host = if self.address.starts_with(':') { "127.0.0.1" } else { "" };
         let found = lookup_host(format!("{host}{}", self.address)).await?.min();
         let server = found.ok_or_else(|| io::Error::other("the name has no address"))?;
-        let any: IpAddr = if server.is_ipv4() {
-            Ipv4Addr::UNSPECIFIED.into()
-        } else {
-            Ipv6Addr::UNSPECIFIED.into()
-        };
-        let socket = UdpSocket::bind((any, 0)).await?;
+        let socket = UdpSocket::bind(any_source_for(server)).await?;
         socket.connect(server).await?;
         for datagram in datagrams {
             socket.send(datagram.as_bytes()).await?;

@@ -1,8 +1,8 @@
 //! UDP: critical only if the port is refused or unreachable, since silence is what most services answer.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use lictor_base::model::address::any_source_for;
 use lictor_base::model::health::Status;
 use lictor_base::model::time::GoDuration;
 use tokio::net::UdpSocket;
@@ -30,11 +30,7 @@ pub(super) async fn run(address: &str, limit: Duration, names: &AddressLookup) -
 async fn send(address: &str, wait: Duration, names: &AddressLookup) -> std::io::Result<()> {
     let target = names.addresses(address).await?.into_iter().next();
     let target = target.ok_or_else(|| std::io::Error::other("the host has no address"))?;
-    let local: SocketAddr = match target {
-        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
-        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-    };
-    let socket = UdpSocket::bind(local).await?;
+    let socket = UdpSocket::bind(any_source_for(target)).await?;
     socket.connect(target).await?;
     socket.send(PAYLOAD).await?;
     // On a connected socket, a port unreachable (RFC 1122 §4.1.3.3) comes back as an error of the next call.
