@@ -3,7 +3,7 @@
 use hickory_proto::rr::Name;
 
 use crate::zone::layout::DataField;
-use crate::zone::rare;
+use crate::zone::{parameters, rare};
 
 /// Whether the fields make up all of the bytes, names without compression (RFC 3597 §4).
 pub(super) fn is_whole(fields: &[DataField], wire: &[u8]) -> bool {
@@ -15,6 +15,14 @@ pub(super) fn is_whole(fields: &[DataField], wire: &[u8]) -> bool {
         }
     }
     rest.is_empty()
+}
+
+/// Whether the bytes are one field again and again, or none. Such a field must have a length of its own.
+pub(super) fn is_list_of(field: DataField, mut wire: &[u8]) -> bool {
+    while let Some(rest) = skip(field, wire) {
+        wire = rest;
+    }
+    wire.is_empty()
 }
 
 /// The name that bytes begin with, and what follows.
@@ -46,13 +54,7 @@ pub(super) fn skip(field: DataField, wire: &[u8]) -> Option<&[u8]> {
         DataField::U8(_) | DataField::Algorithm => wire.get(1..),
         DataField::U16(_) | DataField::CertificateKind | DataField::Type => wire.get(2..),
         DataField::String | DataField::Salt => string(wire),
-        DataField::Strings => {
-            let mut rest = string(wire)?;
-            while !rest.is_empty() {
-                rest = string(rest)?;
-            }
-            Some(rest)
-        }
+        DataField::Strings => is_list_of(DataField::String, string(wire)?).then_some(&[]),
         DataField::Tag | DataField::Hash => string(wire).filter(|_| wire.first() != Some(&0)),
         DataField::Text => Some(&[]),
         DataField::Hex
@@ -92,19 +94,7 @@ fn windows(wire: &[u8]) -> Option<&[u8]> {
 
 /// Parameters in rising order of their keys (RFC 9460 §2.2).
 fn parameters(wire: &[u8]) -> Option<&[u8]> {
-    let mut rest = wire;
-    let mut before: Option<u16> = None;
-    while !rest.is_empty() {
-        let (key, after) = rest.split_first_chunk::<2>()?;
-        let (length, after) = after.split_first_chunk::<2>()?;
-        let key = u16::from_be_bytes(*key);
-        if before.is_some_and(|before| key <= before) {
-            return None;
-        }
-        before = Some(key);
-        rest = after.get(usize::from(u16::from_be_bytes(*length))..)?;
-    }
-    Some(rest)
+    parameters::pairs(wire)?.is_sorted_by(|(key, _), (next, _)| key < next).then_some(&[])
 }
 
 /// Longest label (RFC 1035 §2.3.4); a greater length is a pointer.

@@ -67,13 +67,7 @@ pub(super) fn are_sound(wire: &[u8]) -> bool {
             keys.clone().is_sorted_by(|one, next| one < next)
                 && keys.all(|key| key != MANDATORY && stated.contains(&key))
         }
-        ALPN => {
-            let mut rest = value;
-            while let Some(after) = bare::skip(DataField::Tag, rest) {
-                rest = after;
-            }
-            rest.is_empty() && !value.is_empty()
-        }
+        ALPN => !value.is_empty() && bare::is_list_of(DataField::Tag, value),
         NO_DEFAULT_ALPN => stated.contains(&ALPN),
         DOH_PATH => str::from_utf8(value).is_ok_and(is_doh_path),
         _ => true,
@@ -113,7 +107,7 @@ fn without_modifier(variable: &str) -> &str {
 }
 
 /// Keys and their values; nothing where bytes end too soon.
-fn pairs(mut wire: &[u8]) -> Option<Vec<(u16, &[u8])>> {
+pub(super) fn pairs(mut wire: &[u8]) -> Option<Vec<(u16, &[u8])>> {
     let mut pairs = Vec::new();
     while let Some((key, rest)) = wire.split_first_chunk::<2>() {
         let (length, rest) = rest.split_first_chunk::<2>()?;
@@ -121,7 +115,7 @@ fn pairs(mut wire: &[u8]) -> Option<Vec<(u16, &[u8])>> {
         pairs.push((u16::from_be_bytes(*key), value));
         wire = rest;
     }
-    Some(pairs)
+    wire.is_empty().then_some(pairs)
 }
 
 fn name_of(key: u16) -> String {

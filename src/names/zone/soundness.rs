@@ -44,7 +44,8 @@ pub fn is_sound(kind: u16, wire: &[u8]) -> bool {
         }
         (HIP, [tag @ 1..=255, _, high, low, rest @ ..]) => {
             let key = usize::from(u16::from_be_bytes([*high, *low]));
-            0 < key && rest.get(usize::from(*tag) + key..).is_some_and(are_names)
+            let servers = rest.get(usize::from(*tag) + key..);
+            0 < key && servers.is_some_and(|names| bare::is_list_of(F::Name, names))
         }
         (A6, [prefix @ 0..=128, rest @ ..]) => is_suffix_and_name(*prefix, rest),
         // A list of bits does not end with an empty byte.
@@ -109,13 +110,6 @@ fn after_gateway(form: u8, wire: &[u8]) -> Option<&[u8]> {
         2 => bare::skip(F::Ipv6, wire),
         _ => bare::skip(F::Name, wire),
     }
-}
-
-fn are_names(mut wire: &[u8]) -> bool {
-    while let Some(rest) = bare::skip(F::Name, wire) {
-        wire = rest;
-    }
-    wire.is_empty()
 }
 
 /// RFC 2874 §3.1.1: the bits of an address behind its prefix, and the name that has the prefix, if there is one.
