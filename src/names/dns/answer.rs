@@ -192,12 +192,14 @@ impl Scene<'_> {
 
     /// What the name is an alias of, if that is to be looked up.
     fn alias(&self, answer: &Answer) -> Option<Name> {
-        answer.answers.first()?.record.data.alias().filter(|_| self.follows_aliases()).cloned()
-    }
-
-    /// Whether the client asks for something else than an alias itself.
-    pub(super) fn follows_aliases(&self) -> bool {
-        !matches!(self.kind(), RecordType::CNAME | RecordType::ANY)
+        answer
+            .answers
+            .first()?
+            .record
+            .data
+            .alias()
+            .filter(|_| self.asked.follows_aliases())
+            .cloned()
     }
 
     /// Whether records of this type were asked for.

@@ -128,7 +128,7 @@ impl Scene<'_> {
             let name = offer.record.data.alias().filter(|name| self.is_in_catalog(name))?;
             Some((at, name.clone()))
         });
-        if let Some((at, name)) = inward.filter(|_| self.follows_aliases()) {
+        if let Some((at, name)) = inward.filter(|_| self.asked.follows_aliases()) {
             told.answers.truncate(at + 1);
             return Answer {
                 leads_to: Some(name),
@@ -155,7 +155,7 @@ impl Scene<'_> {
             && authorities.is_empty()
             && answers.len() < DNS_CHAIN_MAX
             && answers.iter().all(|record| record.name != target.0);
-        (is_open && self.follows_aliases()).then(|| target.0.clone())
+        (is_open && self.asked.follows_aliases()).then(|| target.0.clone())
     }
 
     fn offer(&self, record: &Record) -> Offer {

@@ -36,6 +36,17 @@ pub(super) struct Asked<'q> {
     pub(super) class: u16,
 }
 
+impl Asked<'_> {
+    pub(super) fn is_transfer(&self) -> bool {
+        matches!(self.kind, RecordType::AXFR | RecordType::IXFR)
+    }
+
+    /// Whether the client asks for something else than an alias itself.
+    pub(super) fn follows_aliases(&self) -> bool {
+        !matches!(self.kind, RecordType::CNAME | RecordType::ANY)
+    }
+}
+
 /// What the client's OPT record says (RFC 6891 §6.1.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Edns<'q> {
@@ -98,12 +109,10 @@ pub(super) enum Unanswered<'q> {
 }
 
 impl Question<'_> {
-    pub(super) fn is_transfer(&self) -> bool {
-        matches!(self.asked.kind, RecordType::AXFR | RecordType::IXFR)
-    }
-
     pub(super) fn is_for_primary(&self) -> bool {
-        self.signature_at.is_some() || self.head.opcode == OpCode::Update || self.is_transfer()
+        self.signature_at.is_some()
+            || self.head.opcode == OpCode::Update
+            || self.asked.is_transfer()
     }
 }
 
@@ -159,7 +168,7 @@ pub(super) fn read<'q>(
     if !matches!(asked.class, CLASS_IN | CLASS_CHAOS | CLASS_ANY) {
         return Err(bad(Some(asked), edns, ResponseCode::Refused));
     }
-    if !is_primary && matches!(asked.kind, RecordType::AXFR | RecordType::IXFR) {
+    if !is_primary && asked.is_transfer() {
         return Err(bad(Some(asked), edns, ResponseCode::NotImp));
     }
     if asked.kind == RecordType::OPT {

@@ -22,7 +22,6 @@ use crate::dns::question::{Asked, CLASS_IN};
 use crate::dns::record::{Data, Owner, Rr, node_name};
 use crate::dns::setup::Domain;
 use crate::dns::target::{self, Meaning, Zone};
-use crate::dns::verdict::{Verdict, judge};
 use crate::dns::wire::WireName;
 use crate::dns::{Known, resolve};
 use crate::zone::read_data;
@@ -168,11 +167,7 @@ impl LiveZone<'_> {
         service: &'s ServiceEntry,
     ) -> BTreeMap<Option<&'s str>, Vec<&'s Arc<Instance>>> {
         let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for instance in service
-            .instances
-            .values()
-            .filter(|it| judge(it, None, self.known.config, self.known.acl) == Verdict::Kept)
-        {
+        for instance in service.instances.values().filter(|it| resolve::is_told(it, self.known)) {
             for tag in instance.service.tags.iter().map(|tag| Some(tag.folded())).chain([None]) {
                 groups.entry(tag).or_default().push(instance);
             }

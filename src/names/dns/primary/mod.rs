@@ -77,7 +77,7 @@ pub fn admit(
             _ if question.head.opcode == OpCode::Update => {
                 update::admit(&question.asked, signed, known)
             }
-            Some(signed) if !question.is_transfer() => Ok(PrimaryTask::Query(signed.message)),
+            Some(signed) if !question.asked.is_transfer() => Ok(PrimaryTask::Query(signed.message)),
             _ => transfer::admit(&question.asked, signed.as_ref(), incoming, known),
         }
     };

@@ -16,7 +16,8 @@ use lictor_base::model::service::CONSUL_SERVICE;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::state::ServiceEntry;
 
-use self::service::{is_told, resolve_instance, resolve_service};
+pub(super) use self::service::is_told;
+use self::service::{resolve_instance, resolve_service};
 use crate::dns::Known;
 use crate::dns::addresses::Addresses;
 use crate::dns::outside::{Ask, Fetched, Lack};
@@ -217,8 +218,7 @@ fn resolve_in_zone<'k>(
         return ZoneAnswer::new(name, End::NoData);
     }
     let mut found = zone.lookup(&name, asked.kind);
-    // There, an alias is what was asked for.
-    if matches!(asked.kind, RecordType::CNAME | RecordType::ANY) {
+    if !asked.follows_aliases() {
         return found;
     }
     let leaves = found.steps.iter().enumerate().find_map(|(at, step)| {

@@ -66,7 +66,7 @@ pub(super) fn resolve_instance<'k>(known: &Known<'k>, service: &str, label: &str
     }
 }
 
-pub(super) fn is_told(instance: &Instance, known: &Known<'_>) -> bool {
+pub(in crate::dns) fn is_told(instance: &Instance, known: &Known<'_>) -> bool {
     judge(instance, None, known.config, known.acl) == Verdict::Kept
 }
 
