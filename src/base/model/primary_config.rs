@@ -25,7 +25,7 @@ pub struct DnsKey {
     pub transfer: BTreeSet<String>,
     /// Secondaries that hear when one of those zones changes.
     pub notify: Vec<SocketAddr>,
-    /// By zone.
+    /// The zones that it may update, each with what it may change there.
     pub update: BTreeMap<String, UpdateRight>,
 }
 

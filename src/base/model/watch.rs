@@ -42,7 +42,7 @@ pub struct WatchQuery {
     shape: AnswerShape,
 }
 
-/// What an answer is.
+/// How the answer of the API becomes what a handler gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AnswerShape {
     /// Shown as it is.

@@ -37,7 +37,7 @@ pub enum Prerequisite {
     Equal(u16, Vec<Bytes>),
 }
 
-/// RFC 2136 §2.5.
+/// What an update does to the records of one name (RFC 2136 §2.5).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ZoneChange {

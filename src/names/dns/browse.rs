@@ -159,5 +159,5 @@ const TYPE_BYTES_MAX: usize = 15;
 /// What stays of a label that is too long; `@` and 16 digits follow.
 const CUT_BYTES: usize = LABEL_BYTES_MAX - 17;
 
-/// §6.2.
+/// The longest TXT record that fits into one Ethernet frame (§6.2).
 const TEXT_BYTES_MAX: usize = 1_300;

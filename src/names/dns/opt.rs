@@ -69,7 +69,7 @@ pub(super) fn wants_padding(envelope: &AnswerEnvelope<'_>) -> bool {
     envelope.edns.is_some_and(|edns| match envelope.incoming.transport {
         Transport::Udp | Transport::Tcp => false,
         Transport::Tls | Transport::Https => edns.options.is_padded,
-        // RFC 9250 §5.4.
+        // RFC 9250 §5.4: padded whether the client has asked for it or not.
         Transport::Quic => true,
     })
 }

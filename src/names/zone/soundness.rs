@@ -120,7 +120,7 @@ fn is_suffix_and_name(prefix: u8, wire: &[u8]) -> bool {
     })
 }
 
-/// RFC 4034 §4.1.2.
+/// Whether no window of type bits ends with an empty byte (RFC 4034 §4.1.2).
 fn are_trimmed(mut windows: &[u8]) -> bool {
     while let [_, length, rest @ ..] = windows
         && let Some(([.., 1..=255], rest)) = rest.split_at_checked(usize::from(*length))

@@ -22,7 +22,7 @@ pub(super) fn is_substitution(text: &[u8]) -> bool {
 enum Last {
     /// Its start, or `|`.
     Start,
-    /// `(`.
+    /// The start of a group, which may stay empty.
     Opening,
     /// Something that can be repeated.
     Atom,

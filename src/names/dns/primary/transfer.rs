@@ -94,7 +94,7 @@ pub(super) fn admit(
         {
             refused(format!("a transfer of `{zone}` needs a key, or an entry in `dns_secondaries`"))
         }
-        // RFC 5936 §4.2.
+        // RFC 5936 §4.2: AXFR over UDP is not defined.
         _ if asked.kind == RecordType::AXFR && has_one_reply(incoming) => {
             Err(Refusal::new(ResponseCode::NotImp, "AXFR needs TCP"))
         }

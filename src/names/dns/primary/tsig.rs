@@ -34,7 +34,7 @@ pub(super) struct Signer {
     is_first: bool,
 }
 
-/// §4.2.
+/// The record at the end of a message that carries its signature (§4.2).
 #[derive(Clone, Default)]
 struct TsigRecord {
     key_name: Name,
@@ -84,7 +84,7 @@ pub(super) fn verify<'k>(
     let (sent, whole) = (record.mac.len(), expected.as_ref().len());
     let cut = || format!("the MAC has {sent} bytes instead of {whole}");
     let Some(expected) = expected.as_ref().get(..sent).filter(|_| whole / 2 <= sent) else {
-        // §5.2.2.1.
+        // §5.2.2.1: a MAC that is too long, or shorter than half, is a fault of form.
         return Err(Refusal::new(ResponseCode::FormErr, format!("key `{key_name}`: {}", cut())));
     };
     // ring compares only whole MACs in constant time, so it compares a MAC of each of the two.
@@ -196,7 +196,7 @@ impl TsigRecord {
         [&self.original_id.to_be_bytes(), message.get(2..).unwrap_or_default(), tail].concat()
     }
 
-    /// §4.3.3.
+    /// The fields of this record that the MAC covers (§4.3.3).
     fn variables(&self) -> Vec<u8> {
         let (key, algorithm) = (canonical(&self.key_name), canonical(&self.algorithm));
         [
@@ -239,5 +239,5 @@ fn count_additionals(message: &mut [u8], more: i16) {
     }
 }
 
-/// ANY, and 0.
+/// Every TSIG record has the class ANY and the TTL 0.
 const CLASS_AND_TTL: [u8; 6] = [0, 255, 0, 0, 0, 0];

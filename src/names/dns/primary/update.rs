@@ -152,7 +152,7 @@ fn read_record(cursor: &mut Cursor<'_>) -> Option<(Name, u16, ZoneRecord)> {
     Some((owner, class, ZoneRecord { kind, ttl, data: data.into() }))
 }
 
-/// §3.2.
+/// Reads what has to hold. Records with data are gathered, since they state whole sets (§3.2).
 fn prerequisites(section: Vec<Stated>) -> Result<Vec<(String, Prerequisite)>, Refusal> {
     let (mut all, mut sets) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
     for Stated { name, class, record: ZoneRecord { kind, ttl, data } } in section {
@@ -175,11 +175,11 @@ fn prerequisites(section: Vec<Stated>) -> Result<Vec<(String, Prerequisite)>, Re
     Ok(all)
 }
 
-/// §3.4.1.
+/// Reads a record of the update section, whose class says whether it adds or deletes (§3.4.1).
 fn change(Stated { name, class, record }: &Stated) -> Result<ZoneChange, Refusal> {
     let ZoneRecord { kind, ttl, data } = record.clone();
     let is_data = read_data(kind, &data).is_some();
-    // RFC 4592 §4.2.
+    // RFC 4592 §4.2: a delegation at a wildcard has no defined meaning.
     let is_wild_cut = RecordType::from(kind) == RecordType::NS && name.starts_with("*.");
     match (*class, ttl) {
         (CLASS_IN, _) if UNSUPPORTED.contains(&kind) => {

@@ -108,7 +108,7 @@ impl StreamService {
     }
 }
 
-/// §4.1.
+/// The query in the parameter of a GET, or in the body of a POST (§4.1).
 fn query_of(head: &Parts, body: &[u8]) -> Result<Vec<u8>, (StatusCode, &'static str)> {
     let kind =
         head.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()?.split(';').next());

@@ -114,7 +114,7 @@ async fn converse(
         Late::Reader.after(TRANSFER_TIMEOUT, send(replies, sending, part)).await
     };
     let end = multiplexed::serve(&mut connection, exchange, seat, &service.stop).await;
-    // §4.3.
+    // §4.3: the code tells the client whether it made a mistake, or met a limit.
     let code = match end {
         ConnectionEnd::Malformed => DOQ_PROTOCOL_ERROR,
         ConnectionEnd::Burden | ConnectionEnd::GaveWay => DOQ_EXCESSIVE_LOAD,
