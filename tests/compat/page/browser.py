@@ -2,6 +2,7 @@
 
 import atexit
 import contextlib
+import difflib
 import functools
 import http.client
 import json
@@ -20,6 +21,15 @@ FLAGS = ["--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--no-prox
 PAGES = {"overview": "Servers", "services": "v2", "services/web": "DNS tells", "nodes": "127.", "nodes/m1": "web-3",
          "kv/": "a/", "kv/a/b/edit": "the value", "cluster": "may fail", "dig?name=web.service.consul": "NOERROR",
          "acls/tokens": "Access", "settings": "Login"}
+
+# The title and every node of the document, one a line. Left out: which outputs are open, which the reader decides, and
+# ages and the replication figures of servers, which change without any write.
+SNAPSHOT = """[document.title, ...(function lines(node, indent) {
+  if (node instanceof Text) return [indent + JSON.stringify(node.data.replace(/\\(\\d+ min\\)/, '(age)'))];
+  const attributes = [...node.attributes].filter(it => it.name !== 'open').map(it => `${it.name}="${it.value}"`);
+  const children = ['Behind', 'Last contact'].includes(node.dataset.heading) ? [] : [...node.childNodes];
+  return [indent + [node.localName, ...attributes.sort()].join(' '), ...children.flatMap(it => lines(it, indent + '  '))];
+})(document.body, '')]"""
 
 
 class Browser:
@@ -59,6 +69,40 @@ class Browser:
             until(lambda: all(text in self.text() for text in texts), str(texts))
         except Exception as fault:
             raise AssertionError(f"{fault}\n{self.text()[:2000]}\n{self.log()}") from None
+
+    def snapshot(self, window):
+        self.send("/window", handle=window)
+        # A new window reloads once, when it receives the token from the others.
+        with contextlib.suppress(RuntimeError):
+            return self.run(SNAPSHOT)
+        return []
+
+    def matches_fresh_load(self, *texts):
+        """Compares the open page with the same address loaded in a second window.
+
+        With `texts`, the first rendering that shows them must match: a later one could repair a wrong update.
+        Without, the page only has to match eventually, which suits data that is still changing.
+        """
+        live, url = self.send("/window", "GET"), self.send("/url", "GET")
+        self.sees(*texts)
+        first = texts and self.snapshot(live)
+
+        def shown():
+            return first or self.snapshot(live)
+
+        # A second tab would hide the first, which then stops following changes.
+        fresh = self.send("/window/new", type="window")["handle"]
+        self.send("/window", handle=fresh)
+        self.send("/url", url=url)
+        try:
+            until(lambda: [] != shown() == self.snapshot(fresh), "the open page to equal a fresh load")
+        except Exception as error:
+            diff = difflib.unified_diff(self.snapshot(fresh), shown(), "fresh load", "open page", lineterm="")
+            raise AssertionError("\n".join([f"{url}: {error}", *diff])) from None
+        finally:
+            self.send("/window", handle=fresh)
+            self.send("/window", "DELETE")
+            self.send("/window", handle=live)
 
     def element(self, label):
         """The link, button or field of this name."""

@@ -60,6 +60,7 @@ class Health(PageTest):
             print(f"a change shows after {until(lambda: seen in self.browser.text(), seen):.1f} s")
             place = "[String(getSelection()), document.activeElement.parentNode.dataset.key, document.activeElement.parentNode.open]"
             self.assertEqual(self.browser.run(place), ["fine-3", "web-3-alive", True])
+        self.browser.matches_fresh_load("(1) web")
 
     def test_pages_open_without_a_leader_and_recover(self):
         settings = SERVER.format(3), f'ui = true retry_join = ["{address(1)}"]'
@@ -78,6 +79,7 @@ class Health(PageTest):
             server.start()
         self.browser.sees("3 of 3 healthy", "1 service needs attention")
         until(lambda: not self.browser.run("$('aside').textContent"), "the end of the notices")
+        self.browser.matches_fresh_load()
 
     def test_pages_suit_a_phone_a_keyboard_and_both_colour_schemes(self):
         agent = self.example()

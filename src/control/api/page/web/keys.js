@@ -97,8 +97,8 @@ function key(path) {
   watch(apiPath(path), {}, async found => {
     entry = found?.[0];
     controls.hidden = !entry;
-    if (!entry) return show(content, p('There is no such key.'));
     editButton.hidden = textOf(entry) === null;
+    if (!entry) return show(content, p('There is no such key.'));
     const lock = entry.Session && (await holder(entry.Session));
     show(
       content,

@@ -13,7 +13,8 @@ import { button, count, main, p } from './parts.js';
 export function list({ nouns, wordsOf, stateOf, draw, select = items => items }) {
   let all,
     isFiltered,
-    limit = ROWS;
+    limit = ROWS,
+    renders = 0;
   const oninput = ({ target }) => {
     limit = ROWS;
     render();
@@ -41,10 +42,11 @@ export function list({ nouns, wordsOf, stateOf, draw, select = items => items })
 
   async function render() {
     if (!all) return;
-    const typed = search.value;
-    const terms = typed.toLowerCase().split(/\s+/).filter(Boolean);
+    const current = ++renders;
+    const terms = search.value.toLowerCase().split(/\s+/).filter(Boolean);
     const items = await select(all, terms.length > 0);
-    if (typed !== search.value) return;
+    // A later call has newer items or search terms, and may have finished first.
+    if (current !== renders) return;
     const hasTerm = (item, term) => wordsOf(item).some(word => word?.toLowerCase().includes(term));
     const hasState = item => !stateOf || !state.value || stateOf(item) === state.value;
     const found = items.filter(item => hasState(item) && terms.every(term => hasTerm(item, term)));

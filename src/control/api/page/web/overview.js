@@ -1,7 +1,7 @@
 // Is everything all right, what broke, and since when?
 
 import { href, isAbroad } from './address.js';
-import { tryToAsk, watch } from './api.js';
+import { pause, tryToAsk, watch } from './api.js';
 import { tolerance } from './cluster.js';
 import { h, show } from './dom.js';
 import { badge } from './health.js';
@@ -9,17 +9,26 @@ import { command, count, facts, link, main, p, prose, table, time, title } from 
 
 export function overview() {
   command('status');
-  const self = isAbroad ? {} : tryToAsk('agent/self');
-  const past = h('div', {});
-  if (!isAbroad) tryToAsk('agent/history').then(({ value }) => show(past, history(value?.Summary ?? [])));
+  const [view, past] = [h('div', {}), h('div', {})];
+  main.append(view, past);
+  let loadingHistory;
+  const loadHistory = async () => {
+    const { value } = await tryToAsk('agent/history');
+    show(past, history(value?.Summary ?? []));
+    await pause(HISTORY_INTERVAL_MS);
+    loadingHistory = null;
+  };
   watch('internal/ui/overview', {}, async (found, trust) => {
-    if (!found) return show(main, p('The servers run an older version, which has no overview.'));
+    // Not awaited: the history comes from all servers, and some of them may be unreachable.
+    if (!isAbroad) loadingHistory ??= loadHistory();
+    if (!found) return show(view, p('The servers run an older version, which has no overview.'));
+    const self = isAbroad ? {} : tryToAsk('agent/self');
     const { value: cluster, why } = await tryToAsk('operator/autopilot/state');
     const warnings = (await self).value?.DebugConfig.Warnings ?? [];
     const failing = found.Services.Failing + found.Nodes.Failing;
     title(trust.hasLeader ? 'Overview' : 'No leader', failing);
     show(
-      main,
+      view,
       h('h1', {}, sentence(found, trust, cluster)),
       failing > 0 && table(COLUMNS, found.Urgent, row => (row.Service ? `service ${row.Service}` : `node ${row.Node}`)),
       failing > found.Urgent.length && p(`These are the ${found.Urgent.length} most urgent of ${failing}.`),
@@ -32,7 +41,6 @@ export function overview() {
         Servers: cluster ? h('a', { href: href('cluster') }, tolerance(cluster)) : ['Not known. ', why],
         Warnings: warnings.map(warning => h('div', {}, prose(warning))),
       }),
-      past,
     );
   });
 }
@@ -64,6 +72,8 @@ function sentence({ Services, Nodes, LastFailure }, { hasLeader, isFiltered }, c
 }
 
 const passing = ({ Total, Failing }) => Total > 0 && `${Total - Failing} of ${Total} passing`;
+
+const HISTORY_INTERVAL_MS = 5000;
 
 const COLUMNS = {
   Name: row => (row.Service ? link('services', row.Service) : ['node ', link('nodes', row.Node)]),
