@@ -9,7 +9,6 @@
 //! Nothing is allocated once the [`Scratch`] has grown: a message is made of copies.
 
 use hickory_proto::op::ResponseCode;
-use hickory_proto::rr::RecordType;
 use lictor_base::model::dns_config::{STALE_AGE_MIN, Truncation};
 use lictor_base::model::limits::{TCP_ANSWER_RECORDS_MAX, UDP_ANSWER_BYTES_PLAIN};
 
@@ -93,7 +92,7 @@ pub(super) fn fit(
     rng: &mut fastrand::Rng,
     out: &mut Vec<u8>,
 ) -> bool {
-    let budget = Budget::new(envelope, sheet.is_from_catalog);
+    let budget = Budget::new(envelope, sheet.limit_offset);
     scratch.opt.clear();
     opt::write(envelope, sheet, &mut scratch.opt);
     let bytes_max = budget.bytes.saturating_sub(scratch.opt.len());
@@ -158,12 +157,10 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    /// Consul limits the records of its own names, and passes on what others said.
-    pub(super) fn new(envelope: &AnswerEnvelope<'_>, is_from_catalog: bool) -> Self {
+    /// `limit_offset` is [`Sheet::limit_offset`].
+    pub(super) fn new(envelope: &AnswerEnvelope<'_>, limit_offset: Option<u8>) -> Self {
         let plain = UDP_ANSWER_BYTES_PLAIN;
         let settings = &envelope.known.config.settings;
-        // Who browses wants all instances, or to hear that some are missing.
-        let is_list = envelope.asked.is_some_and(|asked| asked.kind == RecordType::PTR);
         match envelope.incoming.transport {
             Transport::Tcp | Transport::Tls | Transport::Https | Transport::Quic => {
                 // The query may have been signed, and its client cannot ask again for more room.
@@ -172,14 +169,19 @@ impl Budget {
                 Self { bytes, records: TCP_ANSWER_RECORDS_MAX }
             }
             // RFC 6891 §6.2.3: less than 512 is taken for 512.
-            Transport::Udp => match envelope.edns.map_or(plain, |edns| edns.udp_size.max(plain)) {
-                // For clients that know nothing newer.
-                size if size <= plain && is_from_catalog && !is_list => Self {
-                    bytes: usize::from(plain),
-                    records: settings.udp_answer_limit.clamp(1, 8).into(),
-                },
-                size => Self { bytes: size.min(settings.max_udp_size).into(), records: usize::MAX },
-            },
+            Transport::Udp => {
+                match (envelope.edns.map_or(plain, |it| it.udp_size.max(plain)), limit_offset) {
+                    // For clients that know nothing newer.
+                    (size, Some(offset)) if size <= plain => Self {
+                        bytes: usize::from(plain),
+                        records: usize::from(settings.udp_answer_limit.clamp(1, 8))
+                            + usize::from(offset),
+                    },
+                    (size, _) => {
+                        Self { bytes: size.min(settings.max_udp_size).into(), records: usize::MAX }
+                    }
+                }
+            }
         }
     }
 }

@@ -7,6 +7,7 @@
 
 use hickory_proto::ProtoError;
 use hickory_proto::op::ResponseCode;
+use hickory_proto::rr::RecordType;
 
 use crate::dns::answer::{Answer, AnswerOrder};
 use crate::dns::pen::Pen;
@@ -23,6 +24,8 @@ pub(super) struct Sheet {
     pub(super) is_authoritative: bool,
     /// Whether it is told from the catalog, and so as old as that.
     pub(super) is_from_catalog: bool,
+    /// The number of answer records after which `udp_answer_limit` starts to count; `None` if it does not apply.
+    pub(super) limit_offset: Option<u8>,
     /// Whether names may point at names.
     pub(super) is_compressed: bool,
     /// Whether clients at other addresses are told otherwise.
@@ -145,6 +148,7 @@ pub(super) fn write(
         rcode: answer.rcode,
         is_authoritative: answer.is_authoritative,
         is_from_catalog: answer.is_from_catalog,
+        limit_offset: limit_offset(answer, asked),
         is_compressed,
         is_for_client: answer.is_for_client,
         order: answer.order,
@@ -155,6 +159,21 @@ pub(super) fn write(
         bytes: pen.bytes.into(),
         rest: has_rest.then(|| Box::new(rest)),
     })
+}
+
+/// `udp_answer_limit` limits the instances of the catalog. It does not count the CNAME chain that leads to them, and it
+/// does not apply to DNS-SD, whose clients need either all instances or the TC flag.
+fn limit_offset(answer: &Answer, asked: Option<&Asked<'_>>) -> Option<u8> {
+    if !answer.is_from_catalog || asked.is_some_and(|asked| asked.kind == RecordType::PTR) {
+        return None;
+    }
+    let last_cname = match answer.order {
+        AnswerOrder::Fixed => {
+            answer.answers.iter().rposition(|it| it.record.data.alias().is_some())
+        }
+        AnswerOrder::Shuffled | AnswerOrder::Ranked => None,
+    };
+    Some(last_cname.map_or(0, |at| u8::try_from(at + 1).unwrap_or(u8::MAX)))
 }
 
 /// Where the owner of each set stands already: as what a location points at, in full.

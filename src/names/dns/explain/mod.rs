@@ -191,7 +191,7 @@ fn unwritable(envelope: &AnswerEnvelope<'_>) -> MessageReport {
     fit::header_only(envelope.head, &mut out);
     MessageReport {
         bytes: out.len(),
-        bytes_max: Budget::new(envelope, true).bytes,
+        bytes_max: Budget::new(envelope, None).bytes,
         records_max: None,
         is_truncated: false,
         answers: 0,
@@ -252,7 +252,7 @@ impl Page<'_> {
     }
 
     fn budget(&self) -> Budget {
-        Budget::new(self.envelope, self.sheet.is_from_catalog)
+        Budget::new(self.envelope, self.sheet.limit_offset)
     }
 
     /// Which limit was met, where so many answers were written and there are more.
@@ -271,7 +271,8 @@ impl Page<'_> {
         if written != budget.records {
             format!("{} bytes are the most", budget.bytes)
         } else if self.envelope.incoming.transport == Transport::Udp {
-            format!("`udp_answer_limit` is {written}")
+            let cnames = self.sheet.limit_offset.map_or(0, usize::from);
+            format!("`udp_answer_limit` is {}", written - cnames)
         } else {
             format!("{written} are the most")
         }

@@ -39,7 +39,7 @@ impl Replier {
             has_edns: edns.is_some(),
             wants_padding: opt::wants_padding(&envelope),
             bytes_max: match incoming.transport {
-                Transport::Udp => Budget::new(&envelope, false).bytes,
+                Transport::Udp => Budget::new(&envelope, None).bytes,
                 Transport::Tcp | Transport::Tls | Transport::Https | Transport::Quic => {
                     u16::MAX.into()
                 }
