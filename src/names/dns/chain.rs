@@ -8,7 +8,6 @@ use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{RData, RecordType};
 use lictor_base::model::limits::{DNS_CHAIN_MAX, DNS_HOSTS_HELPED_MAX};
 
-use crate::dns::Known;
 use crate::dns::answer::{self, Answer, AnswerOrder, Scene};
 use crate::dns::cache::Basis;
 use crate::dns::qname::QName;
@@ -17,6 +16,7 @@ use crate::dns::record::{Data, Help, Offer, Owner, Set};
 use crate::dns::resolve::{self, Asker, Outcome};
 use crate::dns::target::{self, Zone};
 use crate::dns::wire::WireName;
+use crate::dns::{Known, glue};
 use crate::zone;
 
 /// Looks a question up, and what it leads to; with what the Answer rests on, if it may be kept. The witness sees
@@ -50,8 +50,14 @@ pub(super) fn follow_from(
     for host in unknown_hosts(&answer, &question.asked) {
         basis = None;
         // Only an instance's host is worth a question to others.
-        let is_asked = asker.recursion_desired && question.asked.kind == RecordType::SRV;
-        help(&mut answer, &host, Asker { recursion_desired: is_asked, ..asker }, known, rng);
+        let is_srv = question.asked.kind == RecordType::SRV;
+        let asker = Asker { recursion_desired: asker.recursion_desired && is_srv, ..asker };
+        let lookups = look_up_host(&mut answer, &host, asker, known, rng);
+        if is_srv {
+            glue::add_target(&mut answer, &host, &lookups);
+        } else {
+            help(&mut answer, &host, lookups);
+        }
     }
     (answer, basis)
 }
@@ -90,7 +96,10 @@ fn answer_one(
     witness: &mut impl Witness,
 ) -> (Answer, Option<Basis>) {
     witness.see(scene, outcome);
-    let answer = answer::answer(scene, outcome, rng);
+    let mut answer = answer::answer(scene, outcome, rng);
+    if matches!((outcome, scene.target.zone), (Outcome::Served(_), Zone::Domain(_))) {
+        glue::relink(&mut answer);
+    }
     let basis = Basis::of(outcome, &answer, scene.asked.kind, scene.known);
     (answer, basis)
 }
@@ -225,15 +234,16 @@ fn host(data: &Data) -> Option<(WireName, bool)> {
     Some((host.into(), is_service))
 }
 
-/// Adds the addresses of a host, and the aliases that lead to them.
-fn help(
+/// Returns the answer sections for the A and AAAA records of a host, and adds pending lookups to `answer`.
+fn look_up_host(
     answer: &mut Answer,
     host: &WireName,
     asker: Asker,
     known: &Known<'_>,
     rng: &mut fastrand::Rng,
-) {
-    let Some(name) = QName::read(host.bytes()) else { return };
+) -> Vec<Vec<Offer>> {
+    let mut lookups = Vec::new();
+    let Some(name) = QName::read(host.bytes()) else { return lookups };
     let is_server = answer.answers.iter().any(|offer| names_server(&offer.record.data, host));
     for kind in [RecordType::A, RecordType::AAAA] {
         let asked = Asked { name, kind, class: CLASS_IN };
@@ -244,10 +254,18 @@ fn help(
             continue;
         }
         if found.answers.is_empty() && is_server {
-            found.answers = glue(&asked, known);
+            found.answers = delegation_glue(&asked, known);
         }
-        found.answers.truncate(found.told_max.min(DNS_HOSTS_HELPED_MAX));
-        for mut offer in found.answers {
+        found.answers.truncate(found.told_max);
+        lookups.push(found.answers);
+    }
+    lookups
+}
+
+/// Adds the addresses of a host, and the aliases that lead to them.
+fn help(answer: &mut Answer, host: &WireName, lookups: Vec<Vec<Offer>>) {
+    for offers in lookups {
+        for mut offer in offers.into_iter().take(DNS_HOSTS_HELPED_MAX) {
             rename(&mut offer.record.owner, host);
             let set = Set::from(offer.record);
             // Both families, and several hosts, may go along the same aliases; what is kept of each may have been
@@ -271,7 +289,7 @@ fn names_server(data: &Data, host: &WireName) -> bool {
 
 /// The addresses of a name server that a zone has below one of its cuts. They are no answer, since another zone knows
 /// them, but without them nobody would find that zone (RFC 9471 §2).
-fn glue(asked: &Asked<'_>, known: &Known<'_>) -> Vec<Offer> {
+fn delegation_glue(asked: &Asked<'_>, known: &Known<'_>) -> Vec<Offer> {
     let Zone::Static(zone) = target::locate(asked, known).zone else { return Vec::new() };
     let name = asked.name.to_name();
     let sets = zone.addresses(&name).filter(|set| set.kind() == asked.kind);

@@ -65,6 +65,8 @@ mod answer;
 
 mod instances;
 
+mod glue;
+
 mod browse;
 
 mod reach;

@@ -161,12 +161,7 @@ pub(super) fn name_below(word: &str, suffix: &WireName) -> Option<WireName> {
 /// with `rfc1035-`.
 pub(super) fn meta_data(meta: &Meta) -> impl Iterator<Item = RData> {
     meta.iter().map(|(key, value)| {
-        let is_bare = key.get(..BARE_KEY_PREFIX.len());
-        let text = if is_bare.is_some_and(|start| start.eq_ignore_ascii_case(BARE_KEY_PREFIX)) {
-            value.clone()
-        } else {
-            format!("{}={}", quote_key(key), value.replace('`', "``"))
-        };
+        let text = meta_text(key, value);
         // RFC 1035 §3.3.14: several strings, since one holds 255 bytes.
         let strings = match text.as_bytes() {
             [] => vec![&b""[..]],
@@ -174,6 +169,16 @@ pub(super) fn meta_data(meta: &Meta) -> impl Iterator<Item = RData> {
         };
         RData::TXT(TXT::from_bytes(strings))
     })
+}
+
+/// Formats one entry for [`meta_data`].
+pub(super) fn meta_text(key: &str, value: &str) -> String {
+    let prefix = key.get(..BARE_KEY_PREFIX.len());
+    if prefix.is_some_and(|start| start.eq_ignore_ascii_case(BARE_KEY_PREFIX)) {
+        value.to_owned()
+    } else {
+        format!("{}={}", quote_key(key), value.replace('`', "``"))
+    }
 }
 
 /// RFC 1464 §2: backquotes before what would end the key or be trimmed from it.

@@ -18,16 +18,16 @@ use smallvec::SmallVec;
 
 use crate::dns::addresses::Addresses;
 use crate::dns::answer::{Answer, AnswerOrder, Scene};
-use crate::dns::browse;
 use crate::dns::numbered::Numbered;
 use crate::dns::qname::NAME_BYTES_MAX;
 use crate::dns::reach::Reach;
 use crate::dns::record::{
     Data, Help, Offer, Owner, Set, address_name, alias_data, host_name, meta_data, node_name,
 };
-use crate::dns::target::Meaning;
+use crate::dns::target::{Meaning, is_srv_name};
 use crate::dns::verdict::{Verdict, judge};
 use crate::dns::wire::WireName;
+use crate::dns::{browse, glue};
 
 /// What becomes of an instance that may be told.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +40,8 @@ pub(super) enum InstanceFate {
     Duplicate(usize),
     /// This address of it was not asked for.
     OtherType(IpAddr),
+    /// Its address is a host name, and the query name cannot have a CNAME: see [`is_srv_name`].
+    SrvOnly,
     /// DNS cannot spell where it is reached.
     Unspellable,
 }
@@ -140,7 +142,9 @@ impl Scene<'_> {
                 break;
             }
             let reach = self.reach(instance);
-            if let Some(host) = reach.alias() {
+            if reach.alias().is_some() && is_srv_name(&self.asked.name) {
+                saw(instance, InstanceFate::SrvOnly);
+            } else if let Some(host) = reach.alias() {
                 let data = alias_data(host);
                 let fate = data.as_ref().map(|_| InstanceFate::Alias(aliases.len()));
                 saw(instance, fate.unwrap_or(InstanceFate::Unspellable));
@@ -209,7 +213,7 @@ impl Scene<'_> {
                 break;
             }
             let (instance, node) = (place.instance, &place.instance.node);
-            let has_texts = tells_texts && !node.meta.is_empty();
+            let has_texts = tells_texts && glue::has_texts(&node.meta);
             let is_named = has_texts || place.reach.is_nodes;
             let node_name = is_named.then(|| node_name(&node.name, self.domain())).flatten();
             let Some(location) = self.location(node, &place.reach, node_name.as_ref()) else {

@@ -17,6 +17,7 @@ use lictor_base::model::dns_config::DnsConfig;
 
 use crate::dns::Known;
 use crate::dns::addresses::Addresses;
+use crate::dns::qname::QName;
 use crate::dns::question::Asked;
 
 mod zone;
@@ -178,6 +179,15 @@ fn join<'a>(labels: &[Cow<'a, str>]) -> Cow<'a, str> {
         [label] => label.clone(),
         labels => Cow::Owned(labels.join(".")),
     }
+}
+
+/// Whether a name has the labels `_SERVICE._PROTOCOL` of RFC 2782.
+///
+/// Such a name never has a CNAME. A resolver that minimizes query names asks for its A records first (RFC 9156 §2.1),
+/// and unbound would then look for the SRV records at the CNAME's target.
+pub(super) fn is_srv_name(name: &QName<'_>) -> bool {
+    let mut pairs = name.labels().zip(name.labels().skip(1));
+    pairs.any(|(service, protocol)| service.starts_with(b"_") && protocol.starts_with(b"_"))
 }
 
 pub(super) fn is_keyword(word: &str) -> bool {
