@@ -21,7 +21,7 @@ use crate::dns::record::{
 };
 use crate::dns::resolve::Outcome;
 use crate::dns::setup::Domain;
-use crate::dns::target::{Target, Zone};
+use crate::dns::target::{Meaning, Target, Zone};
 use crate::dns::wire::WireName;
 use crate::dns::{Known, browse, lot};
 
@@ -146,10 +146,10 @@ pub(super) fn answer(scene: &Scene<'_>, outcome: &Outcome<'_>, rng: &mut fastran
             let why = Some(Why::Reason(*reason));
             return Answer { why, ..scene.negative(ResponseCode::NXDomain, Ttl(0)) };
         }
-        Outcome::NoData => Answer::positive(Vec::new()),
+        Outcome::NoData if !scene.is_subzone_apex() => Answer::positive(Vec::new()),
         Outcome::Apex(servers) => scene.apex(servers, rng),
         // No NS: a resolver that minimises names asks for them, and would take them for a delegation.
-        Outcome::Network => {
+        Outcome::Network | Outcome::NoData => {
             let soa = scene.wants(RecordType::SOA).then(|| scene.soa(Ttl(0)));
             Answer::positive(soa.into_iter().collect())
         }
@@ -200,6 +200,12 @@ impl Scene<'_> {
             .alias()
             .filter(|_| self.asked.follows_aliases())
             .cloned()
+    }
+
+    /// Whether the name owns the SOA record of the names below it, as `service.consul` does.
+    fn is_subzone_apex(&self) -> bool {
+        self.target.meaning == Meaning::Empty
+            && self.target.soa_labels == self.asked.name.label_count()
     }
 
     /// Whether records of this type were asked for.

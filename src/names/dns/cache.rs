@@ -36,11 +36,18 @@ pub(super) struct Cache {
     /// The settings that they were made by, the zones beside them, of which one may stand above a name, and what
     /// the agent's token may see. An idle thread keeps no old zone alive.
     made_by: Option<(Arc<Setup>, Weak<Zones>, Authorizer)>,
-    /// What denies names of our domain, by the place where that begins in the question: all else that a denial
-    /// says is the same for all of them. A made-up name takes no place of its own.
-    denials: Vec<Option<Sheet>>,
+    /// NXDOMAIN answers for names of the domain, by [`DenialKey::domain_at`] and then by [`DenialKey::soa_owner_at`].
+    /// Everything else in them is the same for all names, so that a random name needs no entry of its own.
+    denials: Vec<SmallVec<[(usize, Sheet); 1]>>,
     /// The View that the denials are from: their SOA tells its serial.
     denied_at: Revision,
+}
+
+/// The byte offsets in the query name that the SOA record of an NXDOMAIN answer points to.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DenialKey {
+    pub(super) domain_at: usize,
+    pub(super) soa_owner_at: usize,
 }
 
 /// What a Sheet was made of.
@@ -116,10 +123,10 @@ impl Cache {
         Some(&cached.sheet)
     }
 
-    /// What denies a name below our domain, which begins so many bytes behind the name's own beginning.
+    /// Looks up the NXDOMAIN answer for a name of the domain.
     pub(super) fn find_denial(
         &mut self,
-        domain_at: usize,
+        key: DenialKey,
         reason: Reason,
         view: &View,
     ) -> Option<&Sheet> {
@@ -127,18 +134,20 @@ impl Cache {
             self.denials.clear();
             self.denied_at = view.revision();
         }
-        let sheet = self.denials.get_mut(domain_at)?.as_mut()?;
+        let sheets = self.denials.get_mut(key.domain_at)?;
+        let (_, sheet) = sheets.iter_mut().find(|(owner_at, _)| *owner_at == key.soa_owner_at)?;
         sheet.why = Some(Why::Reason(reason));
         Some(sheet)
     }
 
-    /// Keeps what denies a name, for all names that end at the same place.
-    pub(super) fn keep_denial(&mut self, domain_at: usize, sheet: Sheet) {
-        if self.denials.len() <= domain_at {
-            self.denials.resize(domain_at + 1, None);
+    /// Caches an NXDOMAIN answer for all names with the same key.
+    pub(super) fn keep_denial(&mut self, key: DenialKey, sheet: Sheet) {
+        if self.denials.len() <= key.domain_at {
+            self.denials.resize_with(key.domain_at + 1, SmallVec::new);
         }
-        if let Some(place) = self.denials.get_mut(domain_at) {
-            *place = Some(sheet);
+        if let Some(sheets) = self.denials.get_mut(key.domain_at) {
+            sheets.truncate(DENIALS_PER_OFFSET_MAX - 1);
+            sheets.push((key.soa_owner_at, sheet));
         }
     }
 
@@ -275,6 +284,9 @@ impl Weighter<Key, Cached> for Weight {
         u64::try_from(bytes).unwrap_or(u64::MAX)
     }
 }
+
+/// NXDOMAIN answers with the same [`DenialKey::domain_at`]: one for each length of a subzone that is in use.
+const DENIALS_PER_OFFSET_MAX: usize = 8;
 
 /// Entries that room is made for at first.
 const ENTRIES_EXPECTED: usize = 1_024;

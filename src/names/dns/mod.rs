@@ -110,7 +110,7 @@ pub mod query;
 pub mod text;
 
 use self::answer::{Answer, Scene};
-use self::cache::Cache;
+use self::cache::{Cache, DenialKey};
 use self::chain::Nobody;
 pub use self::cookie::CookieSecret;
 use self::fit::{AnswerEnvelope, Scratch};
@@ -272,8 +272,8 @@ fn respond_from_stations(
     let target = target::locate(asked, known);
     let outcome = resolve::resolve(asked, &target, Asker::of(question), known);
     let denied = denied(&target, &outcome, asked, known);
-    if let (Some(cache), Some((domain_at, reason))) = (cache.as_mut(), denied)
-        && let Some(sheet) = cache.find_denial(domain_at, reason, known.view)
+    if let (Some(cache), Some((key, reason))) = (cache.as_mut(), denied)
+        && let Some(sheet) = cache.find_denial(key, reason, known.view)
     {
         let is_truncated = fit::fit(envelope, sheet, scratch, rng, out);
         return Outgoing::Reply(envelope.said(sheet, is_truncated));
@@ -291,25 +291,31 @@ fn respond_from_stations(
     let said = envelope.said(&sheet, is_truncated);
     match (cache, basis, denied) {
         (Some(cache), Some(basis), _) => cache.keep(asked, sheet, basis, known),
-        (Some(cache), None, Some((domain_at, _))) => cache.keep_denial(domain_at, sheet),
+        (Some(cache), None, Some((key, _))) => cache.keep_denial(key, sheet),
         (Some(_), None, None) | (None, _, _) => {}
     }
     Outgoing::Reply(said)
 }
 
-/// Where our domain begins in a name of it that does not exist, and why it does not; nothing for other names, and
-/// where nothing may be pointed at.
+/// Returns the cache key and the reason of an NXDOMAIN answer that other names of the domain can share.
 fn denied(
     target: &Target<'_>,
     outcome: &Outcome<'_>,
     asked: &Asked<'_>,
     known: &Known<'_>,
-) -> Option<(usize, Reason)> {
+) -> Option<(DenialKey, Reason)> {
     match (target.zone, outcome) {
         (Zone::Domain(domain), Outcome::NoName(reason))
             if std::ptr::eq(domain, known.config.main_domain()) && known.config.compresses() =>
         {
-            Some((asked.name.suffix_at(domain.label_count), *reason))
+            // The names in the SOA's data would be compressed to pointers that are only valid for this query name.
+            let below_domain = asked.name.label_count().checked_sub(domain.label_count + 1)?;
+            if matches!(asked.name.labels().nth(below_domain)?, b"ns" | b"hostmaster") {
+                return None;
+            }
+            let domain_at = asked.name.suffix_at(domain.label_count);
+            let soa_owner_at = asked.name.suffix_at(target.soa_labels);
+            Some((DenialKey { domain_at, soa_owner_at }, *reason))
         }
         _ => None,
     }

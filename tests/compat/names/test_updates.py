@@ -174,7 +174,7 @@ class Updates(Place):
         def answer(agent, name, kind="A"):
             reply = dns.query.udp(dns.message.make_query(name, kind), agent.ip, port=8600, timeout=PATIENCE)
             # Each agent has a serial of its own for the catalog's domain.
-            sections = (re.sub(r"(?m)^(consul\. .*? SOA).*", r"\1", "\n".join(map(str, part))) for part in reply.sections)
+            sections = (re.sub(r"(?m)^(\S*consul\. .*? SOA).*", r"\1", "\n".join(map(str, part))) for part in reply.sections)
             return reply.flags, [sorted(text.splitlines()) for text in sections]
 
         def compare():

@@ -12,6 +12,7 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
+use hickory_proto::rr::RecordType;
 use ipnet::IpNet;
 use lictor_base::model::dns_config::DnsConfig;
 
@@ -23,6 +24,8 @@ use crate::dns::question::Asked;
 mod zone;
 
 mod reverse;
+
+mod subzone;
 
 pub(super) use self::zone::{Zone, is_above_zone};
 
@@ -118,7 +121,7 @@ pub(super) fn locate<'a>(asked: &'a Asked<'_>, known: &Known<'a>) -> Target<'a> 
             labels
         });
     }
-    let networks = reverse::networks(labels.as_deref().unwrap_or_default(), zone);
+    let soa_labels = zone.label_count() + subzone_labels(asked, labels.as_deref(), zone, known);
     let meaning = match (labels, zone) {
         (_, Zone::Outside | Zone::Static(_) | Zone::Unloaded(_)) => Meaning::Elsewhere,
         // Names of the catalog are UTF-8: no other can be registered.
@@ -127,8 +130,25 @@ pub(super) fn locate<'a>(asked: &'a Asked<'_>, known: &Known<'a>) -> Target<'a> 
         (Some(labels), Zone::Reverse4) => reverse::meaning4(&labels),
         (Some(labels), Zone::Reverse6) => reverse::meaning6(&labels),
     };
-    let soa_labels = zone.label_count() + networks;
     Target { zone, meaning, soa_labels }
+}
+
+/// Counts the labels between the zone and the owner of the SOA record.
+fn subzone_labels(
+    asked: &Asked<'_>,
+    labels: Option<&[Cow<'_, str>]>,
+    zone: Zone<'_>,
+    known: &Known<'_>,
+) -> usize {
+    let labels = labels.unwrap_or_default();
+    match (zone, labels) {
+        // RFC 4035 §3.1.4.1: the parent zone answers for DS records.
+        (Zone::Domain(_), [_, parent @ ..]) if asked.kind == RecordType::DS => {
+            subzone::label_count(parent, known)
+        }
+        (Zone::Domain(_), _) => subzone::label_count(labels, known),
+        _ => reverse::networks(labels, zone),
+    }
 }
 
 /// A label as names of the catalog are folded, which goes beyond ASCII.

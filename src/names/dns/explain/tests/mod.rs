@@ -229,7 +229,7 @@ fn only_passing_drops_what_warns() {
                   critical  n1  web  192.0.2.1:80  node check `node-check` is critical
                   warning   n2  web  192.0.2.2:80  service check `service-check` is warning, and `only_passing` is set
         answer    NXDOMAIN, authoritative
-                  authority consul. 0 IN SOA ns.consul. hostmaster.consul. 2 3600 600 86400 0
+                  authority service.consul. 0 IN SOA ns.consul. hostmaster.consul. 2 3600 600 86400 0
                   ede 0: 0 of 2 instances passing, 1 warning
                   not kept: made anew for each query
         message   138 bytes of 1232 at most; records: 0 answer, 1 authority, 0 additional"#]],
@@ -250,7 +250,7 @@ fn a_tag_that_nobody_has() {
                   other_tag  n3  web    192.0.2.3:80  its tags are v2
                   other_tag  n3  web-b  192.0.2.3:80  it has no tags
         answer    NXDOMAIN, authoritative
-                  authority consul. 0 IN SOA ns.consul. hostmaster.consul. 4 3600 600 86400 0
+                  authority service.consul. 0 IN SOA ns.consul. hostmaster.consul. 4 3600 600 86400 0
                   ede 0: 0 of 4 instances carry the tag
                   not kept: made anew for each query
         message   136 bytes of 1232 at most; records: 0 answer, 1 authority, 0 additional"#]],
@@ -267,7 +267,7 @@ fn a_service_that_nobody_knows() {
         target    service `nope`, in the domain consul.
         outcome   no such name: no such service; revision 0
         answer    NXDOMAIN, authoritative
-                  authority consul. 0 IN SOA ns.consul. hostmaster.consul. 4 3600 600 86400 0
+                  authority service.consul. 0 IN SOA ns.consul. hostmaster.consul. 4 3600 600 86400 0
                   ede 0: no such service
                   not kept: made anew for each query
         message   119 bytes of 1232 at most; records: 0 answer, 1 authority, 0 additional"#]],

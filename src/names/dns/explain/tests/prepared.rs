@@ -73,7 +73,7 @@ fn a_prepared_query_says_which_of_its_rules_decided() {
                       other_meta  n3  web    192.0.2.3:80  its node's metadata is {}
                       other_meta  n3  web-b  192.0.2.3:80  its node's metadata is {}
             answer    NXDOMAIN, authoritative
-                      authority consul. 0 IN SOA ns.consul. hostmaster.consul. 4 3600 600 86400 0
+                      authority query.consul. 0 IN SOA ns.consul. hostmaster.consul. 4 3600 600 86400 0
                       ede 0: 0 of 4 instances fit the prepared query
                       not kept: made anew for each query
             message   139 bytes of 1232 at most; records: 0 answer, 1 authority, 0 additional"#]],
