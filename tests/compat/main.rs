@@ -23,6 +23,8 @@
 //!
 //! `names` has secondaries, clients of dynamic updates and of encrypted DNS follow the manual.
 //!
+//! `lookups` runs real DNS clients, directly and behind resolvers, against every shape of service.
+//!
 //! `cluster` runs the programs of `tests/cluster`, `page` has a browser use the web page, and
 //! `prometheus` has the alerts of the manual fire.
 //!
@@ -59,6 +61,8 @@ mod cluster;
 mod moving;
 
 mod names;
+
+mod lookups;
 
 mod operating;
 

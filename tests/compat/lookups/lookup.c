@@ -1,0 +1,26 @@
+/* Prints a line for each name: the name, and its addresses, `none` or `error`. */
+#include <netdb.h>
+#include <stdio.h>
+#include <sys/socket.h>
+
+int main(int argc, char **argv)
+{
+    const struct addrinfo hints = {.ai_socktype = SOCK_STREAM};
+    for (int i = 1; i < argc; i++) {
+        struct addrinfo *list;
+        int status = getaddrinfo(argv[i], NULL, &hints, &list);
+        if (status != 0) {
+            printf("%s %s\n", argv[i], status == EAI_NONAME ? "none" : "error");
+            continue;
+        }
+        printf("%s", argv[i]);
+        for (struct addrinfo *entry = list; entry; entry = entry->ai_next) {
+            char text[64];
+            status = getnameinfo(entry->ai_addr, entry->ai_addrlen, text, sizeof text, NULL, 0, NI_NUMERICHOST);
+            printf(" %s", status == 0 ? text : "error");
+        }
+        printf("\n");
+        freeaddrinfo(list);
+    }
+    return 0;
+}
