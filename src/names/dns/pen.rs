@@ -26,6 +26,9 @@ pub(super) struct Pen<'a> {
     known: Vec<(Vec<u8>, u16)>,
     /// Whether what is written may be pointed at.
     pub(super) is_known_grown: bool,
+    /// Whether a name is compressed only against the same spelling (RFC 4343 §4.1). The bytes then depend on the case of
+    /// the question, so they must not be cached.
+    pub(super) is_case_preserved: bool,
     /// Where in the message the first byte will stand, if the order is fixed.
     base: usize,
 }
@@ -47,6 +50,7 @@ impl<'a> Pen<'a> {
             asked: name,
             known: Vec::new(),
             is_known_grown: is_compressed && order == AnswerOrder::Fixed,
+            is_case_preserved: false,
             base: HEADER_BYTES + name.map_or(0, |name| name.spelled().len() + QUESTION_TAIL_BYTES),
         }
     }
@@ -97,7 +101,9 @@ impl<'a> Pen<'a> {
             Data::Address(IpAddr::V6(ip)) => self.address(RecordType::AAAA, ttl, &ip.octets()),
             Data::Location { weight, port, target } => {
                 return self.framed(RecordType::SRV, ttl, |pen| {
-                    Ok(Some(pen.location([SRV_PRIORITY, *weight, *port], target.bytes())))
+                    let at = pen.location([SRV_PRIORITY, *weight, *port], target.bytes());
+                    pen.bytes.get_mut(at..).unwrap_or_default().make_ascii_lowercase();
+                    Ok(Some(at))
                 });
             }
             Data::Other(data) => {
@@ -146,7 +152,6 @@ impl<'a> Pen<'a> {
         }
         let at = self.bytes.len();
         self.bytes.extend_from_slice(target);
-        self.bytes.get_mut(at..).unwrap_or_default().make_ascii_lowercase();
         at
     }
 
@@ -194,7 +199,7 @@ impl<'a> Pen<'a> {
     /// Writes a name, as much of it as possible by pointing; says where it stands.
     fn wire_name(&mut self, name: &WireName) -> usize {
         let at = self.bytes.len();
-        let folded = name.folded();
+        let folded = if self.is_case_preserved { name.bytes().into() } else { name.folded() };
         let mut written = 0;
         for label in name.labels() {
             if let Some(pointer) = self.find(folded.get(written..).unwrap_or_default()) {
@@ -214,7 +219,15 @@ impl<'a> Pen<'a> {
     /// Where a folded name stands in the message already.
     fn find(&self, folded: &[u8]) -> Option<usize> {
         let question = self.question?;
-        if question.ends_with(folded) {
+        let is_suffix = if self.is_case_preserved {
+            question
+                .spelled()
+                .strip_suffix(folded)
+                .is_some_and(|rest| question.is_label_start(rest.len()))
+        } else {
+            question.ends_with(folded)
+        };
+        if is_suffix {
             return Some(HEADER_BYTES + question.folded().len() - folded.len());
         }
         let known = self.known.iter().find(|(known, _)| known == folded);

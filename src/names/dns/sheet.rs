@@ -113,6 +113,8 @@ pub(super) fn write(
     is_compressed: bool,
 ) -> Result<Sheet, ProtoError> {
     let mut pen = Pen::new(asked, is_compressed, answer.order);
+    // Only answers from the catalog are cached, and shared by all spellings of a question.
+    pen.is_case_preserved = !answer.is_from_catalog;
     pen.bytes.reserve((answer.answers.len() + answer.sets.len()) * LINE_BYTES_USUAL);
     let answers = lines(&mut pen, &answer.answers)?;
     let authorities = lines(&mut pen, &answer.authorities)?;

@@ -185,7 +185,8 @@ struct TransferWriter<'a> {
 impl<'a> TransferWriter<'a> {
     fn new(asked: &'a Asked<'a>) -> Self {
         // In this order names point only at the question, so that a record may stand in any message.
-        let pen = Pen::new(Some(asked), true, AnswerOrder::Shuffled);
+        let mut pen = Pen::new(Some(asked), true, AnswerOrder::Shuffled);
+        pen.is_case_preserved = true;
         Self { pen, bodies: Vec::new(), warning: None, is_broken: false }
     }
 
