@@ -24,7 +24,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("rpc", &["model", "supervise", "accept", "cluster", "tls"]),
     ("gossip", &["model", "supervise", "durable", "accept"]),
     ("dns", &["model", "acl", "zone", "catalog"]),
-    ("forward", &["model", "supervise", "dns"]),
+    ("forward", &["model", "supervise", "zone", "dns"]),
     ("raft", &["model", "supervise", "catalog", "publish", "cluster"]),
     ("remote", &["model", "supervise", "durable", "acl", "catalog", "publish", "cluster"]),
     ("leader", &["model", "acl", "catalog", "cluster"]),

@@ -25,7 +25,10 @@ use crate::zone;
 /// The whole message. What does not parse is shown as bytes, with the reason.
 #[must_use]
 pub fn show(message: &[u8]) -> String {
-    let parsed = match (message.get(2..4), Message::from_vec(message)) {
+    // hickory reports why it rejects a message, but it also rejects some valid records.
+    let decoded =
+        Message::from_vec(message).or_else(|error| zone::decode_message(message).ok_or(error));
+    let parsed = match (message.get(2..4), decoded) {
         (Some(&[high, low]), Ok(parsed)) => Ok((u16::from_be_bytes([high, low]), parsed)),
         (_, Err(fault)) => Err(fault.to_string()),
         (_, Ok(_)) => Err("no header".to_owned()),

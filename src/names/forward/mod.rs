@@ -22,6 +22,7 @@
 //!   costs a time-out and no storm: the question that comes back waits for itself.
 //! - A recursor is never given up: one that fails is asked after the others. Only one that forwards to us is left
 //!   out, for as long as probes show it.
+//! - Record data passes through unchanged, except that its names are decompressed.
 //! - What a client sent beside its question (EDNS options, cookies) is not passed on.
 //!
 //! Limits: [`RECURSORS_MAX`] recursors, [`FORWARDS_MAX`] questions under way, [`FORWARD_TIME_MAX`] for each,

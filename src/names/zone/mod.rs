@@ -96,10 +96,16 @@ mod soundness;
 
 mod substitution;
 
+mod rdata;
+
+mod message;
+
 pub use self::dynamic::read_data;
 pub use self::findings::{OddRecords, Oddity};
 pub use self::lookup::{End, Glue, Referral, StaticZone, Step, ZoneAnswer};
+pub use self::message::decode_message;
 pub use self::prove::{Proof, ProofRecord};
+pub use self::rdata::{decompress_rdata, fold_rdata};
 pub use self::set::Set;
 pub use self::show::{show_data, type_code, type_word};
 pub use self::soundness::is_sound;

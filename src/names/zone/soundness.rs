@@ -64,6 +64,22 @@ pub fn is_sound(kind: u16, wire: &[u8]) -> bool {
     }
 }
 
+/// Locates the names in data whose type has no fixed layout in the type table: the offset of a run of fields that
+/// contains all of them, and those fields.
+pub(super) fn embedded_names(kind: u16, wire: &[u8]) -> Option<(usize, Vec<F>)> {
+    match (kind, wire) {
+        (IPSECKEY, [_, 3, ..]) => Some((3, vec![F::Name])),
+        (AMTRELAY, [_, 3 | 0x83, ..]) => Some((2, vec![F::Name])),
+        (A6, [prefix @ 1..=128, ..]) => Some((1 + usize::from(16 - prefix / 8), vec![F::Name])),
+        (HIP, [tag, _, high, low, ..]) => {
+            let at = 4 + usize::from(*tag) + usize::from(u16::from_be_bytes([*high, *low]));
+            // Names fill the rest, and each takes at least one byte.
+            Some((at, vec![F::Name; wire.len().saturating_sub(at)]))
+        }
+        _ => fields_of(kind).map(|fields| (0, fields.to_vec())),
+    }
+}
+
 /// The fields of types that BIND knows, and that lictor reads and shows only as bytes.
 fn fields_of(kind: u16) -> Option<&'static [F]> {
     Some(match kind {

@@ -35,7 +35,7 @@ fn check_told(told: &Told) {
     for record in told.answers.iter().chain(&told.authorities).chain(&told.additionals) {
         assert_eq!(record.dns_class, DNSClass::IN, "{record}");
         let kind = record.record_type();
-        assert!(!matches!(kind, RecordType::OPT | RecordType::TSIG | RecordType::SIG), "{record}");
+        assert!(!matches!(kind, RecordType::OPT | RecordType::TSIG), "{record}");
     }
 }
 

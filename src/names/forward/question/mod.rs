@@ -6,11 +6,12 @@
 
 use hickory_proto::ProtoError;
 use hickory_proto::op::{Edns, Header, Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::{DNSClass, Name, Record, RecordType};
+use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder, BinEncodable};
 use lictor_base::model::limits::UDP_SIZE_OFFERED;
 
 use crate::dns::outside::{Ask, Told};
+use crate::zone::decode_message;
 
 /// What nobody else knows about a query.
 #[derive(Clone, Copy, Debug)]
@@ -178,12 +179,9 @@ pub(in crate::forward) fn judge(asked: &Asked, by: By, bytes: &[u8]) -> Verdict 
         // What is there of it is not worth reading: RFC 2181 §9.
         return Verdict::Truncated;
     }
-    let bytes = plain(bytes, question_end);
-    let mut decoder = BinDecoder::new(&bytes);
-    let Ok(message) = Message::read(&mut decoder) else { return Verdict::Nonsense };
-    if !decoder.is_empty() {
+    let Some(message) = decode_message(&plain(bytes, question_end)) else {
         return Verdict::Nonsense;
-    }
+    };
     match message.metadata.response_code {
         ResponseCode::NoError | ResponseCode::NXDomain => {
             Verdict::Told(clean(message, asked), echo)
@@ -269,15 +267,10 @@ fn plain(bytes: &[u8], question_end: usize) -> Vec<u8> {
 /// What of an answer is told on, in the order in which it came.
 fn clean(message: Message, asked: &Asked) -> Told {
     // RFC 4035 §3.2.1: who did not ask for DNSSEC records gets none, but for the type that was asked for.
-    let message = message.maybe_strip_dnssec_records(asked.dnssec_ok);
+    // RFC 3225 §3: ANY asks for them too.
+    let message = message.maybe_strip_dnssec_records(asked.dnssec_ok || asked.kind.is_any());
     let keep = |records: Vec<Record>| -> Vec<Record> {
-        let is_data = |record: &Record| {
-            let is_meta = matches!(
-                record.record_type(),
-                RecordType::OPT | RecordType::TSIG | RecordType::SIG
-            );
-            record.dns_class == DNSClass::IN && !is_meta
-        };
+        let is_data = |record: &Record| record.dns_class == DNSClass::IN && !is_meta(record);
         records.into_iter().filter(is_data).collect()
     };
     Told {
@@ -286,6 +279,15 @@ fn clean(message: Message, asked: &Asked) -> Told {
         authorities: keep(message.authorities),
         additionals: keep(message.additionals),
         stale: None,
+    }
+}
+
+/// Whether a record belongs to the message and not to a zone (RFC 6895 §3.1).
+fn is_meta(record: &Record) -> bool {
+    match &record.data {
+        // RFC 2931 §3: SIG(0) covers type 0.
+        RData::Unknown { code: RecordType::SIG, rdata } => rdata.anything.starts_with(&[0, 0]),
+        data => matches!(u16::from(data.record_type()), 0 | 41 | 128..=255),
     }
 }
 

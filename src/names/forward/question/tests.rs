@@ -222,6 +222,38 @@ fn an_answer_keeps_its_order_and_loses_what_is_no_data() {
 }
 
 #[test]
+fn record_data_passes_through_with_its_names_decompressed() {
+    let signature =
+        |covered: u8, signer: &[u8]| [&[0, covered], &[1; 16][..], signer, b"\x07"].concat();
+    let (pointer, name): (&[u8], &[u8]) = (b"\x01A\xc0\x10", b"\x01A\x07example\0");
+    let unchanged = |kind: u16, data: &[u8]| (kind, data.to_vec(), Some(data.to_vec()));
+    let cases = [
+        unchanged(65_280, b""),
+        unchanged(65_280, pointer),
+        unchanged(257, b"\0\x14averyveryverylongtagvalue"),
+        unchanged(257, b"\x01\x05IsSuEca.test;  a=b"),
+        // MB, MINFO, RP and AFSDB.
+        (7, pointer.to_vec(), Some(name.to_vec())),
+        (14, pointer.repeat(2), Some(name.repeat(2))),
+        (17, pointer.repeat(2), Some(name.repeat(2))),
+        (18, [b"\0\x01", pointer].concat(), Some([b"\0\x01", name].concat())),
+        // SIG is data, and SIG(0) is not.
+        (24, signature(1, pointer), Some(signature(1, name))),
+        (24, signature(0, name), None),
+    ];
+    for (kind, sent, expected) in cases {
+        let asked = written(&Ask { kind: kind.into(), ..ask("www.example.") }, FIRST_FORM);
+        let mut bytes = asked.bytes[..12 + 13 + 4].to_vec();
+        bytes[2..12].copy_from_slice(&[0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0]);
+        let head = [0xc00c, kind, 1, 0, 9, u16::try_from(sent.len()).unwrap()];
+        bytes.extend(head.into_iter().flat_map(u16::to_be_bytes).chain(sent));
+        let told = judge(&asked, By::Udp, &bytes).told().expect("an answer");
+        let data = told.answers.first().map(|record| record.data.to_bytes().unwrap());
+        assert_eq!(data, expected, "type {kind}");
+    }
+}
+
+#[test]
 fn a_recursor_has_its_turn_at_most_three_times() {
     let verdicts = [
         Verdict::Wrong(Wrong::Id),
