@@ -9,7 +9,7 @@ use lictor_base::model::dns_config::DnsConfig;
 use crate::dns::qname::QName;
 use crate::dns::record::{host_name, name_below};
 use crate::dns::wire::WireName;
-use crate::zone::zone_name;
+use crate::zone::{ApexIndex, zone_name};
 
 /// Settings that answers are made by.
 #[derive(Clone, Debug)]
@@ -22,6 +22,8 @@ pub struct Setup {
     alt_domain: Option<Domain>,
     /// The apexes of `dns_zones`, folded.
     dynamic_zones: Vec<WireName>,
+    /// Positions in `dynamic_zones`.
+    dynamic_index: ApexIndex,
 }
 
 /// A domain of ours, and the names below it that answers are full of.
@@ -50,8 +52,11 @@ impl Setup {
         let domain = Domain::new(&config.domain, &config);
         let alt_domain = config.alt_domain.as_deref().map(|text| Domain::new(text, &config));
         let apexes = config.primary.zones.union(&config.zones_of_servers);
-        let dynamic_zones = apexes.filter_map(|apex| Some((&zone_name(apex)?).into())).collect();
-        Self { config, domain, alt_domain, dynamic_zones }
+        let mut dynamic_index = ApexIndex::default();
+        let apexes =
+            apexes.filter_map(|apex| zone_name(apex)).filter(|apex| dynamic_index.push(apex));
+        let dynamic_zones = apexes.map(|apex| WireName::from(&apex)).collect();
+        Self { config, domain, alt_domain, dynamic_zones, dynamic_index }
     }
 
     /// The domain that names stand in that are made for no other one.
@@ -68,15 +73,17 @@ impl Setup {
 
     /// The same among the apexes of `dns_zones`, be their zones loaded or not.
     pub(super) fn dynamic_zone_of(&self, name: &QName<'_>, labels: usize) -> Option<&WireName> {
-        let is_above =
-            |apex: &&WireName| name.ends_with(apex.bytes()) && apex.labels().count() <= labels;
-        self.dynamic_zones.iter().filter(is_above).max_by_key(|apex| apex.bytes().len())
+        if self.dynamic_zones.is_empty() {
+            return None;
+        }
+        self.dynamic_zones.get(self.dynamic_index.longest_suffix(&name.to_name(), labels)?)
     }
 
     /// Whether a domain of ours, or a zone of `dns_zones`, is a name or stands below it.
     pub(super) fn has_apex_below(&self, name: &QName<'_>) -> bool {
-        let mut apexes = self.domains().map(|domain| &domain.apex).chain(&self.dynamic_zones);
-        apexes.any(|apex| QName::read(apex.bytes()).is_some_and(|it| it.ends_with(name.folded())))
+        let mut domains = self.domains().filter_map(|domain| QName::read(domain.apex.bytes()));
+        domains.any(|domain| domain.ends_with(name.folded()))
+            || !self.dynamic_zones.is_empty() && self.dynamic_index.has_at_or_below(&name.to_name())
     }
 
     fn domains(&self) -> impl Iterator<Item = &Domain> {

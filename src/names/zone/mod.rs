@@ -110,8 +110,10 @@ pub use self::set::Set;
 pub use self::show::{show_data, type_code, type_word};
 pub use self::soundness::is_sound;
 pub use self::source::{File, Files, NoFiles};
+#[cfg(test)]
+pub(crate) use self::tree::probes;
 pub use self::word::spell_name;
-pub use self::zones::Zones;
+pub use self::zones::{ApexIndex, Zones};
 
 pub mod fixture;
 

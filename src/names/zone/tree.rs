@@ -110,7 +110,7 @@ const LABEL_BYTES_MAX: usize = 63;
 
 /// How many probes a test has made.
 #[cfg(test)]
-pub(super) mod probes {
+pub(crate) mod probes {
     use std::cell::Cell;
 
     thread_local! {
@@ -122,7 +122,7 @@ pub(super) mod probes {
     }
 
     /// The probes of this thread since it was last asked.
-    pub(in crate::zone) fn take() -> usize {
+    pub(crate) fn take() -> usize {
         PROBES.replace(0)
     }
 }
