@@ -1,5 +1,6 @@
 //! A dynamic update (RFC 2136), as the servers agree on it. Names are spelled as in a zone file, in lower case and with the
 //! last dot. Data is in wire form, with its names uncompressed and in lower case, so that equal records have equal bytes.
+//! Records that are equal in this form differ at most in [`ZoneRecord::spelling`].
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -24,7 +25,46 @@ pub struct ZoneUpdate {
 pub struct ZoneRecord {
     pub kind: u16,
     pub ttl: u32,
+    /// The form that is compared.
     pub data: Bytes,
+    /// The data with names in the case that the client wrote, if that differs. It affects no outcome, limit or serial,
+    /// because older servers ignore the field and must reach the same state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spelling: Option<Bytes>,
+}
+
+impl ZoneRecord {
+    /// A record that is compared as `data` and served as `spelled`.
+    #[must_use]
+    pub fn new(kind: u16, ttl: u32, data: Bytes, spelled: &[u8]) -> Self {
+        let spelling = (data != spelled).then(|| Bytes::copy_from_slice(spelled));
+        Self { kind, ttl, data, spelling }
+    }
+
+    /// The data for answers and transfers.
+    #[must_use]
+    pub fn spelled_data(&self) -> &[u8] {
+        self.spelling.as_ref().unwrap_or(&self.data)
+    }
+
+    /// The serial, if this is an SOA record.
+    #[must_use]
+    pub fn serial(&self) -> Option<u32> {
+        let numbers = self.data.last_chunk::<SOA_NUMBERS_BYTES>().filter(|_| self.kind == SOA)?;
+        numbers.first_chunk().copied().map(u32::from_be_bytes)
+    }
+
+    /// Sets the serial, if this is an SOA record.
+    pub fn set_serial(&mut self, serial: u32) {
+        for data in std::iter::once(&mut self.data).chain(&mut self.spelling) {
+            if self.kind == SOA
+                && let Some((names, [_, _, _, _, timers @ ..])) =
+                    data.split_last_chunk::<SOA_NUMBERS_BYTES>()
+            {
+                *data = [names, &serial.to_be_bytes(), timers].concat().into();
+            }
+        }
+    }
 }
 
 /// RFC 2136 §2.4. Without a type, a prerequisite is about all records of the name.
@@ -88,3 +128,8 @@ pub enum UpdateOutcome {
 
 /// A receipt outlives its signature, since another server's clock may be behind the leader's.
 const SERVERS_APART_SECONDS: u64 = 60;
+
+const SOA: u16 = 6;
+
+/// An SOA ends with its serial and four timers (RFC 1035 §3.3.13).
+const SOA_NUMBERS_BYTES: usize = 20;

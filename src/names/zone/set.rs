@@ -29,8 +29,10 @@ impl Set {
     /// The set of records that have one type and TTL; none without a record.
     pub(super) fn of(records: &[ZoneRecord]) -> Option<Self> {
         let ZoneRecord { kind, ttl, .. } = *records.first()?;
-        let data =
-            records.iter().map(|record| read_data(kind, &record.data)).collect::<Option<_>>()?;
+        let data = records
+            .iter()
+            .map(|record| read_data(kind, record.spelled_data()))
+            .collect::<Option<_>>()?;
         Some(Self { kind: kind.into(), ttl: Ttl(ttl), data })
     }
 

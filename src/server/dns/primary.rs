@@ -114,7 +114,7 @@ impl Primary {
         }
     }
 
-    async fn commit(&self, update: &ZoneUpdate) -> Result<UpdateOutcome, Refusal> {
+    pub(super) async fn commit(&self, update: &ZoneUpdate) -> Result<UpdateOutcome, Refusal> {
         let failed = |cause: &str| Refusal::new(ResponseCode::ServFail, cause);
         let propose = self.propose.as_ref().ok_or_else(|| failed("this agent is no server"))?;
         let once =
@@ -124,7 +124,13 @@ impl Primary {
             Err(ProposeFault::Unknown) => once().await,
             reply => reply,
         };
-        let Reply::Updated(outcome) = reply.map_err(|fault| failed(&fault.to_string()))? else {
+        let refusal = |fault: ProposeFault| {
+            // A retry cannot help, so the client must not see a temporary error.
+            let is_final = matches!(fault, ProposeFault::TooLarge { .. });
+            let rcode = if is_final { ResponseCode::Refused } else { ResponseCode::ServFail };
+            Refusal::new(rcode, fault.to_string())
+        };
+        let Reply::Updated(outcome) = reply.map_err(refusal)? else {
             return Err(failed("the leader has an older version, which takes no updates"));
         };
         Ok(outcome)

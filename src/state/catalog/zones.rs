@@ -8,7 +8,7 @@ use lictor_base::model::zone_update::{Receipt, UpdateOutcome, ZoneRecord};
 use crate::catalog::state::Catalog;
 
 /// A zone that has been changed at least once.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct DynamicZone {
     /// The records of each name, at least one, in the order of type and data.
     pub names: OrdMap<String, Arc<[ZoneRecord]>>,
@@ -26,7 +26,9 @@ impl DynamicZone {
         zone
     }
 
-    pub(in crate::catalog) fn at(&self, name: &str) -> &[ZoneRecord] {
+    /// The records of a lower-case name.
+    #[must_use]
+    pub fn at(&self, name: &str) -> &[ZoneRecord] {
         self.names.get(name).map(AsRef::as_ref).unwrap_or_default()
     }
 
@@ -47,6 +49,12 @@ impl Catalog {
     #[must_use]
     pub fn dynamic_zone(&self, apex: &str) -> Option<&DynamicZone> {
         self.zones.get(apex)
+    }
+
+    /// All dynamic zones by apex. Clones share structure, so a diff against an earlier clone skips unchanged zones.
+    #[must_use]
+    pub fn dynamic_zones(&self) -> &OrdMap<String, DynamicZone> {
+        &self.zones
     }
 
     /// What became of an update that came before.

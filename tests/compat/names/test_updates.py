@@ -58,12 +58,12 @@ class Updates(Place):
             ("REFUSED", ZONE, KEY, ("add", "x", 60, "SSHFP", "1 2 abcd")),
             ("REFUSED", ZONE, KEY, ("add", "x", 60, dns.rdata.GenericRdata(1, 257, b"\0\3a-bv"))),
             ("REFUSED", ZONE, KEY, ("add", "x", 60, "NAPTR", '1 1 u E2U+sip "!^+46.*$!sip:a@b!" .')),
-            ("REFUSED", ZONE, KEY, *[("delete", "new")] * 1001),
+            ("NOERROR", ZONE, KEY, *[("delete", "new")] * 1001),
         ]:
             self.assertEqual(send(update(zone, key, *steps), over=dns.query.tcp), code, steps[:2])
             self.assertEqual(serial(ZONE), before, steps[:2])
         for cause in ["CNAME cannot stand beside", "`other.test.` is no zone", "`consul.` takes no updates",
-                      "needs a key", "may not change TXT of `www.acme.test.`", "at most 1000 records"]:
+                      "needs a key", "may not change TXT of `www.acme.test.`"]:
             until(lambda: cause in server.log(), cause)
         sound = [("SSHFP", "1 2 " + "ab" * 32), ("CAA", '0 issue "a-b"'), ("MX", "1 a"), ("HTTPS", "1 . alpn=h2")]
         self.assertEqual(send(update(ZONE, KEY, *(("add", "x", 60, *it) for it in sound))), "NOERROR")

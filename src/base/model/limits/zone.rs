@@ -50,9 +50,6 @@ pub const DYNAMIC_NAME_RECORDS_MAX: usize = 1_000;
 /// Their data, in bytes: with a head for each record, it fits into one answer.
 pub const DYNAMIC_NAME_BYTES_MAX: usize = 48 * 1024;
 
-/// Prerequisites and changes of one update.
-pub const UPDATE_RECORDS_MAX: usize = 1_000;
-
 /// Updates that a server takes from one key in a second.
 pub const UPDATES_PER_SECOND_MAX: u32 = 200;
 

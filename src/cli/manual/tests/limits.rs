@@ -178,7 +178,7 @@ fn primary() -> Vec<(&'static str, String)> {
         ("data of those records", bytes(max::DYNAMIC_ZONE_BYTES_MAX)),
         ("records of one name there, and so of one set", number(max::DYNAMIC_NAME_RECORDS_MAX)),
         ("data of one name", bytes(max::DYNAMIC_NAME_BYTES_MAX)),
-        ("prerequisites and changes of one update", number(max::UPDATE_RECORDS_MAX)),
+        ("one update", bytes(1 << u16::BITS)),
         ("updates of one key in a second", number(wide(max::UPDATES_PER_SECOND_MAX.into()))),
         ("signed messages and transfers in progress", number(max::PRIMARY_REQUESTS_MAX)),
         ("transfers in progress", number(max::TRANSFERS_MAX)),

@@ -89,6 +89,7 @@ pub(super) fn seed(config: &Setup) -> Vec<ZoneRecord> {
         kind: kind.into(),
         ttl: SEED_TTL,
         data: data.into(),
+        spelling: None,
     };
     [(RecordType::NS, server), (RecordType::SOA, soa)].map(record).into()
 }

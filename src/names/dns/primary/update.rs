@@ -6,21 +6,22 @@ use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RecordType};
 use lictor_base::model::limits::{
     DYNAMIC_NAME_BYTES_MAX, DYNAMIC_NAME_RECORDS_MAX, DYNAMIC_ZONE_BYTES_MAX,
-    DYNAMIC_ZONE_RECORDS_MAX, UPDATE_RECORDS_MAX,
+    DYNAMIC_ZONE_RECORDS_MAX,
 };
 use lictor_base::model::primary_config::UpdateRight;
 use lictor_base::model::zone_update::{
     Prerequisite, UpdateOutcome, ZoneChange, ZoneRecord, ZoneUpdate,
 };
+use lictor_state::catalog::zones::DynamicZone;
 
 use crate::dns::Known;
 use crate::dns::cursor::Cursor;
 use crate::dns::primary::served::seed;
 use crate::dns::primary::transfer::ZoneSource;
-use crate::dns::primary::tsig::{Signed, canonical};
+use crate::dns::primary::tsig::Signed;
 use crate::dns::primary::{PrimaryTask, Refusal};
 use crate::dns::question::{Asked, CLASS_ANY, CLASS_IN};
-use crate::zone::{folded_name, is_sound, read_data, type_word};
+use crate::zone::{decompress_rdata, fold_rdata, folded_name, is_sound, read_data, type_word};
 
 /// A record of the message, whose class says what it stands for.
 struct Stated {
@@ -51,7 +52,9 @@ pub(super) fn admit(
         .update
         .get(&zone)
         .ok_or_else(|| refused(format!("key `{key_name}` may not update `{zone}`")))?;
-    let [required, stated] = sections(&message, &apex)?;
+    let stored = known.view.dynamic_zone(&zone);
+    let [required, stated] =
+        sections(&message, &apex)?.map(|section| match_unfolded(section, stored));
     let (prerequisites, mut changes) = (prerequisites(required)?, Vec::new());
     for stated in stated {
         let Stated { name, record, .. } = &stated;
@@ -111,9 +114,6 @@ fn sections(bytes: &[u8], apex: &Name) -> Result<[Vec<Stated>; 2], Refusal> {
     let mut head =
         || Some((cursor.u16()?, cursor.u16()?, (cursor.u16()?, cursor.name()?, cursor.u32()?)));
     let (required, stated, _additionals_and_zone) = head().ok_or_else(unreadable)?;
-    if UPDATE_RECORDS_MAX < usize::from(required) + usize::from(stated) {
-        return Err(refused(format!("an update has at most {UPDATE_RECORDS_MAX} records")));
-    }
     let mut next = |_| {
         let (owner, class, record) = read_record(&mut cursor).ok_or_else(unreadable)?;
         let name = folded_name(&owner);
@@ -134,28 +134,45 @@ fn sections(bytes: &[u8], apex: &Name) -> Result<[Vec<Stated>; 2], Refusal> {
 fn read_record(cursor: &mut Cursor<'_>) -> Option<(Name, u16, ZoneRecord)> {
     let (owner, kind, class, ttl) = (cursor.name()?, cursor.u16()?, cursor.u16()?, cursor.u32()?);
     let length = cursor.counted()?.len();
-    let mut inner = Cursor { bytes: cursor.bytes.get(..cursor.at)?, at: cursor.at - length };
-    // RFC 3597 §4: the data of these types has names that may be compressed, behind so many bytes.
-    let (before, names) = match RecordType::from(kind) {
-        _ if length == 0 => (0, 0),
-        RecordType::NS | RecordType::CNAME | RecordType::PTR => (0, 1),
-        RecordType::SOA => (0, 2),
-        RecordType::MX => (2, 1),
-        RecordType::SRV => (6, 1),
-        _ => (0, 0),
-    };
-    let mut data = inner.take(before)?.to_vec();
-    for _ in 0..names {
-        data.extend(canonical(&inner.name()?));
+    let wire = decompress_rdata(kind, cursor.bytes, cursor.at - length..cursor.at)?;
+    Some((owner, class, ZoneRecord::new(kind, ttl, fold_rdata(kind, &wire).into(), &wire)))
+}
+
+/// Rewrites records to the exact bytes of the stored records that they equal.
+///
+/// The catalog compares bytes, and so do older servers. Those fold names only in NS, CNAME, PTR, SOA, MX and SRV data,
+/// so they may have stored a NAPTR record, for example, with upper-case names, even in several spellings.
+fn match_unfolded(section: Vec<Stated>, zone: Option<&DynamicZone>) -> Vec<Stated> {
+    let Some(zone) = zone else { return section };
+    let mut unfolded_by_name = BTreeMap::new();
+    let mut matched = Vec::with_capacity(section.len());
+    for Stated { name, class, record } in section {
+        let unfolded = unfolded_by_name.entry(name.clone()).or_insert_with(|| {
+            let folded =
+                zone.at(&name).iter().map(|stored| (stored, fold_rdata(stored.kind, &stored.data)));
+            folded.filter(|(stored, folded)| stored.data != *folded).collect::<Vec<_>>()
+        });
+        let is_equal =
+            |stored: &ZoneRecord| stored.kind == record.kind && stored.data == record.data;
+        let equal = unfolded
+            .iter()
+            .filter(|(stored, folded)| stored.kind == record.kind && record.data == *folded);
+        let mut forms: Vec<_> = equal.map(|(stored, _)| stored.data.clone()).collect();
+        if forms.is_empty() || zone.at(&name).iter().any(is_equal) {
+            forms.push(record.data.clone());
+        }
+        matched.extend(forms.into_iter().map(|data| {
+            let record = ZoneRecord::new(record.kind, record.ttl, data, record.spelled_data());
+            Stated { name: name.clone(), class, record }
+        }));
     }
-    data.extend(inner.rest());
-    Some((owner, class, ZoneRecord { kind, ttl, data: data.into() }))
+    matched
 }
 
 /// Reads what has to hold. Records with data are gathered, since they state whole sets (§3.2).
 fn prerequisites(section: Vec<Stated>) -> Result<Vec<(String, Prerequisite)>, Refusal> {
     let (mut all, mut sets) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
-    for Stated { name, class, record: ZoneRecord { kind, ttl, data } } in section {
+    for Stated { name, class, record: ZoneRecord { kind, ttl, data, .. } } in section {
         match (class, ttl, data.is_empty()) {
             (CLASS_ANY, 0, true) => all.push((name, Prerequisite::Present(unless_any(kind)))),
             (CLASS_NONE, 0, true) => all.push((name, Prerequisite::Absent(unless_any(kind)))),
@@ -177,8 +194,8 @@ fn prerequisites(section: Vec<Stated>) -> Result<Vec<(String, Prerequisite)>, Re
 
 /// Reads a record of the update section, whose class says whether it adds or deletes (§3.4.1).
 fn change(Stated { name, class, record }: &Stated) -> Result<ZoneChange, Refusal> {
-    let ZoneRecord { kind, ttl, data } = record.clone();
-    let is_data = read_data(kind, &data).is_some();
+    let ZoneRecord { kind, ttl, data, spelling } = record.clone();
+    let is_data = read_data(kind, record.spelled_data()).is_some();
     // RFC 4592 §4.2: a delegation at a wildcard has no defined meaning.
     let is_wild_cut = RecordType::from(kind) == RecordType::NS && name.starts_with("*.");
     match (*class, ttl) {
@@ -196,6 +213,7 @@ fn change(Stated { name, class, record }: &Stated) -> Result<ZoneChange, Refusal
             kind,
             ttl: if ttl.cast_signed() < 0 { 0 } else { ttl },
             data,
+            spelling,
         })),
         (CLASS_ANY, 0) if data.is_empty() && !(128..255).contains(&kind) => {
             Ok(ZoneChange::DeleteSets(unless_any(kind)))
@@ -237,4 +255,4 @@ const CLASS_NONE: u16 = 254;
 
 /// The mail types that RFC 1035 compresses and nobody uses; DNAME, below which secondaries take no names; and RRSIG, NSEC,
 /// NSEC3 and NSEC3PARAM, which the next update would make wrong.
-const UNSUPPORTED: [u16; 11] = [3, 4, 7, 8, 9, 14, 39, 46, 47, 50, 51];
+pub(super) const UNSUPPORTED: [u16; 11] = [3, 4, 7, 8, 9, 14, 39, 46, 47, 50, 51];

@@ -1,7 +1,7 @@
 //! Dynamic updates (RFC 2136 §3.2, §3.4.2). Prerequisites are judged here, in the order of the log, so that only one of two
 //! clients gets a name that both found free.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use imbl::OrdMap;
 use lictor_base::model::limits::{
@@ -55,15 +55,21 @@ fn update_once(catalog: &mut Catalog, update: &ZoneUpdate, changes: &mut Changes
     {
         return unmet;
     }
-    let (mut after, mut outcome) = (before.clone(), UpdateOutcome::Done);
+    // A message can change one name thousands of times, so each name is copied and sorted only once.
+    let (mut edited, mut outcome) = (BTreeMap::new(), UpdateOutcome::Done);
     for (number, (name, change)) in update.changes.iter().enumerate() {
-        match changed(after.at(name).to_vec(), change, name == apex) {
-            Some(records) => after.put(name, records),
-            None => outcome = UpdateOutcome::DoneWithout(number),
+        let records = edited.entry(name).or_insert_with(|| before.at(name).to_vec());
+        if !apply_change(records, change, name == apex) {
+            outcome = UpdateOutcome::DoneWithout(number);
         }
     }
-    let mut names: BTreeSet<&String> = update.changes.iter().map(|(name, _)| name).collect();
-    names.retain(|name| before.at(name) != after.at(name));
+    let (mut after, mut names) = (before.clone(), Vec::new());
+    for (name, records) in edited {
+        after.put(name, records);
+        if before.at(name) != after.at(name) {
+            names.push(name);
+        }
+    }
     let is_full = |records: &[ZoneRecord]| {
         DYNAMIC_NAME_RECORDS_MAX < records.len() || DYNAMIC_NAME_BYTES_MAX < data_bytes(records)
     };
@@ -73,10 +79,12 @@ fn update_once(catalog: &mut Catalog, update: &ZoneUpdate, changes: &mut Changes
     if DYNAMIC_ZONE_RECORDS_MAX < after.records || DYNAMIC_ZONE_BYTES_MAX < after.bytes {
         return UpdateOutcome::ZoneFull;
     }
-    if !names.is_empty() {
+    // Older servers do not see a change of spelling, so it must neither create a zone nor advance its serial.
+    let is_changed = names.iter().any(|name| !is_same_data(before.at(name), after.at(name)));
+    if is_changed || !names.is_empty() && catalog.zones.contains_key(apex) {
         // §3.6: unless the update has a new serial itself.
         let old = serial(before.at(apex));
-        if serial(after.at(apex)) == old {
+        if is_changed && serial(after.at(apex)) == old {
             set_serial(&mut after, apex, catalog.serial_after(old));
         }
         catalog.zones.insert(apex.clone(), after);
@@ -127,21 +135,23 @@ fn unmet(records: &[ZoneRecord], prerequisite: &Prerequisite) -> Option<UpdateOu
     (!holds).then_some(otherwise)
 }
 
-/// The records of a name after a change; nothing where a CNAME would stand beside other types.
-fn changed(
-    mut records: Vec<ZoneRecord>,
-    change: &ZoneChange,
-    is_apex: bool,
-) -> Option<Vec<ZoneRecord>> {
+/// Compares records without their spelling.
+fn is_same_data(one: &[ZoneRecord], other: &[ZoneRecord]) -> bool {
+    let key = |record: &ZoneRecord| (record.kind, record.ttl, record.data.clone());
+    one.iter().map(key).eq(other.iter().map(key))
+}
+
+/// Changes the records of a name. Returns `false` and changes nothing if a CNAME would coexist with other types.
+fn apply_change(records: &mut Vec<ZoneRecord>, change: &ZoneChange, is_apex: bool) -> bool {
     let is_needed = |kind| is_apex && matches!(kind, SOA | NS);
     match change {
         ZoneChange::Add(new)
             if records.iter().any(|it| (it.kind == CNAME) != (new.kind == CNAME)) =>
         {
-            return None;
+            return false;
         }
         ZoneChange::Add(new)
-            if new.kind == SOA && !(is_apex && is_newer(serial([new]), serial(&records))) => {}
+            if new.kind == SOA && !(is_apex && is_newer(serial([new]), serial(&*records))) => {}
         ZoneChange::Add(new) => {
             records.retain(|it| {
                 it.kind != new.kind || !(matches!(it.kind, SOA | CNAME) || it.data == new.data)
@@ -159,25 +169,17 @@ fn changed(
             }
         }
     }
-    Some(records)
+    true
 }
 
 fn serial<'r>(records: impl IntoIterator<Item = &'r ZoneRecord>) -> u32 {
-    let numbers = records
-        .into_iter()
-        .find(|it| it.kind == SOA)
-        .and_then(|soa| soa.data.last_chunk::<SOA_NUMBERS_BYTES>());
-    numbers.and_then(|numbers| numbers.first_chunk()).copied().map_or(0, u32::from_be_bytes)
+    records.into_iter().find_map(ZoneRecord::serial).unwrap_or(0)
 }
 
 fn set_serial(zone: &mut DynamicZone, apex: &str, serial: u32) {
     let mut records = zone.at(apex).to_vec();
-    for soa in records.iter_mut().filter(|it| it.kind == SOA) {
-        if let Some((names, [_, _, _, _, timers @ ..])) =
-            soa.data.split_last_chunk::<SOA_NUMBERS_BYTES>()
-        {
-            soa.data = [names, &serial.to_be_bytes(), timers].concat().into();
-        }
+    for record in &mut records {
+        record.set_serial(serial);
     }
     zone.put(apex, records);
 }
@@ -187,9 +189,6 @@ const NS: u16 = 2;
 const CNAME: u16 = 5;
 
 const SOA: u16 = 6;
-
-/// An SOA ends with its serial and four timers (RFC 1035 §3.3.13).
-const SOA_NUMBERS_BYTES: usize = 20;
 
 #[cfg(test)]
 mod tests {
@@ -202,7 +201,7 @@ mod tests {
 
     /// Adds so many names, each with a record of so many bytes, in a message that is signed at this second.
     fn add(catalog: &mut Catalog, now: u64, names: usize, bytes: usize) -> Reply {
-        let record = ZoneRecord { kind: 16, ttl: 0, data: vec![0; bytes].into() };
+        let record = ZoneRecord { kind: 16, ttl: 0, data: vec![0; bytes].into(), spelling: None };
         let update = ZoneUpdate {
             zone: "z.".to_owned(),
             seed: Vec::new(),
