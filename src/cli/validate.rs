@@ -1,9 +1,11 @@
 //! Configuration and zone files → `Configuration is valid!`, or every fault with its place.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
-use lictor_intake::{Judged, Language, LoadFault, Outline, Sources};
+use lictor_intake::{Judged, Language, LoadFault, LoadedZones, Outline, Sources};
+use lictor_names::dns::primary::ZoneImport;
 
 use crate::cli::client::{AgentClient, ClientFlags};
 use crate::cli::fault::Fault;
@@ -50,6 +52,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     let mut remarks = Vec::new();
     let mut zones_dir = flags.zones_dir.clone();
     let mut outline = Outline::default();
+    let mut dynamic_zones = BTreeSet::new();
     if !sources.paths.is_empty() {
         match lictor_intake::judge(&sources) {
             Ok(Judged { loaded, notes }) => {
@@ -66,6 +69,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
                 remarks.extend(certificates.iter().map(|text| format!("warning: {text}")));
                 zones_dir = zones_dir.or(loaded.config.settings.zones_dir);
                 outline = loaded.outline;
+                dynamic_zones = loaded.config.dns_primary.zones;
             }
             Err(fault) => faults.extend(fault.faults),
         }
@@ -81,6 +85,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
         }
         faults.extend(loaded.faults().cloned());
         remarks.extend(loaded.warnings.iter().map(|warning| format!("warning: {warning}")));
+        remarks.extend(describe_imports(&loaded, &dynamic_zones));
     }
     if !flags.quiet {
         for remark in remarks {
@@ -97,6 +102,24 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
         reload::show_changes(&running, &outline, output)?;
     }
     if flags.quiet { Ok(()) } else { output.text("Configuration is valid!") }
+}
+
+/// Explains what happens to each zone file whose zone `dns_zones` also names.
+fn describe_imports(loaded: &LoadedZones, dynamic_zones: &BTreeSet<String>) -> Vec<String> {
+    let files = loaded.zones.iter().filter_map(|(path, zone)| {
+        let (path, apex) = (path.display(), dynamic_zones.get(&zone.folded_apex())?);
+        Some(match ZoneImport::new(zone) {
+            Ok(_) => format!(
+                "note: {path}: `{apex}` is in `dns_zones`, so a server imports this file once\n  \
+                 the file is ignored if the catalog already has the zone, and at client agents"
+            ),
+            Err(error) => format!(
+                "warning: {path}: `{apex}` is in `dns_zones`, but this file cannot be imported: {error}\n  \
+                 servers answer from the file and refuse updates, unless the catalog already has the zone"
+            ),
+        })
+    });
+    files.collect()
 }
 
 /// The word of `-config-format`.

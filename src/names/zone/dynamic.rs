@@ -5,7 +5,7 @@ use lictor_base::model::zone_update::ZoneRecord;
 
 use crate::zone::set::{Set, Sets};
 use crate::zone::tree::{Branch, downward};
-use crate::zone::{StaticZone, bare, field, layout};
+use crate::zone::{StaticZone, bare, field, folded_name, layout};
 
 impl StaticZone {
     /// A zone of nothing but its apex; none without an SOA. Records come in the order of their types.
@@ -14,6 +14,12 @@ impl StaticZone {
         let mut tree = Branch::default();
         tree.value = sets(records);
         Self::new(apex, tree, None, 1)
+    }
+
+    /// The apex as the configuration and the catalog spell it.
+    #[must_use]
+    pub fn folded_apex(&self) -> String {
+        folded_name(self.apex())
     }
 
     /// Replaces all records of one of its names.

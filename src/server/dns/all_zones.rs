@@ -1,12 +1,13 @@
 //! Zones of files and dynamic zones of the catalog → the one set of zones that DNS answers from.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use lictor_base::model::lock::lock;
 use lictor_base::supervise::spawn_blocking;
-use lictor_names::dns::primary::ServedZones;
-use lictor_names::zone::Zones;
+use lictor_names::dns::primary::{ServedChange, ServedZones};
+use lictor_names::zone::{StaticZone, Zones};
 use lictor_state::catalog::reply::Topic;
 use tokio_util::sync::CancellationToken;
 
@@ -15,28 +16,48 @@ use crate::server::dns::front::Front;
 #[derive(Default)]
 pub(super) struct AllZones {
     pub(super) shown: ArcSwap<Zones>,
-    /// Those of files, and those of the catalog.
-    parts: Mutex<(Zones, ServedZones)>,
+    served: Mutex<ServedZones>,
+    /// The zone files that `dns_zones` also names, by lower-case apex.
+    pub(super) seed_files: ArcSwap<BTreeMap<String, Arc<StaticZone>>>,
+    /// Has its own lock, because `served` stays locked while a large zone is built.
+    pub(super) changes: Mutex<ZoneChanges>,
+}
+
+/// Changes of the served zones that the task for secondaries has not taken yet.
+#[derive(Default)]
+pub(super) struct ZoneChanges {
+    /// Whether the configuration or the set of zones may have changed.
+    pub(super) is_rebuilt: bool,
+    /// Apexes of the dynamic zones whose records changed.
+    pub(super) updated: BTreeSet<String>,
 }
 
 impl Front {
     /// Shows the dynamic zones as the catalog has them now, and other `files` if they are given.
     pub(super) fn show_zones(&self, files: Option<Zones>) {
-        let (of_files, dynamic) = &mut *lock(&self.zones.parts);
-        let is_changed =
-            dynamic.follow(&self.reader.load(), &self.config.load()) || files.is_some();
+        let mut served = lock(&self.zones.served);
+        let config = self.config.load_full();
         if let Some(files) = files {
-            *of_files = files;
-            for zone in
-                dynamic.zones().filter(|it| of_files.iter().any(|file| file.apex() == it.apex()))
-            {
-                tracing::warn!(zone = %zone.apex(), "A zone of `dns_zones` hides the file of that zone");
+            served.set_files(&files);
+            let seed_files = served.seed_files(&config);
+            for zone in seed_files.keys().filter(|apex| config.zones_of_servers.contains(*apex)) {
+                tracing::warn!(
+                    zone,
+                    "Ignoring a zone file: client agents query the servers for zones of `dns_zones`"
+                );
             }
+            self.zones.seed_files.store(Arc::new(seed_files));
         }
-        if is_changed {
-            self.zones
-                .shown
-                .store(Arc::new(Zones::new(dynamic.zones().chain(of_files.iter()).cloned())));
+        let change = served.follow(&self.reader.load(), &config);
+        // A new pointer would clear the answer caches.
+        if change == ServedChange::Updated(Vec::new()) {
+            return;
+        }
+        self.zones.shown.store(Arc::new(served.zones().clone()));
+        let mut changes = lock(&self.zones.changes);
+        match change {
+            ServedChange::Rebuilt => changes.is_rebuilt = true,
+            ServedChange::Updated(apexes) => changes.updated.extend(apexes),
         }
     }
 

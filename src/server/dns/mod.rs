@@ -22,6 +22,10 @@ mod zone_files;
 
 mod all_zones;
 
+mod zone_import;
+
+mod notify_schedule;
+
 mod primary;
 
 mod transfer_places;

@@ -219,6 +219,8 @@ impl Front {
             Some(outcome) => outcome,
             None => {
                 self.primary.count_update(key)?;
+                // Otherwise the update would create the zone without the records of its file.
+                self.import_zone_file(&update.zone).await?;
                 let outcome = self.primary.commit(update).await?;
                 metrics::counter!("lictor.dns.primary.updates").increment(1);
                 let (first, changes) =

@@ -1,7 +1,7 @@
 //! Keeps secondaries current: the leader sends NOTIFY for each new serial (RFC 1996), and each server asks for a new serial
-//! when it answers by other settings or rights.
+//! when it answers by other settings or rights. The same task imports the zone files of dynamic zones.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use hickory_proto::op::ResponseCode;
 use lictor_base::model::address::any_source_for;
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::limits::NOTIFY_INTERVAL;
+use lictor_base::model::lock::lock;
 use lictor_base::model::principal::Principal;
 use lictor_names::dns::outside::Nothing;
 use lictor_names::dns::primary::{notification, serial_of};
@@ -25,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::server::clock;
 use crate::server::dns::front::Front;
+use crate::server::dns::notify_schedule::{NotifySchedule, Target};
 
 /// A NOTIFY that is due.
 struct Notice {
@@ -34,10 +36,6 @@ struct Notice {
     message: Vec<u8>,
 }
 
-/// The last serial that a secondary has answered a NOTIFY for, by zone and secondary.
-#[derive(Default)]
-struct Confirmed(BTreeMap<(String, SocketAddr), u32>);
-
 impl Front {
     /// Works until `stop`. A NOTIFY leaves from one of the `sources`, since secondaries listen only to their primaries.
     pub(in crate::server) async fn inform_secondaries(
@@ -46,20 +44,35 @@ impl Front {
         stop: CancellationToken,
     ) {
         let Some(propose) = &self.primary.propose else { return };
-        let (mut confirmed, mut settings) = (Confirmed::default(), None);
+        let (mut schedule, mut settings) = (NotifySchedule::default(), None);
+        let (mut digests, mut imports) = ([0; 2], BTreeSet::new());
+        // The task may be restarting after a panic.
+        lock(&self.zones.changes).is_rebuilt = true;
         let work = async {
             loop {
                 while self.config.load().primary.is_empty() {
                     self.primary.reconfigured.notified().await;
                 }
-                self.note_settings(&**propose, &mut settings).await;
+                // Only a rebuild visits all zones.
+                let changes = std::mem::take(&mut *lock(&self.zones.changes));
+                if changes.is_rebuilt {
+                    schedule.configure(&self.config.load());
+                    digests = self.settings_digests();
+                    imports = self.zones.seed_files.load().keys().cloned().collect();
+                }
+                imports.extend(
+                    changes.updated.iter().filter(|zone| self.needs_reimport(zone)).cloned(),
+                );
+                schedule.pending.extend(changes.updated);
+                self.import_zone_files(&mut imports).await;
+                self.note_settings(&**propose, digests, &mut settings).await;
                 let due =
-                    if propose.cluster().is_leader { self.due(&confirmed) } else { Vec::new() };
+                    if propose.cluster().is_leader { self.due(&mut schedule) } else { Vec::new() };
                 // The other servers have the change by then, and a secondary may ask any of them.
                 sleep(LOOK_INTERVAL).await;
                 if !due.is_empty() {
                     let next = Instant::now() + NOTIFY_INTERVAL.saturating_sub(LOOK_INTERVAL);
-                    self.notify(due, &sources, &mut confirmed).await;
+                    self.notify(due, &sources, &mut schedule).await;
                     sleep_until(next).await;
                 }
             }
@@ -67,15 +80,28 @@ impl Front {
         stop.run_until_cancelled(work).await;
     }
 
-    /// `before` has the digest and the rights for which the serial last grew, as far as this process knows.
-    async fn note_settings(&self, propose: &dyn Propose, before: &mut Option<(u64, Authorizer)>) {
-        let (config, (acl, _)) = (self.config.load_full(), self.token.judge(clock::now()));
+    /// Digests of the settings that affect the live domain: for a restricted DNS token, and for one that allows all.
+    fn settings_digests(&self) -> [u64; 2] {
+        let config = self.config.load();
         let DnsSettings { node_ttl, service_ttl, only_passing, soa, .. } = &config.settings;
         // A zone below the domain takes names from it.
         let zones: BTreeSet<_> =
             self.zones.shown.load().iter().map(|it| it.apex().clone()).collect();
-        let stated = (node_ttl, service_ttl, only_passing, soa, zones, acl.allows_all());
-        let digest = crc32fast::hash(format!("{stated:?}").as_bytes()).into();
+        [false, true].map(|allows_all| {
+            let settings = (node_ttl, service_ttl, only_passing, soa, &zones, allows_all);
+            crc32fast::hash(format!("{settings:?}").as_bytes()).into()
+        })
+    }
+
+    /// `before` has the digest and the rights for which the serial last grew, as far as this process knows.
+    async fn note_settings(
+        &self,
+        propose: &dyn Propose,
+        [restricted, unrestricted]: [u64; 2],
+        before: &mut Option<(u64, Authorizer)>,
+    ) {
+        let (acl, _) = self.token.judge(clock::now());
+        let digest = if acl.allows_all() { unrestricted } else { restricted };
         let is_same = match before {
             Some((old, rights)) => *old == digest && rights.is_same(&acl),
             // Rights come from files and tokens, and have no digest.
@@ -87,35 +113,25 @@ impl Front {
         }
     }
 
-    fn due(&self, confirmed: &Confirmed) -> Vec<Notice> {
+    fn due(&self, schedule: &mut NotifySchedule) -> Vec<Notice> {
         let moment = self.moment();
         let known = self.known(&moment, &Nothing);
-        let config = &known.config.primary;
-        let signed = config.keys.iter().flat_map(|(name, key)| {
-            key.notify.iter().map(|address| (*address, &key.transfer, Some(name.as_str())))
-        });
-        let unsigned = config.secondaries.iter().map(|(address, zones)| (*address, zones, None));
-        let mut due = Vec::new();
-        for (secondary, zones, key) in signed.chain(unsigned) {
-            due.extend(zones.iter().filter_map(|zone| {
-                let last = confirmed.0.get(&(zone.clone(), secondary));
-                let serial = serial_of(&known, zone).filter(|serial| last != Some(serial))?;
-                let message = notification(&known, zone, key, rand::random())?;
-                Some(Notice { zone: zone.clone(), secondary, serial, message })
-            }));
-        }
-        due
+        let notice = |(zone, serial, Target { secondary, key }): (String, u32, Target)| {
+            let message = notification(&known, &zone, key.as_deref(), rand::random())?;
+            Some(Notice { zone, secondary, serial, message })
+        };
+        schedule.due(|zone| serial_of(&known, zone)).into_iter().filter_map(notice).collect()
     }
 
     /// A secondary that does not take it gets it again in each round, so that it is current soon after it works again.
-    async fn notify(&self, due: Vec<Notice>, sources: &[IpAddr], confirmed: &mut Confirmed) {
+    async fn notify(&self, due: Vec<Notice>, sources: &[IpAddr], schedule: &mut NotifySchedule) {
         let sending =
             due.into_iter().map(async |notice| (exchange(&notice, sources).await, notice));
         let mut results =
             stream::iter(sending.collect::<Vec<_>>()).buffer_unordered(NOTICES_AT_ONCE);
         while let Some((result, Notice { zone, secondary, serial, .. })) = results.next().await {
             match result {
-                Ok(()) => confirmed.0.extend([((zone, secondary), serial)]),
+                Ok(()) => schedule.confirm(zone, secondary, serial),
                 Err(fault) => self.primary.warn(
                     secondary.ip(),
                     "A secondary does not take NOTIFY",

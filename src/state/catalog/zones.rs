@@ -15,6 +15,9 @@ pub struct DynamicZone {
     pub(in crate::catalog) records: usize,
     /// The length of the data of all records.
     pub(in crate::catalog) bytes: usize,
+    /// Whether the restore of a snapshot without this zone emptied it, and no update has changed it since. Its zone file
+    /// may then seed it again. Older servers lack this flag, so the outcome of a command must not depend on it.
+    pub is_reset: bool,
 }
 
 impl DynamicZone {

@@ -26,6 +26,11 @@ fn updates_and_signatures_keep_to_their_rfcs() {
 }
 
 #[test]
+fn dynamic_zones_preserve_records_and_import_their_files() {
+    hold("test_dynamic_zones.py", &[("named-rrchecker", "bind9")]);
+}
+
+#[test]
 fn certbot_lego_and_kea_change_names() {
     let programs = [
         ("certbot", "certbot"),

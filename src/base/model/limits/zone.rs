@@ -50,6 +50,13 @@ pub const DYNAMIC_NAME_RECORDS_MAX: usize = 1_000;
 /// Their data, in bytes: with a head for each record, it fits into one answer.
 pub const DYNAMIC_NAME_BYTES_MAX: usize = 48 * 1024;
 
+/// The encoded records of a zone file that seeds a dynamic zone, in bytes. They form one replicated command, with a
+/// margin for its other fields.
+pub const IMPORT_BYTES_MAX: usize = super::COMMAND_BYTES_MAX - 64 * 1024;
+
+/// Upper bound for the encoding of an imported record, in bytes, without its owner and data.
+pub const IMPORT_RECORD_OVERHEAD_BYTES: usize = 48;
+
 /// Updates that a server takes from one key in a second.
 pub const UPDATES_PER_SECOND_MAX: u32 = 200;
 

@@ -179,6 +179,7 @@ fn primary() -> Vec<(&'static str, String)> {
         ("records of one name there, and so of one set", number(max::DYNAMIC_NAME_RECORDS_MAX)),
         ("data of one name", bytes(max::DYNAMIC_NAME_BYTES_MAX)),
         ("one update", bytes(1 << u16::BITS)),
+        ("zone file that seeds a dynamic zone", bytes(max::IMPORT_BYTES_MAX)),
         ("updates of one key in a second", number(wide(max::UPDATES_PER_SECOND_MAX.into()))),
         ("signed messages and transfers in progress", number(max::PRIMARY_REQUESTS_MAX)),
         ("transfers in progress", number(max::TRANSFERS_MAX)),

@@ -22,11 +22,14 @@ mod update;
 
 mod served;
 
+mod import;
+
 use hickory_proto::op::{OpCode, ResponseCode};
 use lictor_base::model::zone_update::ZoneUpdate;
 
+pub use self::import::{ImportError, ZoneImport};
 pub use self::reply::Replier;
-pub use self::served::ServedZones;
+pub use self::served::{ServedChange, ServedZones};
 pub use self::transfer::{Transfer, notification, serial_of, transfer};
 pub use self::tsig::sign_request;
 pub use self::update::judge_outcome;

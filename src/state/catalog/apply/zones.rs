@@ -87,6 +87,7 @@ fn update_once(catalog: &mut Catalog, update: &ZoneUpdate, changes: &mut Changes
         if is_changed && serial(after.at(apex)) == old {
             set_serial(&mut after, apex, catalog.serial_after(old));
         }
+        after.is_reset &= !is_changed;
         catalog.zones.insert(apex.clone(), after);
         changes.rows.extend(
             names
@@ -115,6 +116,7 @@ pub(super) fn outnumber(catalog: &mut Catalog, before: &OrdMap<String, DynamicZo
             old.at(&apex).iter().filter(|it| matches!(it.kind, SOA | NS)).cloned().collect(),
         );
         set_serial(&mut zone, &apex, catalog.serial_after(serial(old.at(&apex))));
+        zone.is_reset = true;
         catalog.zones.insert(apex, zone);
     }
 }

@@ -91,10 +91,15 @@ tables! {
             zone.names.keys().map(|name| RowKey::ZoneName(apex.clone(), name.clone()))
         }),
         value: {
-            let records = catalog.zones.get(zone)?.names.get(name)?.to_vec();
-            ZoneNameRow { zone: zone.clone(), name: name.clone(), records }
+            let stored = catalog.zones.get(zone)?;
+            let (records, is_reset) = (stored.names.get(name)?.to_vec(), stored.is_reset);
+            ZoneNameRow { zone: zone.clone(), name: name.clone(), records, is_reset }
         },
-        load: |ZoneNameRow { zone, name, records }| catalog.zones.entry(zone).or_default().put(&name, records),
+        load: |ZoneNameRow { zone, name, records, is_reset }| {
+            let zone = catalog.zones.entry(zone).or_default();
+            zone.is_reset |= is_reset;
+            zone.put(&name, records);
+        },
     }
     /// The result of a recent update.
     Receipt(receipt: Receipt) {
@@ -231,6 +236,9 @@ struct ZoneNameRow {
     zone: String,
     name: String,
     records: Vec<ZoneRecord>,
+    /// The flag of the zone. A reset zone has only the row of its apex.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_reset: bool,
 }
 
 /// A node as it is stored.

@@ -2,16 +2,26 @@
 
 use std::sync::Arc;
 
+use hickory_proto::op::{Message, Query};
+use hickory_proto::rr::{DNSClass, Record, RecordType};
 use lictor_base::model::number::Revision;
 use lictor_base::model::primary_config::{DnsKey, DnsSecret, TSIG_ALGORITHMS, UpdateRight};
 use lictor_base::model::time::Now;
+use lictor_base::model::zone_update::UpdateOutcome;
 use lictor_state::catalog::apply::apply;
+use lictor_state::catalog::reply::Reply;
 use lictor_state::catalog::{Catalog, Command, View};
 
 use super::*;
 use crate::dns::tests::{config, known, source};
 use crate::dns::{Setup, Transport};
-use crate::zone::Zones;
+use crate::zone::{NoFiles, StaticZone, fixture, parse, zone_name};
+
+mod cost;
+
+mod import;
+
+mod spelling;
 
 /// Zone `z`: if `x.z` is not in use, add an MX record to `a.b.z`, and delete all of `c.z`.
 const UPDATE: &[u8] = b"\0\x07\x28\0\0\x01\0\x01\0\x02\0\0\x01z\0\0\x06\0\x01\
@@ -23,6 +33,7 @@ struct TestPrimary {
     config: Arc<Setup>,
     catalog: Catalog,
     served: ServedZones,
+    last_id: u16,
 }
 
 impl TestPrimary {
@@ -42,6 +53,7 @@ impl TestPrimary {
             config: Arc::new(Setup::new(config)),
             catalog: Catalog::default(),
             served: ServedZones::default(),
+            last_id: 0,
         }
     }
 
@@ -54,7 +66,7 @@ impl TestPrimary {
     fn take(&mut self, bytes: &[u8]) -> Option<Box<ZoneUpdate>> {
         let view = View::new(self.catalog.clone());
         self.served.follow(&view, &self.config);
-        let zones = Arc::new(Zones::new(self.served.zones().cloned()));
+        let zones = Arc::new(self.served.zones().clone());
         let known = Known { zones: &zones, ..known(&view, &self.config) };
         let (mut replier, task) =
             admit(&known, &Incoming { bytes, transport: Transport::Udp, source: source(53) })?;
@@ -64,6 +76,60 @@ impl TestPrimary {
             apply(&mut self.catalog, Revision(1), known.now, &Command::ZoneUpdate(update.clone()));
         Some(update)
     }
+
+    /// Sends an update of `z.`, and returns its command and outcome.
+    fn update(
+        &mut self,
+        prerequisites: Vec<Record>,
+        changes: Vec<Record>,
+    ) -> (ZoneUpdate, UpdateOutcome) {
+        // Equal messages would count as retransmissions.
+        self.last_id += 1;
+        let mut message = Message::query();
+        (message.metadata.id, message.metadata.op_code) = (self.last_id, OpCode::Update);
+        message.add_query(Query::query(zone_name("z").unwrap(), RecordType::SOA));
+        (message.answers, message.authorities) = (prerequisites, changes);
+        let update =
+            self.take(&self.sign(message.to_vec().unwrap())).expect("the update is admitted");
+        let outcome = self.catalog.update_outcome(update.receipt).unwrap();
+        (*update, outcome)
+    }
+
+    /// Applies a command that did not come from a message.
+    fn apply(&mut self, update: ZoneUpdate) -> Reply {
+        apply(&mut self.catalog, Revision(1), Now(1_000), &Command::ZoneUpdate(Box::new(update))).0
+    }
+
+    /// The records that are served for `z.`.
+    fn listing(&mut self) -> String {
+        self.served.follow(&View::new(self.catalog.clone()), &self.config);
+        fixture::listing(self.served.zones().find(&zone_name("z").unwrap()).unwrap())
+    }
+}
+
+/// Parses a zone file of `z.` with these lines.
+fn zone_file(lines: &str) -> StaticZone {
+    let text = format!("$TTL 60\n@ SOA Ns Host 7 1 1 1 1\n@ NS Ns\n{lines}\n");
+    parse("z.zone", text.as_bytes(), zone_name("z").as_ref(), &mut NoFiles).unwrap().zone
+}
+
+/// A record of `x.z.` from its type and data, for the update section.
+fn addition(text: &str) -> Record {
+    let zone = zone_file(&format!("x {text}"));
+    let (owner, set) = zone.sets().find(|(owner, _)| owner != zone.apex()).unwrap();
+    Record::from_rdata(owner, 60, set.data()[0].clone())
+}
+
+fn prerequisite(text: &str) -> Record {
+    let mut record = addition(text);
+    record.ttl = 0;
+    record
+}
+
+fn deletion(text: &str) -> Record {
+    let mut record = prerequisite(text);
+    record.dns_class = DNSClass::NONE;
+    record
 }
 
 fn damaged(
@@ -98,7 +164,7 @@ fn whatever_a_key_signs_the_served_zone_is_that_of_the_catalog() {
     let stored: Vec<_> = stored
         .flat_map(|(name, records)| records.iter().map(|it| (name.clone(), it.kind)))
         .collect();
-    let sets = primary.served.zones().flat_map(|zone| zone.sets());
+    let sets = primary.served.zones().iter().flat_map(|zone| zone.sets());
     let mut served: Vec<_> = sets
         .flat_map(|(name, set)| {
             vec![(crate::zone::folded_name(&name), u16::from(set.kind())); set.data().len()]

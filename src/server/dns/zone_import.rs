@@ -1,0 +1,81 @@
+//! Seeds dynamic zones from their zone files.
+
+use std::collections::BTreeSet;
+
+use hickory_proto::op::ResponseCode;
+use lictor_base::model::limits::TSIG_FUDGE_SECONDS;
+use lictor_base::model::zone_update::{Receipt, UpdateOutcome};
+use lictor_base::supervise::spawn_blocking;
+use lictor_names::dns::primary::{Refusal, ZoneImport};
+
+use crate::server::clock;
+use crate::server::dns::front::Front;
+
+impl Front {
+    /// Whether a dynamic zone has a file, and was emptied by a snapshot restore.
+    pub(super) fn needs_reimport(&self, zone: &str) -> bool {
+        self.zones.seed_files.load().contains_key(zone)
+            && self.reader.load().dynamic_zone(zone).is_some_and(|stored| stored.is_reset)
+    }
+
+    /// Imports the files of the `pending` zones. After a temporary error, the remaining zones stay in the set.
+    pub(super) async fn import_zone_files(&self, pending: &mut BTreeSet<String>) {
+        while let Some(zone) = pending.last().filter(|_| self.reader.load().is_ready()) {
+            match self.import_zone_file(zone).await {
+                Ok(true) => {}
+                Ok(false) => {
+                    tracing::warn!(
+                        zone,
+                        "Ignoring a zone file: the catalog already has this dynamic zone"
+                    );
+                }
+                Err(Refusal { rcode: ResponseCode::Refused, cause }) => {
+                    tracing::error!(
+                        zone,
+                        cause,
+                        "A dynamic zone is served from its file and refuses updates"
+                    );
+                }
+                Err(Refusal { cause, .. }) => {
+                    tracing::debug!(zone, cause, "The import of a zone file will be retried");
+                    return;
+                }
+            }
+            pending.pop_last();
+        }
+    }
+
+    /// Imports the file of a dynamic zone, if there is one and the zone is missing or reset. Returns whether this call
+    /// imported it.
+    ///
+    /// # Errors
+    /// REFUSED if the file cannot be imported, and SERVFAIL if the command was not committed.
+    pub(super) async fn import_zone_file(&self, zone: &str) -> Result<bool, Refusal> {
+        let file = self.zones.seed_files.load().get(zone).cloned();
+        let stored = self.reader.load().dynamic_zone(zone).cloned();
+        let Some(file) = file.filter(|_| stored.as_ref().is_none_or(|stored| stored.is_reset))
+        else {
+            return Ok(false);
+        };
+        let names = file.name_count();
+        let import = spawn_blocking(move || ZoneImport::new(&file))
+            .await
+            .map_err(|_| {
+                Refusal::new(ResponseCode::ServFail, "the import of a zone file panicked")
+            })?
+            .map_err(|error| {
+                Refusal::new(
+                    ResponseCode::Refused,
+                    format!("the file of `{zone}` cannot be imported: {error}"),
+                )
+            })?;
+        let receipt =
+            Receipt::new(clock::now().0 / 1_000, TSIG_FUDGE_SECONDS.into(), rand::random());
+        let update = import.into_update(stored.as_ref(), receipt);
+        let is_imported = self.primary.commit(&update).await? == UpdateOutcome::Done;
+        if is_imported {
+            tracing::info!(zone, names, "Imported a zone file into a dynamic zone");
+        }
+        Ok(is_imported)
+    }
+}
