@@ -40,10 +40,8 @@ pub fn decompress_rdata(kind: u16, message: &[u8], range: Range<usize>) -> Optio
 #[must_use]
 pub fn fold_rdata(kind: u16, wire: &[u8]) -> Vec<u8> {
     let mut folded = wire.to_vec();
-    let (mut at, fields) = match soundness::embedded_names(kind, wire) {
-        Some(found) => found,
-        None => (0, fields_through_last_name(kind).to_vec()),
-    };
+    let (mut at, fields) = soundness::embedded_names(kind, wire)
+        .unwrap_or_else(|| (0, fields_through_last_name(kind).to_vec()));
     for field in fields {
         let Some(rest) = wire.get(at..).and_then(|rest| bare::skip(field, rest)) else { break };
         let end = wire.len() - rest.len();

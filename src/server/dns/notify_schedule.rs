@@ -8,7 +8,7 @@ use lictor_base::model::dns_config::DnsConfig;
 #[derive(Default)]
 pub(super) struct NotifySchedule {
     /// By zone.
-    targets: BTreeMap<String, Vec<Target>>,
+    targets: BTreeMap<String, Vec<NotifyTarget>>,
     /// The catalog's domains. Nothing reports a change of their serial, so every round checks them.
     domains: Vec<String>,
     /// Zones that changed, or that a secondary has not confirmed.
@@ -19,7 +19,7 @@ pub(super) struct NotifySchedule {
 
 /// A secondary of a zone.
 #[derive(Clone)]
-pub(super) struct Target {
+pub(super) struct NotifyTarget {
     pub(super) secondary: SocketAddr,
     /// The name of the key that signs its NOTIFY.
     pub(super) key: Option<String>,
@@ -39,7 +39,7 @@ impl NotifySchedule {
                 self.targets
                     .entry(zone.clone())
                     .or_default()
-                    .push(Target { secondary, key: key.cloned() });
+                    .push(NotifyTarget { secondary, key: key.cloned() });
             }
         }
         let domains = config.alt_domain.iter().chain([&config.domain]);
@@ -51,13 +51,13 @@ impl NotifySchedule {
     pub(super) fn due(
         &mut self,
         mut serial_of: impl FnMut(&str) -> Option<u32>,
-    ) -> Vec<(String, u32, Target)> {
+    ) -> Vec<(String, u32, NotifyTarget)> {
         let mut due = Vec::new();
         self.pending.extend(self.domains.iter().cloned());
         self.pending.retain(|zone| {
             let Some(targets) = self.targets.get(zone) else { return false };
             let Some(serial) = serial_of(zone) else { return false };
-            let is_behind = |target: &&Target| {
+            let is_behind = |target: &&NotifyTarget| {
                 self.confirmed.get(&(zone.clone(), target.secondary)) != Some(&serial)
             };
             let count_before = due.len();

@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::server::clock;
 use crate::server::dns::front::Front;
-use crate::server::dns::notify_schedule::{NotifySchedule, Target};
+use crate::server::dns::notify_schedule::{NotifySchedule, NotifyTarget};
 
 /// A NOTIFY that is due.
 struct Notice {
@@ -116,10 +116,11 @@ impl Front {
     fn due(&self, schedule: &mut NotifySchedule) -> Vec<Notice> {
         let moment = self.moment();
         let known = self.known(&moment, &Nothing);
-        let notice = |(zone, serial, Target { secondary, key }): (String, u32, Target)| {
-            let message = notification(&known, &zone, key.as_deref(), rand::random())?;
-            Some(Notice { zone, secondary, serial, message })
-        };
+        let notice =
+            |(zone, serial, NotifyTarget { secondary, key }): (String, u32, NotifyTarget)| {
+                let message = notification(&known, &zone, key.as_deref(), rand::random())?;
+                Some(Notice { zone, secondary, serial, message })
+            };
         schedule.due(|zone| serial_of(&known, zone)).into_iter().filter_map(notice).collect()
     }
 

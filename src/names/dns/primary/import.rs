@@ -47,7 +47,7 @@ impl ZoneImport {
         for (owner, set) in zone.sets().chain(zone.denials()) {
             for data in set.data() {
                 let (owner, record) = convert(&owner, set, data)?;
-                let spelling_bytes = record.spelling.as_ref().map_or(0, |spelling| spelling.len());
+                let spelling_bytes = record.spelling.as_deref().map_or(0, <[u8]>::len);
                 bytes +=
                     owner.len() + record.data.len() + spelling_bytes + IMPORT_RECORD_OVERHEAD_BYTES;
                 if IMPORT_BYTES_MAX < bytes {
