@@ -11,6 +11,8 @@ mod clients;
 
 mod linger;
 
+mod listeners;
+
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -25,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::clients::{Admission, Whose};
 pub use self::clients::{ClientMetrics, Clients};
 pub use self::linger::linger;
+pub use self::listeners::TcpListeners;
 use crate::supervise::Part;
 
 /// An open connection, whatever it runs over.

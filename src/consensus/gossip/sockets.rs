@@ -4,10 +4,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use lictor_base::accept::{Accept, ByteStream};
+use lictor_base::accept::{Accept, ByteStream, TcpListeners};
 use lictor_base::model::address::any_source_for;
 use tokio::net::{TcpListener, TcpStream, UdpSocket, lookup_host};
 use tokio::time::timeout;
@@ -65,7 +66,15 @@ impl PoolSockets {
     /// Those of the system, bound to one port.
     #[must_use]
     pub fn new(udp: UdpSocket, tcp: TcpListener) -> Self {
-        let port = tcp.local_addr().ok().map(|address| address.port());
+        Self::per_family(vec![udp], TcpListeners::new(vec![tcp]))
+    }
+
+    /// Sockets of the system on one port, at most one of each kind per address family.
+    #[must_use]
+    pub fn per_family(udp: Vec<UdpSocket>, tcp: TcpListeners) -> Self {
+        let is_ipv4 = |socket: &UdpSocket| socket.local_addr().is_ok_and(|it| it.is_ipv4());
+        let sockets = udp.into_iter().map(|socket| (is_ipv4(&socket), socket)).collect();
+        let (udp, port) = (FamilySockets { sockets, turn: AtomicUsize::new(0) }, tcp.port());
         Self::with(Box::new(udp), Box::new(tcp), Arc::new(SystemSockets), port)
     }
 
@@ -102,10 +111,40 @@ impl DatagramSocket for UdpSocket {
     }
 }
 
-impl StreamListener for TcpListener {
+/// One UDP socket per address family.
+struct FamilySockets {
+    /// Each socket with a flag that is set for IPv4.
+    sockets: Vec<(bool, UdpSocket)>,
+    /// Rotates the socket that is read first, so that a flood on one cannot starve the other.
+    turn: AtomicUsize,
+}
+
+impl DatagramSocket for FamilySockets {
+    fn poll_readable(&self, context: &mut Context<'_>) -> Poll<()> {
+        let mut polls = self.sockets.iter().map(|(_, socket)| socket.poll_readable(context));
+        polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+    }
+
+    fn try_receive(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
+        let count = self.sockets.len();
+        let first = self.turn.fetch_add(1, Ordering::Relaxed) % count.max(1);
+        let mut sockets = self.sockets.iter().cycle().skip(first).take(count);
+        let received = sockets.find_map(|(_, socket)| socket.try_receive(buffer).ok());
+        received.ok_or_else(|| io::ErrorKind::WouldBlock.into())
+    }
+
+    fn send(&self, datagram: &[u8], to: SocketAddr) {
+        if let Some((_, socket)) = self.sockets.iter().find(|(is_ipv4, _)| *is_ipv4 == to.is_ipv4())
+        {
+            DatagramSocket::send(socket, datagram, to);
+        }
+    }
+}
+
+impl StreamListener for TcpListeners {
     fn accept(&self) -> Opening<'_, (Stream, SocketAddr)> {
         Box::pin(async {
-            let (stream, source) = Self::accept(self).await?;
+            let (stream, source) = Accept::accept(self).await?;
             Ok((Box::new(stream) as Stream, source))
         })
     }
