@@ -3,6 +3,7 @@
 //! Agents find each other over any one of them, pass on what they learn, and notice within seconds who does not answer.
 //! [`membership`] decides, without sockets or a clock, and `run.rs` does what it wants done. [`coordinates`] measures.
 //! Datagrams carry probes and news; streams carry whole states, and ask the members that datagrams do not reach.
+//! While UDP is blocked, TCP carries the datagrams too (`fallback.rs`).
 //!
 //! The servers of all datacenters form a pool of their own in the same way, Consul's WAN pool.
 //!
@@ -30,6 +31,8 @@ mod join;
 
 mod stream;
 
+mod fallback;
+
 mod visitors;
 
 mod seal;
@@ -42,6 +45,7 @@ mod member_file;
 
 mod clock;
 
+pub use self::fallback::BlockedUdp;
 pub use self::fault::GossipFault;
 pub use self::member_file::MemberFile;
 pub use self::pool::{Joined, Pool, PoolOptions};

@@ -20,6 +20,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::gossip::clock::Clock;
 use crate::gossip::coordinates::{Locations, Locator};
+use crate::gossip::fallback::{BlockedUdp, FallbackStreams};
 use crate::gossip::identity::MemberIdentity;
 use crate::gossip::log::Log;
 use crate::gossip::member_file::{MemberFile, MemberFileWriter};
@@ -61,6 +62,7 @@ pub struct Pool {
     requests: mpsc::Sender<Request>,
     members: watch::Receiver<Arc<Vec<Member>>>,
     locations: watch::Receiver<Locations>,
+    blocked_udp: watch::Receiver<Option<BlockedUdp>>,
     events: Arc<Mutex<mpsc::Receiver<EventItem>>>,
     seal: Seal,
     dialer: Arc<dyn StreamDialer>,
@@ -102,6 +104,7 @@ impl Pool {
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
         let (events_sender, events) = mpsc::channel(EVENTS_WAITING_MAX);
         let (locations_sender, locations) = watch::channel(Locations::default());
+        let (blocked_sender, blocked_udp) = watch::channel(None);
         let allowed: Arc<[IpNet]> = options.allowed.as_slice().into();
         let tasks = TaskTracker::new();
         let mut task = Task {
@@ -117,6 +120,7 @@ impl Pool {
             locator: options.is_located.then(|| Locator::new(&options.datacenter, options.seed)),
             locations: locations_sender,
             exchanges: Exchanges::new(Arc::clone(&sockets.dialer)),
+            fallback: FallbackStreams::new(Arc::clone(&sockets.dialer), blocked_sender),
             log: Log::default(),
             file,
         };
@@ -132,13 +136,19 @@ impl Pool {
         tasks.close();
         let events = Arc::new(Mutex::new(events));
         let (seal, dialer) = (options.seal.clone(), sockets.dialer);
-        Ok(Self { requests, members, locations, events, seal, dialer, own, tasks })
+        Ok(Self { requests, members, locations, blocked_udp, events, seal, dialer, own, tasks })
     }
 
     /// All members whatever their status, this agent first. Wakes the receiver when they change.
     #[must_use]
     pub fn members(&self) -> watch::Receiver<Arc<Vec<Member>>> {
         self.members.clone()
+    }
+
+    /// The members to which UDP is blocked, if any. Wakes the receiver when they change.
+    #[must_use]
+    pub fn blocked_udp(&self) -> watch::Receiver<Option<BlockedUdp>> {
+        self.blocked_udp.clone()
     }
 
     /// Where this agent is in the network, as far as it has measured.

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::gossip::GossipFault;
 use crate::gossip::clock::Clock;
 use crate::gossip::coordinates::{Locations, Locator};
+use crate::gossip::fallback::FallbackStreams;
 use crate::gossip::identity::MemberIdentity;
 use crate::gossip::log::Log;
 use crate::gossip::member_file::MemberFileWriter;
@@ -83,6 +84,7 @@ pub(in crate::gossip) struct Task {
     pub(in crate::gossip) locator: Option<Locator>,
     pub(in crate::gossip) locations: watch::Sender<Locations>,
     pub(in crate::gossip) exchanges: Exchanges,
+    pub(in crate::gossip) fallback: FallbackStreams,
     pub(in crate::gossip) log: Log,
     pub(in crate::gossip) file: Option<MemberFileWriter>,
 }
@@ -162,6 +164,9 @@ impl Task {
                     self.membership.tick(self.clock.now());
                 }
                 Some(Ok(exchanged)) = self.exchanges.running.join_next() => self.conclude(exchanged),
+                Some(Ok((to, reply))) = self.fallback.running.join_next() => {
+                    self.membership.finish_tcp_send(to, reply, self.clock.now());
+                }
                 request = self.requests.recv() => match request {
                     Some(Request::Leave(answer)) => {
                         self.leave(stop).await;
@@ -233,6 +238,8 @@ impl Task {
                     }
                     self.socket.send(&self.seal.close(datagram), to);
                 }
+                Action::SendOverTcp { to, datagram } => self.send_over_tcp(to, datagram),
+                Action::UdpBlocked(members) => self.report_blocked_udp(members),
                 Action::Exchange { to, wanted, records, purpose } => {
                     let statement = self.statement(wanted, records);
                     self.exchanges.start(to, statement, Goal::Membership(purpose), &self.seal);
@@ -315,29 +322,6 @@ impl Task {
         }
     }
 
-    /// Merges a part of another agent's state.
-    fn hear(&mut self, part: StatePart, source: IpAddr) -> Heard {
-        let now = self.clock.now();
-        let reason = if part.datacenter == self.datacenter {
-            let heard = if part.continues {
-                self.membership.merge_part(part.records, now).map(|()| Heard::Part)
-            } else {
-                let answer = self.membership.answer(&part.sender, part.records, &part.wanted, now);
-                answer.map(|records| Heard::All(self.statement(Wanted::All, records)))
-            };
-            match heard {
-                Ok(heard) => return heard,
-                Err(fault) => fault.to_string(),
-            }
-        } else {
-            let (theirs, ours) = (name_pool(&part.datacenter), name_pool(&self.datacenter));
-            format!("it belongs to {ours}, and `{}` to {theirs}", part.sender.name)
-        };
-        self.log.complain(source, &reason, now);
-        let part = StatePart::of(self.membership.identity().clone(), self.datacenter.clone());
-        Heard::Refused(StatePart { refusal: Some(reason), ..part })
-    }
-
     /// Writes down what the next run has to know.
     pub(in crate::gossip) async fn finish(&mut self) {
         let (members, has_left) = (self.membership.acquaintances(), self.membership.has_left());
@@ -359,6 +343,9 @@ impl Task {
                 biased;
                 () = stop.cancelled() => break,
                 () = self.clock.reached(Some(next)) => self.membership.tick(self.clock.now()),
+                Some(Ok((to, reply))) = self.fallback.running.join_next() => {
+                    self.membership.finish_tcp_send(to, reply, self.clock.now());
+                }
                 () = readable(&*self.socket) => self.receive_waiting(&mut buffer, DATAGRAMS_AT_ONCE_MAX),
             }
         }
@@ -370,14 +357,6 @@ impl Task {
 /// Waits until a datagram has arrived.
 async fn readable(socket: &dyn DatagramSocket) {
     poll_fn(|context| socket.poll_readable(context)).await;
-}
-
-fn name_pool(datacenter: &Datacenter) -> String {
-    if *datacenter == Datacenter::all() {
-        "the pool of all datacenters (`join -wan`)".to_owned()
-    } else {
-        format!("datacenter `{datacenter}`")
-    }
 }
 
 /// Exchanges that run at one time; others wait.

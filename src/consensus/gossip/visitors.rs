@@ -1,6 +1,6 @@
 //! Streams that other agents open → what they tell, and the answer.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use lictor_base::accept::{ClientMetrics, Clients, Whose, accept_all, linger};
 use lictor_base::model::limits::{
     GOSSIP_STREAM_TIMEOUT, GOSSIP_STREAMS_MAX, GOSSIP_STREAMS_PER_ADDRESS_MAX,
 };
+use lictor_base::model::name::Datacenter;
 use lictor_base::supervise::in_process;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{mpsc, oneshot};
@@ -17,11 +18,13 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::gossip::pool::is_allowed;
-use crate::gossip::run::Request;
+use crate::gossip::run::{Request, Task};
 use crate::gossip::seal::Seal;
 use crate::gossip::sockets::{Incoming, Stream};
 use crate::gossip::stream::{self, Statement};
-use crate::gossip::wire::{self, FrameFault, SEALED_BYTE, StatePart, VERSION_BYTE, VersionFault};
+use crate::gossip::wire::{
+    self, FrameFault, SEALED_BYTE, StatePart, VERSION_BYTE, VersionFault, Wanted,
+};
 
 /// Serves streams until `stop`. One beyond the limits is closed at once: its agent comes again.
 pub(in crate::gossip) async fn serve(
@@ -98,10 +101,48 @@ async fn converse(
         match answered.await {
             Ok(Heard::Part) => {}
             Ok(Heard::All(statement)) => return stream::tell(stream, statement, seal).await,
-            Ok(Heard::Refused(refusal)) => return wire::write(stream, &refusal, seal).await,
+            Ok(Heard::Refused(part) | Heard::Datagrams(part)) => {
+                return wire::write(stream, &part, seal).await;
+            }
             // The pool stops.
             Err(_) => return Ok(()),
         }
+    }
+}
+
+impl Task {
+    /// Merges a part of another agent's state.
+    pub(in crate::gossip) fn hear(&mut self, part: StatePart, source: IpAddr) -> Heard {
+        if let Some(datagrams) = &part.datagrams {
+            return Heard::Datagrams(self.receive_over_tcp(part.sender.address, datagrams, source));
+        }
+        let now = self.clock.now();
+        let reason = if part.datacenter == self.datacenter {
+            let heard = if part.continues {
+                self.membership.merge_part(part.records, now).map(|()| Heard::Part)
+            } else {
+                let answer = self.membership.answer(&part.sender, part.records, &part.wanted, now);
+                answer.map(|records| Heard::All(self.statement(Wanted::All, records)))
+            };
+            match heard {
+                Ok(heard) => return heard,
+                Err(fault) => fault.to_string(),
+            }
+        } else {
+            let (theirs, ours) = (name_pool(&part.datacenter), name_pool(&self.datacenter));
+            format!("it belongs to {ours}, and `{}` to {theirs}", part.sender.name)
+        };
+        self.log.complain(source, &reason, now);
+        let part = StatePart::of(self.membership.identity().clone(), self.datacenter.clone());
+        Heard::Refused(StatePart { refusal: Some(reason), ..part })
+    }
+}
+
+fn name_pool(datacenter: &Datacenter) -> String {
+    if *datacenter == Datacenter::all() {
+        "the pool of all datacenters (`join -wan`)".to_owned()
+    } else {
+        format!("datacenter `{datacenter}`")
     }
 }
 
@@ -113,6 +154,8 @@ pub(in crate::gossip) enum Heard {
     All(Statement),
     /// It does not count.
     Refused(StatePart),
+    /// It carried a datagram of the TCP fallback; this is the response.
+    Datagrams(StatePart),
 }
 
 const METRICS: ClientMetrics =

@@ -37,3 +37,15 @@ pub const GOSSIP_STREAMS_PER_ADDRESS_MAX: u32 = 16;
 
 /// Time for one exchange of states over a stream, from its first byte to its last.
 pub const GOSSIP_STREAM_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Outgoing TCP connections that carry datagrams while UDP is blocked. Further datagrams are dropped.
+pub const GOSSIP_FALLBACK_STREAMS_MAX: usize = 64;
+
+/// Those to one member. Stays below [`GOSSIP_STREAMS_PER_ADDRESS_MAX`], so that liveness checks are still accepted.
+pub const GOSSIP_FALLBACK_STREAMS_PER_MEMBER_MAX: usize = 8;
+
+/// Datagrams in the response on such a connection.
+pub const GOSSIP_FALLBACK_REPLIES_MAX: usize = 4;
+
+/// Lifetime of such a connection. It needs two round trips.
+pub const GOSSIP_FALLBACK_TIMEOUT: Duration = Duration::from_secs(3);

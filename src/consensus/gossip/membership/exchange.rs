@@ -87,6 +87,7 @@ impl Membership {
         wanted: &Wanted,
         now: Now,
     ) -> Result<Vec<Record>, DatagramFault> {
+        self.refute_unstated_suspicion(wanted, &records);
         self.merge(records, now)?;
         self.meet(sender);
         Ok(self.records(wanted))

@@ -74,6 +74,11 @@ impl Membership {
     }
 
     fn ask(&mut self, identity: &MemberIdentity) {
+        // foca does not notify of suspicions, and the member can only refute one that the check includes.
+        self.roster.refresh(
+            self.swim.iter_membership_state().filter(|it| it.id() == identity),
+            self.outbox.now,
+        );
         let purpose = Purpose::Check(identity.clone());
         self.exchange(identity.address, Wanted::One(identity.name.clone()), purpose);
     }

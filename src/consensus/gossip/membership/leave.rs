@@ -31,6 +31,7 @@ impl Membership {
         }
         let alive = self.roster.with_status(MemberStatus::Alive).map(|member| member.name.clone());
         self.own.standing = Standing::Leaving(Farewell(alive.collect()));
+        self.own.leaving_since = Some(now);
         self.is_list_old = true;
         self.say_goodbye();
     }
@@ -53,6 +54,13 @@ impl Membership {
         {
             untold.remove(&datagram.source.name);
         }
+    }
+
+    /// Whether the leave takes longer than a UDP round trip may. A leaving agent sends no probes, so this is its only sign
+    /// of a blocked port.
+    pub(super) fn is_leave_overdue(&self) -> bool {
+        let is_overdue = |since| self.timing.probe_timeout <= self.outbox.now.since(since);
+        self.own.leaving_since.is_some_and(is_overdue)
     }
 
     /// Whether a timer of foca counts while this agent leaves: user events still have to spread.

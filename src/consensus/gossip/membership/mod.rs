@@ -5,6 +5,7 @@
 //!
 //! - A suspected member is asked over a stream (`failure.rs`). Its answer ends the suspicion whatever the datagrams
 //!   that were lost, and a closed port says that it is gone, long before the time of the suspicion is over.
+//! - Datagrams are also sent over TCP to members that UDP does not reach (`fallback.rs`).
 //! - States are exchanged over streams at a join, and now and then (`exchange.rs`).
 //! - Two agents of one name or node id find out which of them was there before (`conflict.rs`).
 //! - Members that count as failed are tried again, and hear of it, so that they can refute it (`reconnect.rs`).
@@ -22,6 +23,8 @@ mod roster;
 mod exchange;
 
 mod failure;
+
+mod fallback;
 
 mod own;
 
@@ -50,6 +53,7 @@ use rand::rngs::SmallRng;
 use crate::gossip::PoolOptions;
 use crate::gossip::identity::MemberIdentity;
 use crate::gossip::membership::failure::{Hearing, LivenessChecks};
+use crate::gossip::membership::fallback::{Fallback, GossipTransport};
 use crate::gossip::membership::outbox::{Due, Outbox};
 use crate::gossip::membership::own::OwnMember;
 use crate::gossip::membership::rejoin::{Missed, Remembering};
@@ -65,6 +69,7 @@ pub(in crate::gossip) use crate::gossip::membership::conflict::{
     IdentityConflict, Party, SharedIdentity,
 };
 pub(in crate::gossip) use crate::gossip::membership::exchange::{Contact, Purpose};
+pub(in crate::gossip) use crate::gossip::membership::fallback::FallbackReply;
 pub(in crate::gossip) use crate::gossip::membership::rejoin::Acquaintance;
 
 /// The pool as one agent sees it.
@@ -74,6 +79,7 @@ pub(in crate::gossip) struct Membership {
     roster: Roster,
     own: OwnMember,
     checks: LivenessChecks,
+    fallback: Fallback,
     missed: Missed,
     remembering: Remembering,
     user_events: EventHistory,
@@ -95,6 +101,13 @@ pub(in crate::gossip) enum Action {
         to: SocketAddr,
         datagram: Vec<u8>,
     },
+    /// Send a datagram on a new TCP connection; then call [`Membership::finish_tcp_send`].
+    SendOverTcp {
+        to: SocketAddr,
+        datagram: Vec<u8>,
+    },
+    /// Report the new set of members that reply only over TCP.
+    UdpBlocked(Vec<SocketAddr>),
     /// Exchange states over a stream; then call [`Membership::merge`] and [`Membership::conclude`].
     Exchange {
         to: SocketAddr,
@@ -135,6 +148,7 @@ impl Membership {
             roster: Roster::new(timing.failed_kept, timing.left_kept),
             own: OwnMember::new(&own.tags, *generation),
             checks: LivenessChecks::default(),
+            fallback: Fallback::default(),
             missed: Missed::default(),
             remembering: Remembering::default(),
             user_events: EventHistory::default(),
@@ -158,6 +172,15 @@ impl Membership {
         bytes: &[u8],
         now: Now,
     ) -> Result<(), DatagramFault> {
+        self.receive_over(GossipTransport::Udp, bytes, now)
+    }
+
+    fn receive_over(
+        &mut self,
+        transport: GossipTransport,
+        bytes: &[u8],
+        now: Now,
+    ) -> Result<(), DatagramFault> {
         self.outbox.now = now;
         self.outbox.timers.forgive_pause(now);
         let datagram = Datagram::read(bytes, self.outbox.mark())?;
@@ -168,6 +191,9 @@ impl Membership {
         }
         self.hear_of_own_name(&datagram.source, State::Alive, None);
         self.hear_goodbye(&datagram);
+        if datagram.is_ack {
+            self.note_ack(transport, datagram.source.address);
+        }
         if self.rival().is_some() || self.own.is_leaving() {
             // foca would answer accusations.
             return Ok(());
@@ -198,10 +224,6 @@ impl Membership {
         self.outbox.timers.next()
     }
 
-    pub(in crate::gossip) fn take_actions(&mut self) -> Vec<Action> {
-        std::mem::take(&mut self.outbox.actions)
-    }
-
     /// All members, this agent first, if the list changed since the last call.
     pub(in crate::gossip) fn take_members(&mut self) -> Option<Vec<Member>> {
         if !std::mem::take(&mut self.is_list_old) {
@@ -219,6 +241,9 @@ impl Membership {
                 self.end_suspicion(&suspected);
             }
             Due::Swim(timer) => {
+                if matches!(timer, Timer::SendIndirectProbe { .. }) {
+                    self.retry_probe_over_tcp();
+                }
                 // foca complains of probes that a pause cut short, and repairs them itself.
                 let _ = self.swim.handle_timer(timer, &mut self.outbox);
             }
@@ -227,6 +252,7 @@ impl Membership {
             Due::Reconnect => self.reconnect(),
             Due::Recheck(name) => self.recheck(&name),
             Due::Suspicion(member) => self.end_suspicion(&member),
+            Due::TestUdp => self.test_udp(),
             Due::FetchTags => self.fetch_tags(),
             Due::Look => self.look(),
             Due::Goodbye => self.say_goodbye(),
@@ -293,6 +319,7 @@ impl Membership {
 
     fn forget(&mut self) {
         self.outbox.remind(Due::Forget, FORGET_PERIOD);
+        self.prune_paths();
         for identity in self.roster.forget(self.outbox.now) {
             self.is_list_old = true;
             let _ = self.swim.handle_timer(Timer::RemoveDown(identity), &mut self.outbox);

@@ -41,6 +41,8 @@ pub(super) enum Due {
     Recheck(NodeName),
     /// Declare a member dead, if it is still suspected in this incarnation.
     Suspicion(foca::Member<MemberIdentity>),
+    /// Probe the members that reply only over TCP.
+    TestUdp,
     /// Ask for the tags of new members, if they did not come.
     FetchTags,
     /// See whether the agent is there that has the name or node id of this one.

@@ -29,6 +29,8 @@ pub(super) struct OwnMember {
     pub(super) lent: Option<(SharedIdentity, Party)>,
     /// The last agent of this agent's name that the log spoke of.
     pub(super) namesake: Option<Party>,
+    /// When this agent announced its leave.
+    pub(super) leaving_since: Option<Now>,
 }
 
 /// Whether this agent belongs to the pool.
@@ -53,6 +55,7 @@ impl OwnMember {
             cleared: None,
             lent: None,
             namesake: None,
+            leaving_since: None,
         }
     }
 
@@ -157,6 +160,18 @@ impl Membership {
             // Somebody had this agent removed that did not know it to be alive.
             self.own.renewal = Some(generation);
         }
+    }
+
+    /// Encodes a datagram without updates, bypassing foca.
+    pub(super) fn encode_header_only(
+        &mut self,
+        dst: MemberIdentity,
+        message: Message<MemberIdentity>,
+    ) -> Option<Vec<u8>> {
+        let (src, src_incarnation) = (self.swim.identity().clone(), self.own_incarnation());
+        let mut bytes = Vec::new();
+        SwimCodec.encode_header(&Header { src, src_incarnation, dst, message }, &mut bytes).ok()?;
+        Some(self.outbox.mark().wrap(&bytes))
     }
 
     /// Tells members, past foca, that an identity is dead: their own, or that of this agent.

@@ -14,6 +14,8 @@ mod detection;
 
 mod cuts;
 
+mod blocked_udp;
+
 mod large;
 
 mod user_events;

@@ -1,17 +1,19 @@
 //! A network of agents in memory, on a clock of its own: datagrams take time and get lost, machines fail, links are cut.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use foca::State;
+use lictor_base::model::limits::GOSSIP_FALLBACK_TIMEOUT;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::Now;
 
 use crate::gossip::coordinates::Locator;
 use crate::gossip::membership::{
-    Acquaintance, Action, Contact, IdentityConflict, Membership, Purpose,
+    Acquaintance, Action, Contact, FallbackReply, IdentityConflict, Membership, Purpose,
 };
 use crate::gossip::wire::{EventItem, Record, Wanted};
 use crate::gossip::{PoolOptions, Seal, Timing};
@@ -28,6 +30,11 @@ pub(super) struct Network {
     pub(super) loss_percent: u8,
     /// Bytes that were sent, in datagrams and over streams.
     pub(super) sent_bytes: usize,
+    /// Pairs of sender and receiver between which UDP is dropped.
+    pub(super) udp_blocks: BTreeSet<(usize, usize)>,
+    /// TCP connections that the fallback has opened.
+    pub(super) fallback_count: usize,
+    timing: Timing,
     /// Agents show their members only to [`Network::look`]: lists of all for all take minutes in a large pool.
     is_large: bool,
 }
@@ -50,6 +57,12 @@ pub(super) struct Agent {
     /// Machines reach only those on the same side.
     pub(super) side: u8,
     pub(super) members: BTreeMap<NodeName, Member>,
+    /// Behaves like a version without the TCP fallback.
+    pub(super) is_legacy: bool,
+    /// The members to which it reports UDP as blocked.
+    pub(super) udp_blocked: Vec<SocketAddr>,
+    /// Its open fallback connections.
+    pub(super) fallback_streams: usize,
     pub(super) conflicts: Vec<IdentityConflict>,
     /// User events of others, in the order in which they came.
     pub(super) events: Vec<EventItem>,
@@ -75,6 +88,18 @@ enum Event {
     Datagram {
         to: usize,
         bytes: Vec<u8>,
+    },
+    TcpDatagram {
+        by: usize,
+        to: usize,
+        bytes: Vec<u8>,
+        /// Whether the sender still waits for the response.
+        is_awaited: bool,
+    },
+    TcpReply {
+        from: SocketAddr,
+        to: usize,
+        reply: FallbackReply,
     },
     /// A state arrives over a stream.
     Asked {
@@ -106,6 +131,10 @@ impl Agent {
 
 impl Network {
     pub(super) fn new(seed: u64, count: usize) -> Self {
+        Self::with_timing(seed, count, Timing::default())
+    }
+
+    pub(super) fn with_timing(seed: u64, count: usize, timing: Timing) -> Self {
         let mut network = Self {
             now: Now::default(),
             agents: Vec::new(),
@@ -114,6 +143,9 @@ impl Network {
             rng: fastrand::Rng::with_seed(seed),
             loss_percent: 0,
             sent_bytes: 0,
+            udp_blocks: BTreeSet::new(),
+            fallback_count: 0,
+            timing,
             is_large: false,
         };
         for number in 0..count {
@@ -150,6 +182,9 @@ impl Network {
             closed_said: BTreeMap::new(),
             side: 0,
             members: BTreeMap::new(),
+            is_legacy: false,
+            udp_blocked: Vec::new(),
+            fallback_streams: 0,
             conflicts: Vec::new(),
             events: Vec::new(),
             remembered: Vec::new(),
@@ -173,7 +208,7 @@ impl Network {
             },
             datacenter: Datacenter::new("dc1").unwrap(),
             allowed: Vec::new(),
-            timing: Timing::default(),
+            timing: self.timing.clone(),
             file: None,
             is_located: true,
             seal: Seal::default(),
@@ -276,6 +311,8 @@ impl Network {
         let agent = match &event {
             Event::Wake(agent) => *agent,
             Event::Datagram { to, .. }
+            | Event::TcpDatagram { to, .. }
+            | Event::TcpReply { to, .. }
             | Event::Asked { to, .. }
             | Event::Answered { to, .. }
             | Event::Ended { to, .. } => *to,
@@ -305,6 +342,18 @@ impl Network {
                 let _ = membership.receive(&bytes, now);
                 self.agents[agent].locator.receive(&bytes, now.since(Now::default()));
             }
+            Event::TcpDatagram { by, bytes, is_awaited, .. } => {
+                let reply = self.receive_over_tcp(by, agent, &bytes);
+                if is_awaited {
+                    let from = self.agents[agent].address;
+                    self.later(self.transit(by, agent), Event::TcpReply { from, to: by, reply });
+                }
+            }
+            Event::TcpReply { from, reply, .. } => {
+                membership.finish_tcp_send(from, reply, now);
+                let open = &mut self.agents[agent].fallback_streams;
+                *open = open.saturating_sub(1);
+            }
             Event::Asked { by, wanted, records, purpose, .. } => {
                 let records = membership.answer(&asking.unwrap(), records, &wanted, now).unwrap();
                 self.sent_bytes += size(&records);
@@ -325,7 +374,14 @@ impl Network {
         for action in self.agents[agent].membership.take_actions() {
             match action {
                 Action::Send { to, datagram } => self.send(agent, to, datagram),
-                Action::Exchange { to, wanted, records, purpose } => {
+                Action::SendOverTcp { to, datagram } => self.send_over_tcp(agent, to, datagram),
+                Action::UdpBlocked(members) => self.agents[agent].udp_blocked = members,
+                Action::Exchange { to, wanted, mut records, purpose } => {
+                    if self.agents[agent].is_legacy && matches!(purpose, Purpose::Check(_)) {
+                        for record in records.iter_mut().filter(|it| it.state == State::Suspect) {
+                            record.state = State::Alive;
+                        }
+                    }
                     self.ask(agent, to, wanted, records, purpose);
                 }
                 Action::Report(conflict) => self.agents[agent].conflicts.push(conflict),
@@ -372,10 +428,48 @@ impl Network {
         assert!(bytes.len() <= 1_400, "a datagram of {} bytes", bytes.len());
         self.sent_bytes += HEADER_BYTES + bytes.len();
         let Some(to) = self.reached(by, to) else { return };
-        if !self.is_lost() {
-            let way = self.agents[by].place.abs_diff(self.agents[to].place);
-            self.later(self.delay() + Duration::from_millis(way), Event::Datagram { to, bytes });
+        if !self.is_lost() && !self.udp_blocks.contains(&(by, to)) {
+            self.later(self.transit(by, to), Event::Datagram { to, bytes });
         }
+    }
+
+    /// The one-way latency between two agents.
+    fn transit(&self, by: usize, to: usize) -> Duration {
+        self.delay() + Duration::from_millis(self.agents[by].place.abs_diff(self.agents[to].place))
+    }
+
+    fn send_over_tcp(&mut self, by: usize, address: SocketAddr, bytes: Vec<u8>) {
+        if self.agents[by].is_legacy {
+            return;
+        }
+        self.fallback_count += 1;
+        self.agents[by].fallback_streams += 1;
+        self.sent_bytes += HEADER_BYTES + bytes.len();
+        let failure = Event::TcpReply { from: address, to: by, reply: FallbackReply::Failed };
+        let Some(to) = self.reached(by, address).filter(|_| !self.is_lost() && !self.is_lost())
+        else {
+            return self.later(GOSSIP_FALLBACK_TIMEOUT, failure);
+        };
+        // The handshake takes one round trip.
+        let arrival = self.transit(by, to) * 3;
+        let is_awaited = match self.agents[to].condition {
+            Condition::Running => true,
+            Condition::Killed => return self.later(arrival, failure),
+            Condition::Stopped | Condition::Off => {
+                self.later(GOSSIP_FALLBACK_TIMEOUT, failure);
+                false
+            }
+        };
+        self.later(arrival, Event::TcpDatagram { by, to, bytes, is_awaited });
+    }
+
+    fn receive_over_tcp(&mut self, by: usize, to: usize, bytes: &[u8]) -> FallbackReply {
+        if self.agents[to].is_legacy {
+            return FallbackReply::Unsupported;
+        }
+        let sender = self.agents[by].address;
+        let replies = self.agents[to].membership.receive_over_tcp(sender, bytes, self.now);
+        FallbackReply::Datagrams(replies.unwrap_or_default())
     }
 
     fn ask(

@@ -1,9 +1,13 @@
 //! Pools on real sockets of this machine.
 
+use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use lictor_base::accept::TcpListeners;
 use lictor_base::model::event::{Audience, UserEvent};
 use lictor_base::model::gossip_key::{GossipKey, KeyOrder};
 use lictor_base::model::member::{Member, MemberStatus};
@@ -12,7 +16,10 @@ use tokio::net::{TcpListener, UdpSocket};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::gossip::{GossipFault, MemberFile, Pool, PoolOptions, PoolSockets, Seal, Timing};
+use crate::gossip::tests::lines::Lines;
+use crate::gossip::{
+    DatagramSocket, GossipFault, MemberFile, Pool, PoolOptions, PoolSockets, Seal, Timing,
+};
 
 /// An agent that listens on a port of its own.
 pub(super) struct Agent {
@@ -113,6 +120,24 @@ async fn agents_join_and_notice_who_is_gone() {
     let [a_alive, _, c_alive] = all_alive;
     for agent in [&a, &c] {
         expect(agent, &[a_alive, ("b", MemberStatus::Failed), c_alive]).await;
+    }
+}
+
+#[tokio::test]
+async fn datagrams_use_the_socket_of_their_address_family() {
+    let Ok(ipv6) = UdpSocket::bind("[::1]:0").await else { return };
+    let (ipv4, tcp) = bind().await;
+    let addresses = [&ipv4, &ipv6].map(|socket| socket.local_addr().unwrap());
+    for socket in [&ipv4, &ipv6] {
+        socket.writable().await.unwrap();
+    }
+    let sockets = PoolSockets::per_family(vec![ipv4, ipv6], TcpListeners::new(vec![tcp])).datagrams;
+    for address in addresses {
+        sockets.send(b"ping", address);
+        let readable = std::future::poll_fn(|context| sockets.poll_readable(context));
+        timeout(Duration::from_secs(20), readable).await.unwrap();
+        assert_eq!(sockets.try_receive(&mut [0; 8]).unwrap(), (4, address));
+        assert!(sockets.try_receive(&mut [0; 8]).is_err());
     }
 }
 
@@ -224,6 +249,67 @@ async fn the_key_changes_on_all_agents_while_they_talk() {
     let plain = start("d", "dc1").await;
     let answers = plain.pool.order_keys(&KeyOrder::List).await;
     assert!(answers.len() == 1 && answers[0].report.refusal.is_some(), "{answers:?}");
+}
+
+#[tokio::test]
+async fn encrypted_pool_falls_back_to_tcp_and_logs_the_blocked_port() {
+    let lines = Lines::begin();
+    let is_blocked = Arc::new(AtomicBool::new(true));
+    let start = async |name: &str| {
+        let (socket, tcp) = bind().await;
+        let address = socket.local_addr().unwrap();
+        let seal = Seal::new(&GossipKey::from_bytes(&[1; 16]).unwrap(), false, false);
+        let options = PoolOptions { seal, ..options(name, "dc1", address, None) };
+        let datagrams = Box::new(FirewalledSocket { socket, is_blocked: Arc::clone(&is_blocked) });
+        let mut sockets = PoolSockets::new(bind().await.0, tcp);
+        sockets.datagrams = datagrams;
+        let stop = CancellationToken::new();
+        Agent { pool: Pool::start(&options, sockets, stop.clone()).unwrap(), address, stop }
+    };
+    let [a, b] = [start("a").await, start("b").await];
+    b.pool.join(&[a.address]).await;
+    let port = a.address.port();
+    let warning = format!(
+        "UDP is blocked between port {port} of this agent and {}; gossip uses TCP until UDP is allowed in both directions",
+        b.address
+    );
+    lines.expect(&warning).await;
+    assert_eq!(a.pool.blocked_udp().borrow().as_ref().unwrap().members, [b.address]);
+
+    // Only datagrams carry user events.
+    b.pool.fire(&UserEvent::new(7, "deploy", vec![], Audience::default()).unwrap()).await.unwrap();
+    timeout(Duration::from_secs(20), a.pool.next_event()).await.unwrap().unwrap();
+
+    is_blocked.store(false, Ordering::Relaxed);
+    lines.expect(&format!("port {port} no longer needs TCP: no live member has UDP blocked")).await;
+    assert_eq!(*a.pool.blocked_udp().borrow(), None);
+
+    is_blocked.store(true, Ordering::Relaxed);
+    b.pool.leave().await;
+    expect(&a, &[("a", MemberStatus::Alive), ("b", MemberStatus::Left)]).await;
+    assert!(!lines.all().contains("counts as failed"), "{}", lines.all());
+}
+
+/// A UDP socket whose outgoing datagrams are dropped while the flag is set.
+struct FirewalledSocket {
+    socket: UdpSocket,
+    is_blocked: Arc<AtomicBool>,
+}
+
+impl DatagramSocket for FirewalledSocket {
+    fn poll_readable(&self, context: &mut Context<'_>) -> Poll<()> {
+        self.socket.poll_readable(context)
+    }
+
+    fn try_receive(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
+        self.socket.try_receive(buffer)
+    }
+
+    fn send(&self, datagram: &[u8], to: SocketAddr) {
+        if !self.is_blocked.load(Ordering::Relaxed) {
+            DatagramSocket::send(&self.socket, datagram, to);
+        }
+    }
 }
 
 /// An agent with a key, which talks to those without one unless it is strict.

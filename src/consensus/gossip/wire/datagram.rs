@@ -22,6 +22,8 @@ pub(in crate::gossip) struct Datagram<'a> {
     pub(in crate::gossip) events: Vec<EventItem>,
     /// Its sender takes this agent for dead.
     pub(in crate::gossip) is_refusal: bool,
+    /// It is the reply to a direct probe.
+    pub(in crate::gossip) is_ack: bool,
     /// Where its sender is.
     pub(in crate::gossip) coordinate: Option<CoordinateItem>,
     /// The part that foca reads: all but the items.
@@ -82,6 +84,7 @@ impl<'a> Datagram<'a> {
         let message = message.get(..message.len() - rest.len()).unwrap_or_default();
         let mut datagram = Self {
             is_refusal: header.message == Message::TurnUndead,
+            is_ack: matches!(header.message, Message::Ack(_)),
             source: header.src,
             updates,
             news: Vec::new(),

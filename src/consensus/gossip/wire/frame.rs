@@ -2,9 +2,12 @@
 
 use std::io;
 
+use bytes::Bytes;
 use futures_util::FutureExt as _;
 use lictor_base::model::gossip_key::{KeyOrder, KeyReport};
-use lictor_base::model::limits::GOSSIP_FRAME_BYTES_MAX;
+use lictor_base::model::limits::{
+    GOSSIP_DATAGRAM_BYTES_MAX, GOSSIP_FALLBACK_REPLIES_MAX, GOSSIP_FRAME_BYTES_MAX,
+};
 use lictor_base::model::name::{Datacenter, NodeName};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -36,6 +39,10 @@ pub(in crate::gossip) struct StatePart {
     /// The answer to that.
     #[serde(rename = "y", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) key_report: Option<KeyReport>,
+    /// A datagram of the TCP fallback, or the replies to it. An agent that supports the fallback ignores the other fields
+    /// then, and always sets this one in its response.
+    #[serde(rename = "u", default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::gossip) datagrams: Option<Vec<Bytes>>,
 }
 
 impl StatePart {
@@ -50,6 +57,7 @@ impl StatePart {
             refusal: None,
             key_order: None,
             key_report: None,
+            datagrams: None,
         }
     }
 }
@@ -110,6 +118,8 @@ pub(in crate::gossip) enum FrameFault {
     Version(#[from] VersionFault),
     #[error("a frame of {0} bytes is too long; {GOSSIP_FRAME_BYTES_MAX} are allowed")]
     TooLong(usize),
+    #[error("a frame carries too many or too long datagrams")]
+    DatagramLimit,
     #[error("a frame cannot be understood")]
     Damaged(#[from] rmp_serde::decode::Error),
     #[error("a frame cannot be written")]
@@ -139,6 +149,12 @@ pub(in crate::gossip) async fn read(
         bytes = seal.open_body(&bytes)?;
     }
     let part: StatePart = rmp_serde::from_slice(&bytes)?;
+    let datagrams = part.datagrams.as_deref().unwrap_or_default();
+    if GOSSIP_FALLBACK_REPLIES_MAX < datagrams.len()
+        || datagrams.iter().any(|datagram| GOSSIP_DATAGRAM_BYTES_MAX < datagram.len())
+    {
+        return Err(FrameFault::DatagramLimit);
+    }
     Ok(StatePart { key_order: part.key_order.filter(|_| is_sealed), ..part })
 }
 

@@ -1,0 +1,129 @@
+//! Carries datagrams over TCP for the fallback; `membership/fallback.rs` decides which ones.
+
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lictor_base::model::limits::GOSSIP_FALLBACK_TIMEOUT;
+use lictor_base::supervise::{self, in_process};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::gossip::membership::FallbackReply;
+use crate::gossip::run::Task;
+use crate::gossip::seal::Seal;
+use crate::gossip::sockets::StreamDialer;
+use crate::gossip::wire::{self, StatePart, Wanted};
+
+/// Members that reply to probes over TCP but not over UDP.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BlockedUdp {
+    /// This agent's gossip port. A missing reply does not show which direction is blocked.
+    pub own_port: u16,
+    /// The gossip addresses of the members; never empty.
+    pub members: Vec<SocketAddr>,
+}
+
+/// The outgoing connections of the fallback.
+pub(in crate::gossip) struct FallbackStreams {
+    pub(in crate::gossip) running: JoinSet<(SocketAddr, FallbackReply)>,
+    dialer: Arc<dyn StreamDialer>,
+    blocked: watch::Sender<Option<BlockedUdp>>,
+}
+
+impl FallbackStreams {
+    pub(in crate::gossip) fn new(
+        dialer: Arc<dyn StreamDialer>,
+        blocked: watch::Sender<Option<BlockedUdp>>,
+    ) -> Self {
+        Self { running: JoinSet::new(), dialer, blocked }
+    }
+}
+
+impl Task {
+    pub(in crate::gossip) fn send_over_tcp(&mut self, to: SocketAddr, datagram: Vec<u8>) {
+        // A version without the fallback reads this as a query for one member, which is cheap to answer.
+        let wanted = Wanted::One(self.membership.identity().name.clone());
+        let request = StatePart { wanted, ..self.wrap_datagrams(vec![datagram]) };
+        let (dialer, seal) = (Arc::clone(&self.fallback.dialer), self.seal.clone());
+        self.fallback.running.spawn(in_process(async move {
+            let reply = call(to, &request, &*dialer, &seal);
+            (to, supervise::catch_async(reply).await.unwrap_or(FallbackReply::Failed))
+        }));
+    }
+
+    /// Processes the datagrams of an incoming connection, and returns the response frame.
+    pub(in crate::gossip) fn receive_over_tcp(
+        &mut self,
+        sender: SocketAddr,
+        datagrams: &[Bytes],
+        source: IpAddr,
+    ) -> StatePart {
+        let now = self.clock.now();
+        let replies = datagrams.first().map(|datagram| {
+            self.membership.receive_over_tcp(sender, datagram, now).unwrap_or_else(|error| {
+                self.log.complain(source, &error, now);
+                Vec::new()
+            })
+        });
+        self.wrap_datagrams(replies.unwrap_or_default())
+    }
+
+    /// Publishes and logs the members to which UDP is blocked.
+    pub(in crate::gossip) fn report_blocked_udp(&mut self, members: Vec<SocketAddr>) {
+        let own_port = self.membership.identity().address.port();
+        let blocked = (!members.is_empty()).then_some(BlockedUdp { own_port, members });
+        let before = self.fallback.blocked.send_replace(blocked.clone());
+        match (before, blocked) {
+            (None, Some(blocked)) => tracing::warn!("{blocked}"),
+            (Some(_), None) => tracing::info!(
+                "gossip on port {own_port} no longer needs TCP: no live member has UDP blocked"
+            ),
+            (None, None) | (Some(_), Some(_)) => {}
+        }
+    }
+
+    fn wrap_datagrams(&self, datagrams: Vec<Vec<u8>>) -> StatePart {
+        let datagrams = Some(datagrams.into_iter().map(Bytes::from).collect());
+        let own = self.membership.identity().clone();
+        StatePart { datagrams, ..StatePart::of(own, self.datacenter.clone()) }
+    }
+}
+
+impl fmt::Display for BlockedUdp {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let shown = self.members.iter().take(MEMBERS_SHOWN_MAX).map(ToString::to_string);
+        let shown = shown.collect::<Vec<_>>().join(", ");
+        write!(out, "UDP is blocked between port {} of this agent and {shown}", self.own_port)?;
+        if MEMBERS_SHOWN_MAX < self.members.len() {
+            write!(out, " and {} more", self.members.len() - MEMBERS_SHOWN_MAX)?;
+        }
+        out.write_str("; gossip uses TCP until UDP is allowed in both directions")
+    }
+}
+
+/// Sends one frame on a new connection, and reads the response.
+async fn call(
+    to: SocketAddr,
+    request: &StatePart,
+    dialer: &dyn StreamDialer,
+    seal: &Seal,
+) -> FallbackReply {
+    let response = timeout(GOSSIP_FALLBACK_TIMEOUT, async {
+        let mut stream = dialer.dial(to).await?;
+        wire::write(&mut stream, request, seal).await?;
+        wire::read(&mut stream, seal).await
+    });
+    match response.await {
+        Ok(Ok(StatePart { datagrams: Some(datagrams), .. })) => {
+            FallbackReply::Datagrams(datagrams.into_iter().map(Vec::from).collect())
+        }
+        Ok(Ok(StatePart { refusal: None, .. })) => FallbackReply::Unsupported,
+        Ok(Ok(_) | Err(_)) | Err(_) => FallbackReply::Failed,
+    }
+}
+
+/// Addresses that a message lists.
+const MEMBERS_SHOWN_MAX: usize = 3;
