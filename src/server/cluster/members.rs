@@ -12,7 +12,7 @@ use lictor_base::model::gossip_key::{KeyAnswer, KeyOrder};
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_consensus::gossip::{
-    GossipFault, MemberFile, Pool, PoolOptions, PoolSockets, Seal, Timing,
+    BlockedUdp, GossipFault, MemberFile, Pool, PoolOptions, PoolSockets, Seal, Timing,
 };
 use lictor_control::agent::Agent;
 use lictor_intake::{Config, GossipEncryption, Seed};
@@ -91,6 +91,11 @@ impl Members {
     /// All members, whatever their status.
     pub(in crate::server) fn load(&self) -> Arc<Vec<Member>> {
         Arc::clone(&self.list.borrow())
+    }
+
+    /// The members to which UDP is blocked, if any.
+    pub(in crate::server) fn blocked_udp(&self) -> Option<BlockedUdp> {
+        self.pool.as_ref()?.blocked_udp().borrow().clone()
     }
 
     /// Where this agent is in the network. Without others there is nothing to measure against.

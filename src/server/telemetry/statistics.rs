@@ -1,5 +1,5 @@
 //! What is known of the running agent → `Stats` of `/v1/agent/self`: Consul's sections with Consul's keys, and
-//! `catalog`, which is ours.
+//! `catalog` and `notices`, which are ours.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,7 @@ use lictor_state::catalog::View;
 use lictor_state::cluster::Cluster;
 
 use crate::server::cluster::datacenters::KnownDatacenters;
+use crate::server::cluster::members::Members;
 use crate::server::program::ProgramHandle;
 use crate::server::telemetry::process;
 
@@ -38,6 +39,7 @@ impl Seen<'_> {
             ("build", build()),
             ("catalog", self.catalog()),
             ("consul", self.consul()),
+            ("notices", self.notices()),
             ("raft", self.raft()),
             ("runtime", runtime()),
             ("serf_lan", self.gossip(&members, self.program.agent.event_time())),
@@ -48,7 +50,17 @@ impl Seen<'_> {
         let section = |(name, pairs): (&str, Section)| {
             (name.to_owned(), pairs.into_iter().map(text).collect())
         };
-        sections.into_iter().map(section).collect()
+        sections.into_iter().filter(|(_, pairs)| !pairs.is_empty()).map(section).collect()
+    }
+
+    /// Current conditions of this agent that need an operator's attention. `lictor status` prints each message.
+    fn notices(&self) -> Section {
+        let blocked_udp = |pool: &Members| pool.blocked_udp().map(|blocked| blocked.to_string());
+        let notices = [
+            ("serf_lan_udp", blocked_udp(&self.program.members)),
+            ("serf_wan_udp", self.program.servers.as_ref().and_then(blocked_udp)),
+        ];
+        notices.into_iter().filter_map(|(key, message)| Some((key, message?))).collect()
     }
 
     /// What a gossip says of itself that has these members. This server is its only one, so that nothing waits to be
