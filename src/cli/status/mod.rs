@@ -13,7 +13,7 @@ use crate::cli::client::{AgentClient, ClientFlags, Request, decode};
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;
 use crate::cli::screen;
-use crate::cli::status::report::{AgentAnswers, Report, ServerJson, ServersJson};
+use crate::cli::status::report::{AgentAnswers, AgentStatsJson, Report, ServerJson, ServersJson};
 use crate::cli::table::Layout;
 
 mod report;
@@ -63,7 +63,17 @@ async fn gather(client: &AgentClient) -> Result<AgentAnswers, Fault> {
     let leader = ask(client, "/v1/status/leader").await?;
     // The overview of the web page has only what fails, and `-format json` lists every instance.
     let nodes = ask(client, "/v1/internal/ui/nodes").await?;
-    Ok(AgentAnswers { leader, servers: ask_servers(client).await?, nodes })
+    let (servers, notices) = (ask_servers(client).await?, fetch_notices(client).await?);
+    Ok(AgentAnswers { leader, servers, nodes, notices })
+}
+
+/// The agent's notices about itself; none if the token lacks `agent:read`.
+async fn fetch_notices(client: &AgentClient) -> Result<Vec<String>, Fault> {
+    let answer = client.exchange(&Request::get(DOING, "/v1/agent/self")).await?;
+    match answer.code {
+        200 => Ok(decode::<AgentStatsJson>(DOING, &answer.body)?.into_notices()),
+        _ => Ok(Vec::new()),
+    }
 }
 
 /// How the servers are; nothing where the token does not allow to ask.

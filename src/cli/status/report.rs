@@ -1,6 +1,6 @@
 //! What an agent answered → nodes and services with what is wrong with them, most urgent first.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use lictor_base::model::health::Urgency;
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,20 @@ pub(super) struct AgentAnswers {
     /// All servers; empty where the agent does not say how they are.
     pub(super) servers: Vec<ServerJson>,
     pub(super) nodes: Vec<NodeJson>,
+    pub(super) notices: Vec<String>,
+}
+
+/// The statistics of `/v1/agent/self`: section → key → value.
+#[derive(Deserialize)]
+pub(super) struct AgentStatsJson {
+    #[serde(rename = "Stats", default)]
+    stats: BTreeMap<String, BTreeMap<String, String>>,
+}
+
+impl AgentStatsJson {
+    pub(super) fn into_notices(mut self) -> Vec<String> {
+        self.stats.remove("notices").unwrap_or_default().into_values().collect()
+    }
 }
 
 /// The servers, as `/v1/operator/autopilot/health` states them.
@@ -88,6 +102,9 @@ pub(super) struct Report {
     /// The servers whose disk is full.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) full_disks: Vec<String>,
+    /// Messages of the queried agent about itself.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) notices: Vec<String>,
     /// The most urgent first, then by name.
     pub(super) nodes: Vec<NodeReport>,
     pub(super) services: Vec<ServiceReport>,
@@ -177,7 +194,8 @@ impl Report {
             .sort_by(|one, other| (one.status, &one.service).cmp(&(other.status, &other.service)));
         let full = found.servers.into_iter().filter(|server| server.disk_full);
         let full_disks = full.map(|server| server.name).collect();
-        Self { leader: found.leader, leader_node, full_disks, nodes, services }
+        let notices = found.notices;
+        Self { leader: found.leader, leader_node, full_disks, notices, nodes, services }
     }
 
     /// The same with what checks say in a line each.

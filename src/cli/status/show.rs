@@ -57,8 +57,10 @@ fn summary(report: &Report) -> String {
         names if names.is_empty() => String::new(),
         names => format!("Servers    disk full on {names}\n"),
     };
+    let notices = report.notices.iter().map(|notice| format!("Notice     {notice}\n"));
+    let notices = notices.collect::<Vec<_>>().concat();
     format!(
-        "Leader     {leader}\n{servers}Nodes      {nodes}\nServices   {services}\nInstances  {instances}"
+        "Leader     {leader}\n{servers}{notices}Nodes      {nodes}\nServices   {services}\nInstances  {instances}"
     )
 }
 

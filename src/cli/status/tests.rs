@@ -3,7 +3,7 @@
 use expect_test::{Expect, expect};
 use serde_json::{Value, json};
 
-use crate::cli::status::report::{AgentAnswers, Report};
+use crate::cli::status::report::{AgentAnswers, AgentStatsJson, Report};
 use crate::cli::status::show::show;
 
 #[test]
@@ -57,7 +57,8 @@ fn many_are_summed_up() {
 
 #[test]
 fn a_cluster_without_a_leader_says_so() {
-    let found = AgentAnswers { leader: String::new(), servers: vec![], nodes: vec![] };
+    let found =
+        AgentAnswers { leader: String::new(), servers: vec![], nodes: vec![], notices: vec![] };
     expect![[r#"
         Leader     none: nothing can be written, and answers may be old
         Nodes      0
@@ -77,10 +78,33 @@ fn servers_whose_disks_are_full_are_named() {
         leader: "10.0.0.1:8300".to_owned(),
         servers: serde_json::from_value(servers).unwrap(),
         nodes: vec![],
+        notices: vec![],
     };
     expect![[r#"
         Leader     10.0.0.1:8300
         Servers    disk full on s2, s3
+        Nodes      0
+        Services   0
+        Instances  0"#]]
+    .assert_eq(&show(&Report::of(found), None, false));
+}
+
+#[test]
+fn notices_of_the_agent_are_printed() {
+    let stats = json!({ "Stats": {
+        "agent": { "checks": "0" },
+        "notices": { "serf_lan_udp": "port 8301 is blocked", "serf_wan_udp": "port 8302 is blocked" },
+    }});
+    let found = AgentAnswers {
+        leader: "10.0.0.1:8300".to_owned(),
+        servers: vec![],
+        nodes: vec![],
+        notices: serde_json::from_value::<AgentStatsJson>(stats).unwrap().into_notices(),
+    };
+    expect![[r#"
+        Leader     10.0.0.1:8300
+        Notice     port 8301 is blocked
+        Notice     port 8302 is blocked
         Nodes      0
         Services   0
         Instances  0"#]]
@@ -98,6 +122,7 @@ fn leader_is_told_from_another_node_at_its_address() {
             leader: "[::1]:8300".to_owned(),
             servers: serde_json::from_value(servers).unwrap(),
             nodes: serde_json::from_value(json!([node("a", 9300), node("b", port)])).unwrap(),
+            notices: vec![],
         };
         assert_eq!(Report::of(found).leader_node, "b");
     }
@@ -146,6 +171,7 @@ fn text(checks: Value, services: &[(&str, Value)], width: Option<usize>, all: bo
         leader: "10.0.0.1:8300".to_owned(),
         servers: vec![],
         nodes: serde_json::from_value(nodes.collect()).unwrap(),
+        notices: vec![],
     };
     show(&Report::of(found), width, all)
 }
