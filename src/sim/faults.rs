@@ -67,6 +67,7 @@ impl World {
             (Change::Mute | Change::Deafen, ..) => {
                 self.silence(change, self.servers.ip(number));
             }
+            (Change::BlockUdp, ..) => self.servers.net.block_udp(self.servers.ip(number)),
             (
                 Change::Add | Change::Promote | Change::Demote | Change::Remove | Change::Lead,
                 ..,
@@ -100,6 +101,7 @@ impl World {
                 });
             }
             Change::Mute | Change::Deafen => self.silence(change, self.agents.ip(number)),
+            Change::BlockUdp => self.servers.net.block_udp(self.agents.ip(number)),
             // The script's reader refuses all others.
             _ => {}
         }

@@ -47,7 +47,22 @@ pub(super) fn generate(seed: u64) -> Script {
     }
     draft.script.is_forgetful = rng.u8(0..4) == 0;
     draft.script.has_updates = rng.u8(0..3) == 0;
+    if rng.u8(0..8) == 0 {
+        block_udp(&mut draft.script, &mut rng);
+    }
     draft.script
+}
+
+/// Blocks UDP to all machines or to one, at the start or before a random step.
+fn block_udp(script: &mut Script, rng: &mut Rng) {
+    let mut names: Vec<Name> = (1..=script.servers).map(Name::Number).collect();
+    names.extend((1..=script.agents).map(Name::Agent));
+    if rng.bool() {
+        names = rng.choice(names).into_iter().collect();
+    }
+    let index = rng.usize(..=script.steps.len());
+    let at = script.steps[..index].last().map_or(Duration::ZERO, |step| step.at);
+    script.steps.insert(index, Step { at, action: Action::Change(Change::BlockUdp, names) });
 }
 
 /// Has a script run some agents, which are on any side of its splits, and have faults of their own.

@@ -19,7 +19,7 @@
 //!
 //! Each other line is a [`Step`], in the order of their times, which begin when there is a first leader.
 //! Servers are `n1`, `n2`, …; `leader` is the one that leads at that time, and `f1`, `f2`, … are those after it. Agents
-//! are `a1`, `a2`, …; they can be started, stopped, killed, moved, paused, muted and deafened.
+//! are `a1`, `a2`, …; they can be started, stopped, killed, moved, paused, muted and deafened, and can have UDP blocked.
 
 use std::fmt;
 use std::str::FromStr;
@@ -94,6 +94,8 @@ pub(super) enum Change {
     Mute,
     /// Messages of others to it are lost.
     Deafen,
+    /// `block-udp n1 a1`: datagrams to it are lost until the next `heal` or `split`. Streams still work.
+    BlockUdp,
     /// Belongs to the cluster, without a vote. A server of the same name does so no more.
     Add,
     Promote,
@@ -127,6 +129,7 @@ const PLAIN: &[(&str, Change)] = &[
     ("fail", Change::Fail),
     ("mute", Change::Mute),
     ("deafen", Change::Deafen),
+    ("block-udp", Change::BlockUdp),
     ("add", Change::Add),
     ("promote", Change::Promote),
     ("demote", Change::Demote),
@@ -222,7 +225,8 @@ fn change_of(change: Change, names: &[&str]) -> Result<Action, String> {
         | Change::Move
         | Change::Pause(_)
         | Change::Mute
-        | Change::Deafen => {}
+        | Change::Deafen
+        | Change::BlockUdp => {}
         Change::Stop if names.iter().all(is_agent) => {}
         Change::Stop => return Err("only agents can be stopped".to_owned()),
         _ if names.iter().any(is_agent) => return Err("only servers can do that".to_owned()),

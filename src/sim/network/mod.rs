@@ -44,6 +44,8 @@ struct Links {
     connections: BTreeMap<u64, SimConnection>,
     /// Ways on which everything is lost, by sender and receiver.
     cut: BTreeSet<(IpAddr, IpAddr)>,
+    /// Machines whose firewall drops incoming datagrams.
+    udp_blocked: BTreeSet<IpAddr>,
     /// Everything is lost before this moment.
     off_until: Option<Instant>,
     /// The longest time that something takes.
@@ -94,6 +96,7 @@ impl Network {
             listeners: BTreeMap::new(),
             connections: BTreeMap::new(),
             cut: BTreeSet::new(),
+            udp_blocked: BTreeSet::new(),
             off_until: None,
             delay_max: DELAY_MIN,
             arrivals: BTreeMap::new(),
@@ -134,6 +137,11 @@ impl Network {
         self.shared.lock().cut.remove(&(from, to));
     }
 
+    /// Drops all datagrams to a machine from now on. Streams are not affected.
+    pub(crate) fn block_udp(&self, to: IpAddr) {
+        self.shared.lock().udp_blocked.insert(to);
+    }
+
     /// Loses everything for a time.
     pub(crate) fn switch_off(&self, time: Duration) {
         self.shared.lock().off_until = Some(Instant::now() + time);
@@ -143,6 +151,7 @@ impl Network {
     pub(crate) fn heal(&self) {
         let mut links = self.shared.lock();
         links.cut.clear();
+        links.udp_blocked.clear();
         links.off_until = None;
     }
 
@@ -229,7 +238,8 @@ impl Links {
     fn arrive(&mut self, shared: &Wires, arrival: NetworkArrival) {
         match arrival {
             NetworkArrival::Datagram { from, to, bytes } => {
-                let is_lost = !self.is_whole(from.ip(), to.ip());
+                let is_lost =
+                    !self.is_whole(from.ip(), to.ip()) || self.udp_blocked.contains(&to.ip());
                 if let Some(inbox) = self.inboxes.get_mut(&to).filter(|_| !is_lost)
                     && inbox.datagrams.len() < DATAGRAMS_MAX
                 {

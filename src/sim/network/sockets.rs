@@ -125,7 +125,11 @@ impl StreamDialer for Host {
     fn is_closed(&self, to: SocketAddr) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
         Box::pin(async move {
             let give_up = Instant::now() + UNREACHABLE_WAIT;
-            if self.is_answered(to.ip()).await && !self.shared.lock().inboxes.contains_key(&to) {
+            let is_blocked = self.shared.lock().udp_blocked.contains(&to.ip());
+            if !is_blocked
+                && self.is_answered(to.ip()).await
+                && !self.shared.lock().inboxes.contains_key(&to)
+            {
                 return true;
             }
             sleep_until(give_up).await;

@@ -53,7 +53,7 @@ fn hold(path: &Path) {
 
 mod scripts {
     each_file! { "tests/sim", "sim", super::hold,
-        agent_at_a_new_leader agent_at_a_removed_server agents_without_servers behind_server bridge
+        agent_at_a_new_leader agent_at_a_removed_server agents_without_servers behind_server blocked_udp bridge
         dead_switch deaf_leader ended_consensus failing_disk hand_over lease_after_restart moved_alone
         moved_apart moved_instance moved_together new_addresses removed_leader removed_lease restarted_leader
         slow_disk slow_disks slow_network updates
