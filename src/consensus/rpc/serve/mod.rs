@@ -18,7 +18,7 @@ use lictor_base::model::lock::lock;
 use lictor_base::supervise::in_process;
 use lictor_base::tls::{self, AgentConnection, Restriction, Tls};
 use lictor_state::cluster::{CallHandler, Lane, Method};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -78,11 +78,11 @@ pub trait Arrival: Send + 'static {
 }
 
 /// A listener whose connections are [prepared](prepare).
-struct PreparedListener(TcpListener, Tls);
+struct PreparedListener<L>(L, Tls);
 
 /// Answers the calls of other agents until the stop, then finishes those that are under way.
 pub async fn serve(
-    listener: TcpListener,
+    listener: impl Accept<Stream = TcpStream, Peer = SocketAddr> + Sync,
     tls: Tls,
     answer: Arc<dyn CallHandler>,
     options: ServeOptions,
@@ -130,7 +130,7 @@ async fn turn_away(arrival: impl Arrival, _place: OwnedSemaphorePermit, stop: Ca
     }
 }
 
-impl Accept for PreparedListener {
+impl<L: Accept<Stream = TcpStream, Peer = SocketAddr> + Sync> Accept for PreparedListener<L> {
     type Stream = (TcpStream, Tls);
     type Peer = SocketAddr;
 
