@@ -90,6 +90,8 @@ settings! {
         "addresses.dns": Text, "`client_addr`", Restart;
         /// addresses where HTTP listens; unix sockets too, as in `127.0.0.1 unix:///run/lictor/api.sock`
         "addresses.http": Text, "`client_addr`", Restart;
+        /// `0.0.0.0` and `[::]` each accept both IPv4 and IPv6, on every listener; with `false`, only their own family
+        "dual_stack": Bool, "`true`", Restart => dual_stack: bool, "DualStack";
         /// DNS, over UDP and TCP
         "ports.dns": Integer, "8600", Restart;
         /// HTTP API
