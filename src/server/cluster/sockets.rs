@@ -2,22 +2,25 @@
 
 use std::net::SocketAddr;
 
+use lictor_base::accept::TcpListeners;
 use lictor_consensus::gossip::PoolSockets;
 use lictor_intake::Config;
 use tokio::net::{TcpListener, UdpSocket};
 
 use crate::server::ServerFault;
-use crate::server::sockets::{bind_alone, bind_tcp};
+use crate::server::sockets::{Binder, Bound, bind_alone, bind_tcp, open_tcp};
 
 /// What other agents connect to; nothing where its port is switched off.
 #[derive(Default)]
 pub(in crate::server) struct ClusterSockets {
-    pub(in crate::server) rpc: Option<TcpListener>,
+    pub(in crate::server) rpc: Option<TcpListeners>,
     pub(in crate::server) pool: Option<PoolSockets>,
     /// For servers of other datacenters.
     pub(in crate::server) wan: Option<PoolSockets>,
     /// Why those cannot reach this server, although they should.
     pub(in crate::server) without_wan: Option<ServerFault>,
+    /// The bound addresses of RPC and both pools.
+    pub(in crate::server) addresses: Vec<SocketAddr>,
 }
 
 impl ClusterSockets {
@@ -25,36 +28,35 @@ impl ClusterSockets {
     ///
     /// # Errors
     /// [`ServerFault::Bind`], for the first one that cannot be bound.
-    pub(in crate::server) fn bind(config: &Config) -> Result<Self, ServerFault> {
-        let at = |port: u16| SocketAddr::new(config.bind_addr, port);
-        let rpc = config.ports.server.filter(|_| config.server).map(|port| {
-            let address = at(port);
-            bind_tcp(address).map_err(|source| ServerFault::Bind {
-                purpose: "servers",
-                address,
-                source,
-            })
-        });
-        let pool = config.ports.serf_lan.map(|port| bind_pool(at(port), POOL));
-        let (rpc, pool) = (rpc.transpose()?, pool.transpose()?);
-        let wan_address = config.bind_addr_wan.unwrap_or(config.bind_addr);
-        let wan = config.ports.serf_wan.filter(|_| config.server);
-        let wan = wan.map(|port| bind_pool(SocketAddr::new(wan_address, port), WAN_POOL));
-        // A second server on one machine needs no other datacenter.
-        let (wan, without_wan) = match wan {
-            Some(Ok(sockets)) => (Some(sockets), None),
-            Some(Err(fault)) => (None, Some(fault)),
-            None => (None, None),
+    pub(in crate::server) fn bind(
+        config: &Config,
+        binder: &mut Binder,
+    ) -> Result<Self, ServerFault> {
+        let rpc_port = config.ports.server.filter(|_| config.server);
+        let rpc = binder.bind_all(&[config.bind_addr], rpc_port, |at| open_tcp(at, "servers"))?;
+        let rpc = rpc_port.map(|_| TcpListeners::new(rpc));
+        let mut addresses: Vec<_> = rpc.iter().flat_map(TcpListeners::addresses).collect();
+        let mut bind_pool = |ip, port: Option<u16>, purpose| {
+            let bound = binder.bind_all(&[ip], port, |address| open_pool(address, purpose))?;
+            let (udp, tcp) = bound.into_iter().unzip();
+            let tcp = TcpListeners::new(tcp);
+            addresses.extend(tcp.addresses());
+            Ok::<_, ServerFault>(port.map(|_| PoolSockets::per_family(udp, tcp)))
         };
-        Ok(Self { rpc, pool, wan, without_wan })
+        let pool = bind_pool(config.bind_addr, config.ports.serf_lan, POOL)?;
+        let wan_address = config.bind_addr_wan.unwrap_or(config.bind_addr);
+        let wan_port = config.ports.serf_wan.filter(|_| config.server);
+        // A second server on one machine needs no other datacenter.
+        let (wan, without_wan) = match bind_pool(wan_address, wan_port, WAN_POOL) {
+            Ok(sockets) => (sockets, None),
+            Err(fault) => (None, Some(fault)),
+        };
+        Ok(Self { rpc, pool, wan, without_wan, addresses })
     }
 
     /// The port of the RPC, if it listens.
     pub(in crate::server) fn rpc_port(&self) -> Option<u16> {
-        self.rpc
-            .as_ref()
-            .and_then(|listener| listener.local_addr().ok())
-            .map(|address| address.port())
+        self.rpc.as_ref()?.port()
     }
 
     /// The port of the pool, if it listens.
@@ -69,14 +71,14 @@ impl ClusterSockets {
 }
 
 /// Binds UDP and TCP to one port. With port 0 the one that TCP gets may be taken for UDP: then it tries another one.
-fn bind_pool(address: SocketAddr, purpose: &'static str) -> Result<PoolSockets, ServerFault> {
+fn open_pool(address: SocketAddr, purpose: &'static str) -> Bound<(UdpSocket, TcpListener)> {
     let fault = |source| ServerFault::Bind { purpose, address, source };
     let mut tries = 0;
     loop {
         let tcp = bind_tcp(address).map_err(fault)?;
         let bound = tcp.local_addr().map_err(fault)?;
         match bind_alone(bound).and_then(|socket| UdpSocket::from_std(socket.into())) {
-            Ok(udp) => return Ok(PoolSockets::new(udp, tcp)),
+            Ok(udp) => return Ok(((udp, tcp), bound.port())),
             Err(_) if address.port() == 0 && tries < BIND_TRIES_MAX => tries += 1,
             Err(source) => return Err(fault(source)),
         }

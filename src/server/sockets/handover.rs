@@ -90,3 +90,41 @@ const CLOSE_WAIT: Duration = Duration::from_millis(300);
 
 /// How often an idle thread of UDP looks whether it is to end.
 const STOP_LOOK_INTERVAL: Duration = Duration::from_millis(250);
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, Ipv6Addr, UdpSocket};
+
+    use lictor_intake::Config;
+
+    use super::*;
+    use crate::server::sockets::{Binder, bind_plain_dns};
+
+    /// Binds DNS on `0.0.0.0`, and returns the sockets as the next process inherits them.
+    fn restart(port: u16, is_dual_stack: bool, inherited: Inherited) -> Inherited {
+        let mut config = Config::new(true);
+        (config.client_addrs, config.ports.dns) = (vec![Ipv4Addr::UNSPECIFIED.into()], Some(port));
+        let mut binder = Binder::new(is_dual_stack);
+        let mut next = Inherited::default();
+        for (udp, tcp) in bind_plain_dns(&config, &mut binder, inherited).unwrap() {
+            next.udp.extend(udp.sockets.into_iter().map(UdpSocket::from));
+            next.tcp.push(tcp.into_std().unwrap());
+        }
+        assert_eq!(binder.warnings, [""; 0]);
+        next
+    }
+
+    #[tokio::test]
+    async fn inherited_sockets_are_reused_in_both_families() {
+        let families = 1 + usize::from(UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_ok());
+        let mut sockets = restart(0, true, Inherited::default());
+        let port = sockets.tcp[0].local_addr().unwrap().port();
+        for (is_dual_stack, expected) in [(true, families), (false, 1), (true, families)] {
+            // systemd holds copies of the sockets that stay, so binding them again would fail.
+            let kept = sockets.tcp.iter().take(expected);
+            let _copies: Vec<_> = kept.map(|it| it.try_clone().unwrap()).collect();
+            sockets = restart(port, is_dual_stack, sockets);
+            assert_eq!(sockets.tcp.len(), expected);
+        }
+    }
+}

@@ -6,8 +6,10 @@ mod unix;
 
 mod handover;
 
+mod families;
+
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use lictor_base::tls::Tls;
 use lictor_intake::{Config, HttpAddress, JoinSettings};
@@ -20,6 +22,7 @@ use crate::server::cluster::sockets::ClusterSockets;
 use crate::server::dns::udp::UdpSockets;
 use crate::server::dns::{DnsSockets, EncryptedListener, QuicListener};
 use crate::server::http::HttpListener;
+pub(in crate::server) use crate::server::sockets::families::{Binder, Bound};
 pub(in crate::server) use crate::server::sockets::handover::{Handover, Inherited};
 pub(in crate::server) use crate::server::sockets::unix::SocketListener;
 
@@ -30,6 +33,8 @@ pub(in crate::server) struct Sockets {
     pub(in crate::server) cluster: ClusterSockets,
     /// Why other agents cannot reach this one, although they should.
     pub(in crate::server) without_cluster: Option<ServerFault>,
+    /// Implied wildcard addresses that could not be bound.
+    pub(in crate::server) warnings: Vec<String>,
 }
 
 impl Sockets {
@@ -40,42 +45,13 @@ impl Sockets {
     pub(in crate::server) fn bind(
         config: &Config,
         tls: &Tls,
-        mut inherited: Inherited,
+        inherited: Inherited,
     ) -> Result<Self, ServerFault> {
-        let addresses = config
-            .dns_addrs()
-            .iter()
-            .filter_map(|ip| Some(SocketAddr::new(*ip, config.ports.dns?)));
-        let wanted: Vec<_> =
-            addresses.map(|address| inherited.at(address).ok_or(address)).collect();
-        inherited.close();
-        let mut http = Vec::new();
-        for address in config.http_addrs() {
-            match (address, config.ports.http) {
-                (HttpAddress::Ip(ip), Some(port)) => {
-                    let address = SocketAddr::new(ip, port);
-                    let fault = |source| ServerFault::Bind { purpose: "HTTP", address, source };
-                    http.push(HttpListener::Tcp(bind_tcp(address).map_err(fault)?));
-                }
-                // A Unix socket has no port that could be switched off.
-                (HttpAddress::Socket(path), _) => {
-                    let listener = unix::bind(&path, &config.unix_sockets)
-                        .map_err(|source| ServerFault::Socket { path, source })?;
-                    http.push(HttpListener::Socket(listener));
-                }
-                (HttpAddress::Ip(_), None) => {}
-            }
-        }
-        for ip in config.https_addrs() {
-            let Some(port) = config.ports.https else { continue };
-            let address = SocketAddr::new(*ip, port);
-            let fault = |source| ServerFault::Bind { purpose: "HTTPS", address, source };
-            http.push(HttpListener::Secure(bind_tcp(address).map_err(fault)?, tls.clone()));
-        }
-        let (udp, tcp) =
-            wanted.into_iter().map(|kept| kept.or_else(bind_dns)).collect::<Result<_, _>>()?;
-        let dns = DnsSockets { udp, tcp, encrypted: bind_encrypted(config, tls)? };
-        let (cluster, without_cluster) = match ClusterSockets::bind(config) {
+        let mut binder = Binder::new(config.settings.dual_stack);
+        let (udp, tcp) = bind_plain_dns(config, &mut binder, inherited)?.into_iter().unzip();
+        let http = bind_http(config, tls, &mut binder)?;
+        let dns = DnsSockets { udp, tcp, encrypted: bind_encrypted(config, tls, &mut binder)? };
+        let (cluster, without_cluster) = match ClusterSockets::bind(config, &mut binder) {
             Ok(cluster) => (cluster, None),
             // It needs nobody else: a second one on the same machine starts too.
             Err(fault) if config.bootstrap && config.join == JoinSettings::default() => {
@@ -83,7 +59,7 @@ impl Sockets {
             }
             Err(fault) => return Err(fault),
         };
-        Ok(Self { http, dns, cluster, without_cluster })
+        Ok(Self { http, dns, cluster, without_cluster, warnings: binder.warnings })
     }
 
     /// Where HTTP listens: `127.0.0.1:8500` or `unix:///path`.
@@ -95,6 +71,59 @@ impl Sockets {
     pub(in crate::server) fn dns_addresses(&self) -> Vec<SocketAddr> {
         self.dns.tcp.iter().filter_map(|listener| listener.local_addr().ok()).collect()
     }
+}
+
+/// Binds HTTP and HTTPS.
+fn bind_http(
+    config: &Config,
+    tls: &Tls,
+    binder: &mut Binder,
+) -> Result<Vec<HttpListener>, ServerFault> {
+    let addresses = config.http_addrs();
+    let ips = addresses.iter().filter_map(|address| match address {
+        HttpAddress::Ip(ip) => Some(*ip),
+        HttpAddress::Socket(_) => None,
+    });
+    let ips: Vec<IpAddr> = ips.collect();
+    let mut http = Vec::new();
+    for address in addresses {
+        match (address, config.ports.http) {
+            (HttpAddress::Ip(ip), Some(port)) => {
+                let bound = binder.bind((ip, port).into(), &ips, |at| open_tcp(at, "HTTP"))?;
+                http.extend(bound.into_iter().map(HttpListener::Tcp));
+            }
+            // A Unix socket has no port that could be switched off.
+            (HttpAddress::Socket(path), _) => {
+                let listener = unix::bind(&path, &config.unix_sockets)
+                    .map_err(|source| ServerFault::Socket { path, source })?;
+                http.push(HttpListener::Socket(listener));
+            }
+            (HttpAddress::Ip(_), None) => {}
+        }
+    }
+    let https =
+        binder.bind_all(config.https_addrs(), config.ports.https, |at| open_tcp(at, "HTTPS"))?;
+    http.extend(https.into_iter().map(|listener| HttpListener::Secure(listener, tls.clone())));
+    Ok(http)
+}
+
+/// Binds DNS over UDP and TCP, and reuses the inherited sockets that have a wanted address.
+fn bind_plain_dns(
+    config: &Config,
+    binder: &mut Binder,
+    mut inherited: Inherited,
+) -> Result<Vec<(UdpSockets, TcpListener)>, ServerFault> {
+    let (ips, port) = (config.dns_addrs(), config.ports.dns);
+    let implied = ips.iter().filter_map(|ip| binder.implied(*ip, ips));
+    let wanted = ips.iter().copied().chain(implied);
+    let mut kept: Vec<_> = wanted.filter_map(|ip| inherited.at((ip, port?).into())).collect();
+    inherited.close();
+    binder.bind_all(ips, port, |address| {
+        let reused = kept.extract_if(.., |(udp, _)| udp.address == address).next();
+        let (udp, tcp) = reused.map_or_else(|| bind_dns(address), Ok)?;
+        let port = udp.address.port();
+        Ok(((udp, tcp), port))
+    })
 }
 
 /// Binds UDP and TCP to one port. With port 0 the one that UDP gets may be taken for TCP: then it tries another one.
@@ -119,20 +148,32 @@ fn bind_dns(address: SocketAddr) -> Result<(UdpSockets, TcpListener), ServerFaul
 }
 
 /// Binds the ports of DNS over TLS and QUIC.
-fn bind_encrypted(config: &Config, tls: &Tls) -> Result<Vec<EncryptedListener>, ServerFault> {
-    let mut listeners = Vec::new();
-    for ip in config.dns_addrs() {
-        if let Some(address) = config.ports.dns_tls.map(|port| SocketAddr::new(*ip, port)) {
-            let fault = |source| ServerFault::Bind { purpose: "DNS over TLS", address, source };
-            listeners.push(EncryptedListener::Tls(bind_tcp(address).map_err(fault)?, tls.clone()));
-        }
-        if let Some(address) = config.ports.dns_quic.map(|port| SocketAddr::new(*ip, port)) {
-            let fault = |source| ServerFault::Bind { purpose: "DNS over QUIC", address, source };
-            let bound = bind_alone(address).and_then(|it| QuicListener::new(it.into(), tls));
-            listeners.push(EncryptedListener::Quic(bound.map_err(fault)?));
-        }
-    }
-    Ok(listeners)
+fn bind_encrypted(
+    config: &Config,
+    tls: &Tls,
+    binder: &mut Binder,
+) -> Result<Vec<EncryptedListener>, ServerFault> {
+    let (ips, ports) = (config.dns_addrs(), &config.ports);
+    let over_tls = binder.bind_all(ips, ports.dns_tls, |at| open_tcp(at, "DNS over TLS"))?;
+    let over_quic = binder.bind_all(ips, ports.dns_quic, |address| {
+        let fault = |source| ServerFault::Bind { purpose: "DNS over QUIC", address, source };
+        let socket = std::net::UdpSocket::from(bind_alone(address).map_err(fault)?);
+        let port = socket.local_addr().map_err(fault)?.port();
+        Ok((EncryptedListener::Quic(QuicListener::new(socket, tls).map_err(fault)?), port))
+    })?;
+    let over_tls = over_tls.into_iter().map(|it| EncryptedListener::Tls(it, tls.clone()));
+    Ok(over_tls.chain(over_quic).collect())
+}
+
+/// Binds a TCP listener for a [`Binder`]. `purpose` names it in the error.
+pub(in crate::server) fn open_tcp(
+    address: SocketAddr,
+    purpose: &'static str,
+) -> Bound<TcpListener> {
+    let fault = |source| ServerFault::Bind { purpose, address, source };
+    let listener = bind_tcp(address).map_err(fault)?;
+    let port = listener.local_addr().map_err(fault)?.port();
+    Ok((listener, port))
 }
 
 /// Binds a TCP listener whose port is free again as soon as the program ends.
@@ -192,7 +233,7 @@ fn bind_datagrams(address: SocketAddr) -> io::Result<Socket> {
 /// Connections that may wait to be accepted.
 const BACKLOG: i32 = 4_096;
 
-/// Ports that are tried for DNS where the configuration names port 0.
+/// Ports that are tried where the configuration names port 0.
 const BIND_TRIES_MAX: u32 = 16;
 
 /// Receive buffer of a socket, in bytes.
