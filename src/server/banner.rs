@@ -24,6 +24,8 @@ pub(in crate::server) struct Banner<'a> {
     pub(in crate::server) http: &'a [String],
     /// Where its DNS listens.
     pub(in crate::server) dns: &'a [SocketAddr],
+    /// The bound addresses of RPC and gossip.
+    pub(in crate::server) cluster: &'a [SocketAddr],
 }
 
 /// Prints the banner, in the shape that people know.
@@ -40,6 +42,7 @@ pub(in crate::server) fn print_banner(banner: &Banner<'_>) {
         ("Server", &server),
         ("Client Addr", &client),
         ("Cluster Addr", &banner.advertised.to_string()),
+        ("Cluster Bind", &list(banner.cluster)),
     ] {
         // Writing to a String cannot fail.
         let _ = writeln!(text, "{name:>14}: {value}");

@@ -56,7 +56,8 @@ pub(in crate::server) async fn start(
     let sockets = Sockets::bind(&config, &tls, inherited)?;
     let http_addresses = sockets.http_addresses();
     let identity = Identity { dns: sockets.dns_addresses(), ..identity };
-    announce(&config, &identity, &http_addresses);
+    announce(&config, &identity, &http_addresses, &sockets);
+    let warnings = [warnings, sockets.warnings.clone()].concat();
     let log_level = start_log(&config, &warnings, sockets.without_cluster.as_ref())?;
     let page = config.page.clone();
     let starting =
@@ -273,7 +274,7 @@ fn generator() -> fastrand::Rng {
     fastrand::Rng::new()
 }
 
-fn announce(config: &Config, identity: &Identity, http: &[String]) {
+fn announce(config: &Config, identity: &Identity, http: &[String], sockets: &Sockets) {
     banner::print_banner(&Banner {
         node: &identity.node,
         node_id: &identity.id,
@@ -283,6 +284,7 @@ fn announce(config: &Config, identity: &Identity, http: &[String]) {
         advertised: identity.advertised,
         http,
         dns: &identity.dns,
+        cluster: &sockets.cluster.addresses,
     });
 }
 
