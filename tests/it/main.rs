@@ -35,6 +35,8 @@ mod lifecycle;
 
 mod pool;
 
+mod dual_stack;
+
 mod story;
 
 mod durability;
