@@ -19,6 +19,8 @@ pub(super) struct Contact {
     started: Instant,
     /// Milliseconds from the start to the last message of a leader.
     heard_ms: AtomicU64,
+    /// Milliseconds from the start to the last time that a quorum acknowledged this server as its leader.
+    acknowledged_ms: AtomicU64,
     /// The entry up to which everything was committed when a leader was first heard.
     committed: watch::Sender<Option<u64>>,
 }
@@ -26,7 +28,8 @@ pub(super) struct Contact {
 impl Contact {
     pub(super) fn new(now: Instant) -> Self {
         let committed = watch::Sender::new(None);
-        Self { started: now, heard_ms: AtomicU64::new(0), committed }
+        let (heard_ms, acknowledged_ms) = (AtomicU64::new(0), AtomicU64::new(0));
+        Self { started: now, heard_ms, acknowledged_ms, committed }
     }
 
     /// Notes a message that the leader sent, and that arrived at `at`.
@@ -45,6 +48,18 @@ impl Contact {
     /// Time since the last message of a leader, or since the start.
     pub(super) fn silence(&self) -> Duration {
         self.started.elapsed().saturating_sub(self.heard())
+    }
+
+    /// Records that a quorum acknowledged this server as its leader `ago` before now.
+    pub(super) fn record_quorum(&self, ago: Duration) {
+        let ms = self.uptime().saturating_sub(ago).as_millis();
+        self.acknowledged_ms.fetch_max(u64::try_from(ms).unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    /// Time since a leader or this server's own quorum last confirmed the log, or since the start.
+    pub(super) fn unconfirmed_for(&self) -> Duration {
+        let acknowledged = Duration::from_millis(self.acknowledged_ms.load(Ordering::Relaxed));
+        self.uptime().saturating_sub(self.heard().max(acknowledged))
     }
 
     /// The moment of the last message, as the time from the start to it.
@@ -123,6 +138,22 @@ const OPEN_INTERVAL: Duration = Duration::from_millis(10);
 mod tests {
     use super::*;
     use crate::raft::types::LeaderId;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_log_ages_from_its_last_confirmation_in_either_role() {
+        let (contact, secs) = (Contact::new(Instant::now()), Duration::from_secs);
+        tokio::time::advance(secs(10)).await;
+        contact.hear(Instant::now(), &Vote::new_committed(2, 1), None);
+        tokio::time::advance(secs(1)).await;
+        // A new leader that no quorum has acknowledged yet.
+        contact.record_quorum(Duration::MAX);
+        assert_eq!(contact.unconfirmed_for(), secs(1));
+        tokio::time::advance(secs(3_600)).await;
+        contact.record_quorum(secs(1));
+        // It has stepped down, and has not heard its successor.
+        tokio::time::advance(secs(1)).await;
+        assert_eq!((contact.unconfirmed_for(), contact.silence()), (secs(2), secs(3_602)));
+    }
 
     #[test]
     fn a_leader_that_committed_nothing_yet_does_not_know_how_far_the_log_was() {

@@ -54,13 +54,26 @@ impl Inner {
         let has_leader =
             is_running && metrics.current_leader.is_some() && last_contact < silence_max;
         let has_lease = is_running && self.holds_lease_by(&consensus, &metrics);
-        let last_contact = if has_lease { Duration::ZERO } else { last_contact };
+        if metrics.state == ServerState::Leader {
+            self.contact.record_quorum(last_contact);
+        }
+        let last_contact = if has_lease { Duration::ZERO } else { self.catalog_age(&metrics) };
         LeaderContact { has_leader, last_contact, has_lease }
     }
 
     /// Whether the consensus and the disk work.
     pub(super) fn is_running(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
         metrics.running_state.is_ok() && !self.health.has_failed() && !self.is_stopping()
+    }
+
+    /// How long ago the catalog was last known to be current. Unlike [`Inner::last_contact`], it does not jump when this
+    /// server changes its role: a new leader has no acknowledgement yet, and a deposed one has heard no other leader.
+    fn catalog_age(&self, metrics: &RaftMetrics<TypeConfig>) -> Duration {
+        let last_contact = self.last_contact(metrics);
+        if self.health.has_failed() {
+            return last_contact;
+        }
+        last_contact.min(self.contact.unconfirmed_for())
     }
 
     /// Time since the leader was heard; on the leader, since a quorum of the others was.

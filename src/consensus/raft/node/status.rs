@@ -21,7 +21,6 @@ impl RaftNode {
         let inner = &self.inner;
         let consensus = inner.consensus.load_full();
         let metrics = self.metrics();
-        let last_contact = inner.last_contact(&metrics);
         let is_running = inner.is_running(&metrics);
         let contact = inner.leader_contact();
         let leader = metrics.current_leader.filter(|_| contact.has_leader);
@@ -36,7 +35,7 @@ impl RaftNode {
             peers: peers.collect(),
             leader,
             is_leader,
-            last_contact: if is_leader { Duration::ZERO } else { last_contact },
+            last_contact: if is_leader { Duration::ZERO } else { contact.last_contact },
             term: metrics.current_term,
             last_log: index(last_log),
             last_log_term: term(last_log),
