@@ -142,7 +142,7 @@ pub(super) fn resolve_in_datacenter<'k>(
     }
 }
 
-fn ask_server<'k>(asked: &Asked<'_>, asker: Asker, known: &Known<'k>) -> Outcome<'k> {
+pub(super) fn ask_server<'k>(asked: &Asked<'_>, asker: Asker, known: &Known<'k>) -> Outcome<'k> {
     let ask = asker.ask(asked);
     match known.outside.look_at_server(&ask) {
         Some(fetched) => Outcome::Served(fetched),

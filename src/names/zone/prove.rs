@@ -31,6 +31,12 @@ pub struct ProofRecord<'z> {
 }
 
 impl StaticZone {
+    /// Whether the zone has an NSEC or NSEC3 chain.
+    #[must_use]
+    pub fn is_signed(&self) -> bool {
+        self.chain().is_some()
+    }
+
     /// What proves that a lookup found the truth.
     #[must_use]
     pub fn prove<'z>(&'z self, found: &ZoneAnswer<'z>) -> Proof<'z> {

@@ -92,7 +92,8 @@ mod files {
         consul_max_udp_size consul_node consul_odd_names consul_query consul_query_near consul_query_template
         consul_record_too_large consul_reverse consul_service consul_service_defaults consul_service_tags
         consul_srv consul_srv_without_meta consul_stale_off consul_tagged_addresses consul_udp_answer_limit consul_unknown
-        consul_zone_beside lictor_weights rfc1034_aliases rfc1034_occluded rfc1034_referrals rfc1034_zones
+        consul_zone_beside lictor_weights reverse_zone_and_catalog
+        rfc1034_aliases rfc1034_occluded rfc1034_referrals rfc1034_zones
         rfc1035_malformed rfc1464_meta rfc2181_large_sets rfc2308_families rfc2308_negative
         rfc2308_subzones rfc2782_cname_targets rfc2782_names
         rfc3225_dnssec_ok rfc3597_unknown_types rfc4035_parents rfc4035_signed rfc4343_case rfc4592_delegating

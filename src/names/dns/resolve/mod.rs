@@ -3,6 +3,8 @@
 //!
 //! Outcomes borrow: nothing of the catalog or of a zone is copied.
 
+mod reverse_zone;
+
 mod service;
 
 use std::net::IpAddr;
@@ -161,7 +163,7 @@ fn resolve_in_place<'k>(
             if asker.dnssec_ok {
                 found.proof = zone.prove(&found);
             }
-            Outcome::InZone(zone, found)
+            reverse_zone::add_catalog(zone, found, asked, asker, known)
         }
         Zone::Unloaded(_) if known.config.zones_of_servers.is_empty() => {
             Outcome::NotReady(Why::NotReady)
