@@ -20,7 +20,7 @@ use lictor_control::api::{
     ProgramAnswer, Rules, Services,
 };
 use lictor_intake::{LogLevel, Outline, Seed};
-use lictor_state::acl::{Authorizer, MissingRule, Tokens};
+use lictor_state::acl::{Authorizer, DnsRights, MissingRule, Tokens};
 use lictor_state::cluster::Propose;
 use lictor_state::publish::Reader;
 use serde_json::Value;
@@ -240,8 +240,13 @@ impl Program for ProgramHandle {
         }
     }
 
-    fn explain<'a>(&'a self, enquiry: &'a Enquiry, viewer: &'a Authorizer) -> Explained<'a> {
-        Box::pin(self.front.explain(enquiry, viewer))
+    fn explain<'a>(
+        &'a self,
+        enquiry: &'a Enquiry,
+        viewer: &'a Authorizer,
+        rights: Option<DnsRights>,
+    ) -> Explained<'a> {
+        Box::pin(self.front.explain(enquiry, viewer, rights))
     }
 
     fn dns_settings(&self) -> DnsSettings {

@@ -216,7 +216,13 @@ pub(in crate::server) fn spawn_catalog_tasks(
             Arc::clone(&recall).watch_missing(stop)
         });
     }
-    let Some(raft) = keeper.raft() else { return };
+    let Some(raft) = keeper.raft() else {
+        let (front, members) = (Arc::clone(front), members.clone());
+        spawn_restarting("prefetch", stop, tasks, move |stop| {
+            Arc::clone(&front).prefetch(members.clone(), stop)
+        });
+        return;
+    };
     let (served, notifying) = (Arc::clone(front), Arc::clone(front));
     spawn_restarting("dynamic zones", stop, tasks, move |stop| {
         Arc::clone(&served).follow_zones(stop)

@@ -70,6 +70,8 @@ mod fuzz;
 
 mod acl;
 
+mod dns_rights;
+
 mod terminal;
 
 mod tidy;

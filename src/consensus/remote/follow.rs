@@ -7,7 +7,7 @@ use bytes::Bytes;
 use lictor_base::model::dns_config::STALE_AGE_MIN;
 use lictor_base::model::limits::{
     CATCH_UP_TIMEOUT, EXCERPT_INSTANCES_MAX, EXCERPTS_BYTES_MAX, EXCERPTS_MAX, FOLLOW_PATIENCE_MAX,
-    PRIMARY_TOKENS_MAX,
+    PRIMARY_TOKENS_MAX, RPC_BODY_BYTES_MAX,
 };
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::reply::Topic;
@@ -17,6 +17,7 @@ use lictor_state::publish::Reader;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::remote::message::{FollowAnswer, FollowRequest, decode, encode};
+use crate::remote::prefetch::{self, PrefetchPage, PrefetchRequest};
 
 /// Whom a server tells of its catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,23 +49,52 @@ pub async fn answer_follower(
         let text = format!("an agent may follow {most} services, nodes and tokens");
         return Err(CallFault::Refused(text));
     }
+    let prefetch = request.prefetch.as_ref().filter(|_| audience == Audience::Datacenter);
     let newest = request.known.iter().map(|(_, known)| *known).max().unwrap_or_default();
     if !has_caught_up(reader, newest.max(request.at_least)).await {
         return Ok(encode(&FollowAnswer { is_behind: true, ..FollowAnswer::default() }));
     }
     let deadline = Instant::now() + request.patience.min(FOLLOW_PATIENCE_MAX);
     // Before the first look, so that no change is missed between the two.
-    let mut waiter = reader.waiter(request.known.iter().map(|(key, _)| topic(key)).collect());
+    let mut topics: Vec<Topic> = request.known.iter().map(|(key, _)| topic(key)).collect();
+    if prefetch.is_some() {
+        topics.extend([Topic::Nodes, Topic::Services, Topic::Checks]);
+    }
+    let mut waiter = reader.waiter(topics);
     loop {
-        let mut answer = changed(&reader.load(), audience, &request.known);
-        answer.age = Some(age()).filter(|age| STALE_AGE_MIN <= *age);
         let now = Instant::now();
-        if !answer.changed.is_empty() || answer.age.is_some() || deadline <= now {
-            return Ok(encode(&answer));
+        let age = Some(age()).filter(|age| STALE_AGE_MIN <= *age);
+        let must_answer = age.is_some() || deadline <= now;
+        if let Some(answer) = poll(&reader.load(), audience, &request.known, prefetch, must_answer)
+        {
+            return Ok(encode(&FollowAnswer { age, ..answer }));
         }
         // An agent takes the silence of a server for proof that nothing changed.
         let _ = timeout_at(deadline.min(now + AGE_INTERVAL), waiter.changed()).await;
     }
+}
+
+/// The answer, if anything has changed or `must_answer`.
+fn poll(
+    view: &View,
+    audience: Audience,
+    known: &[(ExcerptKey, Revision)],
+    prefetch: Option<&PrefetchRequest>,
+    must_answer: bool,
+) -> Option<FollowAnswer> {
+    let has_page = prefetch.is_some_and(|request| request.known != prefetch::last_change(view));
+    let mut answer = changed(view, audience, known);
+    if answer.changed.is_empty() && !has_page && !must_answer {
+        return None;
+    }
+    answer.prefetch = prefetch.map(|request| prefetch::page(view, request));
+    let excerpt_bytes: usize = answer.changed.iter().map(|(_, excerpt)| excerpt.len()).sum();
+    let page_bytes = answer.prefetch.as_ref().map_or(0, PrefetchPage::bytes);
+    if RPC_BODY_BYTES_MAX / 8 * 7 < excerpt_bytes + page_bytes {
+        // Both do not fit into one message. The agent asks again at once.
+        answer.changed.clear();
+    }
+    Some(answer)
 }
 
 /// Waits until the catalog is as new as an agent's; not for long, since another server may know more.

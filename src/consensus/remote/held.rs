@@ -6,11 +6,14 @@
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use lictor_base::model::limits::{CATCH_UP_TIMEOUT, EXCERPTS_ASKED_MAX, FIRST_EXCERPT_TIMEOUT};
+use lictor_base::model::limits::{
+    CATCH_UP_TIMEOUT, EXCERPTS_ASKED_MAX, FIRST_EXCERPT_TIMEOUT, PREFETCH_FALLBACK_AFTER,
+};
 use lictor_base::model::lock::lock;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
@@ -18,13 +21,14 @@ use lictor_state::catalog::{Excerpt, ExcerptKey};
 use lictor_state::cluster::{CallFault, Method, Transport};
 use lictor_state::publish::{Reader, publisher};
 use tokio::sync::{Notify, OnceCell};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::remote::ServerRoute;
 use crate::remote::contact::Contact;
 use crate::remote::file::ExcerptFile;
 use crate::remote::message::{FollowAnswer, FollowRequest, decode, encode};
-use crate::remote::state::{self, HeldState};
+use crate::remote::prefetch::{PrefetchScope, PrefetchState, Prefetcher};
+use crate::remote::state::{self, HeldState, Restored, UnwrittenChanges};
 
 /// The catalog that an agent holds. Clones are the same one.
 #[derive(Clone)]
@@ -94,7 +98,7 @@ impl HeldCatalog {
         let (file, kept, news) = opened.map_or_else(Default::default, |(file, kept, news)| {
             (Some(Arc::new(Mutex::new(file))), kept, news)
         });
-        let (excerpts, age, servers) = state::restore(kept, news, now);
+        let Restored { excerpts, prefetched, age, servers } = state::restore(kept, news, now);
         if route.current().is_none() {
             // They may still be there, and the pool has to be found first.
             route.set_servers(&servers);
@@ -102,7 +106,8 @@ impl HeldCatalog {
         let (publisher, reader) = publisher();
         publisher.replace(excerpts.view());
         let contact = Contact::lost(age);
-        let state = HeldState { excerpts, publisher, contact, unwritten: Vec::new() };
+        let (prefetcher, unwritten) = (Prefetcher::new(prefetched), UnwrittenChanges::default());
+        let state = HeldState { excerpts, publisher, contact, prefetcher, unwritten };
         let shared = HeldInner {
             transport,
             route,
@@ -142,11 +147,25 @@ impl HeldCatalog {
         lock(&self.shared.state).contact.age()
     }
 
+    /// Sets which services are prefetched. Until the first call, the copy from the file stays as it is.
+    pub fn prefetch(&self, scope: PrefetchScope) {
+        let mut state = lock(&self.shared.state);
+        if let Some(change) = state.prefetcher.set_scope(scope) {
+            state.note_prefetched(change, &self.shared);
+            self.shared.renewed.notify_one();
+        }
+    }
+
+    #[must_use]
+    pub fn prefetch_state(&self) -> PrefetchState {
+        lock(&self.shared.state).prefetcher.state
+    }
+
     /// Has something followed from now on, if it exists. Returns at once where it is held, and else with the first answer
-    /// of a server.
+    /// of a server, or with the prefetched copy if that answer takes longer than [`PREFETCH_FALLBACK_AFTER`].
     ///
     /// # Errors
-    /// [`FollowFault`], where no server answers within [`FIRST_EXCERPT_TIMEOUT`].
+    /// [`FollowFault`], where there is no copy and no server answers within [`FIRST_EXCERPT_TIMEOUT`].
     pub async fn follow(&self, key: &ExcerptKey) -> Result<Followed, FollowFault> {
         if self.is_held(key) {
             return Ok(Followed::Held);
@@ -160,8 +179,31 @@ impl HeldCatalog {
         };
         let asking = Asking { held: self, key, answer };
         // Whoever gives up hands the question on to the next one who waits.
-        let first = asking.answer.get_or_init(|| self.refresh(key, Revision(0)));
+        let first = asking.answer.get_or_init(|| self.fetch_first(key));
         first.await.clone()
+    }
+
+    async fn fetch_first(&self, key: &ExcerptKey) -> Result<Followed, FollowFault> {
+        // A server that is older than the copy might deny the service.
+        let at_least = match key {
+            ExcerptKey::Service(name) => lock(&self.shared.state).prefetcher.store.revision(name),
+            ExcerptKey::Node(_) | ExcerptKey::Token(_) => None,
+        };
+        let mut fetching = pin!(self.refresh(key, at_least.unwrap_or_default()));
+        let patience = self.shared.route.patience(PREFETCH_FALLBACK_AFTER);
+        let early = timeout(patience, &mut fetching).await;
+        if let Ok(Ok(followed)) = early {
+            return Ok(followed);
+        }
+        let copied = lock(&self.shared.state).take_prefetched(key, self.now(), &self.shared);
+        if let Some(followed) = copied {
+            self.shared.renewed.notify_one();
+            return Ok(followed);
+        }
+        match early {
+            Ok(failed) => failed,
+            Err(_elapsed) => fetching.await,
+        }
     }
 
     /// Has the View show something as it was at a revision or later, so that a caller sees what it wrote itself.
@@ -179,7 +221,7 @@ impl HeldCatalog {
             .route
             .retry((FIRST_EXCERPT_TIMEOUT, is_hasty), || async {
                 let known = self.with_services(key);
-                let request = FollowRequest { known, at_least, patience: Duration::ZERO };
+                let request = FollowRequest { known, at_least, ..FollowRequest::default() };
                 let answer = self.ask(&request).await.map_err(|fault| fault.to_string())?;
                 if answer.is_behind {
                     return Err("they are behind".to_owned());
@@ -268,6 +310,10 @@ impl HeldCatalog {
         let now = self.now();
         let mut state = lock(&self.shared.state);
         state.contact.hear(answer.age);
+        if let Some(prefetch) = &request.prefetch {
+            let change = state.prefetcher.apply(prefetch, answer.prefetch);
+            state.note_prefetched(change, &self.shared);
+        }
         let mut last = Some(Followed::Held);
         for (key, excerpt) in answer.changed {
             let Ok(excerpt) = decode::<Excerpt>(&excerpt) else { return None };

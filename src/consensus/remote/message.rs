@@ -10,6 +10,8 @@ use lictor_state::cluster::CallFault;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::remote::prefetch::{PrefetchPage, PrefetchRequest};
+
 /// The body of [`Method::Follow`](lictor_state::cluster::Method::Follow): asks for the excerpts that are other than those that
 /// the agent has.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -23,6 +25,9 @@ pub(super) struct FollowRequest {
     /// How long the server waits for a change where there is none; zero to have the answer at once.
     #[serde(default)]
     pub(super) patience: Duration,
+    /// Also asks for the changes of all other services. Older servers ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) prefetch: Option<PrefetchRequest>,
 }
 
 /// The answer to a [`FollowRequest`].
@@ -40,6 +45,9 @@ pub(super) struct FollowAnswer {
     /// How long ago this server last heard the leader, if that is so long that its catalog may be out of date.
     #[serde(default)]
     pub(super) age: Option<Duration>,
+    /// Always present if the request asked for it, even without changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) prefetch: Option<PrefetchPage>,
 }
 
 /// The body of a call, or of its answer.
@@ -82,7 +90,7 @@ mod tests {
         ];
         let patience = Duration::from_secs(2);
         check(
-            FollowRequest { known, at_least: Revision(8), patience },
+            FollowRequest { known, at_least: Revision(8), patience, prefetch: None },
             expect![[
                 r#"\x83\xa5known\x92\x92\x81\xa7service\xa3web\x07\x92\x81\xa4node\xa2n1\x00\xa8at_least\x08\xa8patience\x82\xa4secs\x02\xa5nanos\x00"#
             ]],
@@ -90,7 +98,13 @@ mod tests {
         let excerpt = Excerpt { revision: Revision(9), unchanged: vec![n1], ..Excerpt::default() };
         let changed = vec![(ExcerptKey::Service(web), encode(&excerpt))];
         check(
-            FollowAnswer { changed, is_behind: false, revision: Revision(10), age: Some(patience) },
+            FollowAnswer {
+                changed,
+                is_behind: false,
+                revision: Revision(10),
+                age: Some(patience),
+                prefetch: None,
+            },
             expect![[
                 r#"\x84\xa7changed\x91\x92\x81\xa7service\xa3web\xc4.\x84\xa8revision\t\xa5nodes\x90\xa9unchanged\x91\xa2n1\xacis_too_large\xc2\xa9is_behind\xc2\xa8revision\n\xa3age\x82\xa4secs\x02\xa5nanos\x00"#
             ]],

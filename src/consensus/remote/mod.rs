@@ -1,4 +1,5 @@
-//! How an agent that is no server uses the servers: it has no catalog of its own, and holds only what it is asked for.
+//! How a client agent uses the servers. It has no catalog of its own: it follows what it is asked for, and keeps a copy
+//! of the other services for outages ([`prefetch`]).
 //!
 //! [`ServerRoute`] says which server its calls go to. [`HeldCatalog`] has the services and nodes that somebody asked
 //! for, as [excerpts](lictor_state::catalog::excerpt), and follows them: [`answer_follower`] is the server's side of that.
@@ -23,6 +24,8 @@ mod state;
 
 mod upkeep;
 
+mod prefetch;
+
 mod primary;
 
 mod resolve;
@@ -35,6 +38,7 @@ pub use self::follow::{Audience, answer_follower};
 pub use self::held::{FollowFault, Followed, HeldCatalog, HeldOptions};
 pub use self::message::{decode, encode};
 pub use self::order::{OrderMessage, RemoteServers, answer_order, read_order};
+pub use self::prefetch::{PrefetchScope, PrefetchState};
 pub use self::resolve::{ResolveRequest, Visit};
 pub use self::route::ServerRoute;
 

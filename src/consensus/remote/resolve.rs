@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::prepared_query::PreparedQuery;
+use lictor_state::acl::DnsRights;
 use lictor_state::cluster::{CallFault, Method, Transport};
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +25,10 @@ pub struct ResolveRequest {
     /// What belongs to a query from another datacenter.
     #[serde(default)]
     pub visit: Option<Visit>,
+    /// The rights of the agent that received the query, which has also checked its access lists. If an agent sends
+    /// none, the server applies its own token and lists.
+    #[serde(default)]
+    pub rights: Option<DnsRights>,
 }
 
 /// How another datacenter's server asks.

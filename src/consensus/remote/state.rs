@@ -1,11 +1,13 @@
 //! What servers said → what an agent holds and shows, and what its file does not have yet.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::limits::{EXCERPTS_MAX, PRIMARY_TOKENS_MAX};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
+use lictor_state::catalog::excerpt::NodeExcerpt;
 use lictor_state::catalog::{Excerpt, ExcerptKey};
 use lictor_state::cluster::Method;
 use lictor_state::publish::Publisher;
@@ -14,14 +16,33 @@ use crate::remote::contact::Contact;
 use crate::remote::excerpts::Excerpts;
 use crate::remote::file::{KeptChange, KeptExcerpts, KeptNews, Unwritten};
 use crate::remote::held::{Followed, HeldInner};
+use crate::remote::prefetch::{PrefetchPage, PrefetchStore, Prefetcher, StoreChange};
 
 /// What an agent holds.
 pub(super) struct HeldState {
     pub(super) excerpts: Excerpts,
     pub(super) publisher: Publisher,
     pub(super) contact: Contact,
+    pub(super) prefetcher: Prefetcher,
     /// What changed since the file was written.
-    pub(super) unwritten: Vec<KeptChange>,
+    pub(super) unwritten: UnwrittenChanges,
+}
+
+#[derive(Default)]
+pub(super) struct UnwrittenChanges {
+    excerpts: Vec<KeptChange>,
+    pages: Vec<PrefetchPage>,
+    /// Whether appending them is not enough.
+    needs_rewrite: bool,
+}
+
+/// The content of the file at a start.
+pub(super) struct Restored {
+    pub(super) excerpts: Excerpts,
+    pub(super) prefetched: PrefetchStore,
+    /// How long ago a server last confirmed both.
+    pub(super) age: Duration,
+    pub(super) servers: Vec<SocketAddr>,
 }
 
 impl HeldState {
@@ -62,6 +83,55 @@ impl HeldState {
         Some(Followed::Held)
     }
 
+    /// Starts to follow a service or node from a local copy, because no server answers. `None` if there is no copy.
+    pub(super) fn take_prefetched(
+        &mut self,
+        key: &ExcerptKey,
+        now: Now,
+        shared: &HeldInner,
+    ) -> Option<Followed> {
+        if self.excerpts.revision(key) != Revision(0) {
+            return Some(Followed::Held);
+        }
+        let (view, store) = (self.excerpts.view(), &self.prefetcher.store);
+        let excerpt = match key {
+            ExcerptKey::Service(name) => {
+                let excerpt = store.excerpt(name)?;
+                let is_superseded = |it: &NodeExcerpt| {
+                    excerpt.revision
+                        < self.excerpts.revision(&ExcerptKey::Node(it.node.name.clone()))
+                };
+                // All its instances are known to have left, and it is not known where to.
+                if view.service(name.folded()).is_none() && excerpt.nodes.iter().all(is_superseded)
+                {
+                    return None;
+                }
+                excerpt
+            }
+            // Clients resolve the targets of SRV records. With the lowest revision, the node's missing services
+            // contradict no other excerpt.
+            ExcerptKey::Node(name) => {
+                let node = view.node(name.folded()).map(|entry| Arc::clone(&entry.node));
+                let node = node.or_else(|| Some(store.node(name)?.node))?;
+                let nodes = vec![NodeExcerpt { node, services: Vec::new(), checks: Vec::new() }];
+                Excerpt { revision: Revision(1), nodes, ..Excerpt::default() }
+            }
+            ExcerptKey::Token(_) => return None,
+        };
+        self.take(key, Revision(0), excerpt, now, shared)
+    }
+
+    /// Schedules a change of the prefetched services to be written.
+    pub(super) fn note_prefetched(&mut self, change: StoreChange, shared: &HeldInner) {
+        match change {
+            _ if shared.file.is_none() => return,
+            StoreChange::None => return,
+            StoreChange::Page(page) => self.unwritten.pages.push(page),
+            StoreChange::Reset => self.unwritten.needs_rewrite = true,
+        }
+        shared.unsaved.notify_one();
+    }
+
     /// Follows something no more.
     pub(super) fn let_go(&mut self, key: &ExcerptKey, shared: &HeldInner) {
         let changes = self.excerpts.remove(key);
@@ -76,7 +146,7 @@ impl HeldState {
 
     fn note(&mut self, change: KeptChange, shared: &HeldInner) {
         if shared.file.is_some() {
-            self.unwritten.push(change);
+            self.unwritten.excerpts.push(change);
             shared.unsaved.notify_one();
         }
     }
@@ -90,30 +160,31 @@ impl HeldState {
     ) -> Unwritten {
         let age = u64::try_from(self.contact.age().as_millis()).unwrap_or(u64::MAX);
         let confirmed = Now(now.0.saturating_sub(age));
-        let changes = std::mem::take(&mut self.unwritten);
-        if is_whole {
+        let UnwrittenChanges { excerpts: changes, pages, needs_rewrite } =
+            std::mem::take(&mut self.unwritten);
+        if is_whole || needs_rewrite {
             let excerpts = self.excerpts.all().map(|(key, excerpt)| (key.clone(), excerpt));
-            let excerpts = excerpts.collect();
-            Unwritten::Everything(KeptExcerpts { confirmed, excerpts, servers })
+            let (excerpts, prefetched) = (excerpts.collect(), self.prefetcher.store.clone());
+            Unwritten::Everything(KeptExcerpts { confirmed, excerpts, servers, prefetched })
         } else {
-            Unwritten::News(KeptNews { confirmed, changes, servers })
+            Unwritten::News(KeptNews { confirmed, changes, servers, pages })
         }
     }
 }
 
 /// Files → the state of the start, and where servers were.
-pub(super) fn restore(
-    kept: KeptExcerpts,
-    news: Vec<KeptNews>,
-    now: Now,
-) -> (Excerpts, Duration, Vec<SocketAddr>) {
-    let KeptExcerpts { mut confirmed, excerpts: whole, mut servers } = kept;
+pub(super) fn restore(kept: KeptExcerpts, news: Vec<KeptNews>, now: Now) -> Restored {
+    let KeptExcerpts { mut confirmed, excerpts: whole, mut servers, mut prefetched } = kept;
     let mut excerpts = Excerpts::default();
     for (key, excerpt) in whole {
         excerpts.put(&key, Revision(0), excerpt, now);
     }
     for news in news {
         (confirmed, servers) = (news.confirmed, news.servers);
+        for page in news.pages {
+            // The checksum was compared when the page arrived.
+            prefetched.apply(page);
+        }
         for KeptChange { key, known, excerpt } in news.changes {
             match excerpt {
                 Some(excerpt) => drop(excerpts.put(&key, known, excerpt, now)),
@@ -124,5 +195,5 @@ pub(super) fn restore(
     // An agent that holds nothing cannot hold anything old.
     let is_new = excerpts.revisions().next().is_none();
     let age = if is_new { Duration::ZERO } else { now.since(confirmed) };
-    (excerpts, age, servers)
+    Restored { excerpts, prefetched, age, servers }
 }

@@ -27,6 +27,9 @@ impl HeldCatalog {
         let mut pause = PAUSE_MIN;
         let mut is_renewed = false;
         loop {
+            if SERVERS_BEHIND_MAX <= behind {
+                self.restart_prefetch();
+            }
             let mut request = self.request();
             if request.known.is_empty() {
                 self.shared.renewed.notified().await;
@@ -81,7 +84,15 @@ impl HeldCatalog {
         known.extend(missing.map(|key| (key.clone(), Revision(0))));
         // A server that is back has to say so, even if nothing changed.
         let patience = if state.contact.is_open() { FOLLOW_PATIENCE_MAX } else { Duration::ZERO };
-        FollowRequest { known, at_least: Revision(0), patience }
+        let (prefetch, patience_max) = state.prefetcher.request();
+        let at_least = prefetch.as_ref().map_or(Revision(0), |_| state.prefetcher.store.newest());
+        FollowRequest { known, at_least, patience: patience.min(patience_max), prefetch }
+    }
+
+    fn restart_prefetch(&self) {
+        let mut state = lock(&self.shared.state);
+        let change = state.prefetcher.restart();
+        state.note_prefetched(change, &self.shared);
     }
 
     /// Lets go what nobody asked for in a long time.

@@ -25,7 +25,7 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_intake::{LogLevel, Outline};
-use lictor_state::acl::{AclsDisabled, Authorizer, MissingRule, Tokens};
+use lictor_state::acl::{AclsDisabled, Authorizer, DnsRights, MissingRule, Tokens};
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::command::RegisteredMachine;
 use lictor_state::catalog::{Catalog, Command, Reply, View};
@@ -160,7 +160,12 @@ impl Program for Quiet {
     fn metrics(&self, _: MetricsSpan) -> MetricsSnapshot {
         snapshot()
     }
-    fn explain<'a>(&'a self, enquiry: &'a Enquiry, _: &'a Authorizer) -> Explained<'a> {
+    fn explain<'a>(
+        &'a self,
+        enquiry: &'a Enquiry,
+        _: &'a Authorizer,
+        _: Option<DnsRights>,
+    ) -> Explained<'a> {
         Box::pin(async move { Err(format!("{enquiry:?}")) })
     }
     fn dns_settings(&self) -> DnsSettings {

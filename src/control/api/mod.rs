@@ -78,7 +78,7 @@ use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_intake::{LogLevel, Outline, PageSettings};
-use lictor_state::acl::{Authorizer, MissingRule, Tokens};
+use lictor_state::acl::{Authorizer, DnsRights, MissingRule, Tokens};
 use lictor_state::catalog::Command;
 use lictor_state::cluster::Propose;
 use lictor_state::publish::Reader;
@@ -137,11 +137,17 @@ pub trait Program: Send + Sync + 'static {
     fn stats(&self) -> BTreeMap<String, BTreeMap<String, String>>;
     /// What was counted in the last whole interval.
     fn metrics(&self, span: MetricsSpan) -> MetricsSnapshot;
-    /// Why DNS answers a question as it does, as far as the viewer may see it.
+    /// Why DNS answers a question as it does, as far as the viewer may see it. `rights` replace this agent's DNS token
+    /// when it explains for a client agent.
     ///
     /// # Errors
     /// A text for people, where there is no such question.
-    fn explain<'a>(&'a self, enquiry: &'a Enquiry, viewer: &'a Authorizer) -> Explained<'a>;
+    fn explain<'a>(
+        &'a self,
+        enquiry: &'a Enquiry,
+        viewer: &'a Authorizer,
+        rights: Option<DnsRights>,
+    ) -> Explained<'a>;
     /// What `dns_config` says at present.
     fn dns_settings(&self) -> DnsSettings;
     /// The last changes of checks, services, nodes and members.

@@ -44,6 +44,8 @@ pub(crate) fn settings(notes: &mut Notes, root: &Value) -> DnsSettings {
     if read::flag(stated, "allow_stale") == Some(false) {
         dns.stale_age_max = STALE_AGE_MIN;
     }
+    let limit = read::bounded(notes, stated, "prefetch_limit", 0..=i64::from(i32::MAX));
+    set(&mut dns.prefetch_limit, limit.and_then(|limit| u32::try_from(limit).ok()));
     if let Some(limit) = read::integer(stated, "udp_answer_limit") {
         if limit < 0 {
             let text = format!(

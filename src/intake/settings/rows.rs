@@ -187,6 +187,8 @@ settings! {
         "dns_config.enable_browsing": Bool, "`true`", Reload;
         /// keys of the metadata of services that DNS-SD shows; `*` stands for all
         "dns_config.browsing_meta": Texts, "none", Reload;
+        /// instances up to which a client agent [prefetches](dns-names.md#client-agents) all services; 0 for never
+        "dns_config.prefetch_limit": Integer, "10000", Reload;
         /// networks that may ask
         "dns_config.allow_clients": Texts, "everybody", Reload;
         /// networks that may not ask; the longest prefix decides

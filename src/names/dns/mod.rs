@@ -243,9 +243,7 @@ fn answer_without_catalog(
     known: &Known<'_>,
     incoming: &Incoming<'_>,
 ) -> Option<Answer> {
-    // Another datacenter decides by itself who may ask it.
-    let is_visit = known.outside.visitor().is_some();
-    if !is_visit && !known.config.access.allows(incoming.source.ip()) {
+    if !known.config.access.allows(incoming.source.ip()) && !known.outside.is_client_admitted() {
         let why = Some(Why::Prohibited);
         return Some(Answer { why, ..Answer::bare(ResponseCode::Refused) });
     }

@@ -78,6 +78,11 @@ pub trait Outside {
     fn visitor(&self) -> Option<&Visitor> {
         None
     }
+
+    /// Whether the query comes from another agent, which has checked the client against its own access lists.
+    fn is_client_admitted(&self) -> bool {
+        false
+    }
 }
 
 /// Why an agent that is no server does not hold a service or node.

@@ -6,18 +6,20 @@ use lictor_base::model::explanation::{Enquiry, Explanation, QuestionReport};
 use lictor_base::supervise::catch;
 use lictor_names::dns::query::{EdnsOptions, QueryOptions};
 use lictor_names::dns::{self, Incoming, Known};
-use lictor_state::acl::Authorizer;
+use lictor_state::acl::{Authorizer, DnsRights};
 
+use crate::server::dns::caller::Caller;
 use crate::server::dns::front::{Front, UNKNOWN_PORT};
 
 impl Front {
     /// Says why a query is answered as it is, of what is known now, as far as the viewer may see it; the error is a
     /// text for who asks. An agent that is no server first fetches what it takes of the catalog; nothing where a server
-    /// makes the answer.
+    /// makes the answer. `rights` are those of the client agent that this server explains for.
     pub(in crate::server) async fn explain(
         &self,
         enquiry: &Enquiry,
         viewer: &Authorizer,
+        rights: Option<DnsRights>,
     ) -> Result<Option<Explanation>, String> {
         let dnssec_ok = enquiry.dnssec_ok;
         let edns = enquiry.udp_size;
@@ -28,13 +30,13 @@ impl Front {
             .map_err(|fault| fault.to_string())?;
         let source = SocketAddr::new(enquiry.client, UNKNOWN_PORT);
         let incoming = Incoming { bytes: &bytes, transport: enquiry.transport, source };
-        let wants_wan = self.config.load().translate_wan_addrs;
-        let findings = self.fetcher.hold(self, &incoming, wants_wan).await;
+        let caller = Caller::new(enquiry.client, self.config.load().translate_wan_addrs, rights);
+        let findings = self.fetcher.hold(self, &incoming, &caller).await;
         if findings.is_any_served() {
             return Ok(None);
         }
-        let moment = self.moment();
-        let outside = self.fetcher.heard(&findings, None);
+        let moment = self.moment_for(Some(&caller));
+        let outside = self.fetcher.heard(&findings, Some(&caller));
         let known = self.known(&moment, &outside);
         let explained = dns::explain::explain(&known, &incoming, &mut self.worker().rng, viewer);
         explained.map(Some).ok_or_else(|| "such a query is not answered".to_owned())

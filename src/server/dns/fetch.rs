@@ -19,7 +19,8 @@ use lictor_state::catalog::{Catalog, ExcerptKey, View};
 use tokio::sync::Semaphore;
 
 use crate::server::cluster::datacenters::KnownDatacenters;
-use crate::server::dns::datacenters::{self, Audience};
+use crate::server::dns::caller::Caller;
+use crate::server::dns::datacenters;
 use crate::server::dns::front::Front;
 use crate::server::dns::meter::Meter;
 use crate::server::dns::servers::DnsServers;
@@ -30,10 +31,7 @@ pub(in crate::server) struct WaitingQuery {
     pub(in crate::server) bytes: Vec<u8>,
     pub(in crate::server) transport: Transport,
     pub(in crate::server) source: SocketAddr,
-    /// Whether the client gets addresses that are meant for other datacenters, if the name is in one.
-    pub(in crate::server) wants_wan: bool,
-    /// Who asks, if it is another datacenter.
-    pub(in crate::server) visitor: Option<Visitor>,
+    pub(in crate::server) caller: Caller,
 }
 
 /// What answers queries that wait.
@@ -97,21 +95,23 @@ impl Fetcher {
         front.token.look_up().await;
         let mut findings = FetchedFacts::default();
         let mut lacks = waiting.lacks;
-        let client = waiting.source.ip();
-        let audience = Audience { client, wants_wan: waiting.wants_wan };
+        let caller = &waiting.caller;
         let place = self.places.try_acquire();
+        if place.is_ok() && lacks.is_empty() {
+            front.await_stored_catalog().await;
+        }
         for lack in &lacks {
             if let Lack::Ask(ask) = lack {
-                self.forwarder.asked_by(client, ask);
+                self.forwarder.asked_by(caller.client, ask);
             }
         }
         // Each round follows an alias further; chains are bounded, and so are rounds. A service that is too large to be
         // held takes one more.
         for round in 0..=DNS_CHAIN_MAX + 1 {
             let may_fetch = place.is_ok() && round <= DNS_CHAIN_MAX;
-            let found = lacks.into_iter().map(|lack| self.fetch(lack, audience, may_fetch));
+            let found = lacks.into_iter().map(|lack| self.fetch(front, lack, caller, may_fetch));
             findings.extend(join_all(found).await);
-            let outside = self.heard(&findings, waiting.visitor.as_ref());
+            let outside = self.heard(&findings, Some(caller));
             let (bytes, transport) = (&*waiting.bytes, waiting.transport);
             let incoming = Incoming { bytes, transport, source: waiting.source };
             match self.answer(front, &outside, &incoming) {
@@ -127,14 +127,13 @@ impl Fetcher {
         &self,
         front: &Front,
         incoming: &Incoming<'_>,
-        wants_wan: bool,
+        caller: &Caller,
     ) -> FetchedFacts {
         let mut findings = FetchedFacts::default();
         let Some(servers) = &self.servers else { return findings };
         front.token.look_up().await;
         // What is held may lag behind a change of this moment.
         join_all(self.needs(front, incoming).iter().map(|key| servers.renew(key))).await;
-        let audience = Audience { client: incoming.source.ip(), wants_wan };
         for _ in 0..=DNS_CHAIN_MAX {
             let Outgoing::Fetch(mut lacks) = ({
                 let outside = self.heard(&findings, None);
@@ -147,7 +146,7 @@ impl Fetcher {
             if lacks.is_empty() {
                 break;
             }
-            let found = lacks.into_iter().map(|lack| self.fetch(lack, audience, true));
+            let found = lacks.into_iter().map(|lack| self.fetch(front, lack, caller, true));
             findings.extend(join_all(found).await);
         }
         findings
@@ -167,13 +166,13 @@ impl Fetcher {
         needs.collect()
     }
 
-    /// What others said, for who may ask another datacenter, or is one.
+    /// What others said, for a caller; without one, for a client of this agent.
     pub(in crate::server) fn heard<'a>(
         &'a self,
         findings: &'a FetchedFacts,
-        visitor: Option<&'a Visitor>,
+        caller: Option<&'a Caller>,
     ) -> Heard<'a> {
-        Heard { fetcher: self, findings, visitor }
+        Heard { fetcher: self, findings, caller }
     }
 
     /// Answers a query of what is known and was found.
@@ -189,7 +188,8 @@ impl Fetcher {
         let mut desk = lock(&self.desk);
         let (worker, meter) = &mut *desk;
         let mut reply = Vec::new();
-        match front.respond_with(&front.moment(), outside, incoming, worker, &mut reply) {
+        let moment = front.moment_for(outside.caller);
+        match front.respond_with(&moment, outside, incoming, worker, &mut reply) {
             Outgoing::Reply(said) => {
                 meter.count(&said);
                 Ok(Some(reply))
@@ -199,7 +199,14 @@ impl Fetcher {
         }
     }
 
-    async fn fetch(&self, lack: Lack, audience: Audience, may_fetch: bool) -> FetchOutcome {
+    async fn fetch(
+        &self,
+        front: &Front,
+        lack: Lack,
+        caller: &Caller,
+        may_fetch: bool,
+    ) -> FetchOutcome {
+        let forwarded = || caller.forwarded(front.token.tokens());
         let datacenters = self.datacenters.as_ref().filter(|_| may_fetch);
         let servers = self.servers.as_ref().filter(|_| may_fetch);
         match (lack, servers) {
@@ -218,7 +225,7 @@ impl Fetcher {
                 Lack::Server(ask) | Lack::Datacenter(_, ask) | Lack::Failover(.., ask),
                 Some(servers),
             ) => {
-                let fetched = servers.ask(&ask, audience).await;
+                let fetched = servers.ask(&ask, &forwarded()).await;
                 FetchOutcome::Served(ask, fetched)
             }
             (Lack::Server(ask), None) => {
@@ -226,7 +233,7 @@ impl Fetcher {
             }
             (Lack::Datacenter(name, ask), None) => {
                 let fetched = match datacenters {
-                    Some(known) => datacenters::ask(known, &name, &ask, audience).await,
+                    Some(known) => datacenters::ask(known, &name, &ask, &forwarded()).await,
                     None => Fetched::Failed(Failure::Overloaded),
                 };
                 FetchOutcome::Served(ask, fetched)
@@ -234,7 +241,7 @@ impl Fetcher {
             (Lack::Failover(query, candidates, ask), None) => {
                 let fetched = match datacenters {
                     Some(known) => {
-                        datacenters::fail_over(known, &query, &candidates, &ask, audience).await
+                        datacenters::fail_over(known, &query, &candidates, &ask, &forwarded()).await
                     }
                     None => Fetched::Failed(Failure::Overloaded),
                 };
@@ -270,8 +277,8 @@ pub(in crate::server) struct Heard<'a> {
     /// What remembers, and knows whom to ask.
     fetcher: &'a Fetcher,
     findings: &'a FetchedFacts,
-    /// Who asks, if it is another datacenter.
-    visitor: Option<&'a Visitor>,
+    /// `None` for a client of this agent.
+    caller: Option<&'a Caller>,
 }
 
 impl Outside for Heard<'_> {
@@ -298,7 +305,7 @@ impl Outside for Heard<'_> {
 
     fn reaches(&self, folded_datacenter: &str) -> bool {
         // Nobody asks on for somebody else: two datacenters may each take a name for the other's.
-        self.visitor.is_none()
+        self.visitor().is_none()
             && match &self.fetcher.datacenters {
                 Some(known) => known.has_other(folded_datacenter),
                 None => self.fetcher.servers.is_some(),
@@ -307,12 +314,16 @@ impl Outside for Heard<'_> {
 
     fn failovers(&self, failover: &Failover) -> Vec<Datacenter> {
         // A query that another datacenter sent along is asked here only; its own servers go on.
-        let is_lent = self.visitor.is_some_and(|visitor| visitor.query.is_some());
+        let is_lent = self.visitor().is_some_and(|visitor| visitor.query.is_some());
         let known = self.fetcher.datacenters.as_ref().filter(|_| !is_lent);
         known.map(|known| failover.candidates(&known.others())).unwrap_or_default()
     }
 
     fn visitor(&self) -> Option<&Visitor> {
-        self.visitor
+        self.caller?.visitor.as_ref()
+    }
+
+    fn is_client_admitted(&self) -> bool {
+        self.caller.is_some_and(Caller::is_admitted)
     }
 }

@@ -6,11 +6,15 @@ mod token;
 
 mod explain;
 
+mod caller;
+
 mod fetch;
 
 mod datacenters;
 
 mod servers;
+
+mod prefetch;
 
 mod meter;
 

@@ -96,13 +96,16 @@ impl Seen<'_> {
     }
 
     fn catalog(&self) -> Section {
-        vec![
+        let mut section = vec![
             ("blocking_queries", self.program.reader.waiter_count().to_string()),
             ("index", self.view.revision().to_string()),
             ("nodes", self.view.node_count().to_string()),
             ("services", self.view.services().count().to_string()),
             ("tombstones", self.view.tombstone_count().to_string()),
-        ]
+        ];
+        let prefetch = self.program.front.prefetch_state();
+        section.extend(prefetch.map(|state| ("prefetch", state.as_str().to_owned())));
+        section
     }
 
     fn consul(&self) -> Section {

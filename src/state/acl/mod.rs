@@ -28,11 +28,14 @@ mod grants;
 
 mod missing;
 
+mod dns_rights;
+
 use std::sync::{Arc, LazyLock};
 
 use lictor_base::model::name::{NodeName, ServiceName};
 
 pub use self::bind_name::BindName;
+pub use self::dns_rights::{CatalogRules, DnsRights};
 pub use self::grants::{Grants, RuleSettings};
 pub use self::missing::{MissingRule, MissingRules};
 pub use self::rule_set::{Access, AclRule, DefaultPolicy, Named, RuleSet, RuleSubject, Whole};

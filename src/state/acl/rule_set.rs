@@ -21,7 +21,8 @@ pub enum Access {
 }
 
 /// What holds where no rule applies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum DefaultPolicy {
     /// Everything is allowed but management.
     Allow,
@@ -156,7 +157,7 @@ pub struct AclRule {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleSet {
     /// What holds where no rule applies.
-    default: DefaultPolicy,
+    pub(in crate::acl) default: DefaultPolicy,
     agents: Rules,
     /// Rules about user events.
     events: Rules,
@@ -314,7 +315,7 @@ impl RuleSet {
         }
     }
 
-    fn rules(&self, kind: Named) -> &Rules {
+    pub(in crate::acl) fn rules(&self, kind: Named) -> &Rules {
         match kind {
             Named::Agent => &self.agents,
             Named::Event => &self.events,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use crate::acl::rule_set::Access;
+use crate::acl::rule_set::{Access, AclRule, Named, RuleSubject};
 
 /// The rules about one kind of thing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,6 +43,16 @@ impl Rules {
             let shared = prefix.iter().zip(rest).take_while(|(one, other)| one == other).count();
             rest = rest.get(..shared)?;
         }
+    }
+
+    /// All rules, as policies state them.
+    pub(in crate::acl) fn list(&self, kind: Named) -> impl Iterator<Item = AclRule> {
+        let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
+        let exact =
+            self.exact.iter().map(move |(name, it)| (RuleSubject::Exact(kind, text(name)), *it));
+        let prefixes =
+            self.prefix.iter().map(move |(name, it)| (RuleSubject::Prefix(kind, text(name)), *it));
+        exact.chain(prefixes).map(|(subject, access)| AclRule { subject, access })
     }
 
     /// What all rules for names and prefixes say that begin so.

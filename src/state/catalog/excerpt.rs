@@ -80,7 +80,11 @@ impl Catalog {
         match key {
             ExcerptKey::Service(name) => {
                 if let Some(service) = self.service(name.folded()) {
-                    self.add_instances(&mut excerpt, service, known);
+                    let is_changed = |node: &NodeName| self.has_node_changed(node, known);
+                    excerpt.nodes.extend(service.node_excerpts(is_changed));
+                    excerpt
+                        .unchanged
+                        .extend(service.node_names().filter(|it| !is_changed(it)).cloned());
                 }
             }
             ExcerptKey::Node(name) => {
@@ -91,27 +95,41 @@ impl Catalog {
         excerpt
     }
 
-    fn add_instances(&self, excerpt: &mut Excerpt, service: &ServiceEntry, known: Revision) {
-        for ((name, _), instance) in &service.instances {
-            let checks = instance.service_checks.iter().map(without_texts);
-            if let Some(last) = excerpt.nodes.last_mut().filter(|last| last.node.name == *name) {
-                last.services.push(Arc::clone(&instance.service));
-                last.checks.extend(checks);
-                continue;
+    /// Whether anything on a node was added, changed or removed after revision `known`.
+    #[must_use]
+    pub fn has_node_changed(&self, node: &NodeName, known: Revision) -> bool {
+        known < self.node_revision(node.folded())
+    }
+}
+
+impl ServiceEntry {
+    /// The nodes that have an instance, in order.
+    pub fn node_names(&self) -> impl Iterator<Item = &NodeName> {
+        let mut last = None;
+        let names = self.instances.keys().map(|(name, _)| name);
+        names.filter(move |name| last.replace(*name) != Some(*name))
+    }
+
+    /// The instances grouped by node, for the nodes that `is_wanted` accepts.
+    pub fn node_excerpts(
+        &self,
+        is_wanted: impl Fn(&NodeName) -> bool,
+    ) -> impl Iterator<Item = NodeExcerpt> {
+        let wanted = self.instances.iter().filter(move |((name, _), _)| is_wanted(name));
+        let mut instances = wanted.map(|(_, instance)| instance).peekable();
+        std::iter::from_fn(move || {
+            let first = *instances.peek()?;
+            let mut excerpt = NodeExcerpt {
+                node: Arc::clone(&first.node),
+                services: Vec::new(),
+                checks: first.node_checks.iter().map(without_texts).collect(),
+            };
+            while let Some(next) = instances.next_if(|next| next.node.name == first.node.name) {
+                excerpt.services.push(Arc::clone(&next.service));
+                excerpt.checks.extend(next.service_checks.iter().map(without_texts));
             }
-            // Whatever comes, goes or changes on a node changes the revision of the node.
-            if self.node_revision(name.folded()) <= known {
-                if excerpt.unchanged.last() != Some(name) {
-                    excerpt.unchanged.push(name.clone());
-                }
-                continue;
-            }
-            excerpt.nodes.push(NodeExcerpt {
-                node: Arc::clone(&instance.node),
-                services: vec![Arc::clone(&instance.service)],
-                checks: instance.node_checks.iter().map(without_texts).chain(checks).collect(),
-            });
-        }
+            Some(excerpt)
+        })
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use crate::model::limits::UDP_ANSWER_BYTES_MAX;
+use crate::model::limits::{PREFETCH_INSTANCES_DEFAULT, UDP_ANSWER_BYTES_MAX};
 use crate::model::name::{Datacenter, NodeName};
 use crate::model::number::Ttl;
 use crate::model::primary_config::PrimaryConfig;
@@ -65,6 +65,8 @@ pub struct DnsSettings {
     pub browsing_meta: Vec<String>,
     /// How old a catalog may be that answers are made of.
     pub stale_age_max: Duration,
+    /// Number of instances up to which a client agent prefetches all services; 0 turns prefetching off.
+    pub prefetch_limit: u32,
     pub soa: SoaTimers,
 }
 
@@ -149,6 +151,7 @@ impl Default for DnsSettings {
             enable_browsing: true,
             browsing_meta: Vec::new(),
             stale_age_max: STALE_AGE_MAX_DEFAULT,
+            prefetch_limit: PREFETCH_INSTANCES_DEFAULT,
             soa: SoaTimers::default(),
         }
     }

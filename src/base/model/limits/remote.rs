@@ -42,3 +42,21 @@ pub const EXCERPT_LOG_BYTES_FEW: u64 = 256 * 1024;
 
 /// Replies of servers to DNS questions that an agent keeps for times without servers, in bytes.
 pub const SERVED_ANSWERS_BYTES_MAX: usize = 1024 * 1024;
+
+/// Default of `dns_config.prefetch_limit`: the number of instances up to which a client agent prefetches all services.
+pub const PREFETCH_INSTANCES_DEFAULT: u32 = 10_000;
+
+/// Prefetched services, in bytes, encoded. It leaves space for the excerpts within [`EXCERPT_FILE_BYTES_MAX`].
+pub const PREFETCH_BYTES_MAX: usize = 128 * 1024 * 1024;
+
+/// Prefetched data in one answer, in bytes. It is small, so that it does not delay the changes of followed services.
+pub const PREFETCH_PAGE_BYTES: usize = 256 * 1024;
+
+/// The longest pause between two updates of the prefetched services.
+pub const PREFETCH_PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// How long the first query for a prefetched service waits for a server before the prefetched copy answers it.
+pub const PREFETCH_FALLBACK_AFTER: Duration = Duration::from_millis(300);
+
+/// How long after a server's restart DNS queries wait for its catalog. Without a leader it is published after 3 s.
+pub const STORED_CATALOG_WAIT_MAX: Duration = Duration::from_secs(4);

@@ -22,6 +22,7 @@ use lictor_state::catalog::{Excerpt, ExcerptKey};
 use serde::{Deserialize, Serialize};
 
 use crate::remote::message::{decode, encode};
+use crate::remote::prefetch::{PrefetchPage, PrefetchStore};
 
 /// What an agent held.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +35,8 @@ pub(super) struct KeptExcerpts {
     /// The RPC addresses of servers, for a start that finds no pool.
     #[serde(default)]
     pub(super) servers: Vec<SocketAddr>,
+    #[serde(default)]
+    pub(super) prefetched: PrefetchStore,
 }
 
 /// What is new since the last write.
@@ -46,6 +49,9 @@ pub(super) struct KeptNews {
     pub(super) changes: Vec<KeptChange>,
     #[serde(default)]
     pub(super) servers: Vec<SocketAddr>,
+    /// Changes of the prefetched services, the oldest first.
+    #[serde(default)]
+    pub(super) pages: Vec<PrefetchPage>,
 }
 
 /// What a server said of one excerpt.
@@ -143,9 +149,12 @@ impl ExcerptFile {
     }
 
     fn replace(&mut self, kept: &KeptExcerpts) -> io::Result<()> {
-        let rest = encode(kept);
-        let sum = crc32fast::hash(&rest);
-        let bytes = [MAGIC, &sum.to_le_bytes(), &rest].concat();
+        // One buffer: with the prefetched services, a second copy would be a fifth of the agent's memory.
+        let mut bytes = [MAGIC, &[0; 4]].concat();
+        let header = bytes.len();
+        rmp_serde::encode::write_named(&mut bytes, kept).map_err(io::Error::other)?;
+        let sum = crc32fast::hash(bytes.split_at(header).1);
+        bytes.splice(MAGIC.len()..header, sum.to_le_bytes());
         durable::replace(&self.path, &bytes)?;
         (self.whole, self.log) = (Some((sum, length(&bytes))), None);
         Ok(())

@@ -11,13 +11,18 @@ fn change(name: &str, revision: u64) -> KeptChange {
 
 fn news(revision: u64) -> KeptNews {
     let servers = vec![([10, 0, 0, 1], 8300).into()];
-    KeptNews { confirmed: Now(revision), changes: vec![change("web", revision)], servers }
+    KeptNews {
+        confirmed: Now(revision),
+        changes: vec![change("web", revision)],
+        servers,
+        pages: Vec::new(),
+    }
 }
 
 fn everything(revision: u64) -> KeptExcerpts {
     let KeptChange { key, excerpt, .. } = change("db", revision);
     let excerpts = vec![(key, excerpt.unwrap())];
-    KeptExcerpts { confirmed: Now(revision), excerpts, servers: Vec::new() }
+    KeptExcerpts { confirmed: Now(revision), excerpts, ..KeptExcerpts::default() }
 }
 
 /// A folder with a file of revision 1, and the news of 2 and 3 behind it.

@@ -2,16 +2,19 @@
 
 mod old_servers;
 
+mod prefetch;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use expect_test::{Expect, expect};
+use lictor_base::model::limits::RPC_BODY_BYTES_MAX;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
@@ -39,6 +42,9 @@ struct World {
     age: Mutex<Duration>,
     /// What servers say of writes that they do not take.
     orders: Mutex<BTreeMap<SocketAddr, Result<ProposeFault, CallFault>>>,
+    /// Whether the servers have a version without prefetching.
+    ignores_prefetch: AtomicBool,
+    answer_bytes: AtomicUsize,
 }
 
 struct Server {
@@ -80,6 +86,8 @@ impl World {
             calls: AtomicUsize::new(0),
             age: Mutex::default(),
             orders: Mutex::default(),
+            ignores_prefetch: AtomicBool::new(false),
+            answer_bytes: AtomicUsize::new(0),
         })
     }
 
@@ -175,6 +183,9 @@ impl Transport for Network {
         self.0.calls.fetch_add(1, Ordering::Relaxed);
         let server = &self.0.servers[&to];
         let age = || *self.0.age.lock().unwrap();
+        let mut request: message::FollowRequest = decode(&call.body).unwrap();
+        request.prefetch.take_if(|_| self.0.ignores_prefetch.load(Ordering::Relaxed));
+        let body = encode(&request);
         Box::pin(async move {
             let mut is_up = server.is_up.subscribe();
             let gone = async { drop(is_up.wait_for(|is_up| !is_up).await) };
@@ -184,7 +195,12 @@ impl Transport for Network {
                     let reason = "it is gone".to_owned();
                     Err(CallFault::Unanswered { to, reason })
                 }
-                answer = answer_follower(&server.reader, audience, &call.body, age) => answer,
+                answer = answer_follower(&server.reader, audience, &body, age) => {
+                    let bytes = answer.as_ref().map_or(0, Bytes::len);
+                    assert!(bytes <= RPC_BODY_BYTES_MAX);
+                    self.0.answer_bytes.fetch_add(bytes, Ordering::Relaxed);
+                    answer
+                }
                 () = sleep(call.timeout) => panic!("a server answers in time"),
             }
         })

@@ -30,7 +30,8 @@ async fn explain(api: Api, call: Call) -> Result<Response, Fault> {
     call.check_datacenter(&api.options)?;
     call.acl.agent_read(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
     let enquiry = enquiry(&call)?;
-    let explanation = api.services.program.explain(&enquiry, &call.acl).await;
+    let rights = call.agent().and_then(|agent| agent.dns_rights.as_deref().cloned());
+    let explanation = api.services.program.explain(&enquiry, &call.acl, rights).await;
     match (explanation.map_err(Fault::Invalid)?, &api.services.relay) {
         (None, Some(servers)) => ask_server(&api, &call, servers).await,
         (mut explanation, _) => {

@@ -17,6 +17,7 @@ use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::limits::HTTP_BODY_HELD_BYTES_FEW;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_state::acl::DnsRights;
 use serde::{Deserialize, Serialize};
 
 use crate::api::fault::Fault;
@@ -92,6 +93,8 @@ pub struct RelayingAgent {
     pub(in crate::api) default_secret: Option<TokenSecret>,
     /// Whether it did so with this request: its client has no token of his own.
     pub(in crate::api) lends_secret: bool,
+    /// The rights of its DNS, if it asks for the explanation of an answer.
+    pub(in crate::api) dns_rights: Option<Arc<DnsRights>>,
 }
 
 /// What an agent says of itself, in the header [`RELAYED_BY`] as JSON.
@@ -106,6 +109,8 @@ struct RelayedBy {
     is_abroad: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     lends_secret: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dns_rights: Option<Arc<DnsRights>>,
 }
 
 impl Default for RelayedBy {
@@ -119,6 +124,7 @@ impl Default for RelayedBy {
             translates_wan: false,
             is_abroad: false,
             lends_secret: false,
+            dns_rights: None,
         }
     }
 }
@@ -130,7 +136,7 @@ impl RelayingAgent {
         let said = said.and_then(|value| serde_json::from_slice(value.as_bytes()).ok());
         let said: RelayedBy = said.unwrap_or_default();
         let RelayedBy { node, discovery_stale_max_ms, translates_wan, is_abroad, .. } = said;
-        let RelayedBy { takes_unprintable, takes_cached, lends_secret, .. } = said;
+        let RelayedBy { takes_unprintable, takes_cached, lends_secret, dns_rights, .. } = said;
         let age_max = Duration::from_millis(discovery_stale_max_ms);
         Self {
             node,
@@ -140,6 +146,7 @@ impl RelayingAgent {
             is_abroad,
             default_secret: None,
             lends_secret,
+            dns_rights: dns_rights.filter(|_| !is_abroad),
         }
     }
 }
@@ -167,6 +174,7 @@ pub(in crate::api) fn own_agent(api: &Api, rules: Arc<Rules>) -> RelayingAgent {
         is_abroad: false,
         default_secret: api.services.tokens.secret_of(&Principal::Anonymous),
         lends_secret: false,
+        dns_rights: None,
     }
 }
 
@@ -196,14 +204,15 @@ pub(in crate::api) async fn send_on(
     send_abroad(call, way, method, body).await
 }
 
-/// Has a server answer a read that was taken for a matter of this agent.
+/// Has a server answer a read about this agent's DNS, under this agent's DNS rights.
 pub(in crate::api) async fn ask_server(
     api: &Api,
     call: &Call,
     servers: &Arc<dyn Relay>,
 ) -> Result<Response, Fault> {
     let target = format!("{}?{}", call.path(), call.params.show());
-    let agent = own_agent(api, api.services.rules.load_full());
+    let dns_rights = Some(Arc::new(DnsRights::of(&*api.services.tokens)));
+    let agent = RelayingAgent { dns_rights, ..own_agent(api, api.services.rules.load_full()) };
     send(call, (Arc::clone(servers), agent), (Method::GET, &target), Bytes::new()).await
 }
 
@@ -273,6 +282,7 @@ pub(in crate::api) fn relayed_head(
         translates_wan: agent.translates_wan,
         is_abroad: agent.is_abroad,
         lends_secret,
+        dns_rights: agent.dns_rights.clone(),
     };
     let relayed_by = serde_json::to_vec(&relayed_by).unwrap_or_default();
     if let Ok(relayed_by) = HeaderValue::from_bytes(&relayed_by) {

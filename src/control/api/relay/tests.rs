@@ -20,6 +20,7 @@ fn check(target: &str, headers: &[(&str, &str)], expect: Expect) {
         is_abroad: false,
         default_secret: None,
         lends_secret: false,
+        dns_rights: None,
     };
     let relayed = relayed_head(&agent, [127, 0, 0, 1].into(), &head);
     let mut shown = format!("{} {}\n", relayed.method(), relayed.uri());

@@ -1,36 +1,27 @@
 //! At a server: questions about other datacenters → what their servers say.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::prepared_query::PreparedQuery;
-use lictor_consensus::remote::{FollowFault, ResolveRequest, Visit};
+use lictor_consensus::remote::{FollowFault, Visit};
 use lictor_names::dns::outside::{Ask, Failure, Fetched};
 use lictor_names::forward::ServerQuery;
 
 use crate::server::cluster::datacenters::KnownDatacenters;
-
-/// Whom the answer is for.
-#[derive(Clone, Copy)]
-pub(super) struct Audience {
-    pub(super) client: IpAddr,
-    /// Whether it gets addresses that are meant for other datacenters.
-    pub(super) wants_wan: bool,
-}
+use crate::server::dns::caller::ForwardedCaller;
 
 /// What a datacenter says of one of its names.
 pub(super) async fn ask(
     datacenters: &KnownDatacenters,
     folded: &str,
     question: &Ask,
-    audience: Audience,
+    caller: &ForwardedCaller,
 ) -> Fetched {
-    let visit = Visit { wants_wan: audience.wants_wan, query: None };
-    let said = resolve(datacenters, (folded, OTHERS_TIMEOUT), question, audience.client, visit);
+    let visit = Visit { wants_wan: caller.wants_wan, query: None };
+    let said = resolve(datacenters, (folded, OTHERS_TIMEOUT), question, caller, visit);
     said.await.unwrap_or_else(|fault| {
         tracing::debug!(name = %question.name, error = %fault, "another datacenter does not answer a DNS question");
         Fetched::Failed(Failure::Unreachable)
@@ -43,15 +34,14 @@ pub(super) async fn fail_over(
     query: &PreparedQuery,
     candidates: &[Datacenter],
     question: &Ask,
-    audience: Audience,
+    caller: &ForwardedCaller,
 ) -> Fetched {
     let mut last = Fetched::Failed(Failure::Unreachable);
     // One that is silent must not use up the time of the next.
     let patience = OTHERS_TIMEOUT / u32::try_from(candidates.len()).unwrap_or(u32::MAX).max(1);
     for datacenter in candidates {
-        let visit = Visit { wants_wan: audience.wants_wan, query: Some(query.clone()) };
-        let said =
-            resolve(datacenters, (datacenter.folded(), patience), question, audience.client, visit);
+        let visit = Visit { wants_wan: caller.wants_wan, query: Some(query.clone()) };
+        let said = resolve(datacenters, (datacenter.folded(), patience), question, caller, visit);
         let said = said.await;
         match said {
             // It has instances, if perhaps none of the type that was asked for.
@@ -71,14 +61,13 @@ async fn resolve(
     datacenters: &KnownDatacenters,
     (folded, patience): (&str, Duration),
     question: &Ask,
-    client: IpAddr,
+    caller: &ForwardedCaller,
     visit: Visit,
 ) -> Result<Fetched, FollowFault> {
     let Ok(query) = ServerQuery::new(question) else {
         return Ok(Fetched::Failed(Failure::Useless));
     };
-    let bytes = Bytes::copy_from_slice(query.bytes());
-    let request = ResolveRequest { query: bytes, client, wants_wan: false, visit: Some(visit) };
+    let request = caller.request(query.bytes(), Some(visit));
     let reply = datacenters.resolve(folded, &request, patience).await?;
     let told = query.told(&reply);
     Ok(told.map_or(Fetched::Failed(Failure::Useless), |told| Fetched::Told(Arc::new(told))))

@@ -1,8 +1,9 @@
 //! Query bytes → reply bytes: what every DNS listener calls.
 
+mod age;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
@@ -13,7 +14,7 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 use lictor_base::supervise::{Panic, catch, catch_async};
 use lictor_consensus::remote::ResolveRequest;
-use lictor_names::dns::outside::{Lack, Outside, Visitor};
+use lictor_names::dns::outside::{Lack, Outside};
 use lictor_names::dns::{
     self, CookieSecret, Incoming, Known, Outgoing, Said, Setup, Transport, Worker,
 };
@@ -21,17 +22,17 @@ use lictor_names::forward::Forwarder;
 use lictor_names::zone::Zones;
 use lictor_state::acl::{Authorizer, Tokens};
 use lictor_state::catalog::View;
-use lictor_state::catalog::prepared::FoundQuery;
-use lictor_state::cluster::{CallFault, Propose};
+use lictor_state::cluster::CallFault;
 use lictor_state::publish::Reader;
-use tokio_util::sync::CancellationToken;
 use tracing::Level;
 
 use crate::server::clock;
 use crate::server::dns::DnsCatalog;
 use crate::server::dns::all_zones::AllZones;
+use crate::server::dns::caller::Caller;
 use crate::server::dns::explain::tell_reason;
 use crate::server::dns::fetch::{FetchedFacts, Fetcher, WaitingQuery};
+use crate::server::dns::front::age::CatalogAge;
 use crate::server::dns::meter::Meter;
 use crate::server::dns::primary::Primary;
 use crate::server::dns::servers::DnsServers;
@@ -46,8 +47,8 @@ pub(in crate::server) struct Front {
     pub(in crate::server) config: ArcSwap<Setup>,
     pub(in crate::server::dns) zones: AllZones,
     pub(in crate::server::dns) primary: Primary,
-    /// At a server: how long ago the catalog was last known to be current, in milliseconds.
-    age_ms: AtomicU64,
+    /// At a server: how long ago the catalog was last known to be current.
+    age: CatalogAge,
     /// What cookies are made with.
     cookie_secret: CookieSecret,
     /// What the listeners' generators start from.
@@ -93,7 +94,7 @@ impl Front {
             config: ArcSwap::from_pointee(effective(config, &forwarder)),
             zones: AllZones::default(),
             primary: Primary::new(propose),
-            age_ms: AtomicU64::new(0),
+            age: CatalogAge::new(),
             cookie_secret,
             seed: rng.u64(..),
             fetcher: Fetcher::new(forwarder, servers, datacenters, &node, rng.fork()),
@@ -118,9 +119,16 @@ impl Front {
         }
     }
 
+    /// The same, with the rights of a caller that has its own.
+    pub(in crate::server::dns) fn moment_for(&self, caller: Option<&Caller>) -> Moment {
+        match caller.and_then(Caller::delegated_acl) {
+            Some(acl) => Moment { acl: acl.clone(), ..self.moment() },
+            None => self.moment(),
+        }
+    }
+
     fn age(&self) -> Duration {
-        let own = || Duration::from_millis(self.age_ms.load(Ordering::Relaxed));
-        self.fetcher.servers().map_or_else(own, DnsServers::age)
+        self.fetcher.servers().map_or_else(|| self.age.get(), DnsServers::age)
     }
 
     /// Makes the answer to one query, into `out`, of what is known.
@@ -135,7 +143,14 @@ impl Front {
             return Outgoing::Fetch(Vec::new());
         }
         let outside = self.fetcher.heard(FetchedFacts::NONE, None);
-        self.respond_with(moment, &outside, incoming, worker, out)
+        match self.respond_with(moment, &outside, incoming, worker, out) {
+            Outgoing::Reply(Said { rcode: ResponseCode::ServFail, .. })
+                if self.is_loading_stored_catalog() =>
+            {
+                Outgoing::Fetch(Vec::new())
+            }
+            outgoing => outgoing,
+        }
     }
 
     /// Makes the answer to a query that [`Outgoing::Fetch`] came of. Takes a time.
@@ -146,10 +161,8 @@ impl Front {
         transport: Transport,
         source: SocketAddr,
     ) -> Option<Vec<u8>> {
-        let wants_wan = self.config.load().translate_wan_addrs;
-        let visitor = None;
-        let waiting =
-            WaitingQuery { lacks, bytes: bytes.clone(), transport, source, wants_wan, visitor };
+        let caller = Caller::new(source.ip(), self.config.load().translate_wan_addrs, None);
+        let waiting = WaitingQuery { lacks, bytes: bytes.clone(), transport, source, caller };
         catch_async(self.fetcher.complete(&self, waiting)).await.unwrap_or_else(|panic| {
             let mut reply = Vec::new();
             let is_due = matches!(tell_bug(&panic, &bytes, &mut reply), Outgoing::Reply(_));
@@ -166,30 +179,34 @@ impl Front {
         body: &[u8],
     ) -> Result<Bytes, CallFault> {
         let refused = || CallFault::Refused("such a query is not answered".to_owned());
-        let ResolveRequest { query, client, wants_wan, visit } = ResolveRequest::read(body)?;
+        let request = ResolveRequest::read(body)?;
+        let query = request.query.clone();
         self.token.look_up().await;
-        let (source, transport) = (SocketAddr::new(client, UNKNOWN_PORT), Transport::Tcp);
-        let visitor = visit.map(|visit| Visitor {
-            wants_wan: visit.wants_wan,
-            query: visit.query.map(FoundQuery::of_visitor),
-        });
-        let outside = self.fetcher.heard(FetchedFacts::NONE, visitor.as_ref());
+        let caller = Caller::of_request(request, self.token.tokens()).await;
+        let (source, transport) = (SocketAddr::new(caller.client, UNKNOWN_PORT), Transport::Tcp);
+        let outside = self.fetcher.heard(FetchedFacts::NONE, Some(&caller));
         let incoming = Incoming { bytes: &query, transport, source };
         // No transfer comes this way: the agent could name any client.
         if dns::primary::is_signed_update(&incoming) {
             let mut replies = self.begin_as_primary(&incoming).ok_or_else(refused)?.await;
             return replies.next().map(Bytes::from).ok_or_else(refused);
         }
+        let is_outdated = !self.reader.load().is_ready()
+            || self.config.load().settings.stale_age_max < self.age();
         let reply = match self.fetcher.answer(self, &outside, &incoming) {
             Ok(reply) => reply,
             // Agents ask their own recursors.
             Err(lacks) if lacks.iter().any(|lack| matches!(lack, Lack::Ask(_))) => None,
             Err(lacks) => {
                 let bytes = query.to_vec();
-                let waiting = WaitingQuery { lacks, bytes, transport, source, wants_wan, visitor };
+                let waiting = WaitingQuery { lacks, bytes, transport, source, caller };
                 self.fetcher.complete(self, waiting).await
             }
         };
+        // SERVFAIL would reach the client. After a refusal, the agent asks another server or repeats an earlier answer.
+        if is_outdated && reply.as_deref().is_some_and(is_servfail) {
+            return Err(CallFault::Refused("this server has no current catalog".to_owned()));
+        }
         reply.map(Bytes::from).ok_or_else(refused)
     }
 
@@ -257,31 +274,17 @@ impl Front {
         self.show_zones(Some(zones));
         self.primary.reconfigured.notify_one();
     }
-
-    /// Watches how old this server's catalog becomes, until `stop`: answers say so, but none waits to find out.
-    pub(in crate::server) async fn watch_age(
-        self: Arc<Self>,
-        propose: Arc<dyn Propose>,
-        stop: CancellationToken,
-    ) {
-        let mut clock = tokio::time::interval(AGE_INTERVAL);
-        while stop.run_until_cancelled(clock.tick()).await.is_some() {
-            let cluster = propose.cluster();
-            let age = cluster.last_contact;
-            self.age_ms
-                .store(u64::try_from(age.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
-            if cluster.is_leader {
-                let age_ms = age.as_secs_f64() * 1_000.0;
-                metrics::histogram!("consul.raft.leader.lastContact").record(age_ms);
-            }
-        }
-    }
 }
 
 /// Whether an answer holds no record that was asked for.
 fn found_nothing(said: &Said, reply: &[u8]) -> bool {
     // RFC 1035 §4.1.1: the number of answers stands in the seventh and eighth octet.
     !said.is_truncated && (said.rcode != ResponseCode::NoError || reply.get(6..8) == Some(&[0, 0]))
+}
+
+fn is_servfail(reply: &[u8]) -> bool {
+    // RFC 1035 §4.1.1: RCODE is the low half of the fourth octet.
+    reply.get(3).is_some_and(|flags| flags & 0x0f == ResponseCode::ServFail.low())
 }
 
 /// The settings as they take effect: whether others are asked depends on whether there are any.
@@ -291,9 +294,6 @@ fn effective(config: DnsConfig, forwarder: &Forwarder) -> Setup {
 
 /// The port of clients whose own one is not known: any but 0 would do.
 pub(in crate::server::dns) const UNKNOWN_PORT: u16 = 53;
-
-/// How often the catalog's age is looked at.
-const AGE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Counts and tells of a query that met a bug, and answers it.
 fn tell_bug(panic: &Panic, query: &[u8], out: &mut Vec<u8>) -> Outgoing {

@@ -1,16 +1,18 @@
 //! At an agent that is no server: what `dns` lacks of the catalog → what servers say.
 
+use std::hash::BuildHasher as _;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use foldhash::fast::FixedState;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::Record;
 use lictor_base::model::dns_config::STALE_AGE_MIN;
 use lictor_base::model::limits::{FIRST_EXCERPT_TIMEOUT, SERVED_ANSWERS_BYTES_MAX};
 use lictor_base::model::number::Revision;
-use lictor_consensus::remote::{Followed, HeldCatalog, ResolveRequest};
+use lictor_consensus::remote::{Followed, HeldCatalog, ResolveRequest, encode};
 use lictor_names::dns::outside::{Ask, Failure, Fetched, NoExcerpt, Told};
 use lictor_names::forward::ServerQuery;
 use lictor_state::catalog::ExcerptKey;
@@ -18,11 +20,11 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use tokio::time::Instant;
 
-use crate::server::dns::datacenters::Audience;
+use crate::server::dns::caller::ForwardedCaller;
 
 /// The servers, as DNS asks them.
 pub(in crate::server::dns) struct DnsServers {
-    held: HeldCatalog,
+    pub(in crate::server::dns) held: HeldCatalog,
     /// The last reply to each question that a server answered, for times without servers.
     kept: Cache<Ask, KeptReply, ReplyWeight>,
 }
@@ -31,6 +33,8 @@ pub(in crate::server::dns) struct DnsServers {
 struct KeptReply {
     bytes: Bytes,
     at: Instant,
+    /// Hash of the rights that the reply was made for. It is not repeated under other rights.
+    rights_hash: u64,
 }
 
 #[derive(Clone)]
@@ -79,18 +83,19 @@ impl DnsServers {
             client,
             wants_wan: false,
             visit: None,
+            rights: None,
         };
         self.held.resolve(&request, UPDATE_PATIENCE).await.ok()
     }
 
     /// Has a server answer a question; where none does, repeats what one said before.
-    pub(in crate::server::dns) async fn ask(&self, ask: &Ask, audience: Audience) -> Fetched {
+    pub(in crate::server::dns) async fn ask(&self, ask: &Ask, caller: &ForwardedCaller) -> Fetched {
         let Ok(query) = ServerQuery::new(ask) else { return Fetched::Failed(Failure::Useless) };
-        let bytes = Bytes::copy_from_slice(query.bytes());
-        let Audience { client, wants_wan } = audience;
-        let request = ResolveRequest { query: bytes, client, wants_wan, visit: None };
+        let request = caller.request(query.bytes(), None);
+        let rights_hash = FixedState::default().hash_one(encode(&caller.rights));
+        let kept = || self.kept.get(ask).filter(|kept| kept.rights_hash == rights_hash);
         // While all servers are gone, there is no point in waiting for them with an answer at hand.
-        let is_lost = STALE_AGE_MIN <= self.held.age() && self.kept.get(ask).is_some();
+        let is_lost = STALE_AGE_MIN <= self.held.age() && kept().is_some();
         let patience = if is_lost { LOST_TIMEOUT } else { FIRST_EXCERPT_TIMEOUT };
         match self.held.resolve(&request, patience).await {
             Ok(bytes) => {
@@ -102,14 +107,14 @@ impl DnsServers {
                 if told.rcode == ResponseCode::NXDomain && told.answers.is_empty() {
                     self.kept.remove(ask);
                 } else {
-                    self.kept.insert(ask.clone(), KeptReply { bytes, at: Instant::now() });
+                    self.kept
+                        .insert(ask.clone(), KeptReply { bytes, at: Instant::now(), rights_hash });
                 }
                 Fetched::Told(Arc::new(told))
             }
             Err(fault) => {
                 tracing::debug!(name = %ask.name, error = %fault, "no server answers a DNS question");
-                let kept = self.kept.get(ask);
-                let told = kept.and_then(|kept| Some((query.told(&kept.bytes)?, kept.at)));
+                let told = kept().and_then(|kept| Some((query.told(&kept.bytes)?, kept.at)));
                 told.map_or(Fetched::Failed(Failure::Unreachable), |(told, at)| {
                     Fetched::Told(Arc::new(stale(told, at)))
                 })

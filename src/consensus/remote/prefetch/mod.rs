@@ -1,0 +1,217 @@
+//! Keeps a copy of all services that a client agent's DNS token can see, for the first query during an outage.
+//!
+//! The copy travels in the subscription that carries the followed services, and is stored in the same file. It differs
+//! from them in two ways, because it is rarely read:
+//! - It stays serialized. A service is deserialized, and followed from then on, when a query needs it and no server
+//!   answers.
+//! - Its updates are paced by the size of the pool, so that a change does not cost a call for every agent at once.
+//!
+//! An update is a *pass* over the services that changed since the last one, in one or more pages. The catalog may change
+//! between pages, so a pass only counts for the revision of its first page; the next pass sends the rest again.
+
+mod page;
+
+mod store;
+
+use std::time::Duration;
+
+use lictor_base::model::limits::{PREFETCH_BYTES_MAX, PREFETCH_PAUSE_MAX};
+use lictor_base::model::number::Revision;
+use lictor_state::acl::CatalogRules;
+use tokio::time::Instant;
+
+pub(super) use self::page::{PrefetchPage, PrefetchRequest, last_change, page};
+pub(super) use self::store::PrefetchStore;
+
+/// What a client agent prefetches.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PrefetchScope {
+    /// Which services its DNS may return.
+    pub rules: CatalogRules,
+    /// With more visible instances than this, nothing is prefetched. Zero turns prefetching off.
+    pub instances_max: u32,
+    /// Agents in the pool, which share the servers.
+    pub agent_count: u32,
+}
+
+/// Whether a client agent has all services.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PrefetchState {
+    /// No pass has been completed since the start.
+    #[default]
+    Loading,
+    Complete,
+    /// The configuration turns it off.
+    Off,
+    /// The catalog has more instances than the limit.
+    TooManyInstances,
+    /// The services take more than [`PREFETCH_BYTES_MAX`].
+    TooManyBytes,
+    /// The server has a version without prefetching.
+    Unsupported,
+}
+
+impl PrefetchState {
+    /// Its name in the HTTP API.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Loading => "loading",
+            Self::Complete => "complete",
+            Self::Off => "off",
+            Self::TooManyInstances => "too_many_instances",
+            Self::TooManyBytes => "too_many_bytes",
+            Self::Unsupported => "unsupported",
+        }
+    }
+}
+
+/// Decides when to ask for the next page, and applies it.
+pub(super) struct Prefetcher {
+    pub(super) store: PrefetchStore,
+    pub(super) state: PrefetchState,
+    /// `None` until the DNS token is known.
+    scope: Option<PrefetchScope>,
+    /// The earliest time for the next request.
+    due: Instant,
+    /// Bytes that the current pass has transferred.
+    pass_bytes: usize,
+}
+
+/// How a page changed the store, so that the file can follow.
+pub(super) enum StoreChange {
+    None,
+    /// The page has to be appended.
+    Page(PrefetchPage),
+    /// The store was reset, and the file has to be rewritten.
+    Reset,
+}
+
+impl Prefetcher {
+    pub(super) fn new(store: PrefetchStore) -> Self {
+        Self {
+            store,
+            state: PrefetchState::Loading,
+            scope: None,
+            due: Instant::now(),
+            pass_bytes: 0,
+        }
+    }
+
+    /// Returns `None` if the current request is still valid.
+    pub(super) fn set_scope(&mut self, scope: PrefetchScope) -> Option<StoreChange> {
+        let before = self.scope.replace(scope.clone());
+        if before
+            .is_some_and(|it| it.rules == scope.rules && it.instances_max == scope.instances_max)
+        {
+            return None;
+        }
+        self.due = Instant::now();
+        if scope.instances_max == 0 {
+            return Some(self.suspend(PrefetchState::Off, Duration::ZERO));
+        }
+        self.state = PrefetchState::Loading;
+        Some(if self.store.set_rules(scope.rules) { StoreChange::Reset } else { StoreChange::None })
+    }
+
+    /// The request to add to the next call if one is due, and how long the server may hold that call.
+    pub(super) fn request(&self) -> (Option<PrefetchRequest>, Duration) {
+        let Some(scope) = self.scope.as_ref().filter(|scope| scope.instances_max != 0) else {
+            return (None, Duration::MAX);
+        };
+        let wait = self.due.saturating_duration_since(Instant::now());
+        if !wait.is_zero() {
+            return (None, wait);
+        }
+        let request = PrefetchRequest {
+            rules: scope.rules.clone(),
+            instances_max: scope.instances_max,
+            known: self.store.known,
+            after: self.store.cursor().cloned(),
+        };
+        // A server without prefetching would hold the call.
+        let is_current = self.state == PrefetchState::Complete && request.after.is_none();
+        (Some(request), if is_current { Duration::MAX } else { Duration::ZERO })
+    }
+
+    /// Applies the server's answer to `request`.
+    pub(super) fn apply(
+        &mut self,
+        request: &PrefetchRequest,
+        page: Option<PrefetchPage>,
+    ) -> StoreChange {
+        let Some(scope) = &self.scope else { return StoreChange::None };
+        if scope.rules != request.rules || scope.instances_max != request.instances_max {
+            return StoreChange::None;
+        }
+        let agent_count = scope.agent_count;
+        let retry = RETRY_MIN.max(RETRY_PER_AGENT.saturating_mul(agent_count));
+        let Some(page) = page else { return self.suspend(PrefetchState::Unsupported, retry) };
+        if page.is_over_limit {
+            return self.suspend(PrefetchState::TooManyInstances, retry);
+        }
+        let is_news = self.store.is_changed_by(&page);
+        let is_incremental = self.store.known != Revision(0);
+        self.pass_bytes += if is_incremental { page.bytes() } else { 0 };
+        if !self.store.apply(page.clone()) {
+            tracing::debug!("the prefetched services differ from the catalog; fetching all again");
+            return self.restart();
+        }
+        if PREFETCH_BYTES_MAX < self.store.bytes() {
+            return self.suspend(PrefetchState::TooManyBytes, TOO_MANY_BYTES_RETRY);
+        }
+        if page.next.is_none() {
+            self.state = PrefetchState::Complete;
+            let bytes = std::mem::take(&mut self.pass_bytes);
+            if is_news {
+                self.due = Instant::now() + pause(agent_count, bytes);
+            }
+        }
+        if is_news { StoreChange::Page(page) } else { StoreChange::None }
+    }
+
+    /// Fetches all services again. The old copies stay until they are replaced.
+    pub(super) fn restart(&mut self) -> StoreChange {
+        if self.store.newest() == Revision(0) {
+            return StoreChange::None;
+        }
+        self.store.restart();
+        self.pass_bytes = 0;
+        StoreChange::Reset
+    }
+
+    /// Drops the copy, which would grow old unnoticed.
+    fn suspend(&mut self, state: PrefetchState, retry: Duration) -> StoreChange {
+        let is_new = std::mem::replace(&mut self.state, state) != state;
+        if is_new && state != PrefetchState::Off {
+            tracing::warn!(
+                reason = state.as_str(),
+                "Services are not prefetched: during an outage, DNS answers only for those that were queried before"
+            );
+        }
+        (self.due, self.pass_bytes) = (Instant::now() + retry, 0);
+        if self.store.clear() { StoreChange::Reset } else { StoreChange::None }
+    }
+}
+
+/// The pause after a pass. It bounds the calls and bytes per second of all agents together.
+fn pause(agent_count: u32, bytes: usize) -> Duration {
+    let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+    let cost = PAUSE_PER_CALL + PAUSE_PER_BYTE * bytes;
+    cost.saturating_mul(agent_count).min(PREFETCH_PAUSE_MAX)
+}
+
+/// 500 calls per second in a pool.
+const PAUSE_PER_CALL: Duration = Duration::from_millis(2);
+
+/// About 32 MiB per second in a pool.
+const PAUSE_PER_BYTE: Duration = Duration::from_nanos(30);
+
+/// How often an agent asks again while the catalog is too large or the server too old.
+const RETRY_MIN: Duration = Duration::from_secs(5);
+
+/// Ten such attempts per second in a pool.
+const RETRY_PER_AGENT: Duration = Duration::from_millis(100);
+
+/// Much longer, because each attempt transfers [`PREFETCH_BYTES_MAX`].
+const TOO_MANY_BYTES_RETRY: Duration = Duration::from_secs(3_600);

@@ -1,0 +1,142 @@
+//! The server's side of prefetching: builds one page of the services that changed.
+
+use bytes::Bytes;
+use lictor_base::model::limits::{PREFETCH_PAGE_BYTES, RPC_BODY_BYTES_MAX};
+use lictor_base::model::name::{NodeName, ServiceName};
+use lictor_base::model::number::Revision;
+use lictor_state::acl::CatalogRules;
+use lictor_state::catalog::View;
+use lictor_state::catalog::state::ServiceEntry;
+use serde::{Deserialize, Serialize};
+
+use crate::remote::message::encode;
+
+/// Asks for the next page of a pass.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(in crate::remote) struct PrefetchRequest {
+    pub(in crate::remote) rules: CatalogRules,
+    pub(in crate::remote) instances_max: u32,
+    /// The revision of the last complete pass; zero for all services.
+    pub(in crate::remote) known: Revision,
+    /// [`PrefetchPage::next`] of the page before.
+    pub(in crate::remote) after: Option<Cursor>,
+}
+
+/// The last service and node that a page contains.
+pub(super) type Cursor = (ServiceName, NodeName);
+
+/// A part of the changes since a revision.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::remote) struct PrefetchPage {
+    /// [`last_change`] of the server's catalog.
+    pub(super) revision: Revision,
+    /// Whether there are more instances than the agent accepts. The page is empty then.
+    pub(super) is_over_limit: bool,
+    pub(super) services: Vec<ServiceChange>,
+    /// Where the pass continues; `None` on its last page.
+    pub(super) next: Option<Cursor>,
+    /// All visible services, on the last page of a pass during which one may have been removed.
+    pub(super) all: Option<Vec<ServiceName>>,
+    /// [`checksum`] of the visible services.
+    pub(super) checksum: u64,
+}
+
+/// The changes of one service, or a part of them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ServiceChange {
+    pub(super) name: ServiceName,
+    pub(super) revision: Revision,
+    /// A serialized `NodeExcerpt` for each node that changed.
+    pub(super) changed: Vec<(NodeName, Bytes)>,
+    /// All nodes of the service, in its last part.
+    pub(super) all: Option<Vec<NodeName>>,
+}
+
+impl PrefetchPage {
+    /// Its approximate size in a message.
+    pub(in crate::remote) fn bytes(&self) -> usize {
+        let names = self.all.iter().flatten().map(|name| name.as_str().len());
+        names.chain(self.services.iter().map(ServiceChange::bytes)).sum()
+    }
+}
+
+impl ServiceChange {
+    fn bytes(&self) -> usize {
+        let names = self.all.iter().flatten().map(|name| name.as_str().len());
+        names.chain(self.changed.iter().map(|(_, row)| row.len())).sum()
+    }
+}
+
+/// The revision of the last change of any node, service or check. At least 1, since zero stands for no copy.
+pub(in crate::remote) fn last_change(view: &View) -> Revision {
+    let tables = view.tables();
+    tables.nodes.max(tables.services).max(tables.checks).max(tables.restored).max(Revision(1))
+}
+
+/// Detects a copy that was made from another cluster, whose revisions mean something else.
+pub(super) fn checksum(revisions: impl Iterator<Item = Revision>) -> u64 {
+    revisions.fold(0, |sum, revision| sum.rotate_left(7) ^ revision.0)
+}
+
+/// Builds the page that `request` asks for.
+pub(in crate::remote) fn page(view: &View, request: &PrefetchRequest) -> PrefetchPage {
+    let mut page = PrefetchPage { revision: last_change(view), ..PrefetchPage::default() };
+    let Some(visible) = visible_services(view, request) else {
+        return PrefetchPage { is_over_limit: true, ..page };
+    };
+    let revision_of = |service: &ServiceEntry| service.revision.max(view.tables().restored);
+    page.checksum = checksum(visible.iter().map(|service| revision_of(service)));
+    let (known, after) = (request.known, request.after.as_ref());
+    let mut bytes = 0;
+    for service in visible.iter().filter(|service| known < revision_of(service)) {
+        let sent_until = match after {
+            Some((name, _)) if service.name < *name => continue,
+            Some((name, node)) if service.name == *name => Some(node),
+            _ => None,
+        };
+        let is_wanted =
+            |node: &NodeName| sent_until < Some(node) && view.has_node_changed(node, known);
+        let (name, revision) = (service.name.clone(), revision_of(service));
+        let mut change = ServiceChange { name, revision, changed: Vec::new(), all: None };
+        for excerpt in service.node_excerpts(is_wanted) {
+            let (node, row) = (excerpt.node.name.clone(), encode(&excerpt));
+            // It fits into no message. The other nodes of the service are still useful.
+            if ROW_BYTES_MAX < row.len() {
+                continue;
+            }
+            bytes += row.len();
+            change.changed.push((node.clone(), row));
+            if PREFETCH_PAGE_BYTES <= bytes {
+                page.next = Some((service.name.clone(), node));
+                page.services.push(change);
+                return page;
+            }
+        }
+        change.all = Some(service.node_names().cloned().collect());
+        page.services.push(change);
+    }
+    let tables = view.tables();
+    if known == Revision(0) || known < tables.service_extinction.max(tables.restored) {
+        page.all = Some(visible.iter().map(|service| service.name.clone()).collect());
+    }
+    page
+}
+
+/// `None` if the services have more instances than the agent accepts.
+fn visible_services<'v>(
+    view: &'v View,
+    request: &PrefetchRequest,
+) -> Option<Vec<&'v ServiceEntry>> {
+    let acl = request.rules.authorizer();
+    let mut instances_left = usize::try_from(request.instances_max).unwrap_or(usize::MAX);
+    let visible = view.services().filter(|service| acl.service_read(&service.name));
+    let within_limit = visible.map(|service| {
+        instances_left = instances_left.checked_sub(service.instances.len())?;
+        Some(&**service)
+    });
+    within_limit.collect()
+}
+
+/// The instances of one service on one node, serialized. The rest of a message is for the page before them and for names.
+const ROW_BYTES_MAX: usize = RPC_BODY_BYTES_MAX / 4 * 3;

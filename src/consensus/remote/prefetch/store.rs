@@ -1,0 +1,127 @@
+//! The client's copy of the prefetched services. It has no I/O, so that replaying the pages from the file restores it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use lictor_base::model::name::{NodeName, ServiceName};
+use lictor_base::model::number::Revision;
+use lictor_state::acl::CatalogRules;
+use lictor_state::catalog::Excerpt;
+use lictor_state::catalog::excerpt::NodeExcerpt;
+use serde::{Deserialize, Serialize};
+
+use crate::remote::message::decode;
+use crate::remote::prefetch::page::{Cursor, PrefetchPage, ServiceChange, checksum};
+
+/// All prefetched services. This is also their format in the file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::remote) struct PrefetchStore {
+    /// The rules that selected the services.
+    rules: Option<CatalogRules>,
+    /// Every change up to this revision is included; zero until a pass is complete.
+    pub(in crate::remote) known: Revision,
+    /// The revision of the first page of an unfinished pass, and where that pass continues.
+    pass: Option<(Revision, Cursor)>,
+    services: BTreeMap<ServiceName, StoredService>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct StoredService {
+    revision: Revision,
+    /// A serialized [`NodeExcerpt`] for each node, sorted. A map would take more memory than a service with one instance.
+    nodes: Vec<(NodeName, Bytes)>,
+}
+
+impl PrefetchStore {
+    /// Returns whether they differ from the rules before. The next pass then covers all services.
+    pub(super) fn set_rules(&mut self, rules: CatalogRules) -> bool {
+        let is_changed = self.rules.as_ref() != Some(&rules);
+        if is_changed {
+            self.rules = Some(rules);
+            self.restart();
+        }
+        is_changed
+    }
+
+    pub(super) fn restart(&mut self) {
+        (self.known, self.pass) = (Revision(0), None);
+    }
+
+    /// Removes all services. Returns whether there was anything to remove.
+    pub(super) fn clear(&mut self) -> bool {
+        let was_used = self.known != Revision(0) || !self.services.is_empty();
+        self.services.clear();
+        self.restart();
+        was_used
+    }
+
+    pub(super) fn cursor(&self) -> Option<&Cursor> {
+        self.pass.as_ref().map(|(_, cursor)| cursor)
+    }
+
+    /// The newest revision that a server must have to continue this copy.
+    pub(in crate::remote) fn newest(&self) -> Revision {
+        self.pass.as_ref().map_or(self.known, |(begun, _)| *begun)
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.services.values().flat_map(|service| &service.nodes).map(|(_, row)| row.len()).sum()
+    }
+
+    pub(super) fn is_changed_by(&self, page: &PrefetchPage) -> bool {
+        page.revision != self.known || self.pass.is_some()
+    }
+
+    /// Applies the next page. Returns `false` if the result is not what the server has.
+    pub(in crate::remote) fn apply(&mut self, page: PrefetchPage) -> bool {
+        let is_only_page = self.pass.is_none() && page.next.is_none();
+        let begun = self.pass.take().map_or(page.revision, |(begun, _)| begun);
+        for change in page.services {
+            self.services.entry(change.name.clone()).or_default().apply(change);
+        }
+        if let Some(all) = page.all {
+            let all: BTreeSet<ServiceName> = all.into_iter().collect();
+            self.services.retain(|name, _| all.contains(name));
+        }
+        match page.next {
+            Some(cursor) => self.pass = Some((begun, cursor)),
+            None => self.known = begun,
+        }
+        !is_only_page || checksum(self.services.values().map(|it| it.revision)) == page.checksum
+    }
+
+    /// A revision up to which the copy of a service includes every change.
+    pub(in crate::remote) fn revision(&self, name: &ServiceName) -> Option<Revision> {
+        Some(self.services.get(name)?.revision.min(self.known).max(Revision(1)))
+    }
+
+    /// A service, as a server would send it.
+    pub(in crate::remote) fn excerpt(&self, name: &ServiceName) -> Option<Excerpt> {
+        let rows = self.services.get(name)?.nodes.iter();
+        let nodes = rows.map(|(_, row)| decode(row).ok()).collect::<Option<Vec<_>>>()?;
+        let revision = self.revision(name)?;
+        (!nodes.is_empty()).then(|| Excerpt { revision, nodes, ..Excerpt::default() })
+    }
+
+    /// A node, with the instances of one of its services.
+    pub(in crate::remote) fn node(&self, name: &NodeName) -> Option<NodeExcerpt> {
+        self.services.values().find_map(|service| {
+            let at = service.nodes.binary_search_by(|(node, _)| node.cmp(name)).ok()?;
+            decode(&service.nodes.get(at)?.1).ok()
+        })
+    }
+}
+
+impl StoredService {
+    fn apply(&mut self, change: ServiceChange) {
+        let mut nodes: BTreeMap<NodeName, Bytes> = self.nodes.drain(..).collect();
+        nodes.extend(change.changed);
+        self.revision = change.revision;
+        self.nodes = match change.all {
+            Some(all) => all.iter().filter_map(|name| nodes.remove_entry(name)).collect(),
+            None => nodes.into_iter().collect(),
+        };
+        self.nodes.shrink_to_fit();
+    }
+}

@@ -1,0 +1,71 @@
+//! Keeps the scope of a client agent's prefetching in line with its DNS token, its settings and the size of its pool.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lictor_base::model::principal::Principal;
+use lictor_consensus::remote::{HeldCatalog, PrefetchScope, PrefetchState};
+use lictor_state::acl::{Authorizer, TokenFault, Tokens};
+use lictor_state::catalog::reply::Topic;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use crate::server::cluster::members::Members;
+use crate::server::dns::front::Front;
+
+impl Front {
+    /// Whether this agent has prefetched all services; `None` at a server.
+    pub(in crate::server) fn prefetch_state(&self) -> Option<PrefetchState> {
+        self.fetcher.servers().map(|servers| servers.held.prefetch_state())
+    }
+
+    /// Runs until `stop`; returns at once at a server.
+    pub(in crate::server) async fn prefetch(
+        self: Arc<Self>,
+        members: Members,
+        stop: CancellationToken,
+    ) {
+        let Some(servers) = self.fetcher.servers() else { return };
+        stop.run_until_cancelled(self.update_scope(&servers.held, &members)).await;
+    }
+
+    async fn update_scope(&self, held: &HeldCatalog, members: &Members) {
+        // The first answer of a server brings this agent's own node.
+        let own_node = Topic::Node(self.config.load().node.clone());
+        let mut changed = self.reader.waiter(vec![Topic::Acl, own_node]);
+        loop {
+            let judged = dns_authorizer(self.token.tokens()).await;
+            let interval = match judged {
+                Err(TokenFault::Unknown) => UNKNOWN_TOKEN_INTERVAL,
+                Ok(_) | Err(TokenFault::Denied) => INTERVAL,
+            };
+            // While no server can confirm the token, the copy stays. DNS applies the token to each answer anyway.
+            if !matches!(judged, Err(TokenFault::Denied)) {
+                held.prefetch(PrefetchScope {
+                    rules: judged.unwrap_or_else(|_unknown| Authorizer::deny_all()).catalog_rules(),
+                    instances_max: self.config.load().settings.prefetch_limit,
+                    agent_count: u32::try_from(members.load().len()).unwrap_or(u32::MAX),
+                });
+            }
+            let _ = timeout(interval, changed.changed()).await;
+        }
+    }
+}
+
+/// The rights that servers have confirmed, and not those that `down_policy` lends. Reading them also keeps the token
+/// followed while no query arrives, so that it is known in an outage.
+async fn dns_authorizer(tokens: &dyn Tokens) -> Result<Authorizer, TokenFault> {
+    if let Some(lookup) = tokens.look_up(&Principal::Dns) {
+        lookup.await?;
+        if tokens.look_up(&Principal::Dns).is_some() {
+            return Err(TokenFault::Denied);
+        }
+    }
+    tokens.authorizer(&Principal::Dns)
+}
+
+/// Nothing announces a reload or a replaced token, so both are polled.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Longer, because each check of a token that does not exist is a call to a server.
+const UNKNOWN_TOKEN_INTERVAL: Duration = Duration::from_secs(5);

@@ -1,0 +1,156 @@
+//! The rights of an agent's DNS token, in a form that the agent can send to a server which answers for it.
+//!
+//! An agent sends its effective rules and not only its token, because its own settings (`dns_reads_all`, `default_policy`,
+//! `down_policy`) are part of the decision. A server may trust these rules: it replicates any service to any agent of its
+//! datacenter.
+
+use lictor_base::model::principal::{Principal, TokenSecret};
+use serde::{Deserialize, Serialize};
+
+use crate::acl::rule_set::fold;
+use crate::acl::stored::ANONYMOUS_SECRET;
+use crate::acl::{
+    Access, AclRule, Authorizer, AuthorizerKind, DefaultPolicy, Named, RuleSet, RuleSubject, Tokens,
+};
+
+/// What the DNS of one agent may return.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DnsRights {
+    /// The token's rules in the agent's own datacenter.
+    pub rules: CatalogRules,
+    /// The token, for other datacenters, where other policies may apply. `None` if it is the anonymous one.
+    #[serde(default)]
+    pub secret: Option<TokenSecret>,
+}
+
+/// The part of an [`Authorizer`] that decides which nodes and services are visible.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CatalogRules {
+    default: DefaultPolicy,
+    #[serde(default)]
+    rules: Vec<AclRule>,
+}
+
+impl DnsRights {
+    /// The current rights of this agent's DNS. An unknown token grants nothing.
+    #[must_use]
+    pub fn of(tokens: &dyn Tokens) -> Self {
+        let secret = tokens.secret_of(&Principal::Dns);
+        Self {
+            rules: dns_authorizer(tokens).catalog_rules(),
+            secret: secret.filter(|secret| secret.as_str() != ANONYMOUS_SECRET),
+        }
+    }
+
+    /// What an agent of another datacenter may see in the one that `tokens` belongs to. Its token decides if it is valid
+    /// here. Otherwise both its rules and this server's DNS token must allow a name.
+    pub async fn authorizer_abroad(&self, tokens: &dyn Tokens) -> Authorizer {
+        if let Some(secret) = self.secret.as_ref().filter(|_| tokens.are_enabled()) {
+            let principal = Principal::Token(secret.clone());
+            if let Some(lookup) = tokens.look_up(&principal) {
+                // `authorizer` reports the result.
+                let _ = lookup.await;
+            }
+            if let Ok(acl) = tokens.authorizer(&principal) {
+                return acl;
+            }
+        }
+        self.rules.intersect(&dns_authorizer(tokens).catalog_rules()).authorizer()
+    }
+}
+
+fn dns_authorizer(tokens: &dyn Tokens) -> Authorizer {
+    tokens.authorizer(&Principal::Dns).unwrap_or_else(|_unknown| Authorizer::deny_all())
+}
+
+impl Authorizer {
+    /// Its rules for nodes and services.
+    #[must_use]
+    pub fn catalog_rules(&self) -> CatalogRules {
+        let AuthorizerKind::By(set) = &self.0 else {
+            return CatalogRules { default: DefaultPolicy::Allow, rules: Vec::new() };
+        };
+        let kinds = [Named::Node, Named::Service].into_iter();
+        let rules = kinds.flat_map(|kind| set.rules(kind).list(kind)).collect();
+        CatalogRules { default: set.default, rules }
+    }
+}
+
+impl CatalogRules {
+    /// An authorizer for reading nodes and services. Its other decisions have no meaning.
+    #[must_use]
+    pub fn authorizer(&self) -> Authorizer {
+        Authorizer::by(self.rule_set())
+    }
+
+    /// Rules that allow reading a name only if both `self` and `other` do.
+    fn intersect(&self, other: &Self) -> Self {
+        let sets = [self.rule_set(), other.rule_set()];
+        // The most specific rule for a name, in either set, is also the most specific one here.
+        let rules = self.rules.iter().chain(&other.rules).map(|rule| {
+            let is_allowed = sets.iter().all(|set| is_readable(set, &rule.subject));
+            let access = if is_allowed { Access::Read } else { Access::Deny };
+            AclRule { subject: rule.subject.clone(), access }
+        });
+        let default =
+            if self.default == other.default { self.default } else { DefaultPolicy::Deny };
+        Self { default, rules: rules.collect() }
+    }
+
+    fn rule_set(&self) -> RuleSet {
+        self.rules.iter().fold(RuleSet::new(self.default), RuleSet::with)
+    }
+}
+
+/// Whether a name is readable; for a prefix, the names below it that have no more specific rule.
+fn is_readable(set: &RuleSet, subject: &RuleSubject) -> bool {
+    let rule = match subject {
+        RuleSubject::Exact(kind, name) => set.rules(*kind).of(&fold(*kind, name)),
+        RuleSubject::Prefix(kind, name) => set.rules(*kind).of_longest_prefix(&fold(*kind, name)),
+        RuleSubject::Whole(_) => return false,
+    };
+    rule.map_or(set.default == DefaultPolicy::Allow, |access| Access::Read <= access)
+}
+
+#[cfg(test)]
+mod tests {
+    use fastrand::Rng;
+
+    use super::*;
+
+    fn random_name(rng: &mut Rng) -> String {
+        (0..rng.usize(0..4)).map(|_| rng.choice(['a', 'B']).unwrap()).collect()
+    }
+
+    fn random_authorizer(rng: &mut Rng) -> Authorizer {
+        let mut set =
+            RuleSet::new(rng.choice([DefaultPolicy::Allow, DefaultPolicy::Deny]).unwrap());
+        for _ in 0..rng.usize(0..8) {
+            let kind = rng.choice([Named::Node, Named::Service, Named::Key]).unwrap();
+            let access = rng.choice([Access::Deny, Access::Read, Access::Write]).unwrap();
+            let add = if rng.bool() { RuleSet::exact } else { RuleSet::prefix };
+            set = add(set, kind, &random_name(rng), access);
+        }
+        if rng.u8(0..8) == 0 { Authorizer::allow_all() } else { Authorizer::by(set) }
+    }
+
+    #[test]
+    fn rules_decide_like_their_authorizer_and_an_intersection_like_both() {
+        let mut rng = Rng::with_seed(1);
+        for _ in 0..500 {
+            let (one, other) = (random_authorizer(&mut rng), random_authorizer(&mut rng));
+            let copy = one.catalog_rules().authorizer();
+            let both = one.catalog_rules().intersect(&other.catalog_rules()).authorizer();
+            for kind in [Named::Node, Named::Service].repeat(10) {
+                let name = random_name(&mut rng);
+                let reads = |acl: &Authorizer| acl.allows(kind, &name, Access::Read);
+                assert_eq!(reads(&copy), reads(&one), "{name} in {one:?}");
+                assert_eq!(
+                    reads(&both),
+                    reads(&one) && reads(&other),
+                    "{name} in {one:?} {other:?}"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,272 @@
+//! Every agent answers under its own DNS token and its own access lists, also where a server makes the answer.
+
+mod transports;
+
+use std::net::IpAddr;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use hickory_proto::op::{Message, OpCode, Query};
+use hickory_proto::rr::rdata::{CNAME, SRV};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
+use lictor_base::model::primary_config::{DnsKey, DnsSecret, TSIG_ALGORITHMS};
+use lictor_base::model::time::Now;
+use lictor_names::dns::primary::sign_request;
+use lictor_names::dns::{QueryOptions, query, text};
+use serde_json::{Value, json};
+
+use self::transports::Transport;
+use crate::harness::{Agent, Builder};
+
+/// Each kind of name that reveals the catalog, and a part of the answer that does.
+const NAMES: [(&str, &str, &str); 10] = [
+    ("db.service.consul", "A", "A 192.0.2.7"),
+    ("_db._tcp.service.consul", "SRV", "5432 vault.node"),
+    ("vault.node.consul", "A", "A 192.0.2.7"),
+    ("q.query.consul", "A", "A 192.0.2.7"),
+    ("7.2.0.192.in-addr.arpa", "PTR", "PTR vault.node"),
+    ("_services._dns-sd._udp.service.consul", "PTR", "PTR _db._tcp"),
+    ("_db._tcp.service.consul", "PTR", "vault._db._tcp"),
+    ("cname.dyn.test", "A", "A 192.0.2.7"),
+    ("srv.dyn.test", "SRV", "A 192.0.2.7"),
+    // In a reverse zone that takes updates.
+    ("8.0.0.10.in-addr.arpa", "PTR", "PTR cache.service"),
+];
+
+#[tokio::test]
+async fn each_name_over_each_transport_is_judged_by_the_agent_that_is_asked() {
+    let key = r#"dns_keys "key" { secret = "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=" update "dyn.test" {} }"#;
+    let [server_denies, client_denies]: [IpAddr; 2] =
+        [[127, 0, 0, 2], [127, 0, 0, 3]].map(Into::into);
+    let server = listening(Agent::dev(), server_denies).args(["-hcl", key]).start();
+    let client = listening(server.used_by("c1"), client_denies).start();
+    register(&server, "db", "");
+    register(&server, "cache", "10.0.0.8");
+    call(&server, "POST", "/v1/query", &json!({"Name": "q", "Service": {"Service": "db"}}));
+    fill_dynamic_zone(&server).await;
+    let token = create_token(&server, "", false);
+    // Each agent allows the address that the other denies, and has a token while the other has none.
+    let agents = [
+        ("server", &server, client_denies, server_denies),
+        ("client", &client, server_denies, client_denies),
+    ];
+    for holder in ["server", "client"] {
+        for (role, agent, ..) in agents {
+            set_dns_token(agent, if role == holder { &token } else { "" });
+        }
+        for (role, agent, allowed, denied) in agents {
+            for (name, kind, revealing) in NAMES {
+                let message = query(name, kind, &QueryOptions::default(), 0).unwrap();
+                for transport in Transport::ALL {
+                    let case = format!(
+                        "{name} {kind} at the {role} over {transport:?}, token at the {holder}"
+                    );
+                    let answer = text::show(&transport.exchange(agent, allowed, &message).await);
+                    assert_eq!(answer.contains(revealing), role == holder, "{case}:\n{answer}");
+                    assert!(is_answer(&answer), "{case}:\n{answer}");
+                    let answer = text::show(&transport.exchange(agent, denied, &message).await);
+                    assert!(answer.starts_with("status REFUSED"), "{case}:\n{answer}");
+                }
+            }
+            let path = format!("/v1/dns/explain?name=q.query.consul&client={allowed}");
+            let rcode = &call(agent, "GET", &path, &Value::Null)["answer"]["rcode"];
+            assert_eq!(rcode, if role == holder { "NOERROR" } else { "NXDOMAIN" }, "{role}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn settings_of_the_client_decide_and_old_answers_do_not_outlive_its_token() {
+    let server = Agent::dev().args(["-hcl", &acl("allow")]).start();
+    let denying = server.used_by("c1").args(["-hcl", &acl("deny")]).start();
+    let reads_all = ["-hcl", &acl("deny"), "-hcl", "acl { dns_reads_all = true }"];
+    let reading = server.used_by("c2").args(reads_all).start();
+    register(&server, "db", "");
+    call(&server, "POST", "/v1/query", &json!({"Name": "q", "Service": {"Service": "db"}}));
+    assert!(resolves(&reading, "q.query.consul").await);
+    assert!(!resolves(&denying, "q.query.consul").await, "the server's default does not apply");
+    set_dns_token(&denying, &create_token(&server, "", false));
+    assert!(resolves(&denying, "q.query.consul").await);
+    server.kill();
+    assert!(resolves(&denying, "q.query.consul").await);
+    set_dns_token(&denying, "");
+    assert!(!resolves(&denying, "q.query.consul").await);
+}
+
+#[tokio::test]
+async fn another_datacenter_shows_no_more_than_the_token_of_the_asking_agent_allows() {
+    let pool =
+        ["-hcl", &acl("deny"), "-hcl", r#"primary_datacenter = "dc1""#, "-serf-wan-port", "0"];
+    let first = Agent::dev().args(pool).start();
+    let port = &call(&first, "GET", "/v1/agent/members?wan=1", &Value::Null)[0]["Port"];
+    let join = ["-datacenter", "dc2", "-retry-join-wan", &format!("127.0.0.1:{port}")];
+    let second = Agent::dev().args(pool).args(join).start();
+    let client = first.used_by("c1").args(["-hcl", &acl("deny")]).start();
+    for agent in [&first, &second] {
+        let datacenters = || call(agent, "GET", "/v1/catalog/datacenters", &Value::Null);
+        wait_until("both datacenters are known", || datacenters()[1].is_string());
+    }
+    register(&second, "db", "");
+    register(&second, "web", "");
+    let failover = json!({"Name": "q", "Service": {"Service": "db", "Failover": {"NearestN": 1}}});
+    call(&first, "POST", "/v1/query", &failover);
+    let (global, local) = (create_token(&first, "db", false), create_token(&first, "db", true));
+    for (own, in_dc2, sees_db) in [
+        ("", ROOT, false),
+        (&*global, "", true),
+        (&*global, ROOT, true),
+        // The second datacenter does not know this token, so its own must allow the name too.
+        (&*local, ROOT, true),
+        (&*local, "", false),
+    ] {
+        set_dns_token(&second, in_dc2);
+        for (agent, other) in [(&first, &client), (&client, &first)] {
+            set_dns_token(agent, own);
+            set_dns_token(other, ROOT);
+            for name in ["db.service.dc2.consul", "q.query.consul"] {
+                assert_eq!(
+                    resolves(agent, name).await,
+                    sees_db,
+                    "{name} by `{own}` and `{in_dc2}`"
+                );
+            }
+            assert!(!resolves(agent, "web.service.dc2.consul").await, "by `{own}` and `{in_dc2}`");
+        }
+    }
+}
+
+#[tokio::test]
+async fn restarted_client_without_servers_resolves_what_its_token_sees_and_nobody_asked_for() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Agent::dev().args(["-hcl", &acl("deny")]).start();
+    register(&server, "db", "");
+    register(&server, "hidden", "");
+    let token = format!(r#"acl {{ tokens {{ dns = "{}" }} }}"#, create_token(&server, "db", false));
+    let client = || {
+        server.joined_by("c1", dir.path()).args([
+            "-server=false",
+            "-hcl",
+            &acl("deny"),
+            "-hcl",
+            &token,
+        ])
+    };
+    let (first, second) = (client().start(), client());
+    let stored = || {
+        let files = ["held", "held.log"]
+            .map(|name| fs_err::read(dir.path().join(name)).unwrap_or_default());
+        String::from_utf8_lossy(&files.concat()).into_owned()
+    };
+    wait_until("the client has stored the service", || stored().contains("192.0.2.7"));
+    assert!(!stored().contains("hidden"));
+    server.kill();
+    first.kill();
+    let client = second.start();
+    assert!(resolves(&client, "db.service.consul").await);
+    assert!(resolves(&client, "vault.node.consul").await);
+    assert!(!resolves(&client, "hidden.service.consul").await);
+    // The start has waited five seconds for a server.
+    let answer = dig(&client, "db.service.consul").await;
+    assert!(answer.contains("ede 3 Stale Answer"), "{answer}");
+}
+
+fn acl(default_policy: &str) -> String {
+    let tokens = format!(r#"tokens {{ initial_management = "{ROOT}" agent = "{ROOT}" }}"#);
+    format!(r#"acl {{ enabled = true default_policy = "{default_policy}" {tokens} }}"#)
+}
+
+/// An agent with ACLs, all transports and two dynamic zones.
+fn listening(agent: Builder, denied: IpAddr) -> Builder {
+    let files = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tls/probe.example");
+    let config = format!(
+        r#"cert_file = "{files}.pem"
+           key_file = "{files}.key"
+           ports {{ dns_tls = 0 dns_quic = 0 https = 0 }}
+           dns_config {{ https = true deny_clients = ["{denied}"] }}
+           dns_zones "dyn.test" {{}}
+           dns_zones "10.in-addr.arpa" {{}}"#
+    );
+    agent.args(["-hcl", &acl("deny"), "-hcl", &config])
+}
+
+fn call(agent: &Agent, method: &str, path: &str, body: &Value) -> Value {
+    let path = format!("{path}{}token={ROOT}", if path.contains('?') { '&' } else { '?' });
+    let body = if body.is_null() { String::new() } else { body.to_string() };
+    serde_json::from_str(&agent.must(method, &path, &body)).unwrap_or_default()
+}
+
+fn register(server: &Agent, name: &str, address: &str) {
+    let service = json!({"Service": name, "Address": address, "Port": 5432});
+    let node = json!({"Node": "vault", "Address": "192.0.2.7", "Service": service});
+    call(server, "PUT", "/v1/catalog/register", &node);
+}
+
+/// Returns the secret of a token that reads all nodes, and the services with a prefix.
+fn create_token(server: &Agent, prefix: &str, is_local: bool) -> String {
+    let rules = format!(
+        r#"node_prefix "" {{ policy = "read" }} service_prefix "{prefix}" {{ policy = "read" }}"#
+    );
+    let name = format!("dns-{prefix}-{is_local}");
+    call(server, "PUT", "/v1/acl/policy", &json!({"Name": name, "Rules": rules}));
+    let token = json!({"Local": is_local, "Policies": [{"Name": name}]});
+    call(server, "PUT", "/v1/acl/token", &token)["SecretID"].as_str().unwrap().to_owned()
+}
+
+fn set_dns_token(agent: &Agent, secret: &str) {
+    call(agent, "PUT", "/v1/agent/token/dns", &json!({"Token": secret}));
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the server compares the time of a signature with its clock"
+)]
+async fn fill_dynamic_zone(server: &Agent) {
+    let name = |text: &str| Name::from_ascii(text).unwrap();
+    let mut message = Message::query();
+    message.metadata.op_code = OpCode::Update;
+    message.add_query(Query::query(name("dyn.test."), RecordType::SOA));
+    for (owner, data) in [
+        ("cname.dyn.test.", RData::CNAME(CNAME(name("db.service.consul.")))),
+        ("srv.dyn.test.", RData::SRV(SRV::new(0, 0, 1, name("vault.node.consul.")))),
+    ] {
+        message.add_authority(Record::from_rdata(name(owner), 60, data));
+    }
+    let key = DnsKey {
+        algorithm: TSIG_ALGORITHMS[1],
+        secret: DnsSecret(vec![7; 32]),
+        transfer: [].into(),
+        notify: Vec::new(),
+        update: [].into(),
+    };
+    let now = Now::default().after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap());
+    let update = sign_request(message.to_vec().unwrap(), "key.", &key, now).unwrap();
+    let reply = text::show(&Transport::Tcp.exchange(server, LOCALHOST, &update).await);
+    assert!(reply.starts_with("status NOERROR"), "{reply}");
+}
+
+async fn dig(agent: &Agent, name: &str) -> String {
+    let message = query(name, "A", &QueryOptions::default(), 0).unwrap();
+    text::show(&Transport::Tcp.exchange(agent, LOCALHOST, &message).await)
+}
+
+async fn resolves(agent: &Agent, name: &str) -> bool {
+    dig(agent, name).await.contains("A 192.0.2.7")
+}
+
+/// Whether a reply is a result and no failure.
+fn is_answer(reply: &str) -> bool {
+    reply.starts_with("status NOERROR") || reply.starts_with("status NXDOMAIN")
+}
+
+fn wait_until(what: &str, is_so: impl Fn() -> bool) {
+    let has_happened = (0..6_000).any(|_| {
+        is_so() || {
+            std::thread::sleep(Duration::from_millis(10));
+            false
+        }
+    });
+    assert!(has_happened, "it took more than a minute until {what}");
+}
+
+const ROOT: &str = "11111111-2222-3333-4444-555555555555";
+
+const LOCALHOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
