@@ -96,6 +96,7 @@ struct Totals {
     agents: usize,
     agent_answers: usize,
     names: usize,
+    dns_answers: usize,
     terms: u64,
     crashes: u64,
     time: Duration,
@@ -112,6 +113,7 @@ impl Totals {
         self.agents += usize::from(script.agents);
         self.agent_answers += findings.agent_history.answers.len();
         self.names += findings.claims.0.len();
+        self.dns_answers += findings.dns_answers;
         self.terms += findings.terms;
         self.crashes += findings.crashes;
         self.time += findings.time;
@@ -126,6 +128,7 @@ impl Totals {
             whole(*time),
             whole(took)
         );
+        let _ = write!(text, "; {} DNS answers checked", self.dns_answers);
         if 0 < self.agents {
             let _ = write!(text, "; {} agents gave {} answers", self.agents, self.agent_answers);
         }

@@ -11,6 +11,7 @@ use lictor_base::model::name::Key;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::GoDuration;
 use lictor_base::supervise::process::Process;
+use lictor_consensus::remote::PrefetchState;
 use lictor_state::catalog::command::KvSet;
 use lictor_state::catalog::{Command, View};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -82,7 +83,10 @@ impl World {
         let Some(agent) = self.agents.agent(number) else { return Some("it has ended".to_owned()) };
         let Some(leader) = leader(&self.servers) else { return Some("nobody leads".to_owned()) };
         let catalog = self.servers.reader(leader).load_full();
-        let differences = find_differences(&agent.held.reader().load(), &catalog);
+        let mut differences = find_differences(&agent.held.reader().load(), &catalog);
+        if agent.held.prefetch_state() != PrefetchState::Complete {
+            differences.push("it has not prefetched all services".to_owned());
+        }
         let age = agent.held.age();
         let is_current = differences.is_empty() && age.is_zero();
         (!is_current).then(|| format!("its age is {}; {}", GoDuration(age), differences.join("; ")))

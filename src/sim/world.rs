@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::sim::agent_history::{AgentHistory, STEADY};
 use crate::sim::agents::Agents;
 use crate::sim::client::{CHECKER, REQUEST_KINDS, Recorder, RequestKind, SimClient};
+use crate::sim::dns_monitor::DnsMonitor;
 use crate::sim::history::{ClientOperation, missing_writes};
 use crate::sim::membership::{ChangeRequest, apply_changes};
 use crate::sim::oracle::find_violations;
@@ -34,6 +35,8 @@ pub(super) struct RunFindings {
     pub(super) history: Vec<ClientOperation>,
     pub(super) agent_history: AgentHistory,
     pub(super) claims: Claims,
+    /// DNS answers that were checked during the run.
+    pub(super) dns_answers: usize,
     /// What no correct cluster could have done.
     pub(super) wrong: Vec<String>,
     /// The last term: about how many elections there were.
@@ -68,7 +71,9 @@ pub(super) fn run(script: &Script) -> RunFindings {
                 GoDuration(RUN_MAX)
             ))
         });
-        findings.wrong.extend(played.err());
+        let dns = world.dns.take_report();
+        findings.dns_answers = dns.checked;
+        findings.wrong.extend(played.err().into_iter().chain(dns.failures));
         findings.crashes = world.crashes.load(Ordering::Relaxed);
         findings.time = begun.elapsed();
         findings
@@ -80,6 +85,7 @@ pub(super) struct World {
     /// Those that are no servers.
     pub(super) agents: Agents,
     recorder: Recorder,
+    dns: DnsMonitor,
     /// All servers that there ever were.
     pub(super) known: BTreeSet<u8>,
     /// Those that cannot write to their disk.
@@ -105,6 +111,7 @@ impl World {
         let mut tasks = JoinSet::new();
         tasks.spawn(apply_changes(servers.clone(), receiver));
         Self {
+            dns: DnsMonitor::new(&servers, &agents),
             servers,
             agents,
             recorder: Recorder::new(),
@@ -127,6 +134,7 @@ impl World {
         self.wait_until("there is a first leader", |servers| leader(servers).is_some()).await?;
         let stop = CancellationToken::new();
         let claims = Arc::default();
+        self.dns.register_services().await;
         let mut clients = self.start_clients(script, &claims, &stop);
         let agent_history = Arc::default();
         if 0 < script.agents {
@@ -136,6 +144,7 @@ impl World {
         let mut expected = Vec::new();
         for step in &script.steps {
             sleep_until(begun + step.at).await;
+            self.dns.note(&step.action);
             match &step.action {
                 Action::Expect(within) => expected.push((offset + step.at, *within)),
                 action => self.apply(action),
@@ -182,6 +191,8 @@ impl World {
         stop: &CancellationToken,
     ) -> JoinSet<()> {
         let mut clients = JoinSet::new();
+        let monitoring = stop.clone().run_until_cancelled_owned(self.dns.clone().run());
+        clients.spawn(async { monitoring.await.unwrap_or_default() });
         for number in 1..=script.clients {
             let client = self.client(number, &script.kinds);
             clients.spawn(client.work(stop.clone()));

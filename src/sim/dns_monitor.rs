@@ -1,0 +1,253 @@
+//! Queries the DNS of every running agent throughout a run, and records each failure for a healthy service.
+//!
+//! The monitor registers its own services, which never change:
+//! - `fixed`, which it queries all the time, and `cold-N`, each of which it first queries late in a run. Their node has
+//!   no agent, so they are always healthy.
+//! - `on-aN` on the node of each client agent. It counts as healthy until the script disturbs that agent or the network.
+//!
+//! An agent owes an answer from the moment that it is known to have the service: it has returned it once, or has
+//! prefetched all services. After a restart it still does, unless it had no time to write it to disk.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use hickory_proto::op::{Message, ResponseCode};
+use lictor_base::model::lock::lock;
+use lictor_base::model::principal::Principal;
+use lictor_base::model::time::GoDuration;
+use lictor_consensus::remote::PrefetchState;
+use lictor_state::catalog::Reply;
+use lictor_state::cluster::Propose as _;
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use crate::sim::agents::{Agent, Agents, node_of};
+use crate::sim::script::{Action, Name};
+use crate::sim::servers::{Server, Servers};
+use crate::sim::world::leader;
+
+/// Clones are the same monitor.
+#[derive(Clone)]
+pub(super) struct DnsMonitor {
+    servers: Servers,
+    agents: Agents,
+    state: Arc<Mutex<MonitorState>>,
+}
+
+#[derive(Default)]
+struct MonitorState {
+    /// By machine and service: for how many rounds one process has had the service.
+    rounds_known: BTreeMap<(String, String), u32>,
+    /// Services whose instance may be unhealthy.
+    disturbed: BTreeSet<String>,
+    report: DnsReport,
+}
+
+/// What the monitor saw.
+#[derive(Debug, Default)]
+pub(super) struct DnsReport {
+    /// Queries to which an answer was owed.
+    pub(super) checked: usize,
+    /// The first failures.
+    pub(super) failures: Vec<String>,
+}
+
+/// One process of a server or a client agent.
+enum Target {
+    Server(Server),
+    Client(Agent),
+}
+
+impl DnsMonitor {
+    pub(super) fn new(servers: &Servers, agents: &Agents) -> Self {
+        Self { servers: servers.clone(), agents: agents.clone(), state: Arc::default() }
+    }
+
+    /// Registers the services that are always healthy. `fixed` is the last, so an agent that has it has the others.
+    pub(super) async fn register_services(&self) {
+        for name in (0..COLD_SERVICES).map(cold).chain([FIXED.to_owned()]) {
+            let service = json!({"id": name, "name": name});
+            let machine = json!({"address": "10.3.0.1"});
+            self.register(
+                json!({"op": "register", "node": "m0", "machine": machine, "service": service}),
+            )
+            .await;
+        }
+    }
+
+    /// Repeats a registration until it succeeds.
+    async fn register(&self, command: Value) {
+        loop {
+            if let Some(server) = leader(&self.servers).and_then(|it| self.servers.server(it)) {
+                let command = serde_json::from_value(command.clone()).unwrap();
+                let reply = server.call(server.node.propose(&Principal::Agent, command)).await;
+                if matches!(reply, Some(Ok(Reply::Done(_)))) {
+                    return;
+                }
+            }
+            sleep(ROUND).await;
+        }
+    }
+
+    /// Notes a step of the script before it takes effect.
+    pub(super) fn note(&self, action: &Action) {
+        let is_disturbed = |number: &u8| match action {
+            Action::Split(_) | Action::Off(_) => true,
+            Action::Change(_, names) => names.contains(&Name::Agent(*number)),
+            _ => false,
+        };
+        lock(&self.state).disturbed.extend(self.agents.numbers().filter(is_disturbed).map(hosted));
+    }
+
+    pub(super) fn take_report(&self) -> DnsReport {
+        std::mem::take(&mut lock(&self.state).report)
+    }
+
+    /// Starts to query each process as soon as it runs. Never returns.
+    pub(super) async fn run(self) {
+        let mut registrations = JoinSet::new();
+        for number in self.agents.numbers() {
+            // Refused until the leader has registered the node.
+            let service = json!({"id": hosted(number), "name": hosted(number)});
+            let command = json!({"op": "register", "node": node_of(number), "service": service});
+            let monitor = self.clone();
+            registrations.spawn(async move { monitor.register(command).await });
+        }
+        let (mut monitored, mut tasks) = (BTreeSet::new(), JoinSet::new());
+        loop {
+            while let Some(ended) = tasks.try_join_next() {
+                monitored.remove(&ended.unwrap());
+            }
+            for (machine, target) in self.targets() {
+                if monitored.insert(machine.clone()) {
+                    tasks.spawn(self.clone().monitor(machine, target));
+                }
+            }
+            sleep(START_POLL).await;
+        }
+    }
+
+    /// The running processes, by the name of their machine. A server with a new disk is a new machine.
+    fn targets(&self) -> Vec<(String, Target)> {
+        let servers = self.servers.running().into_iter().filter_map(|number| {
+            let machine = format!("n{number} (disk {})", self.servers.disk(number)?.id);
+            Some((machine, Target::Server(self.servers.server(number)?)))
+        });
+        let clients = self.agents.numbers().filter_map(|number| {
+            Some((format!("a{number}"), Target::Client(self.agents.agent(number)?)))
+        });
+        servers.chain(clients).collect()
+    }
+
+    /// Queries one process until it ends, and returns `machine`.
+    async fn monitor(self, machine: String, target: Target) -> String {
+        let is_kept = |(owner, _): &(String, String), rounds: &mut u32| {
+            *owner != machine || ROUNDS_UNTIL_DURABLE <= *rounds
+        };
+        lock(&self.state).rounds_known.retain(is_kept);
+        loop {
+            let elapsed = self.servers.beginning.elapsed();
+            let cold = cold(elapsed.as_secs() % COLD_SERVICES);
+            let hosted = self.agents.numbers().map(hosted);
+            for service in [FIXED.to_owned(), cold].into_iter().chain(hosted) {
+                let is_owed = self.is_owed(&machine, &service);
+                let begun = Instant::now();
+                let Some(result) = target.query(&service).await else { return machine };
+                self.record((&machine, &service), is_owed, begun, result);
+            }
+            self.end_round(&machine, &target);
+            sleep(ROUND).await;
+        }
+    }
+
+    fn is_owed(&self, machine: &str, service: &str) -> bool {
+        lock(&self.state).rounds_known.contains_key(&(machine.to_owned(), service.to_owned()))
+    }
+
+    fn record(
+        &self,
+        (machine, service): (&str, &str),
+        is_owed: bool,
+        begun: Instant,
+        result: Result<(), String>,
+    ) {
+        let state = &mut *lock(&self.state);
+        let is_owed = is_owed && !state.disturbed.contains(service);
+        state.report.checked += usize::from(is_owed);
+        match result {
+            Ok(()) => drop(
+                state.rounds_known.entry((machine.to_owned(), service.to_owned())).or_default(),
+            ),
+            Err(reply) if is_owed && state.report.failures.len() < FAILURES_MAX => {
+                let at = GoDuration(begun - self.servers.beginning);
+                let text = format!(
+                    "at {at}, the DNS of {machine} returns {reply} for the healthy service {service}"
+                );
+                state.report.failures.push(text);
+            }
+            Err(_) => {}
+        }
+    }
+
+    fn end_round(&self, machine: &str, target: &Target) {
+        let has_all = match target {
+            Target::Server(_) => self.is_owed(machine, FIXED),
+            Target::Client(agent) => agent.held.prefetch_state() == PrefetchState::Complete,
+        };
+        let known = &mut lock(&self.state).rounds_known;
+        for service in (0..COLD_SERVICES).map(cold).filter(|_| has_all) {
+            known.entry((machine.to_owned(), service)).or_default();
+        }
+        known
+            .iter_mut()
+            .filter(|((owner, _), _)| owner == machine)
+            .for_each(|(_, rounds)| *rounds += 1);
+    }
+}
+
+impl Target {
+    /// `Err` describes a reply without an address. `None` if the process has ended.
+    async fn query(&self, service: &str) -> Option<Result<(), String>> {
+        let name = format!("{service}.service.consul");
+        let reply = match self {
+            Self::Server(server) => server.call(server.agent.ask(&name, "A")).await?,
+            Self::Client(agent) => agent.call(agent.running.ask(&name, "A")).await?,
+        };
+        let Some(reply) = reply else { return Some(Err("nothing".to_owned())) };
+        let message = Message::from_vec(&reply).unwrap();
+        Some(match message.metadata.response_code {
+            ResponseCode::NoError if message.answers.is_empty() => {
+                Err("an empty answer".to_owned())
+            }
+            ResponseCode::NoError => Ok(()),
+            rcode => Err(format!("{rcode:?}")),
+        })
+    }
+}
+
+fn cold(number: u64) -> String {
+    format!("cold-{number}")
+}
+
+fn hosted(agent: u8) -> String {
+    format!("on-a{agent}")
+}
+
+const FIXED: &str = "fixed";
+
+/// One more is queried in each second of a run.
+const COLD_SERVICES: u64 = 12;
+
+/// The pause between two rounds of queries to one process.
+const ROUND: Duration = Duration::from_millis(200);
+
+/// After this many rounds, a process has written a service to its disk.
+const ROUNDS_UNTIL_DURABLE: u32 = 5;
+
+/// How soon a new process gets its first query.
+const START_POLL: Duration = Duration::from_millis(50);
+
+/// Failures that one run reports.
+const FAILURES_MAX: usize = 5;
