@@ -141,6 +141,11 @@ fn dns() -> Vec<(&'static str, String)> {
             "incomplete messages and unread replies of all TCP connections",
             bytes(max::DNS_TCP_HELD_BYTES_MAX),
         ),
+        (
+            "instances that a client agent prefetches",
+            number(wide(max::PREFETCH_INSTANCES_DEFAULT.into())),
+        ),
+        ("memory for prefetched services", bytes(max::PREFETCH_BYTES_MAX)),
     ]
 }
 
