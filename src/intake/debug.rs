@@ -114,6 +114,7 @@ impl Config {
             "CAFile": path(rpc.ca_file.as_ref()),
             "CAPath": path(rpc.ca_path.as_ref()),
             "CertFile": path(rpc.cert_file.as_ref()),
+            "EnableAgentTLSForChecks": self.tls.checks_use_agent_tls,
             "HTTPSAddrs": addresses.collect::<Vec<_>>(),
             "TLSCipherSuites": rpc.cipher_suites,
             "TLSMinVersion": if rpc.needs_tls13 { "tls13" } else { "tls12" },

@@ -112,8 +112,6 @@ static OTHER_KEYS: Table = Table {
         works("http_config", Type::Object(&HTTP_CONFIG)),
         works("ui_config", Type::Object(&UI_CONFIG)),
         works("limits", Type::Object(&LIMITS)),
-        // Definitions and checks.
-        idle("enable_agent_tls_for_checks", Type::Bool),
         // Security.
         idle("server_name", Type::Text),
         idle("tls_prefer_server_cipher_suites", Type::Bool),

@@ -10,7 +10,7 @@ use lictor_base::model::time::GoDuration;
 use serde_json::{Value as Json, json};
 
 use crate::fault::Fault;
-use crate::keys::{idle, ignored, works};
+use crate::keys::{ignored, works};
 use crate::read::{self, Notes};
 use crate::schema::{Author, Naming, Table, Type};
 use crate::value::{Kind, Value};
@@ -117,10 +117,13 @@ fn timed_probe(
             header: header(value),
             body: read::text(value, "body").to_owned(),
             tls_skip_verify: read::flag(value, "tls_skip_verify").unwrap_or(false),
+            tls_server_name: server_name(value),
             disable_redirects: read::flag(value, "disable_redirects").unwrap_or(false),
             timing,
         }),
-        "tcp" => Some(Probe::Tcp { address: target, timing }),
+        "tcp" => {
+            Some(Probe::Tcp { address: target, tls: tls(value, "tcp_use_tls", false), timing })
+        }
         "udp" => Some(Probe::Udp { address: target, timing }),
         "grpc" => {
             let (address, service) = target.split_once('/').unwrap_or((&target, ""));
@@ -156,11 +159,15 @@ fn timing(notes: &mut Notes, value: &Value, key: &str, interval: Duration) -> Ti
 
 /// How the connection is encrypted, if `key` or what is usual for its kind says so.
 fn tls(value: &Value, key: &str, is_usual: bool) -> Option<Tls> {
-    let server_name = read::text(value, "tls_server_name");
     read::flag(value, key).unwrap_or(is_usual).then(|| Tls {
         skip_verify: read::flag(value, "tls_skip_verify").unwrap_or(false),
-        server_name: (!server_name.is_empty()).then(|| server_name.to_owned()),
+        server_name: server_name(value),
     })
+}
+
+fn server_name(value: &Value) -> Option<String> {
+    let name = read::text(value, "tls_server_name");
+    (!name.is_empty()).then(|| name.to_owned())
 }
 
 /// A unit of systemd, whose names have few letters; a pattern of several units is none.
@@ -194,8 +201,13 @@ fn warn_of_target(notes: &mut Notes, value: &Value, key: &str, target: &str) {
         }
         _ => {}
     }
-    if !matches!(key, "grpc" | "h2ping") && !read::text(value, "tls_server_name").is_empty() {
-        let text = "`tls_server_name` has an effect on `grpc` and `h2ping` only";
+    let uses_name = match key {
+        "http" | "grpc" | "h2ping" => true,
+        "tcp" => read::flag(value, "tcp_use_tls") == Some(true),
+        _ => false,
+    };
+    if !uses_name && server_name(value).is_some() {
+        let text = "`tls_server_name` applies only to `http`, `grpc`, `h2ping`, and `tcp` with `tcp_use_tls`";
         notes.warn(read::place(value, "tls_server_name"), text);
     }
 }
@@ -230,22 +242,35 @@ fn invalid(notes: &mut Notes, value: &Value, key: &str, text: &str, hint: &str) 
 pub fn probe_to_json(probe: &Probe) -> Json {
     match probe {
         Probe::Ttl { ttl } => json!({ "TTL": GoDuration(*ttl).to_string() }),
-        Probe::Http { url, method, header, body, tls_skip_verify, disable_redirects, timing } => {
-            timed(
-                json!({
-                    "HTTP": url,
-                    "Method": method,
-                    "Header": header,
-                    "Body": body,
-                    "TLSSkipVerify": tls_skip_verify,
-                    "DisableRedirects": disable_redirects,
-                }),
-                *timing,
-            )
+        Probe::Http {
+            url,
+            method,
+            header,
+            body,
+            tls_skip_verify,
+            tls_server_name,
+            disable_redirects,
+            timing,
+        } => {
+            let mut body = json!({
+                "HTTP": url,
+                "Method": method,
+                "Header": header,
+                "Body": body,
+                "TLSSkipVerify": tls_skip_verify,
+                "DisableRedirects": disable_redirects,
+            });
+            if let (Json::Object(map), Some(name)) = (&mut body, tls_server_name) {
+                map.insert("TLSServerName".to_owned(), json!(name));
+            }
+            timed(body, *timing)
         }
         // Only an agent makes these, and only for itself.
         Probe::Maintenance => json!({}),
-        Probe::Tcp { address, timing } => timed(json!({ "TCP": address }), *timing),
+        Probe::Tcp { address, tls: None, timing } => timed(json!({ "TCP": address }), *timing),
+        Probe::Tcp { address, tls, timing } => {
+            timed(encrypted(json!({ "TCP": address, "TCPUseTLS": true }), tls.as_ref()), *timing)
+        }
         Probe::Udp { address, timing } => timed(json!({ "UDP": address }), *timing),
         Probe::Grpc { address, service, tls, timing } => {
             let slash = if service.is_empty() { "" } else { "/" };
@@ -311,7 +336,7 @@ pub(crate) static CHECK: Table = Table {
         works("tls_skip_verify", Type::Bool),
         works("tls_server_name", Type::Text),
         works("tcp", Type::Text),
-        idle("tcp_use_tls", Type::Bool),
+        works("tcp_use_tls", Type::Bool),
         works("udp", Type::Text),
         works("ttl", Type::Duration),
         works("interval", Type::Duration),

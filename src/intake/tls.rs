@@ -62,6 +62,7 @@ fn of_agents_and_api(notes: &mut Notes, root: &Value, https: &mut Option<u16>) -
         // A name counts only in a certificate that is checked.
         verify_outgoing: rpc.flag("verify_outgoing") || verify_server_hostname,
         verify_server_hostname,
+        checks_use_agent_tls: read::flag(root, "enable_agent_tls_for_checks") == Some(true),
         ..TlsConfig::default()
     };
     if config.verify_outgoing && !config.rpc.has_authority() {

@@ -10,7 +10,7 @@ use lictor_base::model::address::Address;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::version::{CONSUL_VERSION, REVISION};
-use lictor_base::tls::ServerNames;
+use lictor_base::tls::{ServerNames, Tls};
 use lictor_consensus::leader::RAFT_ID_TAG;
 use lictor_consensus::raft::{DataDir, RaftOptions};
 use lictor_control::agent::{AgentOptions, ChecksRunning, FileDefinitions, ScriptPolicy};
@@ -73,6 +73,7 @@ pub(in crate::server) fn agent_options(
     config: &Config,
     identity: &Identity,
     checks_running: ChecksRunning,
+    tls: &Tls,
     seed: u64,
 ) -> AgentOptions {
     let scripts =
@@ -88,6 +89,7 @@ pub(in crate::server) fn agent_options(
         data_dir: config.data_dir.clone(),
         scripts,
         docker_host: std::env::var("DOCKER_HOST").unwrap_or_default(),
+        tls: tls.clone(),
         check_output_bytes_max: config.check_output_max_size,
         discard_check_output: config.settings.discard_check_output,
         check_update_interval: config.settings.check_update_interval,

@@ -97,7 +97,7 @@ async fn start_parts(
         &mut rng,
     )
     .await?;
-    let options = settings::agent_options(&config, &identity, files.checks, rng.u64(..));
+    let options = settings::agent_options(&config, &identity, files.checks, &tls, rng.u64(..));
     let agent = start_agent(options, &config, &reader, &propose, &stops.agent).await?;
     let (request_sender, requests) = mpsc::channel(REQUESTS_MAX);
     let own = Own { config: &config, identity: &identity, catalog: &catalog, dns: &dns };

@@ -13,5 +13,8 @@ checks = [
   { name = "no-port", grpc = "web.example/pkg.Web", interval = "10s" },
   { name = "no-port-either", h2ping = "web.example", interval = "10s" },
   { name = "several", http = "http://a", docker_container_id = "web", args = ["true"], os_service = "nginx", interval = "10s" },
-  { name = "no-such-switch", http = "https://a", tls_server_name = "b", interval = "10s" },
+  { name = "no-such-switch", tcp = "a:443", tls_server_name = "b", interval = "10s" },
+  # TLS for the other kinds.
+  { name = "https", http = "https://a", tls_server_name = "b", interval = "10s" },
+  { name = "tcp-tls", tcp = "a:443", tcp_use_tls = true, tls_server_name = "b", interval = "10s" },
 ]

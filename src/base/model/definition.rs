@@ -134,6 +134,9 @@ pub enum Probe {
         body: String,
         /// Whether any certificate will do.
         tls_skip_verify: bool,
+        /// The name to send as SNI and to verify, instead of the URL's host.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        tls_server_name: Option<String>,
         /// Whether a redirect is the answer, which is critical.
         #[serde(default)]
         disable_redirects: bool,
@@ -142,6 +145,9 @@ pub enum Probe {
     Tcp {
         /// `host:port`.
         address: String,
+        /// If set, the check also requires a TLS handshake.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        tls: Option<Tls>,
         timing: Timing,
     },
     /// Sends a datagram: critical only if the port is refused or unreachable.

@@ -17,6 +17,8 @@ pub struct TlsConfig {
     pub verify_outgoing: bool,
     /// Whether a server has to be called `server.DATACENTER.DOMAIN` in its certificate.
     pub verify_server_hostname: bool,
+    /// Whether health checks use the CA and the certificate of `rpc` (`enable_agent_tls_for_checks`).
+    pub checks_use_agent_tls: bool,
 }
 
 /// Certificates for one purpose, and what they are used with.

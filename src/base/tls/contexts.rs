@@ -10,6 +10,7 @@ use rustls::{ALL_VERSIONS, ClientConfig, ServerConfig, SupportedProtocolVersion,
 
 use crate::model::tls_config::{TlsConfig, TlsFiles};
 use crate::tls::ending::{self, CertificateExpiry};
+use crate::tls::health_checks::CheckContext;
 use crate::tls::names::AnyName;
 use crate::tls::{OwnCertificate, ServerNames, TlsFault, files, trust};
 
@@ -24,6 +25,8 @@ pub(in crate::tls) struct Contexts {
     pub(in crate::tls) incoming: Option<Arc<ServerConfig>>,
     /// Calls to other agents.
     pub(in crate::tls) outgoing: Option<Arc<ClientConfig>>,
+    /// Connections of health checks.
+    pub(in crate::tls) checks: Arc<CheckContext>,
     /// Whether other agents need a certificate.
     pub(in crate::tls) verifies_incoming: bool,
     /// What servers are called in their certificates, where that is checked.
@@ -45,6 +48,7 @@ impl Contexts {
             dns_quic: dns.map(|dns| speaking(&[b"doq"], dns)),
             incoming: server(&config.rpc)?.map(Arc::new),
             outgoing: if config.verify_outgoing { Some(Arc::new(client(config)?)) } else { None },
+            checks: Arc::new(CheckContext::new(config)?),
             verifies_incoming: config.rpc.verify_incoming,
             names: config.verify_server_hostname.then_some(names),
             endings: ending::read(config)?,
@@ -111,7 +115,7 @@ fn client(config: &TlsConfig) -> Result<ClientConfig, TlsFault> {
 }
 
 /// The cipher suites that are offered.
-fn provider(files: &TlsFiles) -> Arc<CryptoProvider> {
+pub(in crate::tls) fn provider(files: &TlsFiles) -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();
     if !files.cipher_suites.is_empty() {
         // Those of TLS 1.3 are no choice, in Consul neither.
@@ -124,7 +128,7 @@ fn provider(files: &TlsFiles) -> Arc<CryptoProvider> {
 }
 
 /// The versions of TLS that are offered.
-fn versions(files: &TlsFiles) -> &'static [&'static SupportedProtocolVersion] {
+pub(in crate::tls) fn versions(files: &TlsFiles) -> &'static [&'static SupportedProtocolVersion] {
     if files.needs_tls13 { ONLY_TLS13 } else { ALL_VERSIONS }
 }
 

@@ -23,6 +23,8 @@ mod names;
 
 mod others;
 
+mod health_checks;
+
 mod connection;
 
 pub mod create;
@@ -31,6 +33,7 @@ pub mod check;
 
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -84,6 +87,12 @@ impl Tls {
         if **self.0.datacenters.load() != datacenters {
             self.0.datacenters.store(Arc::new(datacenters));
         }
+    }
+}
+
+impl fmt::Debug for Tls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tls").finish_non_exhaustive()
     }
 }
 

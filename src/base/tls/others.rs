@@ -33,7 +33,7 @@ pub fn client_config(
     let provider = Arc::new(ring::default_provider());
     let verifier: Arc<dyn ServerCertVerifier> = match trusted {
         Trusted::Anybody => Arc::new(AnyCertificate::default()),
-        Trusted::Machine => trust::machine(Arc::clone(&provider))?,
+        Trusted::Machine => trust::machine(&[], Arc::clone(&provider))?,
         Trusted::These(listed) => trust::servers(listed, Arc::clone(&provider))?,
     };
     let builder = ClientConfig::builder_with_provider(provider)

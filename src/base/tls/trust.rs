@@ -35,11 +35,13 @@ pub(in crate::tls) fn servers(
     Ok(Arc::new(Trust { listed: trusted, issued }))
 }
 
-/// For connections to servers that the machine trusts.
+/// For connections to servers that the machine trusts, or that an `additional` certificate vouches for.
 pub(in crate::tls) fn machine(
+    additional: &[CertificateDer<'static>],
     provider: Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ServerCertVerifier>, TlsFault> {
-    let listed = rustls_native_certs::load_native_certs().certs;
+    let mut listed = rustls_native_certs::load_native_certs().certs;
+    listed.extend_from_slice(additional);
     let mut roots = RootCertStore::empty();
     // One that cannot be read vouches for nobody, and the others count.
     roots.add_parsable_certificates(listed.iter().cloned());

@@ -96,7 +96,7 @@ pub(in crate::agent) fn ttl(id: &str, seconds: u64) -> CheckDefinition {
 pub(in crate::agent) fn timed(id: &str, interval_s: u64) -> CheckDefinition {
     let timing =
         Timing { interval: Duration::from_secs(interval_s), timeout: Duration::from_secs(10) };
-    check(id, Probe::Tcp { address: String::new(), timing })
+    check(id, Probe::Tcp { address: String::new(), tls: None, timing })
 }
 
 pub(in crate::agent) fn script(id: &str) -> CheckDefinition {
@@ -295,6 +295,7 @@ impl Bench {
             data_dir: setup.data_dir.map(Path::to_owned),
             scripts: setup.scripts.unwrap_or(ScriptPolicy::Never),
             docker_host: String::new(),
+            tls: lictor_base::tls::Tls::default(),
             check_output_bytes_max: 4096,
             discard_check_output: setup.discard_check_output,
             flap_hold: Duration::ZERO,

@@ -81,7 +81,7 @@ impl Agent {
         propose: Arc<dyn Propose>,
         stop: CancellationToken,
     ) -> Result<Self, AgentFault> {
-        let prober = Arc::new(NetworkProber::new(&options.docker_host));
+        let prober = Arc::new(NetworkProber::new(&options.docker_host, options.tls.clone()));
         Self::start_with(prober, options, files, reader, propose, stop)
     }
 

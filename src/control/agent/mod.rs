@@ -112,6 +112,8 @@ pub struct AgentOptions {
     pub scripts: ScriptPolicy,
     /// Where Docker listens, in the form of its `DOCKER_HOST`; at its usual socket where it is empty.
     pub docker_host: String,
+    /// The agent's certificates, which checks use with `enable_agent_tls_for_checks`.
+    pub tls: lictor_base::tls::Tls,
     /// Kept output of a check that states no limit of its own, in bytes.
     pub check_output_bytes_max: usize,
     /// Whether no output is kept at all (`discard_check_output`).

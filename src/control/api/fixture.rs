@@ -317,6 +317,7 @@ fn agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
         data_dir: None,
         scripts: ScriptPolicy::Never,
         docker_host: String::new(),
+        tls: lictor_base::tls::Tls::default(),
         check_output_bytes_max: 4096,
         discard_check_output: false,
         flap_hold: Duration::ZERO,

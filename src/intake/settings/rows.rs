@@ -369,6 +369,8 @@ settings! {
         "verify_outgoing": Bool, "`false`", Reload;
         /// also ask for the name `server.DATACENTER.DOMAIN` in them
         "verify_server_hostname": Bool, "`false`", Reload;
+        /// [checks](checks.md#tls) also trust the agent's CA, and present its certificate
+        "enable_agent_tls_for_checks": Bool, "`false`", Reload;
         /// `tls12` or `tls13`
         "tls_min_version": Text, "`tls12`", Reload;
         /// suites for TLS 1.2, with commas between; none means all that are safe

@@ -11,6 +11,8 @@ mod spread;
 
 mod kinds;
 
+mod tls;
+
 use std::net::{TcpListener, UdpSocket};
 
 use fs_err as fs;

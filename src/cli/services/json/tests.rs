@@ -28,7 +28,7 @@ fn a_definition_is_told_in_consuls_spelling() {
         mesh: None,
         checks: vec![
             check(Probe::Ttl { ttl: Duration::from_secs(5) }),
-            check(Probe::Tcp { address: "a:1".to_owned(), timing }),
+            check(Probe::Tcp { address: "a:1".to_owned(), tls: None, timing }),
             check(Probe::Script { args: vec!["true".to_owned()], timing }),
             check(Probe::Grpc {
                 address: "a:1".to_owned(),

@@ -62,7 +62,7 @@ async fn run_once(
     files: &FileDefinitions,
     inherited: &[CheckDefinition],
 ) -> BTreeMap<CheckId, KeptState> {
-    let prober = NetworkProber::new(&options.docker_host);
+    let prober = NetworkProber::new(&options.docker_host, options.tls.clone());
     let of_files = files.services.iter().flat_map(|service| &service.checks).chain(&files.checks);
     let all =
         inherited.iter().map(|it| (it, Origin::Http)).chain(of_files.map(|it| (it, Origin::File)));

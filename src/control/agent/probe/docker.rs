@@ -21,7 +21,7 @@ use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
 use crate::agent::probe::ProbeResult;
-use crate::agent::probe::http::{chain, install_provider};
+use crate::agent::probe::http::chain;
 use crate::agent::probe::names::AddressLookup;
 use crate::agent::probe::output::Tail;
 use crate::agent::probe::script::timed_out;
@@ -212,7 +212,8 @@ fn refusal(code: StatusCode, message: &str) -> String {
 }
 
 fn build(host: &str, names: &AddressLookup) -> Result<(Client, Url), String> {
-    install_provider();
+    // reqwest needs a default provider. Every caller installs the same one, so losing the race is harmless.
+    let _ = rustls::crypto::ring::default_provider().install_default();
     let builder = Client::builder()
         .pool_max_idle_per_host(0)
         .no_proxy()

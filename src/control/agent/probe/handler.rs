@@ -3,6 +3,7 @@
 use std::io;
 use std::process::Stdio;
 
+use lictor_base::model::definition::Tls;
 use lictor_base::model::health::Status;
 use lictor_base::model::limits::LOG_FIELD_CHARS_MAX;
 use lictor_base::model::time::GoDuration;
@@ -10,20 +11,15 @@ use lictor_base::model::watch::{WatchDefinition, WatchHandler};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-use crate::agent::probe::http::{self, HttpClients, HttpOptions, HttpProbe};
-use crate::agent::probe::names::AddressLookup;
+use crate::agent::probe::connect::Connector;
+use crate::agent::probe::http::{self, HttpProbe};
 use crate::agent::probe::output::Tail;
 use crate::agent::probe::script;
 use crate::agent::program::RunningProgram;
 
 /// What the handlers of all watches share.
-pub struct WatchHandlers(HttpClients);
-
-impl Default for WatchHandlers {
-    fn default() -> Self {
-        Self(HttpClients::new(AddressLookup::default()))
-    }
-}
+#[derive(Default)]
+pub struct WatchHandlers(Connector);
 
 impl WatchHandlers {
     /// Hands JSON to the handler of a watch, and returns what that printed or answered.
@@ -50,13 +46,13 @@ impl WatchHandlers {
                 ];
                 let own = own.into_iter().map(|(name, value)| (name.to_owned(), vec![value]));
                 let header = &own.chain(header.clone()).collect();
-                let manners = HttpOptions { takes_any_certificate: *tls_skip_verify, stays: false };
                 let request = HttpProbe {
                     url,
                     method,
                     header,
                     body,
-                    manners,
+                    tls: Tls { skip_verify: *tls_skip_verify, server_name: None },
+                    follows_redirects: true,
                     timeout,
                     output_bytes_max: LOG_FIELD_CHARS_MAX,
                 };

@@ -15,18 +15,11 @@ use lictor_base::model::definition::Tls;
 use lictor_base::model::health::Status;
 use lictor_base::model::limits::CHECK_HEADERS_BYTES_MAX;
 use lictor_base::model::time::GoDuration;
-use tokio::io::{AsyncRead, AsyncWrite};
+use lictor_base::tls::ALPN_HTTP2;
 use tokio::time::timeout;
 
 use crate::agent::probe::ProbeResult;
-use crate::agent::probe::names::{self, AddressLookup};
-use crate::agent::probe::tcp;
-use crate::agent::probe::tls::TlsClients;
-
-/// A connection, encrypted or not.
-pub(super) trait ProbeStream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> ProbeStream for T {}
+use crate::agent::probe::connect::{Connector, ProbeStream};
 
 /// The server that an HTTP/2 or gRPC check talks to.
 pub(super) struct Http2Target<'a> {
@@ -34,9 +27,7 @@ pub(super) struct Http2Target<'a> {
     pub(super) address: &'a str,
     /// Encrypted, if so.
     pub(super) tls: Option<&'a Tls>,
-    /// Finds the host's addresses.
-    pub(super) names: &'a AddressLookup,
-    pub(super) clients: &'a TlsClients,
+    pub(super) connector: &'a Connector,
 }
 
 /// Sends a PING and waits for it to come back.
@@ -90,12 +81,8 @@ pub(super) async fn talk<T>(
 }
 
 async fn connect(peer: &Http2Target<'_>) -> Result<Box<dyn ProbeStream>, String> {
-    let address = peer.address;
-    let dial = |fault: &dyn std::fmt::Display| format!("dial tcp {address}: {fault}");
-    let stream = tcp::connect(address, peer.names).await.map_err(|fault| dial(&fault))?;
-    let Some(tls) = peer.tls else { return Ok(Box::new(stream)) };
-    let (host, _) = names::split(address).map_err(|fault| dial(&fault))?;
-    Ok(Box::new(peer.clients.connect(tls, host, stream).await?))
+    let stream = peer.connector.connect(peer.address, peer.tls, &[ALPN_HTTP2]).await;
+    stream.map_err(|error| error.output(peer.address))
 }
 
 async fn handshake(

@@ -6,6 +6,8 @@
 
 mod http;
 
+mod http_request;
+
 mod tcp;
 
 mod udp;
@@ -24,7 +26,7 @@ mod names;
 
 mod url;
 
-mod tls;
+mod connect;
 
 mod output;
 
@@ -33,15 +35,14 @@ pub(in crate::agent) mod handler;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use lictor_base::model::definition::{CheckDefinition, Probe};
+use lictor_base::model::definition::{CheckDefinition, Probe, Tls};
 use lictor_base::model::health::Status;
 
+use self::connect::Connector;
 use self::docker::{Docker, Exec};
-use self::http::{HttpClients, HttpOptions};
 use self::http2::Http2Target;
 use self::names::AddressLookup;
 pub(in crate::agent) use self::output::cut_head;
-use self::tls::TlsClients;
 
 /// The result of one run of a probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,29 +77,28 @@ pub(in crate::agent) struct NetworkProber {
 /// What all probes share.
 #[derive(Debug)]
 struct ProbeClients {
-    clients: HttpClients,
-    /// For those that speak HTTP/2.
-    tls: TlsClients,
+    connector: Connector,
     /// For those in containers.
     docker: Docker,
     /// The program that knows about OS services.
     systemctl: String,
-    names: AddressLookup,
 }
 
 impl NetworkProber {
     /// The network of this machine, and the Docker at `docker_host`; at its usual place where that is empty.
-    pub(in crate::agent) fn new(docker_host: &str) -> Self {
-        Self::with(docker_host, "systemctl", AddressLookup::default())
+    pub(in crate::agent) fn new(docker_host: &str, agent_tls: lictor_base::tls::Tls) -> Self {
+        Self::with(
+            docker_host,
+            "systemctl",
+            Connector { names: AddressLookup::default(), agent_tls },
+        )
     }
 
-    fn with(docker_host: &str, systemctl: &str, names: AddressLookup) -> Self {
+    fn with(docker_host: &str, systemctl: &str, connector: Connector) -> Self {
         let shared = ProbeClients {
-            clients: HttpClients::new(names.clone()),
-            tls: TlsClients::default(),
-            docker: Docker::at(docker_host, names.clone()),
+            docker: Docker::at(docker_host, connector.names.clone()),
             systemctl: systemctl.to_owned(),
-            names,
+            connector,
         };
         Self { shared: Arc::new(shared) }
     }
@@ -119,7 +119,7 @@ impl ProbeClients {
     ) -> Option<ProbeResult> {
         let probe = &definition.probe;
         let limit = probe.timing()?.timeout;
-        let names = &self.names;
+        let connector = &self.connector;
         let finding = match probe {
             Probe::Http {
                 url,
@@ -127,6 +127,7 @@ impl ProbeClients {
                 header,
                 body,
                 tls_skip_verify,
+                tls_server_name,
                 disable_redirects,
                 timing: _,
             } => {
@@ -135,23 +136,26 @@ impl ProbeClients {
                     method,
                     header,
                     body,
-                    manners: HttpOptions {
-                        takes_any_certificate: *tls_skip_verify,
-                        stays: *disable_redirects,
+                    tls: Tls {
+                        skip_verify: *tls_skip_verify,
+                        server_name: tls_server_name.clone(),
                     },
+                    follows_redirects: !disable_redirects,
                     timeout: limit,
                     output_bytes_max,
                 };
-                http::run(&request, &self.clients).await
+                http::run(&request, connector).await
             }
-            Probe::Tcp { address, .. } => tcp::run(address, limit, names).await,
-            Probe::Udp { address, .. } => udp::run(address, limit, names).await,
+            Probe::Tcp { address, tls, .. } => {
+                tcp::run(address, tls.as_ref(), limit, connector).await
+            }
+            Probe::Udp { address, .. } => udp::run(address, limit, &connector.names).await,
             Probe::Grpc { address, service, tls, .. } => {
-                let peer = Http2Target { address, tls: tls.as_ref(), names, clients: &self.tls };
+                let peer = Http2Target { address, tls: tls.as_ref(), connector };
                 grpc::run(&peer, service, limit, output_bytes_max).await
             }
             Probe::H2Ping { address, tls, .. } => {
-                let peer = Http2Target { address, tls: tls.as_ref(), names, clients: &self.tls };
+                let peer = Http2Target { address, tls: tls.as_ref(), connector };
                 http2::ping(&peer, limit).await
             }
             Probe::Script { args, .. } => script::run(args, limit, output_bytes_max).await,

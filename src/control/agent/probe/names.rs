@@ -14,8 +14,6 @@ use lictor_base::model::limits::LOOKUPS_RUNNING_MAX;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::agent::probe::url;
-
 /// Whoever knows the addresses of hosts; may block. Tests bring one that never answers.
 pub(super) trait Hosts: Send + Sync + 'static {
     /// The addresses of a host, the best first; their ports mean nothing.
@@ -100,7 +98,7 @@ impl Resolve for AddressLookup {
     fn resolve(&self, name: Name) -> Resolving {
         let names = self.clone();
         Box::pin(async move {
-            let found = names.of_host(&url::written_host(name.as_str())).await?;
+            let found = names.of_host(name.as_str()).await?;
             Ok(Box::new(found.into_iter()) as Addrs)
         })
     }

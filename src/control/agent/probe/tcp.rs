@@ -1,33 +1,37 @@
-//! TCP: passing if somebody accepts the connection.
+//! TCP: passing if the target accepts the connection and, with `tcp_use_tls`, completes a TLS handshake.
 
-use std::io;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
+use lictor_base::model::definition::Tls;
 use lictor_base::model::health::Status;
 use lictor_base::model::time::GoDuration;
-use tokio::net::TcpStream;
+use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 
 use crate::agent::probe::ProbeResult;
-use crate::agent::probe::names::AddressLookup;
+use crate::agent::probe::connect::Connector;
 
-/// Connects to `host:port` and hangs up.
-pub(super) async fn run(address: &str, limit: Duration, names: &AddressLookup) -> ProbeResult {
-    match timeout(limit, connect(address, names)).await {
-        Ok(Ok(_)) => ProbeResult {
-            status: Status::Passing,
-            output: format!("TCP connect {address}: Success"),
-        },
-        Ok(Err(fault)) => ProbeResult::critical(format!("dial tcp {address}: {fault}")),
+/// Connects to `host:port` and closes the connection.
+pub(super) async fn run(
+    address: &str,
+    tls: Option<&Tls>,
+    limit: Duration,
+    connector: &Connector,
+) -> ProbeResult {
+    let protocol = if tls.is_some() { "TCP+TLS" } else { "TCP" };
+    match timeout(limit, connector.connect(address, tls, &[])).await {
+        Ok(Ok(mut stream)) => {
+            // Sends TLS's close_notify, so that the target logs no error. The result does not depend on it.
+            let _ = stream.shutdown().now_or_never();
+            let output = format!("{protocol} connect {address}: Success");
+            ProbeResult { status: Status::Passing, output }
+        }
+        Ok(Err(error)) => ProbeResult::critical(error.output(address)),
         Err(_) => {
+            let step = if tls.is_some() { "TCP+TLS connect" } else { "dial tcp" };
             let limit = GoDuration(limit);
-            ProbeResult::critical(format!("dial tcp {address}: i/o timeout after {limit}"))
+            ProbeResult::critical(format!("{step} {address}: i/o timeout after {limit}"))
         }
     }
-}
-
-/// A connection to the first address of `host:port` that takes one.
-pub(super) async fn connect(address: &str, names: &AddressLookup) -> io::Result<TcpStream> {
-    let addresses = names.addresses(address).await?;
-    TcpStream::connect(addresses.as_slice()).await
 }

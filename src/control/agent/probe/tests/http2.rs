@@ -304,7 +304,9 @@ async fn certificates_count_unless_that_was_said() {
     check(
         &run(h2ping(server.address, named), 4096).await,
         Some(server.address),
-        &expect![[r#"critical "HTTP2 ping of TARGET failed: `a b` is no name of a TLS server""#]],
+        &expect![[
+            r#"critical "HTTP2 ping of TARGET failed: TLS handshake with TARGET failed: `a b` is not a valid server name""#
+        ]],
     );
 }
 

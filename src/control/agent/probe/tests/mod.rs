@@ -4,6 +4,8 @@ mod names;
 
 mod http2;
 
+mod redirects;
+
 mod docker;
 
 mod systemd;
@@ -15,6 +17,7 @@ use std::time::Duration;
 use expect_test::{Expect, expect};
 use lictor_base::model::definition::{Probe, Timing};
 use lictor_base::model::health::Status;
+use lictor_base::tls::Tls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
@@ -29,7 +32,7 @@ const LONG: Duration = Duration::from_secs(20);
 const SHORT: Duration = Duration::from_millis(300);
 
 async fn run(probe: Probe, output_bytes_max: usize) -> ProbeResult {
-    run_in(&NetworkProber::new(""), probe, output_bytes_max).await
+    run_in(&NetworkProber::new("", Tls::default()), probe, output_bytes_max).await
 }
 
 async fn run_in(network: &NetworkProber, probe: Probe, output_bytes_max: usize) -> ProbeResult {
@@ -101,6 +104,7 @@ fn http(address: SocketAddr, timeout: Duration) -> Probe {
         header: BTreeMap::new(),
         body: String::new(),
         tls_skip_verify: false,
+        tls_server_name: None,
         disable_redirects: false,
         timing: timing(timeout),
     }
@@ -179,6 +183,7 @@ async fn an_http_check_sends_what_was_stated_and_keeps_no_connection() {
             header,
             body,
             tls_skip_verify,
+            tls_server_name: None,
             disable_redirects: false,
             timing,
         };
@@ -280,6 +285,7 @@ async fn https_without_tls_is_critical_and_does_not_panic() {
             header,
             body,
             tls_skip_verify,
+            tls_server_name: None,
             disable_redirects: false,
             timing,
         };
@@ -302,6 +308,7 @@ async fn http_checks_that_make_no_sense_say_so() {
             header,
             body,
             tls_skip_verify,
+            tls_server_name: None,
             disable_redirects: false,
             timing,
         };
@@ -313,7 +320,7 @@ async fn http_checks_that_make_no_sense_say_so() {
 #[tokio::test]
 async fn tcp_passes_if_somebody_accepts() {
     let address = answer(b"").await;
-    let tcp = |address: String| Probe::Tcp { address, timing: timing(LONG) };
+    let tcp = |address: String| Probe::Tcp { address, tls: None, timing: timing(LONG) };
     check(
         &run(tcp(address.to_string()), 4096).await,
         Some(address),
@@ -416,7 +423,7 @@ async fn a_run_that_is_dropped_leaves_no_process() {
     let pids = folder.path().join("pids");
     let text = format!("sleep 300 & echo $! >{0}; echo $$ >>{0}; wait", pids.display());
     let definition = std::sync::Arc::new(fixture::check("c", script(&text, LONG)));
-    let running = tokio::spawn(NetworkProber::new("").run(definition, 4096));
+    let running = tokio::spawn(NetworkProber::new("", Tls::default()).run(definition, 4096));
     let written = || fs_err::read_to_string(&pids).unwrap_or_default();
     while written().lines().count() < 2 {
         tokio::task::yield_now().await;

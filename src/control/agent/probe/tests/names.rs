@@ -6,10 +6,12 @@ use expect_test::expect;
 use lictor_base::model::definition::Probe;
 use lictor_base::model::health::Status;
 use lictor_base::model::limits::LOOKUPS_RUNNING_MAX;
+use lictor_base::tls::Tls;
 use tokio::task::JoinSet;
 
 use super::super::names::{AddressLookup, Hosts, split};
 use super::{LONG, SHORT, answer, check, http, nobody, run_in, timing};
+use crate::agent::probe::connect::Connector;
 use crate::agent::probe::{NetworkProber, ProbeResult};
 
 /// Servers that are silent until they are told to speak.
@@ -49,7 +51,7 @@ impl Hosts for Silent {
 }
 
 fn tcp(address: String, timeout: std::time::Duration) -> Probe {
-    Probe::Tcp { address, timing: timing(timeout) }
+    Probe::Tcp { address, tls: None, timing: timing(timeout) }
 }
 
 fn http_at(host: &str, port: u16, timeout: std::time::Duration) -> Probe {
@@ -59,7 +61,16 @@ fn http_at(host: &str, port: u16, timeout: std::time::Duration) -> Probe {
         panic!("it is HTTP");
     };
     let url = format!("http://{host}:{port}/");
-    Probe::Http { url, method, header, body, tls_skip_verify, disable_redirects: false, timing }
+    Probe::Http {
+        url,
+        method,
+        header,
+        body,
+        tls_skip_verify,
+        tls_server_name: None,
+        disable_redirects: false,
+        timing,
+    }
 }
 
 fn all_by_name(host: &str, port: u16) -> [Probe; 5] {
@@ -79,7 +90,11 @@ fn silent_name_servers_delay_only_checks_by_name() {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().max_blocking_threads(1).build().unwrap();
     let silent = Silent::default();
-    let network = NetworkProber::with("", "systemctl", AddressLookup::of(silent.clone()));
+    let network = NetworkProber::with(
+        "",
+        "systemctl",
+        Connector { names: AddressLookup::of(silent.clone()), ..Connector::default() },
+    );
     runtime.block_on(async {
         let target = answer(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await;
         let port = target.port();
@@ -140,7 +155,7 @@ fn silent_name_servers_delay_only_checks_by_name() {
 #[tokio::test]
 async fn a_port_without_a_host_is_one_of_this_machine() {
     let port = answer(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.port();
-    let network = NetworkProber::new("");
+    let network = NetworkProber::new("", Tls::default());
     for probe in [tcp(format!(":{port}"), LONG), http_at("", port, LONG)] {
         let finding = run_in(&network, probe, 4096).await;
         assert_eq!(finding.status, Status::Passing, "{finding:?}");
@@ -150,7 +165,7 @@ async fn a_port_without_a_host_is_one_of_this_machine() {
 #[tokio::test]
 async fn an_address_may_be_refused_whatever_its_form() {
     let port = nobody().await.port();
-    let network = NetworkProber::new("");
+    let network = NetworkProber::new("", Tls::default());
     for address in [format!("127.0.0.1:{port}"), format!("localhost:{port}")] {
         let finding = run_in(&network, tcp(address, LONG), 4096).await;
         assert_eq!(finding.status, Status::Critical);

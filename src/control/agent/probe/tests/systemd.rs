@@ -3,7 +3,7 @@ use std::time::Duration;
 use expect_test::{Expect, expect};
 use lictor_base::model::definition::Probe;
 
-use super::super::names::AddressLookup;
+use super::super::connect::Connector;
 use super::{LONG, SHORT, check, run_in, timing};
 use crate::agent::probe::{NetworkProber, ProbeResult};
 
@@ -11,7 +11,7 @@ use crate::agent::probe::{NetworkProber, ProbeResult};
 const SYSTEMCTL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/systemctl/systemctl");
 
 async fn ask(systemctl: &str, unit: &str, timeout: Duration) -> ProbeResult {
-    let network = NetworkProber::with("", systemctl, AddressLookup::default());
+    let network = NetworkProber::with("", systemctl, Connector::default());
     let probe = Probe::OsService { name: unit.to_owned(), timing: timing(timeout) };
     run_in(&network, probe, 4096).await
 }

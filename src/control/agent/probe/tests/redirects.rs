@@ -1,0 +1,90 @@
+//! The requests that an HTTP check sends while it follows redirects.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use expect_test::expect;
+use lictor_base::model::definition::Probe;
+use tokio::io::AsyncWriteExt as _;
+
+use super::{LONG, listen, run, timing};
+
+/// Redirects `/CODE/LOCATION`, and echoes any other request.
+async fn server() -> SocketAddr {
+    listen(|mut stream, request| async move {
+        let path = request.split(' ').nth(1).unwrap();
+        let response = if let Some((code, location)) = path[1..].split_once('/') {
+            format!("HTTP/1.1 {code} X\r\nLocation: {location}\r\n\r\n")
+        } else {
+            let constant = ["Accept", "Connection", "User-Agent"];
+            let mut lines: Vec<_> = request.lines().filter(|line| !line.is_empty()).collect();
+            lines.retain(|line| !constant.iter().any(|name| line.starts_with(name)));
+            lines[1..].sort_unstable();
+            format!("HTTP/1.1 200 OK\r\n\r\n{}", lines.join(" | "))
+        };
+        let _ = stream.write_all(response.as_bytes()).await;
+    })
+    .await
+}
+
+#[tokio::test]
+async fn redirects_keep_the_method_where_required_and_credentials_within_their_origin() {
+    let (first, second) = (server().await.port().to_string(), server().await.port().to_string());
+    let header = BTreeMap::from(
+        [("Host", "web"), ("Cookie", "c")].map(|(name, value)| (name.into(), vec![value.into()])),
+    );
+    let mut transcript = Vec::new();
+    for (method, path) in [
+        ("GET", "end?a=b#c"),
+        ("POST", "301//end"),
+        ("POST", "307//end"),
+        ("PUT", "302//end"),
+        ("PUT", "303//end"),
+        ("PUT", "308//end"),
+        ("GET", "302/http://127.0.0.1:SECOND/end"),
+        ("GET", "302/http://localhost:SECOND/end"),
+        ("GET", "302/ftp://localhost/"),
+        ("GET", "302/http://["),
+        ("GET", "300//end"),
+    ] {
+        let url = format!("http://me:p%40ss@127.0.0.1:{first}/{}", path.replace("SECOND", &second));
+        let probe = Probe::Http {
+            url: url.clone(),
+            method: method.to_owned(),
+            header: header.clone(),
+            body: if method == "PUT" { "hello" } else { "" }.to_owned(),
+            tls_skip_verify: false,
+            tls_server_name: None,
+            disable_redirects: false,
+            timing: timing(LONG),
+        };
+        let output = run(probe, 4096).await.output;
+        let output = output.split_once(&format!("{url}: ")).unwrap().1;
+        let output = output.replace(&first, "FIRST").replace(&second, "SECOND");
+        transcript.push(format!("{method} /{path}\n  {}\n", output.trim_end()));
+    }
+    expect![[r#"
+        GET /end?a=b#c
+          200 OK Output: GET /end?a=b HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Cookie: c | Host: web
+        POST /301//end
+          200 OK Output: GET /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Cookie: c | Host: web | Referer: http://127.0.0.1:FIRST/301//end
+        POST /307//end
+          200 OK Output: POST /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Content-Length: 0 | Cookie: c | Host: web | Referer: http://127.0.0.1:FIRST/307//end
+        PUT /302//end
+          200 OK Output: PUT /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Content-Length: 5 | Cookie: c | Host: web | Referer: http://127.0.0.1:FIRST/302//end | hello
+        PUT /303//end
+          200 OK Output: GET /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Cookie: c | Host: web | Referer: http://127.0.0.1:FIRST/303//end
+        PUT /308//end
+          200 OK Output: PUT /end HTTP/1.1 | Authorization: Basic bWU6cEBzcw== | Content-Length: 5 | Cookie: c | Host: web | Referer: http://127.0.0.1:FIRST/308//end | hello
+        GET /302/http://127.0.0.1:SECOND/end
+          200 OK Output: GET /end HTTP/1.1 | Host: web | Referer: http://127.0.0.1:FIRST/302/http://127.0.0.1:SECOND/end
+        GET /302/http://localhost:SECOND/end
+          200 OK Output: GET /end HTTP/1.1 | Host: localhost:SECOND | Referer: http://127.0.0.1:FIRST/302/http://localhost:SECOND/end
+        GET /302/ftp://localhost/
+          unsupported URL scheme `ftp`
+        GET /302/http://[
+          302 Found Output:
+        GET /300//end
+          300 Multiple Choices Output:
+    "#]].assert_eq(&transcript.concat());
+}
