@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::version::{CONSUL_VERSION, REVISION};
+use lictor_consensus::remote::PrefetchState;
 use lictor_control::agent::LocalView;
 use lictor_control::api::Program as _;
 use lictor_state::catalog::View;
@@ -56,7 +57,9 @@ impl Seen<'_> {
     /// Current conditions of this agent that need an operator's attention. `lictor status` prints each message.
     fn notices(&self) -> Section {
         let blocked_udp = |pool: &Members| pool.blocked_udp().map(|blocked| blocked.to_string());
+        let prefetch = self.program.front.prefetch_state().and_then(PrefetchState::notice);
         let notices = [
+            ("prefetch", prefetch),
             ("serf_lan_udp", blocked_udp(&self.program.members)),
             ("serf_wan_udp", self.program.servers.as_ref().and_then(blocked_udp)),
         ];

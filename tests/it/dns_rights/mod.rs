@@ -169,6 +169,27 @@ async fn restarted_client_without_servers_resolves_what_its_token_sees_and_nobod
     assert!(answer.contains("ede 3 Stale Answer"), "{answer}");
 }
 
+#[test]
+fn status_reports_a_catalog_above_the_prefetch_limit() {
+    let server = Agent::dev().start();
+    let client = server.used_by("c1").args(["-hcl", "dns_config { prefetch_limit = 2 }"]).start();
+    let state = || {
+        call(&client, "GET", "/v1/agent/self", &Value::Null)["Stats"]["catalog"]["prefetch"].take()
+    };
+    let status = || {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_lictor"));
+        let output = command.args(["status", &format!("-http-addr={}", client.http)]).output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
+    };
+    register(&server, "db", "");
+    wait_until("the client has all services", || state() == "complete");
+    assert!(!status().contains("prefetch"));
+    register(&server, "web", "");
+    client.wait_for_line("Services are not prefetched");
+    assert_eq!(state(), "too_many_instances");
+    assert!(status().contains("more instances than `dns_config.prefetch_limit`"), "{}", status());
+}
+
 fn acl(default_policy: &str) -> String {
     let tokens = format!(r#"tokens {{ initial_management = "{ROOT}" agent = "{ROOT}" }}"#);
     format!(r#"acl {{ enabled = true default_policy = "{default_policy}" {tokens} }}"#)

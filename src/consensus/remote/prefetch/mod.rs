@@ -64,6 +64,20 @@ impl PrefetchState {
             Self::Unsupported => "unsupported",
         }
     }
+
+    /// A message for the operator, if the agent prefetches nothing although it should.
+    #[must_use]
+    pub fn notice(self) -> Option<String> {
+        let reason = match self {
+            Self::Loading | Self::Complete | Self::Off => return None,
+            Self::TooManyInstances => "there are more instances than `dns_config.prefetch_limit`",
+            Self::TooManyBytes => "they would take too much memory",
+            Self::Unsupported => "the server's version does not support it",
+        };
+        Some(format!(
+            "Services are not prefetched, because {reason}. During an outage, only those that were queried before resolve."
+        ))
+    }
 }
 
 /// Decides when to ask for the next page, and applies it.
@@ -183,11 +197,8 @@ impl Prefetcher {
     /// Drops the copy, which would grow old unnoticed.
     fn suspend(&mut self, state: PrefetchState, retry: Duration) -> StoreChange {
         let is_new = std::mem::replace(&mut self.state, state) != state;
-        if is_new && state != PrefetchState::Off {
-            tracing::warn!(
-                reason = state.as_str(),
-                "Services are not prefetched: during an outage, DNS answers only for those that were queried before"
-            );
+        if is_new && let Some(notice) = state.notice() {
+            tracing::warn!("{notice}");
         }
         (self.due, self.pass_bytes) = (Instant::now() + retry, 0);
         if self.store.clear() { StoreChange::Reset } else { StoreChange::None }
