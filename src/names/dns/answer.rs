@@ -231,7 +231,7 @@ impl Scene<'_> {
     }
 
     /// A "no" with the SOA that says how long it may be kept: for `ttl`, and for `min_ttl` at least.
-    fn negative(&self, rcode: ResponseCode, ttl: Ttl) -> Answer {
+    pub(super) fn negative(&self, rcode: ResponseCode, ttl: Ttl) -> Answer {
         // RFC 2308 §2.1, §2.2: both NXDOMAIN and NODATA carry the SOA.
         let authorities = vec![self.soa(ttl)];
         Answer { rcode, authorities, is_from_catalog: true, ..Answer::positive(Vec::new()) }

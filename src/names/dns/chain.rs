@@ -7,6 +7,7 @@
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{RData, RecordType};
 use lictor_base::model::limits::{DNS_CHAIN_MAX, DNS_HOSTS_HELPED_MAX};
+use lictor_base::model::number::Ttl;
 
 use crate::dns::answer::{self, Answer, AnswerOrder, Scene};
 use crate::dns::cache::Basis;
@@ -44,6 +45,9 @@ pub(super) fn follow_from(
     let (asker, known) = (Asker::of(question), scene.known);
     let (mut answer, mut basis) = answer_one(scene, outcome, rng, witness);
     if answer.leads_to.is_some() {
+        if hides_cname(scene, asker) {
+            return (scene.negative(ResponseCode::NoError, Ttl(0)), None);
+        }
         basis = None;
         complete(&mut answer, &question.asked, asker, known, rng, witness);
     }
@@ -60,6 +64,14 @@ pub(super) fn follow_from(
         }
     }
     (answer, basis)
+}
+
+/// An iterative resolver (RD clear) that minimizes query names asks for the A records of `_SERVICE._tcp` first
+/// (RFC 9156 §2.1). If that name had a CNAME, unbound would look for the SRV records at its target.
+fn hides_cname(scene: &Scene<'_>, asker: Asker) -> bool {
+    !asker.recursion_desired
+        && matches!(scene.target.zone, Zone::Domain(_))
+        && target::is_srv_name(&scene.asked.name)
 }
 
 /// Who looks on while names are looked up.

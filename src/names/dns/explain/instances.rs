@@ -161,10 +161,6 @@ pub(super) fn fates<'k>(
                     let reason = format!("it is reached at {ip}, which is no {kind} record");
                     dropped = dropped.or(Some((Verdict::OtherType, reason)));
                 }
-                InstanceFate::SrvOnly => {
-                    let reason = "its address is a host name, and an SRV name has no CNAME";
-                    dropped = Some((Verdict::OtherType, reason.to_owned()));
-                }
                 InstanceFate::Unspellable => {
                     let reason = "DNS cannot spell where it is reached".to_owned();
                     dropped = Some((Verdict::Unspellable, reason));

@@ -24,7 +24,7 @@ use crate::dns::reach::Reach;
 use crate::dns::record::{
     Data, Help, Offer, Owner, Set, address_name, alias_data, host_name, meta_data, node_name,
 };
-use crate::dns::target::{Meaning, is_srv_name};
+use crate::dns::target::Meaning;
 use crate::dns::verdict::{Verdict, judge};
 use crate::dns::wire::WireName;
 use crate::dns::{browse, glue};
@@ -40,8 +40,6 @@ pub(super) enum InstanceFate {
     Duplicate(usize),
     /// This address of it was not asked for.
     OtherType(IpAddr),
-    /// Its address is a host name, and the query name cannot have a CNAME: see [`is_srv_name`].
-    SrvOnly,
     /// DNS cannot spell where it is reached.
     Unspellable,
 }
@@ -142,9 +140,7 @@ impl Scene<'_> {
                 break;
             }
             let reach = self.reach(instance);
-            if reach.alias().is_some() && is_srv_name(&self.asked.name) {
-                saw(instance, InstanceFate::SrvOnly);
-            } else if let Some(host) = reach.alias() {
+            if let Some(host) = reach.alias() {
                 let data = alias_data(host);
                 let fate = data.as_ref().map(|_| InstanceFate::Alias(aliases.len()));
                 saw(instance, fate.unwrap_or(InstanceFate::Unspellable));

@@ -202,9 +202,6 @@ fn join<'a>(labels: &[Cow<'a, str>]) -> Cow<'a, str> {
 }
 
 /// Whether a name has the labels `_SERVICE._PROTOCOL` of RFC 2782.
-///
-/// Such a name never has a CNAME. A resolver that minimizes query names asks for its A records first (RFC 9156 §2.1),
-/// and unbound would then look for the SRV records at the CNAME's target.
 pub(super) fn is_srv_name(name: &QName<'_>) -> bool {
     let mut pairs = name.labels().zip(name.labels().skip(1));
     pairs.any(|(service, protocol)| service.starts_with(b"_") && protocol.starts_with(b"_"))
