@@ -1,8 +1,10 @@
 //! Messages of the leader → when this server last heard it, and whether the published View is up to date.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use lictor_base::model::lock::lock;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::watch;
@@ -23,13 +25,15 @@ pub(super) struct Contact {
     acknowledged_ms: AtomicU64,
     /// The entry up to which everything was committed when a leader was first heard.
     committed: watch::Sender<Option<u64>>,
+    /// When the stored catalog is published even without a leader; `None` at a new server, which has none.
+    open_deadline: Mutex<Option<Instant>>,
 }
 
 impl Contact {
     pub(super) fn new(now: Instant) -> Self {
         let committed = watch::Sender::new(None);
         let (heard_ms, acknowledged_ms) = (AtomicU64::new(0), AtomicU64::new(0));
-        Self { started: now, heard_ms, acknowledged_ms, committed }
+        Self { started: now, heard_ms, acknowledged_ms, committed, open_deadline: Mutex::default() }
     }
 
     /// Notes a message that the leader sent, and that arrived at `at`.
@@ -83,11 +87,19 @@ impl RaftNode {
     /// Before that, readers could see less than they saw before a restart. Without a leader, what is stored is published
     /// after a while; a new server has nothing to publish.
     pub(super) fn open_later(&self, has_state: bool) {
+        *lock(&self.inner.contact.open_deadline) =
+            has_state.then(|| Instant::now() + OPEN_WITHOUT_LEADER);
+        self.open_when_current();
+    }
+
+    /// Continues [`RaftNode::open_later`] in the current run of the consensus. The deadline stays, because DNS queries
+    /// wait for it.
+    pub(super) fn open_when_current(&self) {
         let consensus = self.consensus();
         // Owned by the consensus, which therefore must not be kept alive by it.
         let (raft, watched) = (consensus.raft.clone(), consensus.watched.clone());
         let mut committed = self.inner.contact.committed.subscribe();
-        let give_up = Instant::now() + OPEN_WITHOUT_LEADER;
+        let deadline = *lock(&self.inner.contact.open_deadline);
         consensus.spawn(async move {
             let mut ticks = tokio::time::interval(OPEN_INTERVAL);
             loop {
@@ -99,7 +111,7 @@ impl RaftNode {
                     && applied.is_some_and(|id| id.leader_id.term == metrics.current_term);
                 let follows =
                     committed.is_some_and(|index| applied.is_some_and(|id| index <= id.index));
-                if leads || follows || (has_state && give_up <= Instant::now()) {
+                if leads || follows || deadline.is_some_and(|it| it <= Instant::now()) {
                     break;
                 }
             }

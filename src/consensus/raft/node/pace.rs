@@ -108,7 +108,7 @@ impl RaftNode {
         let running = self.consensus();
         // An error says that the consensus has ended; the next run opens the machine.
         if shown == 0 || running.open().await.is_err() {
-            self.open_later(true);
+            self.open_when_current();
         }
         running.take_part(&self.inner.changing);
         let node = self.clone();
