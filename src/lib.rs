@@ -34,7 +34,7 @@
 //! | the result of a check reaches the catalog | `control/agent/sync` finds what differs, `control/agent/sync/task.rs` sends it |
 //! | a write at a follower reaches the leader | `consensus/raft/node/write.rs`, `consensus/raft/node/order.rs`; `state/cluster/attempt.rs` decides whether it is repeated |
 //! | a server comes to count as dead | `consensus/gossip/membership/failure.rs` finds it failed, `consensus/leader/reconcile` takes it out of DNS, `consensus/leader/servers` out of Raft; if it led, `consensus/raft/node/failover.rs` begins an election |
-//! | an agent that is no server comes to know a service | `names/dns/held.rs`, `consensus/remote/held.rs`, `consensus/remote/follow.rs`; for outages, `consensus/remote/prefetch` |
+//! | a client agent learns of a service | `names/dns/held.rs`, `consensus/remote/held.rs`, `consensus/remote/follow.rs`; for outages, `consensus/remote/prefetch` |
 //! | an agent that was cut off counts as alive again | `consensus/gossip/membership/reconnect.rs` |
 //! | a program runs on many nodes | `base/model/remote_job`, `cli/exec`, `control/agent/remote_job` |
 //! | data comes from Consul | `state/catalog/archive/records` reads snapshots, `server/takeover.rs` the data dir of an agent, `cli/moving` a running cluster |

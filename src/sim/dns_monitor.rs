@@ -55,7 +55,7 @@ pub(super) struct DnsReport {
 }
 
 /// One process of a server or a client agent.
-enum Target {
+enum MonitoredProcess {
     Server(Server),
     Client(Agent),
 }
@@ -130,19 +130,19 @@ impl DnsMonitor {
     }
 
     /// The running processes, by the name of their machine. A server with a new disk is a new machine.
-    fn targets(&self) -> Vec<(String, Target)> {
+    fn targets(&self) -> Vec<(String, MonitoredProcess)> {
         let servers = self.servers.running().into_iter().filter_map(|number| {
             let machine = format!("n{number} (disk {})", self.servers.disk(number)?.id);
-            Some((machine, Target::Server(self.servers.server(number)?)))
+            Some((machine, MonitoredProcess::Server(self.servers.server(number)?)))
         });
         let clients = self.agents.numbers().filter_map(|number| {
-            Some((format!("a{number}"), Target::Client(self.agents.agent(number)?)))
+            Some((format!("a{number}"), MonitoredProcess::Client(self.agents.agent(number)?)))
         });
         servers.chain(clients).collect()
     }
 
     /// Queries one process until it ends, and returns `machine`.
-    async fn monitor(self, machine: String, target: Target) -> String {
+    async fn monitor(self, machine: String, target: MonitoredProcess) -> String {
         let is_kept = |(owner, _): &(String, String), rounds: &mut u32| {
             *owner != machine || ROUNDS_UNTIL_DURABLE <= *rounds
         };
@@ -191,10 +191,12 @@ impl DnsMonitor {
         }
     }
 
-    fn end_round(&self, machine: &str, target: &Target) {
+    fn end_round(&self, machine: &str, target: &MonitoredProcess) {
         let has_all = match target {
-            Target::Server(_) => self.is_owed(machine, FIXED),
-            Target::Client(agent) => agent.held.prefetch_state() == PrefetchState::Complete,
+            MonitoredProcess::Server(_) => self.is_owed(machine, FIXED),
+            MonitoredProcess::Client(agent) => {
+                agent.held.prefetch_state() == PrefetchState::Complete
+            }
         };
         let known = &mut lock(&self.state).rounds_known;
         for service in (0..COLD_SERVICES).map(cold).filter(|_| has_all) {
@@ -207,7 +209,7 @@ impl DnsMonitor {
     }
 }
 
-impl Target {
+impl MonitoredProcess {
     /// `Err` describes a reply without an address. `None` if the process has ended.
     async fn query(&self, service: &str) -> Option<Result<(), String>> {
         let name = format!("{service}.service.consul");

@@ -7,7 +7,7 @@
 //! be repeated.
 //!
 //! `cargo sim -- --help` says how to use it. What happens in a run is described in [`script`], what is checked in
-//! [`oracle`], of agents that are no servers in [`agent_history`], of dynamic zones in [`updater`], of DNS during
+//! [`oracle`], of client agents in [`agent_history`], of dynamic zones in [`updater`], of DNS during
 //! the faults in [`dns_monitor`], and in [`wholeness`] that all is as before some seconds after the last fault.
 
 mod network;

@@ -147,6 +147,12 @@ impl HeldCatalog {
         lock(&self.shared.state).contact.age()
     }
 
+    /// Whether the last call to each known server has failed.
+    #[must_use]
+    pub fn has_lost_all_servers(&self) -> bool {
+        self.shared.route.are_all_lost()
+    }
+
     /// Sets which services are prefetched. Until the first call, the copy from the file stays as it is.
     pub fn prefetch(&self, scope: PrefetchScope) {
         let mut state = lock(&self.shared.state);

@@ -9,7 +9,7 @@
 //! Nothing is allocated once the [`Scratch`] has grown: a message is made of copies.
 
 use hickory_proto::op::ResponseCode;
-use lictor_base::model::dns_config::{STALE_AGE_MIN, Truncation};
+use lictor_base::model::dns_config::Truncation;
 use lictor_base::model::limits::{TCP_ANSWER_RECORDS_MAX, UDP_ANSWER_BYTES_PLAIN};
 
 use crate::dns::answer::AnswerOrder;
@@ -36,7 +36,7 @@ impl AnswerEnvelope<'_> {
     /// What there is to say of the age of what is told.
     pub(super) fn age_why(&self, is_from_catalog: bool, rcode: ResponseCode) -> Option<Why> {
         let age = self.known.age;
-        (is_from_catalog && STALE_AGE_MIN <= age).then(|| Why::stale(age, rcode))
+        (is_from_catalog && self.known.is_stale()).then(|| Why::stale(age, rcode))
     }
 
     /// What there is to count of a message that was made anew.

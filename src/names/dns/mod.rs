@@ -32,6 +32,7 @@ use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
+use lictor_base::model::dns_config::STALE_AGE_MIN;
 use lictor_base::model::time::Now;
 pub use lictor_base::model::transport::Transport;
 use lictor_state::acl::{Authorizer, Tokens};
@@ -153,6 +154,13 @@ impl Known<'_> {
     /// Whether the catalog is older than what may be told.
     fn is_too_old(&self) -> bool {
         self.config.settings.stale_age_max < self.age
+    }
+
+    /// Whether answers from the catalog are marked as stale (RFC 8914 §4.4).
+    fn is_stale(&self) -> bool {
+        // Only a client agent's View is partial, and its age is zero while it has a server.
+        STALE_AGE_MIN <= self.age
+            || (!self.view.is_whole() && !self.age.is_zero() && self.outside.has_lost_all_servers())
     }
 }
 

@@ -79,6 +79,11 @@ pub trait Outside {
         None
     }
 
+    /// Whether this is a client agent that has failed to reach each of its servers.
+    fn has_lost_all_servers(&self) -> bool {
+        false
+    }
+
     /// Whether the query comes from another agent, which has checked the client against its own access lists.
     fn is_client_admitted(&self) -> bool {
         false

@@ -200,7 +200,7 @@ fn a_tcp_answer_ends_at_65535_bytes_and_says_so() {
 #[test]
 fn additional_sets_are_whole_or_absent() {
     let mut catalog = Catalog::default();
-    let meta: Meta = (0..3).map(|at| (format!("key{at}"), "x".repeat(500))).collect();
+    let meta: Meta = (0..9).map(|at| (format!("key{at}"), "x".repeat(180))).collect();
     register(&mut catalog, 1, 1, meta);
     let view = View::new(catalog);
     let shown = |transport| {
@@ -208,9 +208,9 @@ fn additional_sets_are_whole_or_absent() {
         let texts = shown.lines().filter(|line| line.contains(" TXT ")).count();
         (texts, shown.contains(" IN A 10.0.0.1"), shown.contains(" tc "))
     };
-    // Two of the three texts would fit; the address stays, and nothing is said.
+    // Five of the nine texts would fit; the address stays, and nothing is said.
     assert_eq!(shown(Transport::Udp), (0, true, false));
-    assert_eq!(shown(Transport::Tcp), (3, true, false));
+    assert_eq!(shown(Transport::Tcp), (9, true, false));
 }
 
 #[test]

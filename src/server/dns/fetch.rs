@@ -323,6 +323,10 @@ impl Outside for Heard<'_> {
         self.caller?.visitor.as_ref()
     }
 
+    fn has_lost_all_servers(&self) -> bool {
+        self.fetcher.servers.as_ref().is_some_and(|servers| servers.held.has_lost_all_servers())
+    }
+
     fn is_client_admitted(&self) -> bool {
         self.caller.is_some_and(Caller::is_admitted)
     }

@@ -62,7 +62,7 @@ class DynamicZones(Place):
             messages = dns.query.xfr(server.ip, ZONE.upper(), port=8600, keyring=KEY, keyalgorithm=KEY.algorithm,
                                      relativize=False, timeout=PATIENCE)
             transferred = {str(it.name).lower(): it[0].to_wire() for message in messages for it in message.answer}
-            for line, (name, (kind, data)) in zip(lines, records.items()):
+            for line, (name, (kind, data)) in zip(lines, records.items(), strict=True):
                 with self.subTest(line):
                     self.assertEqual(transferred[name], data)
                     for agent in server, client:

@@ -38,7 +38,7 @@ async fn each_name_over_each_transport_is_judged_by_the_agent_that_is_asked() {
     let [server_denies, client_denies]: [IpAddr; 2] =
         [[127, 0, 0, 2], [127, 0, 0, 3]].map(Into::into);
     let server = listening(Agent::dev(), server_denies).args(["-hcl", key]).start();
-    let client = listening(server.used_by("c1"), client_denies).start();
+    let client = listening(client_of(&server, "c1", Agent::dev()), client_denies).start();
     register(&server, "db", "");
     register(&server, "cache", "10.0.0.8");
     call(&server, "POST", "/v1/query", &json!({"Name": "q", "Service": {"Service": "db"}}));
@@ -77,9 +77,9 @@ async fn each_name_over_each_transport_is_judged_by_the_agent_that_is_asked() {
 #[tokio::test]
 async fn settings_of_the_client_decide_and_old_answers_do_not_outlive_its_token() {
     let server = Agent::dev().args(["-hcl", &acl("allow")]).start();
-    let denying = server.used_by("c1").args(["-hcl", &acl("deny")]).start();
+    let denying = client_of(&server, "c1", Agent::dev()).args(["-hcl", &acl("deny")]).start();
     let reads_all = ["-hcl", &acl("deny"), "-hcl", "acl { dns_reads_all = true }"];
-    let reading = server.used_by("c2").args(reads_all).start();
+    let reading = client_of(&server, "c2", Agent::dev()).args(reads_all).start();
     register(&server, "db", "");
     call(&server, "POST", "/v1/query", &json!({"Name": "q", "Service": {"Service": "db"}}));
     assert!(resolves(&reading, "q.query.consul").await);
@@ -100,7 +100,7 @@ async fn another_datacenter_shows_no_more_than_the_token_of_the_asking_agent_all
     let port = &call(&first, "GET", "/v1/agent/members?wan=1", &Value::Null)[0]["Port"];
     let join = ["-datacenter", "dc2", "-retry-join-wan", &format!("127.0.0.1:{port}")];
     let second = Agent::dev().args(pool).args(join).start();
-    let client = first.used_by("c1").args(["-hcl", &acl("deny")]).start();
+    let client = client_of(&first, "c1", Agent::dev()).args(["-hcl", &acl("deny")]).start();
     for agent in [&first, &second] {
         let datacenters = || call(agent, "GET", "/v1/catalog/datacenters", &Value::Null);
         wait_until("both datacenters are known", || datacenters()[1].is_string());
@@ -142,8 +142,8 @@ async fn restarted_client_without_servers_resolves_what_its_token_sees_and_nobod
     register(&server, "hidden", "");
     let token = format!(r#"acl {{ tokens {{ dns = "{}" }} }}"#, create_token(&server, "db", false));
     let client = || {
-        server.joined_by("c1", dir.path()).args([
-            "-server=false",
+        client_of(&server, "c1", Agent::server(dir.path())).args([
+            "-bootstrap-expect=0",
             "-hcl",
             &acl("deny"),
             "-hcl",
@@ -164,7 +164,6 @@ async fn restarted_client_without_servers_resolves_what_its_token_sees_and_nobod
     assert!(resolves(&client, "db.service.consul").await);
     assert!(resolves(&client, "vault.node.consul").await);
     assert!(!resolves(&client, "hidden.service.consul").await);
-    // The start has waited five seconds for a server.
     let answer = dig(&client, "db.service.consul").await;
     assert!(answer.contains("ede 3 Stale Answer"), "{answer}");
 }
@@ -172,7 +171,9 @@ async fn restarted_client_without_servers_resolves_what_its_token_sees_and_nobod
 #[test]
 fn status_reports_a_catalog_above_the_prefetch_limit() {
     let server = Agent::dev().start();
-    let client = server.used_by("c1").args(["-hcl", "dns_config { prefetch_limit = 2 }"]).start();
+    let client = client_of(&server, "c1", Agent::dev())
+        .args(["-hcl", "dns_config { prefetch_limit = 2 }"])
+        .start();
     let state = || {
         call(&client, "GET", "/v1/agent/self", &Value::Null)["Stats"]["catalog"]["prefetch"].take()
     };
@@ -193,6 +194,12 @@ fn status_reports_a_catalog_above_the_prefetch_limit() {
 fn acl(default_policy: &str) -> String {
     let tokens = format!(r#"tokens {{ initial_management = "{ROOT}" agent = "{ROOT}" }}"#);
     format!(r#"acl {{ enabled = true default_policy = "{default_policy}" {tokens} }}"#)
+}
+
+/// Turns `agent` into a client agent of a server whose members only a token can list.
+fn client_of(server: &Agent, node: &str, agent: Builder) -> Builder {
+    let port = &call(server, "GET", "/v1/agent/members", &Value::Null)[0]["Port"];
+    agent.args(["-server=false", "-node", node, "-retry-join", &format!("127.0.0.1:{port}")])
 }
 
 /// An agent with ACLs, all transports and two dynamic zones.

@@ -136,6 +136,10 @@ impl ServerRoute {
         });
     }
 
+    pub(super) fn are_all_lost(&self) -> bool {
+        lock(&self.shared.order).all_lost_since.is_some()
+    }
+
     /// How long a request may wait for a server that would wait for `usual` at best. That counts from when the last server
     /// was lost, since it bridges a restart; there is always time to find one that is back.
     #[must_use]

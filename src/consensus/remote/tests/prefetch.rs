@@ -228,7 +228,10 @@ async fn server_that_is_older_than_the_copy_does_not_deny_a_service() {
     let before = View::new(world.catalog.lock().unwrap().clone());
     world.register("n1", "web", "passing");
     let agent = world.prefetching_agent(None, scope(10)).await;
+    world.set_up(false);
+    settle().await;
     world.servers.values().for_each(|server| server.publisher.replace(before.clone()));
+    world.set_up(true);
     assert_eq!(agent.held.follow(&service("web")).await, Ok(Followed::Held));
 }
 

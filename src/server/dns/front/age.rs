@@ -57,7 +57,7 @@ impl Front {
     /// Whether this server has just restarted and is about to publish its catalog. A server that belongs to no cluster
     /// has none to wait for.
     pub(super) fn is_loading_stored_catalog(&self) -> bool {
-        let is_member = |propose: &Arc<dyn Propose>| !propose.cluster().peers.is_empty();
+        let is_member = |propose: &Arc<dyn Propose>| 0 < propose.cluster().last_log;
         !self.reader.load().is_ready()
             && Instant::now() < self.age.load_deadline
             && self.primary.propose.as_ref().is_some_and(is_member)

@@ -315,19 +315,21 @@ async fn without_servers_the_agent_tells_what_it_knows_and_denies_nothing() {
           status SERVFAIL
           ede 23 Network Error: this agent does not know it, and no server says it
         n1.node.consul A asks a server
-          status SERVFAIL
-          ede 23 Network Error: this agent does not know it, and no server says it
+          status NOERROR
+          ede 3 Stale Answer: this was true 60 s ago
+          answer n1.node.consul. 0 IN A 10.0.0.1
     "#]],
         )
         .await;
+    server.register("n2", "10.0.0.2", "db");
     server.is_up.send_replace(true);
     agent
         .check(
-            "n1.node.consul A",
+            "n2.node.consul A",
             expect![[r#"
-        n1.node.consul A asks a server
+        n2.node.consul A asks a server
           status NOERROR
-          answer n1.node.consul. 0 IN A 10.0.0.1
+          answer n2.node.consul. 0 IN A 10.0.0.2
     "#]],
         )
         .await;

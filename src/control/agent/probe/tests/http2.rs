@@ -320,7 +320,7 @@ async fn servers_that_speak_something_else_are_critical() {
         &ping(old.address, Some(tls(true))).await,
         Some(old.address),
         &expect![[
-            r#"critical "HTTP2 ping of TARGET failed: received fatal alert: NoApplicationProtocol""#
+            r#"critical "HTTP2 ping of TARGET failed: TLS handshake with TARGET failed: received fatal alert: NoApplicationProtocol""#
         ]],
     );
     let plain = serve(None).await;
