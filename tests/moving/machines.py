@@ -128,7 +128,11 @@ class Site(unittest.TestCase):
     def three_consuls(self, *settings):
         join = f"retry_join = {json.dumps([address(number) for number in (1, 2, 3)])}"
         servers = [self.agent(CONSUL, number, SERVER.format(3), join, *settings).start() for number in (1, 2, 3)]
-        return [server.ready() for server in servers]
+        for server in servers:
+            server.ready()
+            # Each Consul server leaves its legacy ACL mode by itself, some seconds after the election.
+            until(lambda: b"legacy mode" not in server.ask("GET", "acl/policies")[1], f"the ACL system of {server.name}")
+        return servers
 
     def spawn(self, agent, *words):
         """Starts a command; its `said()` is what it has printed so far."""
