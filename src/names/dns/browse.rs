@@ -151,7 +151,10 @@ pub(super) fn text(instance: &Instance, config: &DnsConfig) -> RData {
     }
     // §6.1: it is there even where it says nothing.
     strings.extend(strings.is_empty().then(String::new));
-    RData::TXT(TXT::new(strings))
+    match TXT::try_new(strings.into_iter().map(String::into_bytes)) {
+        Ok(text) => RData::TXT(text),
+        Err(error) => unreachable!("the strings were limited above: {error}"),
+    }
 }
 
 const TYPE_BYTES_MAX: usize = 15;

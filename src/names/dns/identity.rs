@@ -19,7 +19,8 @@ pub(super) fn identify(asked: &Asked<'_>, config: &DnsConfig) -> Answer {
     };
     let is_wanted = matches!(asked.kind, RecordType::TXT | RecordType::ANY);
     // A string of a TXT record has at most 255 bytes, as names have.
-    let data = is_wanted.then(|| RData::TXT(TXT::from_bytes(vec![text.as_bytes()])));
+    let data =
+        TXT::try_new([text.as_bytes()].into_iter()).ok().filter(|_| is_wanted).map(RData::TXT);
     // RFC 4892 §3: a TTL of 0, since the next answer may be another server's.
     let offers = data.map(|data| Offer::alone(Owner::Question, Ttl(0), data));
     Answer::positive(offers.into_iter().collect())

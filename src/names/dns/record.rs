@@ -160,14 +160,14 @@ pub(super) fn name_below(word: &str, suffix: &WireName) -> Option<WireName> {
 /// Metadata as TXT data, one each: `KEY=VALUE` (RFC 1464), or the value alone where the key begins
 /// with `rfc1035-`.
 pub(super) fn meta_data(meta: &Meta) -> impl Iterator<Item = RData> {
-    meta.iter().map(|(key, value)| {
+    meta.iter().filter_map(|(key, value)| {
         let text = meta_text(key, value);
         // RFC 1035 §3.3.14: several strings, since one holds 255 bytes.
         let strings = match text.as_bytes() {
             [] => vec![&b""[..]],
             bytes => bytes.chunks(STRING_BYTES_MAX).collect(),
         };
-        RData::TXT(TXT::from_bytes(strings))
+        TXT::try_new(strings.into_iter()).ok().map(RData::TXT)
     })
 }
 

@@ -175,7 +175,7 @@ impl Outside for Somebody {
             3 => told(ResponseCode::NoError, vec![alias("www.example.org")], Vec::new()),
             4 => Some(Fetched::Failed(Failure::Unreachable)),
             5 if kind == 16 => {
-                let text = RData::TXT(TXT::new(vec!["x".repeat(250); 40]));
+                let text = RData::TXT(TXT::try_new([&[b'x'; 250][..]; 40].into_iter()).unwrap());
                 told(ResponseCode::NoError, vec![record(name(), text)], Vec::new())
             }
             _ => {
