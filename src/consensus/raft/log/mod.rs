@@ -169,7 +169,7 @@ impl LogStore {
         self.shared.lock().last
     }
 
-    fn vote(&self) -> Option<Vote> {
+    pub(in crate::raft) fn vote(&self) -> Option<Vote> {
         self.shared.lock().vote
     }
 

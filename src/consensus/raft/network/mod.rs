@@ -25,6 +25,7 @@ use tokio::sync::watch;
 
 use crate::raft::cluster_id::ClusterId;
 use crate::raft::config::Pace;
+use crate::raft::log::LogStore;
 use crate::raft::machine::Saved;
 use crate::raft::network::message::{
     AppendMessage, Ballot, Envelope, StateMessage, decode, encode,
@@ -40,6 +41,8 @@ pub(in crate::raft) struct Network {
     pub(in crate::raft) cluster: Arc<ClusterId>,
     transport: Arc<dyn Transport>,
     pace: Pace,
+    /// The log of the current run of the consensus, which has this server's latest vote.
+    log: Option<LogStore>,
     /// Set by a server that refuses to vote, because this one was removed from the cluster.
     pub(in crate::raft) is_removed: Arc<watch::Sender<bool>>,
     /// Where servers are now, by their numbers. The others are where the log says.
@@ -60,6 +63,7 @@ impl Network {
             cluster,
             transport,
             pace: Pace::new(1),
+            log: None,
             is_removed,
             addresses: Arc::default(),
             transfers: Arc::default(),
@@ -67,8 +71,8 @@ impl Network {
     }
 
     /// The same for a run of the consensus at this pace.
-    pub(in crate::raft) fn at(self, pace: Pace) -> Self {
-        Self { pace, ..self }
+    pub(in crate::raft) fn at(self, pace: Pace, log: LogStore) -> Self {
+        Self { pace, log: Some(log), ..self }
     }
 
     /// Asks a server and waits for its answer, or until the server is somewhere else.
@@ -140,6 +144,12 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        // openraft#2245: a replication stream of an earlier term can pair its uncommitted entries with the commit index
+        // of a later term. The later vote is stored before that index exists.
+        let own = self.network.log.as_ref().and_then(LogStore::vote);
+        if own.is_some_and(|own| request.vote.leader_id < own.leader_id) {
+            return Err(RPCError::Unreachable(Unreachable::from_string("this term has ended")));
+        }
         let message = AppendMessage::encode(&request);
         self.network.ask(self.target, self.append, message).await.map_err(|fault| explain(&fault))
     }
@@ -273,3 +283,32 @@ const STATE_PART_MAX: Duration = Duration::from_secs(30);
 
 /// How much of a state is encoded and sent at a time.
 const STATE_PART_BYTES: usize = 1024 * 1024;
+
+#[cfg(test)]
+mod tests {
+    use lictor_state::cluster::NoTransport;
+    use openraft::storage::RaftLogStorage as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn entries_of_an_earlier_term_are_not_sent() {
+        let mut log = LogStore::in_memory();
+        log.save_vote(&Vote::new_committed(5, 1)).await.unwrap();
+        let mut network =
+            Network::new(1, Arc::default(), Arc::new(NoTransport)).at(Pace::new(1), log);
+        let mut follower = network.new_client(2, &PeerNode::default()).await;
+        for (term, is_held_back) in [(3, true), (5, false)] {
+            let vote = Vote::new_committed(term, 1);
+            let request = AppendEntriesRequest {
+                vote,
+                prev_log_id: None,
+                entries: Vec::new(),
+                leader_commit: None,
+            };
+            let error =
+                follower.append_entries(request, RPCOption::new(APPEND_MAX)).await.unwrap_err();
+            assert_eq!(error.to_string().contains("this term has ended"), is_held_back, "{error}");
+        }
+    }
+}

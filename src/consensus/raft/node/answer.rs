@@ -187,6 +187,19 @@ impl RaftNode {
                 return Ok(SnapshotResponse::new(own));
             }
         };
+        // openraft mishandles a snapshot that ends inside the log: it stalls, or acknowledges entries that are not durable
+        // yet. Committing the entries instead has the same result.
+        let commit = AppendEntriesRequest {
+            vote,
+            prev_log_id: last,
+            entries: Vec::new(),
+            leader_commit: last,
+        };
+        match raft.append_entries(commit).await.map_err(refuse)? {
+            AppendEntriesResponse::Success => return Ok(SnapshotResponse::new(vote)),
+            AppendEntriesResponse::HigherVote(higher) => return Ok(SnapshotResponse::new(higher)),
+            AppendEntriesResponse::Conflict | AppendEntriesResponse::PartialSuccess(_) => {}
+        }
         let meta = SnapshotMeta { last_log_id: last, last_membership: membership };
         let snapshot = Snapshot { meta, snapshot: arrived };
         raft.install_full_snapshot(vote, snapshot).await.map_err(refuse)

@@ -67,7 +67,7 @@ impl Consensus {
             tokio::time::sleep(LEASE).await;
         }
         let config = Arc::new(config(pace).map_err(consensus)?);
-        let network = network.at(pace);
+        let network = network.at(pace, log.clone());
         let is_removed = Arc::clone(&network.is_removed);
         let transfers = Arc::clone(&network.transfers);
         let built = Raft::build(id, config, network, log.clone(), machine).await;
