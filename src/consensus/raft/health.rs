@@ -79,6 +79,13 @@ impl Health {
         self.note(DiskFailure { reason, at: Instant::now(), cure: Cure::Restart });
     }
 
+    /// Stops all writes until a restart although the disk works.
+    pub(in crate::raft) fn halt(&self, reason: String) {
+        tracing::error!("stopped applying the log; reads go on: {reason}");
+        let cure = Cure::Restart;
+        self.failure.send_replace(Some(DiskFailure { reason, at: Instant::now(), cure }));
+    }
+
     /// Notes that `what` failed, and what makes it work again.
     pub(in crate::raft) fn fail_by(&self, what: &str, error: &io::Error) {
         let gave_up = error.get_ref().is_some_and(<dyn Error + Send + Sync>::is::<GaveUp>);

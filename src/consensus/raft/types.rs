@@ -8,8 +8,9 @@ use bytes::Bytes;
 use lictor_base::model::limits::COMMAND_BYTES_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
-use lictor_state::catalog::{Command, Reply};
+use lictor_state::catalog::{Command, CommandLevel, Reply};
 use lictor_state::cluster::ProposeFault;
+use rmp_serde::encode::write_named;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -64,6 +65,24 @@ pub(in crate::raft) struct Proposal {
     bytes: Bytes,
     /// When it was proposed.
     at: Now,
+    /// Whether this version can apply it.
+    is_supported: bool,
+}
+
+/// A command with the level that it needs. Without that, an older server would not notice an unknown field.
+#[derive(Serialize)]
+struct LeveledCommand<'a> {
+    min_level: CommandLevel,
+    #[serde(flatten)]
+    command: &'a Command,
+}
+
+/// The fields of an encoded command that every version can read.
+#[derive(Deserialize)]
+struct CommandHeader<'a> {
+    op: &'a str,
+    #[serde(default)]
+    min_level: Option<CommandLevel>,
 }
 
 /// A Proposal on its way to another peer.
@@ -83,7 +102,13 @@ impl Proposal {
     /// [`ProposeFault::TooLarge`], where it has more than [`COMMAND_BYTES_MAX`] bytes.
     pub(in crate::raft) fn new(command: Command, now: Now) -> Result<Self, ProposeFault> {
         let mut bytes = Vec::with_capacity(COMMAND_BYTES_USUAL);
-        if let Err(fault) = rmp_serde::encode::write_named(&mut bytes, &command) {
+        let encoded = match command.level() {
+            min_level if CommandLevel::ZONES < min_level => {
+                write_named(&mut bytes, &LeveledCommand { min_level, command: &command })
+            }
+            _ => write_named(&mut bytes, &command),
+        };
+        if let Err(fault) = encoded {
             // Commands hold only text, numbers and lists, and a Vec takes every write.
             unreachable!("a command did not encode: {fault}");
         }
@@ -91,7 +116,12 @@ impl Proposal {
             let bytes = bytes.len();
             return Err(ProposeFault::TooLarge { bytes, bytes_max: COMMAND_BYTES_MAX });
         }
-        Ok(Self { command: Arc::new(command), bytes: Bytes::from(bytes), at: now })
+        Ok(Self {
+            command: Arc::new(command),
+            bytes: Bytes::from(bytes),
+            at: now,
+            is_supported: true,
+        })
     }
 
     /// Reads an encoded command and when it was proposed.
@@ -99,7 +129,16 @@ impl Proposal {
     /// # Errors
     /// The decoder's, where the bytes are no command.
     pub(in crate::raft) fn decode(bytes: Bytes, at: Now) -> Result<Self, rmp_serde::decode::Error> {
-        Ok(Self { command: Arc::new(rmp_serde::from_slice(&bytes)?), bytes, at })
+        let CommandHeader { op, min_level } = rmp_serde::from_slice(&bytes)?;
+        let is_newer = Some(CommandLevel::CURRENT) < min_level;
+        let command = if is_newer { Command::Unknown } else { rmp_serde::from_slice(&bytes)? };
+        // Version 0.1.0 logged the unknown commands of client agents under this name, and all servers skipped them.
+        let is_supported = command != Command::Unknown || op == "unknown";
+        Ok(Self { command: Arc::new(command), bytes, at, is_supported })
+    }
+
+    pub(in crate::raft) fn is_supported(&self) -> bool {
+        self.is_supported
     }
 
     /// The same command, proposed at `now`.

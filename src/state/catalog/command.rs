@@ -1,8 +1,7 @@
 //! What Commands carry, complete with everything that `apply` may not find out for itself.
 //!
-//! The encoding is MessagePack with field names, part of the log's format: a field may be added with a
-//! default, and a variant may be added, since an older peer reads it as [`Command::Unknown`] and changes
-//! nothing. Neither may be renamed.
+//! The encoding is MessagePack with field names, part of the log's format: nothing may be renamed. A new
+//! variant, or a new field with a default, needs a new [`CommandLevel`](crate::catalog::CommandLevel).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -45,6 +45,8 @@ pub mod coordinates;
 
 pub mod prepared;
 
+mod level;
+
 mod acl;
 
 mod edit;
@@ -59,6 +61,7 @@ pub mod fixture;
 
 pub use self::command::Command;
 pub use self::excerpt::{Excerpt, ExcerptKey};
+pub use self::level::CommandLevel;
 pub use self::reply::{NoLock, Reject, Reply};
 pub use self::state::{Catalog, Instance};
 pub use self::view::View;

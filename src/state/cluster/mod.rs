@@ -23,7 +23,9 @@ pub use self::attempt::{Attempt, repeat};
 pub use self::propose::{Propose, ProposeFault, Proposed};
 pub use self::renewals::Renewals;
 pub use self::servers::ServerHealth;
-pub use self::status::{Cluster, Consistency, LeaderContact, PeerChange, PeerReport, RaftPeer};
+pub use self::status::{
+    Cluster, ClusterIdentity, Consistency, LeaderContact, PeerChange, PeerReport, RaftPeer,
+};
 pub use self::transport::{
     Answered, Call, CallFault, CallHandler, Lane, Method, NoTransport, Transport,
 };

@@ -37,6 +37,11 @@ pub trait Propose: Send + Sync + 'static {
 
     /// Whether there is a leader, and when this machine last heard it. Every read asks this, so it must be cheap.
     fn leader_contact(&self) -> LeaderContact;
+
+    /// Whether the local View still shows a cluster that has been replaced, and so does not show what is registered.
+    fn is_view_obsolete(&self) -> bool {
+        false
+    }
 }
 
 /// Why the servers did not do what was asked.
@@ -66,7 +71,7 @@ pub enum ProposeFault {
     /// The token does not allow it.
     #[error("Permission denied")]
     Denied,
-    /// A change of the servers that is not possible.
+    /// A change of the servers that is not possible, or a write that one of them does not support.
     #[error("{0}")]
     Peers(String),
     /// The server is about to stop.

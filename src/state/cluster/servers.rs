@@ -140,6 +140,7 @@ mod tests {
             unchanged_for: Duration::ZERO,
             pace: 1,
             is_disk_full: false,
+            level: None,
         };
         let late = Duration::from_millis(201);
         for (report, is_healthy) in [

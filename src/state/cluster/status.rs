@@ -1,10 +1,13 @@
 //! The servers that agree on the catalog, as this machine sees them.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use lictor_base::model::name::NodeName;
 use serde::{Deserialize, Serialize};
+
+use crate::catalog::CommandLevel;
 
 /// How fresh a read has to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -64,6 +67,17 @@ pub struct PeerReport {
     /// Whether it accepts no writes for want of room on its disk.
     #[serde(default)]
     pub is_disk_full: bool,
+    /// The commands that it supports; `None` from version 0.1.0.
+    #[serde(default)]
+    pub level: Option<CommandLevel>,
+}
+
+/// The cluster that a client agent is bound to. The agent stores this in its data directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterIdentity {
+    pub id: u64,
+    /// The Raft ID of each server that is running or may return.
+    pub servers: BTreeMap<NodeName, u64>,
 }
 
 /// The servers and the progress of this machine's log. A machine that is no server knows the peers and the leader only.
@@ -127,6 +141,7 @@ impl Cluster {
             unchanged_for: self.unchanged_for,
             pace: 0,
             is_disk_full: self.is_disk_full,
+            level: Some(CommandLevel::CURRENT),
         }
     }
 

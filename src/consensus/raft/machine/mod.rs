@@ -141,6 +141,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut portion = Portion::default();
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
+            if matches!(&entry.payload, EntryPayload::Normal(proposal) if !proposal.is_supported())
+            {
+                // Skipping it would make this replica differ from the others permanently.
+                self.finish(portion);
+                let reason = format!(
+                    "log entry {} was written by a newer version of lictor: upgrade this server",
+                    entry.log_id.index
+                );
+                self.keeper.health().halt(reason.clone());
+                return Err(io::Error::other(reason));
+            }
             let reply = self.apply_entry(entry, &mut portion);
             if let Some(responder) = responder {
                 portion.replies.push((responder, reply));

@@ -7,21 +7,22 @@ use std::sync::Arc;
 use lictor_base::model::name::Key;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
-use lictor_state::catalog::Catalog;
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::backup::BackupFault;
 use lictor_state::catalog::command::{Command, KvSet};
 use lictor_state::catalog::reply::Changes;
+use lictor_state::catalog::{Catalog, CommandLevel};
 use lictor_state::publish::publisher;
-use openraft::SnapshotMeta;
 use openraft::storage::RaftStateMachine as _;
+use openraft::{EntryPayload, SnapshotMeta};
+use serde_json::json;
 
 use crate::raft::health::Health;
 use crate::raft::machine::keeper::Keeper;
 use crate::raft::machine::mirror::Mirror;
 use crate::raft::machine::state::{Position, Replica, SavedDecoder};
 use crate::raft::machine::{Saved, StateMachine};
-use crate::raft::types::{LeaderId, LogId, Membership, StoredMembership};
+use crate::raft::types::{Entry, LeaderId, LogId, Membership, Proposal, StoredMembership};
 
 fn saved() -> Saved {
     let mut catalog = Catalog::default();
@@ -106,4 +107,36 @@ fn a_log_keeps_less_for_others_where_room_is_short() {
     assert_eq!(kept(Some(Path::new("/"))), (Some(2), Some(2)));
     // A server that is behind may need all of it.
     assert_eq!(kept(None), (Some(2), None));
+}
+
+#[tokio::test]
+async fn the_state_machine_stops_before_a_command_or_field_of_a_newer_version() {
+    let delete = |level| json!({"op": "kv_delete_tree", "prefix": "", "min_level": level});
+    for (command, is_applied) in [
+        (json!({"op": "frobnicate"}), false),
+        (delete(CommandLevel::CURRENT.0 + 1), false),
+        (delete(CommandLevel::CURRENT.0), true),
+        (json!({"op": "unknown"}), true),
+    ] {
+        let health = Arc::new(Health::new(None, 0));
+        let keeper = Arc::new(Keeper::new(None, Replica::default(), Arc::clone(&health)));
+        let mut machine = StateMachine::new(Replica::default(), Arc::new(publisher().0), keeper);
+        let proposal = Proposal::decode(rmp_serde::to_vec_named(&command).unwrap().into(), Now(0));
+        let payloads =
+            [EntryPayload::Blank, EntryPayload::Normal(proposal.unwrap()), EntryPayload::Blank];
+        let entries = (0..).zip(payloads).map(|(index, payload)| {
+            let log_id = LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index };
+            Ok((Entry { log_id, payload }, None))
+        });
+        let result = machine.apply(futures_util::stream::iter(entries)).await;
+        let applied = machine.applied_state().await.unwrap().0.unwrap().index;
+        assert_eq!(
+            (result.is_ok(), applied),
+            (is_applied, if is_applied { 2 } else { 0 }),
+            "{command}"
+        );
+        let names_cause =
+            health.failure().is_some_and(|it| it.contains("log entry 1 was written by a newer"));
+        assert_eq!(names_cause, !is_applied, "{command}");
+    }
 }

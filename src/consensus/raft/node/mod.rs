@@ -13,6 +13,8 @@ mod order;
 
 mod write;
 
+mod levels;
+
 mod offers;
 
 mod read;
@@ -71,6 +73,7 @@ use crate::raft::node::answer::Arriving;
 use crate::raft::node::consensus::Consensus;
 use crate::raft::node::contact::Contact;
 use crate::raft::node::founding::Founding;
+use crate::raft::node::levels::PeerLevels;
 use crate::raft::node::pace::RoundTrips;
 use crate::raft::node::peers::Change;
 use crate::raft::node::read::Renewal;
@@ -134,6 +137,7 @@ struct Inner {
     strangers: Mutex<BTreeSet<u64>>,
     /// What the other servers said last, by their numbers.
     reports: Mutex<Vec<(PeerReport, Instant)>>,
+    levels: Mutex<PeerLevels>,
     round_trips: RoundTrips,
     /// The fastest pace that the operator allows.
     pace_min: Pace,
@@ -164,6 +168,18 @@ impl RaftNode {
     #[must_use]
     pub fn id(&self) -> u64 {
         self.inner.id
+    }
+
+    /// The ID of this server's cluster, once it has one.
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<u64> {
+        self.inner.network.cluster.known()
+    }
+
+    /// Why this server has stopped applying the log, if it has.
+    #[must_use]
+    pub fn failure(&self) -> Option<ProposeFault> {
+        self.inner.health.refusal()
     }
 
     /// Whether there is room on the disk for writes.

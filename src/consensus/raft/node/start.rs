@@ -155,6 +155,7 @@ pub(in crate::raft) async fn run(
             arriving: Mutex::default(),
             strangers: Mutex::default(),
             reports: Mutex::default(),
+            levels: Mutex::default(),
             round_trips: RoundTrips::default(),
             pace_min,
             publisher,

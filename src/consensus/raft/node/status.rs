@@ -72,6 +72,7 @@ impl RaftNode {
         let begun = Instant::now();
         let report = self.ask_report((id, address), REPORT_TIMEOUT).await?;
         self.inner.round_trips.note(id, begun.elapsed());
+        self.record_level((id, address), report.level).await;
         Ok(report)
     }
 

@@ -14,7 +14,7 @@ macro_rules! commands {
         #[serde(tag = "op", rename_all = "snake_case")]
         pub enum Command {
             $($(#[$doc])* $name($payload),)+
-            /// A newer peer's command; changes nothing here.
+            /// A command of a newer version. The state machine stops before it.
             #[serde(other)]
             Unknown,
         }

@@ -1,0 +1,132 @@
+//! Keeps commands out of the log that one of the servers could not apply.
+//!
+//! Both the server that receives a write and the leader check it, because a leader of version 0.1.0 does not.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use lictor_base::model::lock::lock;
+use lictor_base::model::name::NodeName;
+use lictor_state::catalog::CommandLevel;
+use lictor_state::cluster::{CallFault, Method, ProposeFault};
+
+use crate::raft::node::RaftNode;
+use crate::raft::types::Proposal;
+
+/// The level that each other server last reported, by its Raft ID.
+pub(super) type PeerLevels = BTreeMap<u64, CommandLevel>;
+
+impl RaftNode {
+    /// The proposal in a form that every server supports.
+    ///
+    /// # Errors
+    /// [`ProposeFault::Peers`] with the name of the oldest server, if there is no such form.
+    pub(super) fn fit_to_servers(&self, proposal: Proposal) -> Result<Proposal, ProposeFault> {
+        if !proposal.is_supported() {
+            return Err(too_old(&self.inner.own.name));
+        }
+        if proposal.command().level() == CommandLevel::BASE {
+            return Ok(proposal);
+        }
+        let members = self.metrics().membership_config;
+        let levels = lock(&self.inner.levels);
+        let others = members.nodes().filter(|(id, _)| **id != self.inner.id);
+        fit(proposal, others.map(|(id, peer)| (&peer.name, levels.get(id).copied())))
+    }
+
+    /// Records the level of a server that has just answered. `reported` is `None` for version 0.1.0.
+    pub(super) async fn record_level(
+        &self,
+        server: (u64, SocketAddr),
+        reported: Option<CommandLevel>,
+    ) {
+        let level = match reported {
+            Some(level) => Some(level),
+            None => self.probe_level(server).await,
+        };
+        let members = self.metrics().membership_config;
+        let mut levels = lock(&self.inner.levels);
+        levels.retain(|id, _| members.get_node(id).is_some());
+        levels.extend(level.map(|level| (server.0, level)));
+    }
+
+    /// The builds of version 0.1.0 differ in one RPC method, which was released together with dynamic zones.
+    async fn probe_level(&self, server: (u64, SocketAddr)) -> Option<CommandLevel> {
+        match self.inner.network.ask(server, (Method::Recall, PROBE_TIMEOUT), ()).await {
+            Err(CallFault::Refused(reason)) if reason.contains("knows no method") => {
+                Some(CommandLevel::BASE)
+            }
+            Ok(()) | Err(CallFault::Refused(_)) => Some(CommandLevel::ZONES),
+            Err(CallFault::Unsent { .. } | CallFault::Unanswered { .. }) => None,
+        }
+    }
+}
+
+fn fit<'a>(
+    proposal: Proposal,
+    servers: impl Iterator<Item = (&'a NodeName, Option<CommandLevel>)>,
+) -> Result<Proposal, ProposeFault> {
+    let levels = servers.map(|(name, level)| (level.unwrap_or(UNREACHED_LEVEL), name));
+    match levels.min() {
+        Some((level, name)) if level < proposal.command().level() => {
+            let command = proposal.command().downgrade(level).ok_or_else(|| too_old(name))?;
+            Proposal::new(command, proposal.at())
+        }
+        Some(_) | None => Ok(proposal),
+    }
+}
+
+/// Uses an existing variant, so that older agents can decode the error.
+fn too_old(server: &NodeName) -> ProposeFault {
+    ProposeFault::Peers(format!(
+        "server `{server}` does not support this write: upgrade it, or remove it from the cluster"
+    ))
+}
+
+/// The level assumed for a server that has not answered since this one started. A lower one would stop zone updates and
+/// restores whenever one server is down.
+const UNREACHED_LEVEL: CommandLevel = CommandLevel::ZONES;
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests {
+    use lictor_base::model::time::Now;
+    use lictor_base::model::zone_update::{Receipt, ZoneChange, ZoneRecord, ZoneUpdate};
+    use lictor_state::catalog::Command;
+
+    use super::*;
+
+    fn update(spelled: &[u8]) -> Command {
+        let record = ZoneRecord::new(12, 60, b"\x01a\0"[..].into(), spelled);
+        Command::ZoneUpdate(Box::new(ZoneUpdate {
+            zone: "test.".to_owned(),
+            seed: Vec::new(),
+            prerequisites: Vec::new(),
+            changes: vec![("p.test.".to_owned(), ZoneChange::Add(record))],
+            receipt: Receipt::new(1, 1, 1),
+        }))
+    }
+
+    /// Proposes an update with an uppercase name while `n2` is current and `n3` has `level`.
+    fn propose(level: Option<CommandLevel>) -> Result<Command, String> {
+        let [n2, n3] = ["n2", "n3"].map(|name| NodeName::new(name).unwrap());
+        let servers = [(&n2, Some(CommandLevel::CURRENT)), (&n3, level)];
+        let fitted = fit(Proposal::new(update(b"\x01A\0"), Now(0)).unwrap(), servers.into_iter());
+        fitted.map(|it| it.command().clone()).map_err(|fault| fault.to_string())
+    }
+
+    #[test]
+    fn a_field_is_proposed_only_when_every_server_supports_it() {
+        assert_eq!(propose(Some(CommandLevel::CURRENT)), Ok(update(b"\x01A\0")));
+        assert_eq!(propose(Some(CommandLevel::ZONES)), Ok(update(b"\x01a\0")));
+        assert_eq!(propose(None), Ok(update(b"\x01a\0")));
+    }
+
+    #[test]
+    fn a_command_is_refused_with_the_name_of_the_old_server() {
+        let refusal = propose(Some(CommandLevel::BASE)).unwrap_err();
+        assert!(refusal.starts_with("server `n3` does not support this write"), "{refusal}");
+    }
+}

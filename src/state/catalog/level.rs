@@ -1,0 +1,98 @@
+//! Which commands and fields a server supports, so that servers of different versions apply the same log identically.
+//!
+//! A release that adds a command or a field, or changes the effect of one, adds a [`CommandLevel`]. The leader proposes
+//! a command only when every server has its level.
+
+use serde::{Deserialize, Serialize};
+
+use lictor_base::model::zone_update::{ZoneChange, ZoneRecord, ZoneUpdate};
+
+use crate::catalog::Command;
+
+/// A server supports the commands of its level and of all lower ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CommandLevel(pub u32);
+
+impl CommandLevel {
+    /// Every build of version 0.1.0 that can form a cluster.
+    pub const BASE: Self = Self(1);
+    /// The last build of version 0.1.0: dynamic zones.
+    pub const ZONES: Self = Self(2);
+    /// Version 0.2.0: the letter case of names in dynamic records.
+    pub const RECORD_CASE: Self = Self(3);
+    /// The level of this build.
+    pub const CURRENT: Self = Self::RECORD_CASE;
+}
+
+impl Command {
+    /// The lowest level at which a server applies this command correctly.
+    #[must_use]
+    pub fn level(&self) -> CommandLevel {
+        match self {
+            Self::ZoneUpdate(update) if records(update).any(|it| it.spelling.is_some()) => {
+                CommandLevel::RECORD_CASE
+            }
+            // A snapshot may contain dynamic zones.
+            Self::ZoneUpdate(_)
+            | Self::DnsSettingsChanged(_)
+            | Self::StagePart(_)
+            | Self::Restore(_) => CommandLevel::ZONES,
+            Self::Register(_)
+            | Self::Welcome(_)
+            | Self::Deregister(_)
+            | Self::KvSet(_)
+            | Self::KvAcquire(_)
+            | Self::KvRelease(_)
+            | Self::KvDelete(_)
+            | Self::KvDeleteTree(_)
+            | Self::SessionCreate(_)
+            | Self::SessionDestroy(_)
+            | Self::Transact(_)
+            | Self::ReapTombstones(_)
+            | Self::UpdateCoordinate(_)
+            | Self::AutopilotSet(_)
+            | Self::DropStaged(_)
+            | Self::PreparedQueryCreate(_)
+            | Self::PreparedQueryUpdate(_)
+            | Self::PreparedQueryDelete(_)
+            | Self::AclBootstrap(_)
+            | Self::AclTokenSet(_)
+            | Self::AclLogin(_)
+            | Self::AclTokenDelete(_)
+            | Self::AclPolicySet(_)
+            | Self::AclPolicyDelete(_)
+            | Self::AclRoleSet(_)
+            | Self::AclRoleDelete(_)
+            | Self::AuthMethodSet(_)
+            | Self::AuthMethodDelete(_)
+            | Self::BindingRuleSet(_)
+            | Self::BindingRuleDelete(_)
+            | Self::Unknown => CommandLevel::BASE,
+        }
+    }
+
+    /// The command as a release of `level` would have proposed it for the same request, so that requests which worked
+    /// before an upgrade also work during it. `None` if that release had no such command.
+    #[must_use]
+    pub fn downgrade(&self, level: CommandLevel) -> Option<Self> {
+        let mut command = self.clone();
+        if let Self::ZoneUpdate(update) = &mut command
+            && level < CommandLevel::RECORD_CASE
+        {
+            let added = update.changes.iter_mut().filter_map(|(_, change)| match change {
+                ZoneChange::Add(record) => Some(record),
+                ZoneChange::DeleteSets(_) | ZoneChange::DeleteRecord(..) => None,
+            });
+            added.chain(&mut update.seed).for_each(|record| record.spelling = None);
+        }
+        (command.level() <= level).then_some(command)
+    }
+}
+
+fn records(update: &ZoneUpdate) -> impl Iterator<Item = &ZoneRecord> {
+    let added = update.changes.iter().filter_map(|(_, change)| match change {
+        ZoneChange::Add(record) => Some(record),
+        ZoneChange::DeleteSets(_) | ZoneChange::DeleteRecord(..) => None,
+    });
+    added.chain(&update.seed)
+}
