@@ -22,6 +22,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::sim::generate::generate;
 use crate::sim::history::OperationResult;
+use crate::sim::panics;
 use crate::sim::script::Script;
 use crate::sim::shrink::shrink;
 use crate::sim::world::{RunFindings, run};
@@ -98,7 +99,6 @@ struct Totals {
     names: usize,
     dns_answers: usize,
     terms: u64,
-    crashes: u64,
     time: Duration,
 }
 
@@ -115,12 +115,11 @@ impl Totals {
         self.names += findings.claims.0.len();
         self.dns_answers += findings.dns_answers;
         self.terms += findings.terms;
-        self.crashes += findings.crashes;
         self.time += findings.time;
     }
 
     fn show(&self, took: Duration) -> String {
-        let Self { runs, steps, operations, acknowledged, terms, crashes, time, .. } = self;
+        let Self { runs, steps, operations, acknowledged, terms, time, .. } = self;
         let whole = |time: Duration| GoDuration(Duration::from_secs(time.as_secs()));
         let mut text = format!(
             "{runs} runs with {steps} faults: {operations} operations, {acknowledged} writes acknowledged, {terms} \
@@ -135,19 +134,16 @@ impl Totals {
         if 0 < self.names {
             let _ = write!(text, "; updates claimed {} names", self.names);
         }
-        if 0 < *crashes {
-            let _ = write!(text, "; bugs ended the consensus {crashes} times");
-        }
         text + "\n"
     }
 }
 
-/// Runs a script; a panic is a finding too.
+/// Runs a script. Any panic fails it, even one from which the server recovers.
 pub(super) fn examine(script: &Script) -> RunFindings {
-    catch(|| run(script)).unwrap_or_else(|panic| RunFindings {
-        wrong: vec![format!("a panic: {panic}")],
-        ..RunFindings::default()
-    })
+    let (findings, panics) = panics::record(|| catch(|| run(script)));
+    let mut findings = findings.unwrap_or_default();
+    findings.wrong.extend(panics);
+    findings
 }
 
 fn run_script(script: &Script) -> Result<String, String> {

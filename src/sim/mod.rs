@@ -40,6 +40,8 @@ mod agent_history;
 
 mod dns_monitor;
 
+mod panics;
+
 mod generate;
 
 mod shrink;

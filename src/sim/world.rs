@@ -1,7 +1,6 @@
 //! Script → servers and clients on virtual time → what the clients saw, and what is wrong with it.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -41,8 +40,6 @@ pub(super) struct RunFindings {
     pub(super) wrong: Vec<String>,
     /// The last term: about how many elections there were.
     pub(super) terms: u64,
-    /// How often a bug ended the consensus of a server, which was started again.
-    pub(super) crashes: u64,
     /// How long the run took for those in it.
     pub(super) time: Duration,
 }
@@ -74,7 +71,6 @@ pub(super) fn run(script: &Script) -> RunFindings {
         let dns = world.dns.take_report();
         findings.dns_answers = dns.checked;
         findings.wrong.extend(played.err().into_iter().chain(dns.failures));
-        findings.crashes = world.crashes.load(Ordering::Relaxed);
         findings.time = begun.elapsed();
         findings
     })
@@ -92,7 +88,6 @@ pub(super) struct World {
     pub(super) broken: BTreeSet<u8>,
     pub(super) changes: UnboundedSender<ChangeRequest>,
     pub(super) tasks: JoinSet<()>,
-    crashes: Arc<AtomicU64>,
     rng: Rng,
 }
 
@@ -119,7 +114,6 @@ impl World {
             broken: BTreeSet::new(),
             changes,
             tasks,
-            crashes: Arc::default(),
             rng,
         }
     }
@@ -243,7 +237,7 @@ impl World {
 
     /// Starts a server, and again each time that a bug ends it.
     pub(super) fn start(&mut self, number: u8) {
-        let (servers, crashes) = (self.servers.clone(), Arc::clone(&self.crashes));
+        let servers = self.servers.clone();
         self.tasks.spawn(async move {
             loop {
                 servers.start(number).await;
@@ -251,7 +245,6 @@ impl World {
                 if server.call(server.node.ended()).await.is_none() {
                     return;
                 }
-                crashes.fetch_add(1, Ordering::Relaxed);
                 servers.kill(number);
                 sleep(RESTART_AFTER).await;
             }

@@ -1,0 +1,41 @@
+//! Records the panics of a run, including those that Tokio or a supervised task catches.
+
+use std::cell::RefCell;
+use std::sync::Once;
+
+/// Runs `work`, and returns the message and location of each panic on this thread meanwhile. A run has one thread.
+pub(super) fn record<T>(work: impl FnOnce() -> T) -> (T, Vec<String>) {
+    HOOK.call_once(|| {
+        let previous = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |info| {
+            PANICS.with_borrow_mut(|panics| {
+                panics.iter_mut().for_each(|it| it.push(info.to_string()))
+            });
+            previous(info);
+        }));
+    });
+    PANICS.set(Some(Vec::new()));
+    let result = work();
+    (result, PANICS.take().unwrap_or_default())
+}
+
+static HOOK: Once = Once::new();
+
+thread_local! {
+    /// `None` outside of [`record`].
+    static PANICS: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
+}
+
+#[test]
+fn a_panic_that_the_runtime_catches_is_recorded() {
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let (is_caught, panics) = record(|| {
+        runtime
+            .block_on(async {
+                tokio::task::JoinSet::from_iter([async { panic!("a bug") }]).join_next().await
+            })
+            .is_some_and(|joined: Result<(), _>| joined.is_err())
+    });
+    assert!(is_caught);
+    assert!(matches!(&panics[..], [panic] if panic.ends_with("a bug")), "{panics:?}");
+}
