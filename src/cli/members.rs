@@ -100,10 +100,13 @@ impl ListedMember {
 }
 
 fn standard(members: &[ListedMember]) -> String {
-    let heading = ["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Segment"];
+    let heading =
+        ["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Segment", "Lictor"];
     let rows = members.iter().map(|member| {
-        // A version may carry a revision after a colon.
-        let build = member.tag("build").split(':').next().unwrap_or_default();
+        // Scripts for Consul read its version from `Build`. lictor's follows the colon.
+        let (build, revision) =
+            member.tag("build").split_once(':').unwrap_or((member.tag("build"), ""));
+        let version = revision.strip_prefix("lictor-").unwrap_or_default();
         let (kind, segment) = match (member.tag("role"), member.tag("segment")) {
             ("consul", _) => ("server", "<all>"),
             ("node", "") => ("client", "<default>"),
@@ -112,7 +115,17 @@ fn standard(members: &[ListedMember]) -> String {
         };
         let address = member.address();
         let (protocol, datacenter) = (member.tag("vsn"), member.tag("dc"));
-        row(&[&member.name, &address, member.status(), kind, build, protocol, datacenter, segment])
+        row(&[
+            &member.name,
+            &address,
+            member.status(),
+            kind,
+            build,
+            protocol,
+            datacenter,
+            segment,
+            version,
+        ])
     });
     show_under(&heading, rows)
 }

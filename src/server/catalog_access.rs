@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
+use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
 use lictor_base::tls::Tls;
-use lictor_consensus::leader::servers_to_call;
+use lictor_consensus::leader::{ClusterBinding, ClusterTag};
 use lictor_consensus::raft::{self, DataDir, RaftNode};
 use lictor_consensus::remote::{HeldCatalog, HeldOptions, RemoteServers, ServerRoute};
 use lictor_consensus::rpc::Tcp;
@@ -61,13 +62,15 @@ pub(in crate::server) enum CatalogKeeper {
 
 /// What an agent that is no server knows of the servers.
 #[derive(Clone)]
-pub(in crate::server) struct RemoteCatalog {
+pub(crate) struct RemoteCatalog {
     pub(in crate::server) held: HeldCatalog,
     pub(in crate::server) route: ServerRoute,
     /// The servers that pass on what is for the primary datacenter.
     to_primary: ServerRoute,
     /// The servers that calls may go to.
     peers: Arc<ArcSwap<Vec<RaftPeer>>>,
+    /// Why running servers are not called, if so.
+    notice: Arc<ArcSwapOption<String>>,
     /// Locked as long as this agent runs.
     _locked: Option<Arc<DataDir>>,
 }
@@ -148,6 +151,7 @@ impl CatalogAccess {
             route,
             to_primary,
             peers,
+            notice: Arc::default(),
             _locked: locked,
         });
         let propose = Arc::new(servers);
@@ -217,6 +221,14 @@ impl CatalogKeeper {
         }
     }
 
+    /// The cluster that this agent advertises at its start.
+    pub(in crate::server) fn cluster_tag(&self) -> ClusterTag {
+        match self {
+            Self::Consensus(raft) => raft.cluster_id().map_or(ClusterTag::Empty, ClusterTag::Id),
+            Self::Servers(remote) => ClusterBinding::new(remote.held.cluster()).tag(),
+        }
+    }
+
     /// Waits until the catalog cannot be used any more, and only a restart helps; says why.
     pub(in crate::server) async fn ended(&self) -> String {
         match self {
@@ -258,22 +270,53 @@ impl RemoteCatalog {
         self.peers.load().iter().find(|peer| peer.address == server).cloned()
     }
 
+    /// A message for the operator while this agent ignores running servers.
+    pub(in crate::server) fn notice(&self) -> Option<String> {
+        self.notice.load().as_deref().cloned()
+    }
+
+    /// Routes calls to the servers of the cluster that this agent is bound to.
+    fn route_calls(&self, binding: &ClusterBinding, members: &[Member]) {
+        if let Some(peers) = binding.servers_to_call(members) {
+            let addresses: Vec<SocketAddr> = peers.iter().map(|peer| peer.address).collect();
+            self.peers.store(Arc::new(peers));
+            self.route.set_servers(&addresses);
+            self.to_primary.set_servers(&addresses);
+        }
+        let Some(identity) = binding.identity() else { return };
+        self.held.set_cluster(identity);
+        let ignored = binding.ignored_servers(members);
+        let notice = (!ignored.is_empty()).then(|| {
+            let own: Vec<&str> = identity.servers.keys().map(NodeName::as_str).collect();
+            let ignored: Vec<&str> = ignored.iter().map(NodeName::as_str).collect();
+            format!(
+                "This agent waits for the servers of its cluster ({}), and ignores {}. To give up that cluster's data, \
+                 run `lictor operator start-over` on a new server.",
+                own.join(", "),
+                ignored.join(", ")
+            )
+        });
+        if let Some(notice) = notice.as_ref().filter(|_| self.notice.load().is_none()) {
+            tracing::warn!("{notice}");
+        }
+        self.notice.store(notice.map(Arc::new));
+    }
+
     async fn follow_members(self, mut members: Members, stop: CancellationToken) {
         let mut rebalance = tokio::time::interval(REBALANCE_INTERVAL);
         rebalance.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut binding = ClusterBinding::new(self.held.cluster());
         loop {
-            let peers = servers_to_call(&members.load());
-            // An agent that has not found its pool yet goes on with the servers that it knew.
-            if !peers.is_empty() {
-                let addresses: Vec<SocketAddr> = peers.iter().map(|peer| peer.address).collect();
-                self.peers.store(Arc::new(peers));
-                self.route.set_servers(&addresses);
-                self.to_primary.set_servers(&addresses);
-            }
+            let (list, now) = (members.load(), clock::now());
+            binding.update(&list, now);
+            self.route_calls(&binding, &list);
+            members.set_tags([(ClusterTag::KEY, binding.tag().value())]).await;
+            let wait = binding.deadline().map(|deadline| deadline.since(now));
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
                 () = members.changed() => {}
+                () = tokio::time::sleep(wait.unwrap_or_default()), if wait.is_some() => {}
                 _ = rebalance.tick() => self.route.rebalance(),
             }
         }

@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use crate::server::catalog_access::{CatalogAccess, CatalogKeeper, RemoteCatalog};
 use crate::server::cluster::members::Members;
 use crate::server::cluster::sockets::ClusterSockets;
-use crate::server::cluster::{ClusterService, Own, ServerCalls};
+use crate::server::cluster::{ClusterRole, ClusterService, Own, ServerCalls};
 use crate::server::dns::{Dns, DnsSockets};
 use crate::server::open_files::OpenFiles;
 use crate::server::program::ProgramRequest;
@@ -53,6 +53,7 @@ struct AgentParts {
     catalog: CatalogAccess,
     dns: Dns,
     members: Members,
+    role: ClusterRole,
     cluster: Mutex<Option<ClusterService>>,
     /// What the program would do at the request of one of its parts.
     _requests: Mutex<mpsc::Receiver<ProgramRequest>>,
@@ -108,6 +109,7 @@ pub(crate) async fn start(machine: FixtureMachine) -> Result<RunningAgent, Serve
         catalog,
         dns,
         members,
+        role: cluster.role.clone(),
         cluster: Mutex::new(Some(cluster)),
         _requests: Mutex::new(requests),
         tasks: Mutex::new(tasks),
@@ -128,6 +130,10 @@ impl RunningAgent {
     /// The members of its pool, itself first.
     pub(crate) fn members(&self) -> Arc<Vec<Member>> {
         self.shared.members.load()
+    }
+
+    pub(crate) fn role(&self) -> &ClusterRole {
+        &self.shared.role
     }
 
     /// The consensus, if it is a server.

@@ -29,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tracing_appender::non_blocking::ErrorCounter;
 
 use crate::server::clock;
+use crate::server::cluster::ClusterRole;
 use crate::server::cluster::datacenters::KnownDatacenters;
 use crate::server::cluster::members::Members;
 use crate::server::dns::front::Front;
@@ -56,6 +57,7 @@ pub(in crate::server) struct ProgramHandle {
     /// This server's name and id, as the API shows them.
     pub(in crate::server) own: ServerIdentity,
     pub(in crate::server) members: Members,
+    pub(in crate::server) role: ClusterRole,
     /// The servers of all datacenters; nothing where this is none of them.
     pub(in crate::server) servers: Option<Members>,
     /// How both pools are encrypted, if they are.
@@ -188,6 +190,10 @@ impl Program for ProgramHandle {
             }
             Ok(())
         })
+    }
+
+    fn start_over(&self) -> ProgramAnswer<'_> {
+        Box::pin(self.role.start_over())
     }
 
     fn fire_event(&self, mut event: UserEvent) -> ProgramAnswer<'_> {

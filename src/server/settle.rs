@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use lictor_base::model::check::SERF_HEALTH;
+use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
-use lictor_consensus::leader::servers_to_call;
 use lictor_control::agent::Agent;
 use lictor_intake::Config;
 use lictor_state::acl::stored::SecretHash;
@@ -62,7 +62,7 @@ pub(in crate::server) async fn settle(
              server, start it with `-bootstrap-expect 1`"
         );
     } else if let CatalogKeeper::Servers(remote) = &catalog.keeper
-        && !servers_to_call(&members.load()).is_empty()
+        && members.load().iter().any(Member::is_server)
         && let Err(fault) = remote.held.refresh(&ExcerptKey::Node(node.clone()), Revision(0)).await
     {
         tracing::warn!(error = %fault, "this agent's services are not in the catalog yet; the agent keeps trying");

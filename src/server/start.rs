@@ -152,6 +152,7 @@ fn program(
         requests,
         own: settings::own(config, identity),
         members: cluster.members.clone(),
+        role: cluster.role.clone(),
         servers: cluster.servers.clone(),
         is_encrypted: config.encryption.is_some(),
         datacenters: catalog.datacenters.clone(),

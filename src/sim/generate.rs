@@ -21,8 +21,7 @@ pub(super) fn generate(seed: u64) -> Script {
         has_updates: false,
         steps: Vec::new(),
     };
-    // Without a majority of its disks, a cluster is lost: either voters lose their disks, or there are fewer voters. And
-    // enough servers with empty disks begin a new cluster while the others are down.
+    // Without a majority of its disks, a cluster is lost: either voters lose their disks, or there are fewer voters.
     let wipes = if rng.bool() { (servers - 1) / 2 } else { 0 };
     let keeps_disks = wipes == 0;
     let mut draft = ScriptDraft { rng, at: Duration::ZERO, wipes, keeps_disks, script };
@@ -105,7 +104,7 @@ struct ScriptDraft {
     at: Duration,
     /// How many disks may still be lost.
     wipes: u8,
-    /// Whether no server loses its disk. Then servers may lose their votes, and new ones may join.
+    /// Whether no server loses its disk. Then servers may lose their votes.
     keeps_disks: bool,
     script: Script,
 }
@@ -265,9 +264,6 @@ impl ScriptDraft {
 
     /// A new server joins.
     fn grow(&mut self) {
-        if !self.keeps_disks {
-            return;
-        }
         let name = Name::Number(self.rng.u8(6..=7));
         for change in [Change::Start, Change::Add, Change::Promote] {
             self.add(Action::Change(change, vec![name]));

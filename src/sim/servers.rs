@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -40,6 +41,8 @@ struct ServersState {
     /// How many servers wait for each other, to found a cluster. Without any, the servers have no pool, and do only what
     /// they are told.
     founders: u8,
+    /// Further servers that bootstrap together, and the only agent that they join.
+    replacements: Option<(RangeInclusive<u8>, IpAddr)>,
     /// Whether logs forget what is applied, so that servers which were away are sent the whole state.
     is_forgetful: bool,
     /// The dynamic zones and keys of all servers and agents.
@@ -95,6 +98,7 @@ impl Servers {
         let net = Network::new(rng.u64(..));
         let state = ServersState {
             founders,
+            replacements: None,
             is_forgetful: false,
             primary: PrimaryConfig::default(),
             started: BTreeMap::new(),
@@ -111,6 +115,11 @@ impl Servers {
     /// Has the logs of servers that are new from now on forget what is applied, so that whole states are sent.
     pub(crate) fn forget_soon(&self) {
         lock(&self.state).is_forgetful = true;
+    }
+
+    /// Gives these servers the `bootstrap_expect` of the first ones, and `seed` as their `retry_join`.
+    pub(super) fn replace_founders(&self, numbers: RangeInclusive<u8>, seed: IpAddr) {
+        lock(&self.state).replacements = Some((numbers, seed));
     }
 
     /// Gives servers and agents that start from now on these zones and keys.
@@ -259,7 +268,7 @@ impl Servers {
     }
 
     /// Waits until `find` finds something.
-    async fn wait_for<T>(&self, what: &str, find: impl Fn() -> Option<T>) -> T {
+    pub(super) async fn wait_for<T>(&self, what: &str, find: impl Fn() -> Option<T>) -> T {
         for _ in 0..WAIT_MS_MAX {
             if let Some(found) = find() {
                 return found;
@@ -333,6 +342,11 @@ impl ServersState {
             config.ports.serf_lan = None;
         } else if number <= self.founders {
             config.bootstrap_expect = self.founders.into();
+        } else if let Some((_, seed)) =
+            self.replacements.as_ref().filter(|(it, _)| it.contains(&number))
+        {
+            config.bootstrap_expect = self.founders.into();
+            config.join.retry = vec![Seed { host: seed.to_string(), port: None }];
         }
         config
     }

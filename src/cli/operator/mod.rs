@@ -8,6 +8,8 @@ mod usage;
 
 mod recover;
 
+mod start_over;
+
 use clap::Subcommand;
 
 pub(super) use self::autopilot::duration;
@@ -31,6 +33,9 @@ pub(super) enum Verb {
         after_help = "lictor operator recover /var/lib/lictor\nlictor operator recover /mnt/s1 /mnt/s2"
     )]
     Recover(recover::Flags),
+    /// Lets empty servers replace a cluster whose servers will not return
+    #[command(after_help = "lictor operator start-over")]
+    StartOver(start_over::Flags),
 }
 
 pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
@@ -39,5 +44,6 @@ pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
         Verb::Autopilot(verb) => autopilot::run(verb, output),
         Verb::Usage(verb) => usage::run(verb, output),
         Verb::Recover(flags) => recover::run(flags, output),
+        Verb::StartOver(flags) => start_over::run(flags, output),
     }
 }

@@ -49,7 +49,17 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     if let Some(span) = flags.since {
         return history::run(&client, span, flags, output);
     }
-    let report = Report::of(client.block_on(gather(&client))?);
+    let notices = client.block_on(fetch_notices(&client))?;
+    let report = match client.block_on(gather(&client, notices.clone())) {
+        Ok(answers) => Report::of(answers),
+        Err(fault) => {
+            // They may explain why the agent has no catalog.
+            for notice in notices.iter().filter(|_| matches!(flags.format, Layout::Pretty)) {
+                output.text(&format!("Notice     {notice}"))?;
+            }
+            return Err(fault);
+        }
+    };
     client.note_filtered(output);
     match flags.format {
         Layout::Json => output.json(&serde_json::json!(report)),
@@ -59,11 +69,11 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     }
 }
 
-async fn gather(client: &AgentClient) -> Result<AgentAnswers, Fault> {
+async fn gather(client: &AgentClient, notices: Vec<String>) -> Result<AgentAnswers, Fault> {
     let leader = ask(client, "/v1/status/leader").await?;
     // The overview of the web page has only what fails, and `-format json` lists every instance.
     let nodes = ask(client, "/v1/internal/ui/nodes").await?;
-    let (servers, notices) = (ask_servers(client).await?, fetch_notices(client).await?);
+    let servers = ask_servers(client).await?;
     Ok(AgentAnswers { leader, servers, nodes, notices })
 }
 

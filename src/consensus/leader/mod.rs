@@ -29,7 +29,8 @@ pub use self::acl::{expired_tokens, initial_management};
 pub use self::autopilot::found as found_autopilot;
 pub use self::reconcile::{date_copies, reconcile, remove_forgotten};
 pub use self::servers::{
-    Founding, RAFT_ID_TAG, ServerClock, alive_servers, founding, servers_to_call,
+    ClusterBinding, ClusterTag, Founding, MissingCluster, RAFT_ID_TAG, ServerClock, alive_servers,
+    founding,
 };
 pub use self::sessions::SessionTimers;
 pub use self::staging::StagingClock;

@@ -98,7 +98,8 @@ impl HeldCatalog {
         let (file, kept, news) = opened.map_or_else(Default::default, |(file, kept, news)| {
             (Some(Arc::new(Mutex::new(file))), kept, news)
         });
-        let Restored { excerpts, prefetched, age, servers } = state::restore(kept, news, now);
+        let Restored { excerpts, prefetched, age, servers, cluster } =
+            state::restore(kept, news, now);
         if route.current().is_none() {
             // They may still be there, and the pool has to be found first.
             route.set_servers(&servers);
@@ -107,7 +108,15 @@ impl HeldCatalog {
         publisher.replace(excerpts.view());
         let contact = Contact::lost(age);
         let (prefetcher, unwritten) = (Prefetcher::new(prefetched), UnwrittenChanges::default());
-        let state = HeldState { excerpts, publisher, contact, prefetcher, unwritten };
+        let state = HeldState {
+            excerpts,
+            publisher,
+            contact,
+            prefetcher,
+            cluster,
+            is_switching: false,
+            unwritten,
+        };
         let shared = HeldInner {
             transport,
             route,
@@ -190,6 +199,15 @@ impl HeldCatalog {
     }
 
     async fn fetch_first(&self, key: &ExcerptKey) -> Result<Followed, FollowFault> {
+        {
+            // The new cluster may not have it yet.
+            let mut state = lock(&self.shared.state);
+            if state.is_switching
+                && let Some(copied) = state.take_prefetched(key, self.now(), &self.shared)
+            {
+                return Ok(copied);
+            }
+        }
         // A server that is older than the copy might deny the service.
         let at_least = match key {
             ExcerptKey::Service(name) => lock(&self.shared.state).prefetcher.store.revision(name),
@@ -259,7 +277,7 @@ impl HeldCatalog {
         let services: BTreeSet<_> = services.map(|service| service.name.clone()).collect();
         let state = lock(&self.shared.state);
         let known_of = |key: ExcerptKey| {
-            let known = state.excerpts.revision(&key);
+            let known = state.excerpts.confirmed_revision(&key);
             (key, known)
         };
         let services = services.into_iter().map(ExcerptKey::Service).map(known_of);
@@ -315,7 +333,9 @@ impl HeldCatalog {
     pub(super) fn take(&self, request: &FollowRequest, answer: FollowAnswer) -> Option<Followed> {
         let now = self.now();
         let mut state = lock(&self.shared.state);
-        state.contact.hear(answer.age);
+        if !state.is_switching {
+            state.contact.hear(answer.age);
+        }
         if let Some(prefetch) = &request.prefetch {
             let change = state.prefetcher.apply(prefetch, answer.prefetch);
             state.note_prefetched(change, &self.shared);

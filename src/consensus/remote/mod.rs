@@ -24,6 +24,8 @@ mod state;
 
 mod upkeep;
 
+mod switch;
+
 mod prefetch;
 
 mod primary;

@@ -100,7 +100,9 @@ impl RemoteServers {
             Ok(())
         };
         let ordered = repeat(attempt, pause).await?;
-        if let Err(fault) = self.held.refresh(&self.node, ordered.revision).await {
+        if !self.held.is_switching()
+            && let Err(fault) = self.held.refresh(&self.node, ordered.revision).await
+        {
             // It is written all the same.
             tracing::debug!(error = %fault, "what was written is not seen here yet");
         }
@@ -175,6 +177,10 @@ impl Propose for RemoteServers {
         let has_leader = last_contact.is_zero();
         LeaderContact { has_leader, last_contact, has_lease: has_leader }
     }
+
+    fn is_view_obsolete(&self) -> bool {
+        self.held.is_switching()
+    }
 }
 
 /// Reads the body of a [`Method::Order`].
@@ -200,6 +206,9 @@ pub async fn answer_order(
         return encode(&Err::<Ordered, _>(ProposeFault::Denied));
     }
     let done = match order {
+        ServerOrder::Write(command) if *command == Command::Unknown => Err(ProposeFault::Peers(
+            "the server is older than this agent, and does not support this write".to_owned(),
+        )),
         ServerOrder::Write(command) => servers.propose(&principal, *command).await.map(Some),
         ServerOrder::Renew(session) => servers.renew(&principal, session).await.map(|()| None),
         ServerOrder::ChangePeers(change) => {

@@ -8,8 +8,9 @@ use lictor_base::model::limits::{EXCERPTS_MAX, PRIMARY_TOKENS_MAX};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::excerpt::NodeExcerpt;
+use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Excerpt, ExcerptKey};
-use lictor_state::cluster::Method;
+use lictor_state::cluster::{ClusterIdentity, Method};
 use lictor_state::publish::Publisher;
 
 use crate::remote::contact::Contact;
@@ -24,6 +25,9 @@ pub(super) struct HeldState {
     pub(super) publisher: Publisher,
     pub(super) contact: Contact,
     pub(super) prefetcher: Prefetcher,
+    pub(super) cluster: Option<ClusterIdentity>,
+    /// See [`super::switch`].
+    pub(super) is_switching: bool,
     /// What changed since the file was written.
     pub(super) unwritten: UnwrittenChanges,
 }
@@ -33,7 +37,7 @@ pub(super) struct UnwrittenChanges {
     excerpts: Vec<KeptChange>,
     pages: Vec<PrefetchPage>,
     /// Whether appending them is not enough.
-    needs_rewrite: bool,
+    pub(super) needs_rewrite: bool,
 }
 
 /// The content of the file at a start.
@@ -43,6 +47,7 @@ pub(super) struct Restored {
     /// How long ago a server last confirmed both.
     pub(super) age: Duration,
     pub(super) servers: Vec<SocketAddr>,
+    pub(super) cluster: Option<ClusterIdentity>,
 }
 
 impl HeldState {
@@ -69,9 +74,14 @@ impl HeldState {
             return Some(Followed::Absent);
         }
         let change = KeptChange { key: key.clone(), known, excerpt: Some(excerpt.clone()) };
+        let was_provisional = self.excerpts.is_provisional(key);
         let changes = self.excerpts.put(key, known, excerpt, now)?;
         self.note(change, shared);
         self.publisher.publish_changes(self.excerpts.view(), &changes);
+        if was_provisional && always.contains(key) {
+            // The agent has compared its services with a node that the servers may not have.
+            self.publisher.publish(self.excerpts.view(), [&Topic::Restore]);
+        }
         let may_go = |other: &ExcerptKey| other != key && !always.contains(other);
         let is_own = *method == Method::Follow;
         let most = if is_own { EXCERPTS_MAX } else { PRIMARY_TOKENS_MAX };
@@ -165,7 +175,14 @@ impl HeldState {
         if is_whole || needs_rewrite {
             let excerpts = self.excerpts.all().map(|(key, excerpt)| (key.clone(), excerpt));
             let (excerpts, prefetched) = (excerpts.collect(), self.prefetcher.store.clone());
-            Unwritten::Everything(KeptExcerpts { confirmed, excerpts, servers, prefetched })
+            let cluster = self.cluster.clone();
+            Unwritten::Everything(KeptExcerpts {
+                confirmed,
+                excerpts,
+                servers,
+                prefetched,
+                cluster,
+            })
         } else {
             Unwritten::News(KeptNews { confirmed, changes, servers, pages })
         }
@@ -174,7 +191,8 @@ impl HeldState {
 
 /// Files → the state of the start, and where servers were.
 pub(super) fn restore(kept: KeptExcerpts, news: Vec<KeptNews>, now: Now) -> Restored {
-    let KeptExcerpts { mut confirmed, excerpts: whole, mut servers, mut prefetched } = kept;
+    let KeptExcerpts { mut confirmed, excerpts: whole, mut servers, mut prefetched, cluster } =
+        kept;
     let mut excerpts = Excerpts::default();
     for (key, excerpt) in whole {
         excerpts.put(&key, Revision(0), excerpt, now);
@@ -195,5 +213,5 @@ pub(super) fn restore(kept: KeptExcerpts, news: Vec<KeptNews>, now: Now) -> Rest
     // An agent that holds nothing cannot hold anything old.
     let is_new = excerpts.revisions().next().is_none();
     let age = if is_new { Duration::ZERO } else { now.since(confirmed) };
-    Restored { excerpts, prefetched, age, servers }
+    Restored { excerpts, prefetched, age, servers, cluster }
 }

@@ -27,6 +27,10 @@ impl HeldCatalog {
         let mut pause = PAUSE_MIN;
         let mut is_renewed = false;
         loop {
+            if self.is_switching() {
+                self.finish_switch().await;
+                behind = 0;
+            }
             if SERVERS_BEHIND_MAX <= behind {
                 self.restart_prefetch();
             }
@@ -55,6 +59,8 @@ impl HeldCatalog {
                 }
             };
             match answered {
+                // The request was about the replaced cluster.
+                _ if self.is_switching() => {}
                 Ok(answer) if answer.is_behind => behind += 1,
                 Ok(answer) => {
                     // All servers may be cut off from each other: they go on answering.
@@ -77,7 +83,10 @@ impl HeldCatalog {
     /// What the server is asked: everything that is held, and what always should be.
     fn request(&self) -> FollowRequest {
         let state = lock(&self.shared.state);
-        let held = state.excerpts.revisions().map(|(key, known)| (key.clone(), known));
+        let held = state
+            .excerpts
+            .revisions()
+            .map(|(key, _)| (key.clone(), state.excerpts.confirmed_revision(key)));
         let mut known: Vec<_> = held.collect();
         let missing = self.shared.always.iter();
         let missing = missing.filter(|key| state.excerpts.revision(key) == Revision(0));

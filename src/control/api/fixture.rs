@@ -147,6 +147,9 @@ impl Program for Quiet {
     fn force_leave(&self, _: NodeName, _: bool) -> ProgramAnswer<'_> {
         Box::pin(async { Ok(()) })
     }
+    fn start_over(&self) -> ProgramAnswer<'_> {
+        Box::pin(async { Err("this server is not waiting for an earlier cluster".to_owned()) })
+    }
     fn fire_event(&self, event: UserEvent) -> ProgramAnswer<'_> {
         self.agent.receive_event(event);
         Box::pin(async { Ok(()) })

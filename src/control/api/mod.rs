@@ -129,6 +129,8 @@ pub trait Program: Send + Sync + 'static {
     fn join(&self, address: String, is_wan: bool) -> ProgramAnswer<'_>;
     /// Has a failed member count as one that left; pruned, it is also forgotten.
     fn force_leave(&self, name: NodeName, is_pruned: bool) -> ProgramAnswer<'_>;
+    /// Makes this server give up the earlier cluster that it waits for.
+    fn start_over(&self) -> ProgramAnswer<'_>;
     /// Fires a user event for all agents, this one too.
     fn fire_event(&self, event: UserEvent) -> ProgramAnswer<'_>;
     /// `DebugConfig` of `/v1/agent/self`: the configuration as JSON.

@@ -33,6 +33,8 @@ settings! {
         "bootstrap": Bool, "`false`", Restart;
         /// number of servers to wait for before a cluster begins
         "bootstrap_expect": Integer, "0", Restart;
+        /// time that new servers wait for [an earlier cluster](clusters.md#start-over) to return
+        "bootstrap_wait": Duration, "`15m`", Restart => bootstrap_wait: Duration, "BootstrapWait";
         /// folder for the state
         "data_dir": Text, "required, except with `-dev`", Restart;
         /// data dir of the Consul agent that this one [takes over from](moving.md), while `data_dir` is new

@@ -181,6 +181,41 @@ impl Members {
         known.extend(joined.into_iter().flatten());
     }
 
+    /// The seeds that do not answer, if other machines take their place: that is, if one of `servers` is no seed.
+    pub(super) async fn find_replaced_seeds(
+        &self,
+        seeds: &[Seed],
+        mut servers: impl Iterator<Item = &Member>,
+    ) -> Vec<String> {
+        let Some(pool) = &self.pool else { return Vec::new() };
+        let (listed, _) = self.look_up(pool, seeds).await;
+        if servers.all(|server| listed.contains(&SocketAddr::new(server.address, server.port))) {
+            return Vec::new();
+        }
+        let silent = seeds.iter().map(async |seed| {
+            self.join(std::slice::from_ref(seed)).await.err().map(|_| seed.to_string())
+        });
+        join_all(silent).await.into_iter().flatten().collect()
+    }
+
+    /// Sets tags of this agent, or removes those without a value.
+    pub(in crate::server) async fn set_tags<const N: usize>(
+        &self,
+        changes: [(&str, Option<String>); N],
+    ) {
+        let (Some(pool), Some(own)) = (&self.pool, self.load().first().cloned()) else { return };
+        let mut tags = (*own.tags).clone();
+        for (key, value) in changes {
+            tags.remove(key);
+            tags.extend(value.map(|value| (key.to_owned(), value)));
+        }
+        if tags != *own.tags
+            && let Err(fault) = pool.set_tags(tags).await
+        {
+            tracing::debug!(reason = %fault, "cannot change the tags of this agent");
+        }
+    }
+
     /// Where the agents are, and whom the system does not know.
     async fn look_up(&self, pool: &Pool, seeds: &[Seed]) -> (Vec<SocketAddr>, Vec<String>) {
         let (mut addresses, mut faults) = (Vec::new(), Vec::new());

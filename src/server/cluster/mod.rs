@@ -14,6 +14,8 @@ pub(in crate::server) mod datacenters;
 
 pub(in crate::server) mod sockets;
 
+pub(in crate::server) mod bootstrap;
+
 mod join;
 
 mod servers;
@@ -29,6 +31,7 @@ use std::sync::Arc;
 use lictor_base::accept::Clients;
 use lictor_base::model::principal::Principal;
 use lictor_base::tls::Tls;
+use lictor_consensus::leader::ClusterTag;
 use lictor_consensus::raft::RaftNode;
 use lictor_consensus::rpc::{self, CLIENT_METRICS, Client, ClientOptions, Dial, ServeOptions, Tcp};
 use lictor_intake::Config;
@@ -38,8 +41,9 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::server::ServerFault;
-use crate::server::catalog_access::{CatalogAccess, CatalogKeeper};
+use crate::server::catalog_access::{CatalogAccess, CatalogKeeper, RemoteCatalog};
 use crate::server::cluster::answers::Answers;
+use crate::server::cluster::bootstrap::Bootstrap;
 use crate::server::cluster::connections::{BrokenConnections, Lost};
 use crate::server::cluster::datacenters::KnownDatacenters;
 use crate::server::cluster::join::Joining;
@@ -129,11 +133,39 @@ pub(in crate::server) struct ClusterService {
     pub(in crate::server) servers: Option<Members>,
     /// Answers what agents that are no servers pass on, once the API is open.
     pub(in crate::server) relayed: Arc<RelayedRequests>,
+    pub(in crate::server) role: ClusterRole,
     keeper: CatalogKeeper,
     tasks: JoinSet<()>,
     stop: CancellationToken,
     /// Ends the pools, after all else.
     pools: CancellationToken,
+}
+
+/// What keeps this agent with one cluster. Clones share their state.
+#[derive(Clone)]
+pub(crate) enum ClusterRole {
+    Server(Arc<Bootstrap>),
+    Client(RemoteCatalog),
+}
+
+impl ClusterRole {
+    /// A message for the operator while this agent waits for a cluster that may return.
+    pub(crate) fn notice(&self) -> Option<String> {
+        match self {
+            Self::Server(bootstrap) => bootstrap.notice(),
+            Self::Client(remote) => remote.notice(),
+        }
+    }
+
+    /// See [`Bootstrap::start_over`].
+    pub(crate) async fn start_over(&self) -> Result<(), String> {
+        match self {
+            Self::Server(bootstrap) => bootstrap.start_over().await,
+            Self::Client(_) => {
+                Err("this is a client agent: run the command on a new server".to_owned())
+            }
+        }
+    }
 }
 
 impl ClusterService {
@@ -150,8 +182,11 @@ impl ClusterService {
         let keeper = &catalog.keeper;
         let (stop, pools) = (CancellationToken::new(), CancellationToken::new());
         let mut tasks = JoinSet::new();
-        let member = settings::member(config, identity, &sockets, keeper.raft().map(RaftNode::id));
+        let mut member =
+            settings::member(config, identity, &sockets, keeper.raft().map(RaftNode::id));
         let server = settings::server_member(config, identity, &sockets, &member);
+        let tag = keeper.cluster_tag().value().filter(|_| sockets.pool.is_some());
+        Arc::make_mut(&mut member.tags).extend(tag.map(|tag| (ClusterTag::KEY.to_owned(), tag)));
         if let (Some(listener), Some(raft)) = (sockets.rpc, keeper.raft()) {
             let (answers, options) = calls.answering(own, raft, files, &stop);
             tasks.spawn(rpc::serve(listener, calls.tls, answers, options, stop.clone()));
@@ -160,20 +195,7 @@ impl ClusterService {
         let joining = Joining::new(&config.join, &members, requests, config.bootstrap);
         joining.first().await.map_err(ServerFault::Join)?;
         spawn_restarting("joining", &stop, &mut tasks, move |stop| joining.clone().run(stop));
-        match keeper {
-            CatalogKeeper::Consensus(raft) => {
-                let servers =
-                    ClusterFormation::new(config, identity, &members, raft, &catalog.reader);
-                let servers = Arc::new(servers);
-                let run = move |stop| Arc::clone(&servers).run(stop);
-                spawn_restarting("servers", &stop, &mut tasks, run);
-                let (raft, known) = (raft.clone(), members.clone());
-                spawn_restarting("addresses of servers", &stop, &mut tasks, move |stop| {
-                    servers::locate(raft.clone(), known.clone(), stop)
-                });
-            }
-            CatalogKeeper::Servers(remote) => remote.follow_servers(&members, &stop, &mut tasks),
-        }
+        let role = spawn_role(own, &members, &stop, &mut tasks);
         if let Some(primary) = catalog.primary.clone() {
             let run = move |stop| primary.clone().run(stop);
             spawn_restarting("tokens of the primary datacenter", &stop, &mut tasks, run);
@@ -197,7 +219,7 @@ impl ClusterService {
             connections::watch(Arc::clone(&broken), known.clone(), watched.clone(), stop)
         });
         let (relayed, keeper) = (calls.relayed, keeper.clone());
-        Ok(Self { members, servers, relayed, keeper, tasks, stop, pools })
+        Ok(Self { members, servers, relayed, role, keeper, tasks, stop, pools })
     }
 
     /// Hands the leadership to another server, so that nobody has to notice that this one is gone. One that leaves is also
@@ -229,6 +251,32 @@ impl ClusterService {
             servers.stopped().await;
         }
     }
+}
+
+/// Starts the tasks with which a server forms its cluster, or a client agent follows it.
+fn spawn_role(
+    Own { config, identity, catalog, .. }: Own<'_>,
+    members: &Members,
+    stop: &CancellationToken,
+    tasks: &mut JoinSet<()>,
+) -> ClusterRole {
+    let raft = match &catalog.keeper {
+        CatalogKeeper::Consensus(raft) => raft,
+        CatalogKeeper::Servers(remote) => {
+            remote.follow_servers(members, stop, tasks);
+            return ClusterRole::Client(remote.clone());
+        }
+    };
+    let bootstrap = Arc::new(Bootstrap::new(config, members, raft));
+    let role = ClusterRole::Server(Arc::clone(&bootstrap));
+    spawn_restarting("bootstrap", stop, tasks, move |stop| Arc::clone(&bootstrap).run(stop));
+    let servers = Arc::new(ClusterFormation::new(config, identity, members, raft, &catalog.reader));
+    spawn_restarting("servers", stop, tasks, move |stop| Arc::clone(&servers).run(stop));
+    let (raft, known) = (raft.clone(), members.clone());
+    spawn_restarting("addresses of servers", stop, tasks, move |stop| {
+        servers::locate(raft.clone(), known.clone(), stop)
+    });
+    role
 }
 
 /// Starts what finds other datacenters, and keeps up with their servers.

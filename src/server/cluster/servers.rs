@@ -1,11 +1,11 @@
-//! Members of the pool → the servers of the cluster: founds it with the others, and as the leader keeps it complete.
+//! Runs autopilot on the leader: adds, promotes and removes servers as the members of the pool change.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::Principal;
-use lictor_consensus::leader::{Founding, ServerClock, alive_servers, founding};
+use lictor_consensus::leader::{ServerClock, alive_servers};
 use lictor_consensus::raft::RaftNode;
 use lictor_intake::Config;
 use lictor_state::cluster::{PeerChange, Propose};
@@ -21,8 +21,6 @@ use crate::server::settings::Identity;
 pub(super) struct ClusterFormation {
     node: NodeName,
     datacenter: Datacenter,
-    /// How many servers found a cluster together; 0 where this one founds none.
-    expect: u32,
     members: Members,
     raft: RaftNode,
     reader: Reader,
@@ -39,7 +37,6 @@ impl ClusterFormation {
         Self {
             node: identity.node.clone(),
             datacenter: config.datacenter.clone(),
-            expect: if config.bootstrap { 0 } else { config.bootstrap_expect },
             members: members.clone(),
             raft: raft.clone(),
             reader: reader.clone(),
@@ -50,15 +47,10 @@ impl ClusterFormation {
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut members = self.members.clone();
         let mut clock = ServerClock::default();
-        let mut told = None;
         let mut yielded = None;
         loop {
-            if self.raft.cluster().peers.is_empty() {
-                self.found(&mut told).await;
-            } else {
-                self.yield_when_full(&mut yielded).await;
-                self.keep_complete(&mut clock).await;
-            }
+            self.yield_when_full(&mut yielded).await;
+            self.keep_complete(&mut clock).await;
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -66,38 +58,6 @@ impl ClusterFormation {
                 () = tokio::time::sleep(LOOK_INTERVAL) => {}
             }
         }
-    }
-
-    /// Founds a cluster as soon as all servers are there that wait for each other. `told` is what the log said last.
-    async fn found(&self, told: &mut Option<Founding>) {
-        if self.expect == 0 {
-            return;
-        }
-        let found = founding(self.expect, &self.members.load(), &self.datacenter);
-        let is_new = told.as_ref() != Some(&found);
-        let expect = self.expect;
-        match &found {
-            Founding::Waiting(there) if is_new => {
-                tracing::info!(
-                    there,
-                    expect,
-                    "waiting for more servers before a cluster can be founded"
-                );
-            }
-            Founding::Disagrees { node, expects } if is_new => tracing::error!(
-                "server `{node}` has `bootstrap_expect = {expects}`, this one {expect}: no cluster is founded until \
-                 both say the same"
-            ),
-            Founding::Exists(node) if is_new => {
-                tracing::info!(%node, "another server has founded a cluster already; waiting until it adds this one");
-            }
-            Founding::Ready(servers) => match self.raft.found(servers.clone()).await {
-                Ok(()) => tracing::debug!("asked to found a cluster"),
-                Err(fault) => tracing::info!(reason = %fault, "no cluster was founded yet"),
-            },
-            Founding::Waiting(_) | Founding::Disagrees { .. } | Founding::Exists(_) => {}
-        }
-        *told = Some(found);
     }
 
     /// Hands over the leadership while this server's disk is full: it would refuse the writes of all. `yielded` is when

@@ -59,6 +59,7 @@ impl Seen<'_> {
         let blocked_udp = |pool: &Members| pool.blocked_udp().map(|blocked| blocked.to_string());
         let prefetch = self.program.front.prefetch_state().and_then(PrefetchState::notice);
         let notices = [
+            ("cluster", self.program.role.notice()),
             ("prefetch", prefetch),
             ("serf_lan_udp", blocked_udp(&self.program.members)),
             ("serf_wan_udp", self.program.servers.as_ref().and_then(blocked_udp)),

@@ -6,6 +6,8 @@ mod each_file;
 
 mod cluster;
 
+mod identity;
+
 mod pace;
 
 mod recovery;
@@ -55,7 +57,7 @@ mod scripts {
     each_file! { "tests/sim", "sim", super::hold,
         agent_at_a_new_leader agent_at_a_removed_server agents_without_servers behind_server blocked_udp bridge
         dead_switch deaf_leader dns_during_elections dns_without_servers
-        ended_consensus failing_disk hand_over lease_after_restart moved_alone
+        empty_majority ended_consensus failing_disk hand_over lease_after_restart moved_alone
         moved_apart moved_instance moved_together new_addresses removed_leader removed_lease restarted_leader
         slow_disk slow_disks slow_network updates
         updates_at_a_wrong_clock wiped_server write_at_a_failed_disk

@@ -20,7 +20,7 @@ pub enum Founding {
         /// For how many servers it waits, as its tag says.
         expects: String,
     },
-    /// This server has founded a cluster alone: its leader will add the others.
+    /// This server belongs to a cluster or bootstraps alone: its leader will add the others.
     Exists(NodeName),
 }
 
@@ -33,7 +33,7 @@ pub fn founding(expect: u32, members: &[Member], datacenter: &Datacenter) -> Fou
     let (mut peers, mut others) = (Vec::new(), Vec::new());
     for member in members.iter().filter(is_alive) {
         let Some(server) = server(member) else { continue };
-        if member.tags.contains_key("bootstrap") {
+        if member.tags.contains_key("bootstrap") || server.cluster_id().is_some() {
             return Founding::Exists(member.name.clone());
         }
         match member.tags.get("expect") {

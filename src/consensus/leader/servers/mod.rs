@@ -7,6 +7,8 @@
 
 mod founding;
 
+mod identity;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -19,6 +21,7 @@ use lictor_state::cluster::{Cluster, PeerChange, RaftPeer};
 
 use crate::leader::is_here;
 pub use crate::leader::servers::founding::{Founding, founding};
+pub use crate::leader::servers::identity::{ClusterBinding, ClusterTag, MissingCluster};
 
 /// Remembers for how long servers have been healthy, or dead.
 #[derive(Debug, Default)]
@@ -41,6 +44,10 @@ impl ServerClock {
         settings: &Autopilot,
     ) -> Option<PeerChange> {
         let (own, datacenter) = own;
+        // A leader that was removed stays in office for a moment, and would add itself again.
+        if !cluster.peers.iter().any(|peer| Some(peer.id) == cluster.leader) {
+            return None;
+        }
         let health = cluster.health(own, members, settings);
         let healthy =
             cluster.peers.iter().zip(&health.peers).filter(|(_, is_healthy)| **is_healthy);
@@ -110,24 +117,13 @@ impl ServerClock {
 struct TaggedServer {
     peer: RaftPeer,
     status: MemberStatus,
+    cluster: ClusterTag,
 }
 
 /// The servers among the members that are alive.
 #[must_use]
 pub fn alive_servers(members: &[Member]) -> Vec<RaftPeer> {
-    servers_that_are(MemberStatus::Alive, members)
-}
-
-/// The servers that an agent calls: those that are alive. While none is, those that failed, since they may be back before
-/// the pool knows of it.
-#[must_use]
-pub fn servers_to_call(members: &[Member]) -> Vec<RaftPeer> {
-    let alive = alive_servers(members);
-    if alive.is_empty() { servers_that_are(MemberStatus::Failed, members) } else { alive }
-}
-
-fn servers_that_are(status: MemberStatus, members: &[Member]) -> Vec<RaftPeer> {
-    let members = members.iter().filter(|member| member.status == status);
+    let members = members.iter().filter(|member| member.status == MemberStatus::Alive);
     members.filter_map(server).map(|server| server.peer).collect()
 }
 
@@ -143,7 +139,7 @@ fn server(member: &Member) -> Option<TaggedServer> {
         address: SocketAddr::new(member.address, tag("port")?.parse().ok()?),
         is_voter: !member.tags.contains_key("nonvoter"),
     };
-    Some(TaggedServer { peer, status: member.status })
+    Some(TaggedServer { peer, status: member.status, cluster: ClusterTag::of(member) })
 }
 
 /// A server that will not come back: it left, or its node has another number now, because its data was lost.

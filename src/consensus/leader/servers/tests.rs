@@ -38,6 +38,7 @@ fn cluster(voters: &[u64], others: &[u64]) -> Cluster {
         unchanged_for: Duration::ZERO,
         pace: 1,
         is_disk_full: false,
+        level: None,
     };
     let reports = peers.iter().map(report).collect();
     Cluster {
@@ -183,4 +184,77 @@ fn servers_found_a_cluster_once_as_many_as_expected_are_there() {
     let disagrees = Founding::Disagrees { node: node.clone(), expects: "5".to_owned() };
     assert_eq!(found(&[waits(3, "3"), waits(2, "5")]), disagrees);
     assert_eq!(found(&[waits(3, "3"), member(2, ALIVE, &["bootstrap=1"])]), Founding::Exists(node));
+}
+
+#[test]
+fn a_removed_leader_does_not_add_itself_again() {
+    let members = [1, 2, 3].map(|id| member(id, ALIVE, &[]));
+    check(&cluster(&[2, 3], &[]), &members, &[0], &[None]);
+}
+
+fn client(cluster: u64) -> Member {
+    named("c1", 0, ALIVE, &["role=node", &format!("cluster={cluster}")])
+}
+
+/// The Raft IDs of the servers that a client agent calls after it has seen `members` at `second`.
+fn calls(binding: &mut ClusterBinding, second: u64, members: &[Member]) -> Vec<u64> {
+    binding.update(members, Now(second * 1_000));
+    binding.servers_to_call(members).unwrap().iter().map(|peer| peer.id).collect()
+}
+
+/// A server of another cluster, at another address.
+fn stranger() -> Member {
+    Member { address: [10, 0, 0, 9].into(), ..member(9, ALIVE, &["cluster=9"]) }
+}
+
+fn bound_to_n1() -> ClusterBinding {
+    let mut binding = ClusterBinding::default();
+    assert_eq!(calls(&mut binding, 0, &[member(1, ALIVE, &["cluster=1"])]), [1]);
+    binding
+}
+
+#[test]
+fn a_client_agent_leaves_its_cluster_only_when_that_cannot_return() {
+    let left = member(1, MemberStatus::Left, &["cluster=1"]);
+    for (members, expected) in [
+        (vec![member(1, ALIVE, &["cluster=1"]), stranger()], vec![1]),
+        (vec![member(1, FAILED, &["cluster=1"]), stranger()], vec![1]),
+        // Another machine has its address.
+        (vec![member(1, FAILED, &["cluster=1"]), member(9, ALIVE, &["cluster=9"])], vec![]),
+        // Rolled back to version 0.1.0.
+        (vec![member(1, ALIVE, &[]), stranger()], vec![1]),
+        (vec![left, stranger()], vec![9]),
+        // Wiped.
+        (vec![named("n1", 5, ALIVE, &["cluster=5"])], vec![5]),
+        // Recovered, while a failed server still advertises the old cluster.
+        (vec![member(1, ALIVE, &["cluster=7"]), member(2, FAILED, &["cluster=1"])], vec![1]),
+    ] {
+        assert_eq!(calls(&mut bound_to_n1(), 3_600, &members), expected, "{members:?}");
+    }
+}
+
+#[test]
+fn a_client_agent_that_is_restarted_in_another_pool_follows_its_cluster() {
+    let mut binding = ClusterBinding::new(bound_to_n1().identity().cloned());
+    assert_eq!(calls(&mut binding, 0, &[member(9, ALIVE, &["cluster=none"])]), [0; 0]);
+    assert_eq!(calls(&mut binding, 60, &[stranger()]), [0; 0]);
+    assert_eq!(binding.deadline(), Some(Now(65_000)));
+    assert_eq!(calls(&mut binding, 65, &[stranger()]), [9]);
+}
+
+#[test]
+fn only_a_cluster_that_may_return_is_waited_for() {
+    let (old, left) = (member(1, FAILED, &[]), member(1, MemberStatus::Left, &["cluster=1"]));
+    let failed = member(1, FAILED, &["cluster=1"]);
+    for (own, members, is_missing) in [
+        (None, vec![failed.clone()], true),
+        (None, vec![old.clone()], true),
+        (None, vec![client(1)], true),
+        (None, vec![left], false),
+        (None, vec![member(1, FAILED, &["cluster=none"])], false),
+        (Some(9), vec![stranger(), failed.clone(), client(1)], true),
+        (Some(9), vec![stranger(), failed, old, client(9)], false),
+    ] {
+        assert_eq!(MissingCluster::find(own, &members).is_some(), is_missing, "{members:?}");
+    }
 }

@@ -90,6 +90,22 @@ impl Excerpts {
         self.held.get(key).map_or(Revision(0), |held| held.revision)
     }
 
+    /// Makes every excerpt older than anything that a server sends, because revisions of two clusters are not comparable.
+    pub(super) fn make_provisional(&mut self) {
+        self.held.values_mut().for_each(|held| held.revision = PROVISIONAL);
+    }
+
+    /// Whether the servers have not confirmed an excerpt. They use the same revision for one that was always empty.
+    pub(super) fn is_provisional(&self, key: &ExcerptKey) -> bool {
+        let held = self.held.get(key).filter(|held| held.revision == PROVISIONAL);
+        held.is_some_and(|held| !held.nodes.is_empty() || held.grants.is_some())
+    }
+
+    /// The revision to report to a server; zero asks for the whole excerpt.
+    pub(super) fn confirmed_revision(&self, key: &ExcerptKey) -> Revision {
+        if self.is_provisional(key) { Revision(0) } else { self.revision(key) }
+    }
+
     /// Whether something that is held about the nodes of an excerpt is newer than the catalog that the excerpt is from.
     pub(super) fn know_more(&self, excerpt: &Excerpt, catalog: Revision) -> bool {
         let is_newer = |node: &NodeExcerpt| {
@@ -229,6 +245,9 @@ fn with_texts(check: &Arc<Check>, own: Option<&NodeExcerpt>) -> Arc<Check> {
     let Check { notes, output, definition, .. } = (**whole).clone();
     Arc::new(Check { notes, output, definition, ..(**check).clone() })
 }
+
+/// No write has this revision: the first log entry lists the servers.
+const PROVISIONAL: Revision = Revision(1);
 
 #[cfg(test)]
 mod tests;

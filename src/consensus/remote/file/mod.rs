@@ -19,6 +19,7 @@ use lictor_base::model::limits::{EXCERPT_FILE_BYTES_MAX, EXCERPT_LOG_BYTES_FEW};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::{Excerpt, ExcerptKey};
+use lictor_state::cluster::ClusterIdentity;
 use serde::{Deserialize, Serialize};
 
 use crate::remote::message::{decode, encode};
@@ -37,6 +38,9 @@ pub(super) struct KeptExcerpts {
     pub(super) servers: Vec<SocketAddr>,
     #[serde(default)]
     pub(super) prefetched: PrefetchStore,
+    /// The cluster that all this comes from.
+    #[serde(default)]
+    pub(super) cluster: Option<ClusterIdentity>,
 }
 
 /// What is new since the last write.

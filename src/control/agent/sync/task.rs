@@ -171,7 +171,7 @@ impl Synchroniser {
         if first.is_none() && others.is_empty() && last.is_empty() {
             return Compared { agreement: Agreement::Agrees, outputs, scope };
         }
-        if !self.propose.leader_contact().has_leader {
+        if !self.propose.leader_contact().has_leader && !self.propose.is_view_obsolete() {
             return Compared { agreement: Agreement::NoLeader, outputs, scope };
         }
         let mut agreement = Agreement::Agrees;
@@ -216,7 +216,8 @@ impl Synchroniser {
     /// Compares what can differ: what changed on either side since the last time, and what differed then.
     fn diff(&mut self, due: &BTreeSet<CheckId>, extent: SyncExtent) -> (Difference, SyncScope) {
         let view = self.reader.load();
-        let entry = view.node(self.options.node.folded());
+        let entry =
+            view.node(self.options.node.folded()).filter(|_| !self.propose.is_view_obsolete());
         let local = LocalView::clone(&self.local.load());
         let compared = self.compared.take();
         let mut scope = match (&compared, entry, extent) {

@@ -44,6 +44,7 @@ pub(in crate::api) fn routes() -> Routes {
         .route("/v1/agent/monitor", get(monitor::monitor))
         .route("/v1/agent/join/", put(join))
         .route("/v1/agent/force-leave/", put(force_leave))
+        .route("/v1/agent/start-over", put(start_over))
         .route("/v1/agent/services", get(services::list))
         .route("/v1/agent/service/register", put(services::register))
         .route("/v1/agent/service/deregister/", put(services::deregister))
@@ -181,6 +182,13 @@ async fn force_leave(api: Api, call: Call) -> Result<Response, Fault> {
                 .map_err(Fault::Refused)?;
         }
     }
+    Ok(empty())
+}
+
+/// Needs only `agent:write`, because without a cluster only the agent recovery token can be resolved.
+async fn start_over(api: Api, call: Call) -> Result<Response, Fault> {
+    call.acl.agent_write(&api.options.node).or_lack("agent:write", api.options.node.as_str())?;
+    api.services.program.start_over().await.map_err(Fault::Refused)?;
     Ok(empty())
 }
 

@@ -17,7 +17,7 @@ export function cluster() {
       Health: health,
       Behind: server => leader && count(Math.max(0, leader.LastIndex - server.LastIndex), 'entry', 'entries'),
       'Last contact': server => leader && server.LastContact,
-      Version: server => server.Version,
+      Version: server => server.Version.replace(/^.*:lictor-/, ''),
       Since: server => time(server.StableSince),
     };
     const servers = Object.values(state.Servers).sort((one, other) => one.Name.localeCompare(other.Name));

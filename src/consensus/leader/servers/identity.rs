@@ -1,0 +1,244 @@
+//! Decides from gossip tags which cluster an agent belongs to, so that empty servers do not replace one that is only down.
+//!
+//! A cluster *may return* while one of its servers is alive or failed. It is gone once each server has left, or has come
+//! back under its name with another data directory. While it may return, its client agents call no other servers, and
+//! empty servers do not bootstrap.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::name::NodeName;
+use lictor_base::model::time::Now;
+use lictor_state::cluster::{ClusterIdentity, RaftPeer};
+
+use crate::leader::servers::{TaggedServer, server};
+
+/// The cluster that a member advertises.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClusterTag {
+    /// A server of version 0.1.0, or a client agent that is bound to no cluster.
+    Absent,
+    /// A server without data.
+    Empty,
+    Id(u64),
+}
+
+impl ClusterTag {
+    pub const KEY: &str = "cluster";
+
+    #[must_use]
+    pub fn of(member: &Member) -> Self {
+        match member.tags.get(Self::KEY) {
+            None => Self::Absent,
+            Some(value) => value.parse().map_or(Self::Empty, Self::Id),
+        }
+    }
+
+    #[must_use]
+    pub fn value(self) -> Option<String> {
+        match self {
+            Self::Absent => None,
+            Self::Empty => Some("none".to_owned()),
+            Self::Id(id) => Some(id.to_string()),
+        }
+    }
+}
+
+/// Evidence of clusters that have no running server, but may return.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MissingCluster {
+    pub failed_servers: Vec<NodeName>,
+    /// Client agents that wait for such a cluster.
+    pub client_count: usize,
+}
+
+impl MissingCluster {
+    /// What a server has to wait for; `own` is its cluster, if it has one.
+    #[must_use]
+    pub fn find(own: Option<u64>, members: &[Member]) -> Option<Self> {
+        let running = members.iter().filter(|it| it.is_server() && is_alive(it));
+        let running: Vec<ClusterTag> = running.map(ClusterTag::of).collect();
+        let mut missing = Self::default();
+        for member in members {
+            let tag = ClusterTag::of(member);
+            if tag == ClusterTag::Empty
+                || running.contains(&tag)
+                || Some(tag) == own.map(ClusterTag::Id)
+            {
+                continue;
+            }
+            // A failed server of version 0.1.0 may have data, and may belong to this server's cluster.
+            let is_other = tag != ClusterTag::Absent || own.is_none();
+            if member.is_server() && member.status == MemberStatus::Failed && is_other {
+                missing.failed_servers.push(member.name.clone());
+            } else if !member.is_server() && is_alive(member) && tag != ClusterTag::Absent {
+                missing.client_count += 1;
+            }
+        }
+        let blocks_bootstrap = own.is_none() && !missing.failed_servers.is_empty();
+        (blocks_bootstrap || 0 < missing.client_count).then_some(missing)
+    }
+}
+
+/// Binds a client agent to one cluster.
+#[derive(Debug, Default)]
+pub struct ClusterBinding {
+    /// The last cluster. Its list of servers is empty once it is gone.
+    identity: Option<ClusterIdentity>,
+    /// Servers from before this agent's restart that the pool has not mentioned yet.
+    unseen: BTreeSet<NodeName>,
+    /// Since when another cluster has been running while only unseen servers keep the binding.
+    contested_since: Option<Now>,
+}
+
+impl ClusterBinding {
+    /// `stored` is the cluster from before a restart.
+    #[must_use]
+    pub fn new(stored: Option<ClusterIdentity>) -> Self {
+        let unseen = stored.iter().flat_map(|it| it.servers.keys().cloned()).collect();
+        Self { identity: stored, unseen, contested_since: None }
+    }
+
+    #[must_use]
+    pub fn identity(&self) -> Option<&ClusterIdentity> {
+        self.identity.as_ref()
+    }
+
+    #[must_use]
+    pub fn tag(&self) -> ClusterTag {
+        self.bound().map_or(ClusterTag::Absent, |identity| ClusterTag::Id(identity.id))
+    }
+
+    /// When [`ClusterBinding::update`] has to be called even if the members do not change.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Now> {
+        self.contested_since.map(|since| since.after(POOL_MERGE_MAX))
+    }
+
+    pub fn update(&mut self, members: &[Member], now: Now) {
+        let servers: Vec<TaggedServer> = members.iter().filter_map(server).collect();
+        self.unseen.retain(|name| !members.iter().any(|member| member.name == *name));
+        let contested_since = self.contested_since.take();
+        let mut next = most_popular(members);
+        if let Some(known) = &mut self.identity {
+            let alive = || servers.iter().filter(|it| it.status == MemberStatus::Alive);
+            // `operator recover` gives a surviving server a new cluster ID.
+            let recovered =
+                alive().filter(|it| has_server(known, it)).find_map(TaggedServer::cluster_id);
+            if alive().any(|it| is_of(known, it)) {
+                next = Some(known.id);
+            } else if recovered.is_some() {
+                next = recovered;
+            } else {
+                let failed = servers.iter().filter(|it| it.status == MemberStatus::Failed);
+                let failed: Vec<_> = failed.filter(|it| is_of(known, it)).map(entry).collect();
+                known.servers.retain(|name, _| self.unseen.contains(name));
+                let since = contested_since.unwrap_or(now);
+                if !failed.is_empty() || next.is_none() {
+                    known.servers.extend(failed);
+                    return;
+                }
+                if !known.servers.is_empty() && now.since(since) < POOL_MERGE_MAX {
+                    self.contested_since = Some(since);
+                    return;
+                }
+            }
+        }
+        let Some(id) = next else { return };
+        let may_return =
+            |it: &&TaggedServer| matches!(it.status, MemberStatus::Alive | MemberStatus::Failed);
+        let is_member =
+            |it: &&TaggedServer| [ClusterTag::Id(id), ClusterTag::Absent].contains(&it.cluster);
+        let servers = servers.iter().filter(may_return).filter(is_member).map(entry).collect();
+        self.identity = Some(ClusterIdentity { id, servers });
+        self.unseen.clear();
+    }
+
+    /// The servers to call: those that are alive, and otherwise the failed ones, which may be back before gossip reports
+    /// it. `None` while the pool has no server at all, so that the agent keeps the addresses that it knew.
+    #[must_use]
+    pub fn servers_to_call(&self, members: &[Member]) -> Option<Vec<RaftPeer>> {
+        let (own, others): (Vec<_>, Vec<_>) = members
+            .iter()
+            .filter_map(server)
+            .partition(|it| self.bound().is_none_or(|known| is_of(known, it)));
+        let is_taken = |peer: &RaftPeer| {
+            others
+                .iter()
+                .any(|it| it.status == MemberStatus::Alive && it.peer.address == peer.address)
+        };
+        let with = |status| -> Vec<RaftPeer> {
+            let peers = own.iter().filter(|it| it.status == status).map(|it| it.peer.clone());
+            peers.filter(|peer| status == MemberStatus::Alive || !is_taken(peer)).collect()
+        };
+        let mut peers = with(MemberStatus::Alive);
+        if peers.is_empty() {
+            peers = with(MemberStatus::Failed);
+        }
+        (!peers.is_empty() || !others.is_empty()).then_some(peers)
+    }
+
+    /// The running servers that this agent does not call, if none of its own is running.
+    #[must_use]
+    pub fn ignored_servers(&self, members: &[Member]) -> Vec<NodeName> {
+        let alive: Vec<_> = members.iter().filter(|it| is_alive(it)).filter_map(server).collect();
+        match self.bound() {
+            Some(known) if !alive.iter().any(|it| is_of(known, it)) => {
+                alive.into_iter().map(|it| it.peer.node).collect()
+            }
+            Some(_) | None => Vec::new(),
+        }
+    }
+
+    fn bound(&self) -> Option<&ClusterIdentity> {
+        self.identity.as_ref().filter(|identity| !identity.servers.is_empty())
+    }
+}
+
+impl TaggedServer {
+    pub(super) fn cluster_id(&self) -> Option<u64> {
+        match self.cluster {
+            ClusterTag::Id(id) => Some(id),
+            ClusterTag::Absent | ClusterTag::Empty => None,
+        }
+    }
+}
+
+/// The running cluster that the most agents advertise.
+fn most_popular(members: &[Member]) -> Option<u64> {
+    let mut counts: BTreeMap<u64, (bool, usize)> = BTreeMap::new();
+    for member in members.iter().filter(|it| is_alive(it)) {
+        if let ClusterTag::Id(id) = ClusterTag::of(member) {
+            let (is_running, count) = counts.entry(id).or_default();
+            *is_running |= member.is_server();
+            *count += 1;
+        }
+    }
+    let running = counts.into_iter().filter(|(_, (is_running, _))| *is_running);
+    running.max_by_key(|(_, (_, count))| *count).map(|(id, _)| id)
+}
+
+fn is_of(cluster: &ClusterIdentity, server: &TaggedServer) -> bool {
+    match server.cluster {
+        ClusterTag::Id(id) => id == cluster.id,
+        ClusterTag::Absent => has_server(cluster, server),
+        ClusterTag::Empty => false,
+    }
+}
+
+fn has_server(cluster: &ClusterIdentity, server: &TaggedServer) -> bool {
+    cluster.servers.values().any(|id| *id == server.peer.id)
+}
+
+fn entry(server: &TaggedServer) -> (NodeName, u64) {
+    (server.peer.node.clone(), server.peer.id)
+}
+
+fn is_alive(member: &Member) -> bool {
+    member.status == MemberStatus::Alive
+}
+
+/// How long a restarted client agent looks for its servers in a pool that knows only another cluster. After that it
+/// assumes that it was moved there on purpose.
+const POOL_MERGE_MAX: Duration = Duration::from_secs(5);

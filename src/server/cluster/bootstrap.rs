@@ -1,0 +1,225 @@
+//! Bootstraps a cluster from empty servers, unless another cluster may return, and advertises this server's cluster.
+//!
+//! [`lictor_consensus::leader::MissingCluster`] has the rule. The wait ends after `bootstrap_wait`, or with
+//! `lictor operator start-over`. Both declare the failed servers as left, which releases their client agents.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lictor_base::model::lock::lock;
+use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::name::Datacenter;
+use lictor_base::model::time::GoDuration;
+use lictor_consensus::leader::{ClusterTag, Founding, MissingCluster, founding};
+use lictor_consensus::raft::RaftNode;
+use lictor_intake::{Config, Seed};
+use lictor_state::cluster::RaftPeer;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use crate::server::cluster::members::Members;
+
+/// A server's part in starting a cluster.
+pub(crate) struct Bootstrap {
+    datacenter: Datacenter,
+    /// How many servers bootstrap together; 0 if this one does not start a bootstrap.
+    expect: u32,
+    /// `bootstrap_wait`.
+    wait: Duration,
+    /// `retry_join`.
+    seeds: Vec<Seed>,
+    members: Members,
+    raft: RaftNode,
+    state: Mutex<BootstrapState>,
+}
+
+#[derive(Default)]
+struct BootstrapState {
+    /// Why this server waits for another cluster, and since when.
+    waiting: Option<(String, Instant)>,
+    /// Whether this empty server asks all others to bootstrap regardless.
+    starts_over: bool,
+}
+
+impl Bootstrap {
+    pub(super) fn new(config: &Config, members: &Members, raft: &RaftNode) -> Self {
+        Self {
+            datacenter: config.datacenter.clone(),
+            expect: if config.bootstrap { 0 } else { config.bootstrap_expect },
+            wait: config.settings.bootstrap_wait,
+            seeds: config.join.retry.clone(),
+            members: members.clone(),
+            raft: raft.clone(),
+            state: Mutex::default(),
+        }
+    }
+
+    /// A message for the operator while this server waits for another cluster, or has stopped applying the log.
+    pub(in crate::server) fn notice(&self) -> Option<String> {
+        self.raft.failure().map(|fault| fault.to_string()).or_else(|| self.describe_wait())
+    }
+
+    fn describe_wait(&self) -> Option<String> {
+        let (reason, since) = lock(&self.state).waiting.clone()?;
+        let left =
+            GoDuration(Duration::from_secs(self.wait.saturating_sub(since.elapsed()).as_secs()));
+        let effect = match self.raft.cluster_id() {
+            None => "This server does not bootstrap",
+            Some(_) => "Client agents do not use this server",
+        };
+        Some(format!(
+            "{effect}, because an earlier cluster may return: {reason}. Start its servers. To give up their data, run \
+             `lictor operator start-over` on this server, or wait {left} (`bootstrap_wait`)."
+        ))
+    }
+
+    /// Gives up the cluster that this server waits for.
+    ///
+    /// # Errors
+    /// A message for the operator, if it waits for none.
+    pub(in crate::server) async fn start_over(&self) -> Result<(), String> {
+        let own = self.raft.cluster_id();
+        let waiting = lock(&self.state).waiting.take();
+        let (reason, _) = waiting.ok_or("this server is not waiting for an earlier cluster")?;
+        tracing::warn!(reason, "starting over without the data of the earlier cluster");
+        lock(&self.state).starts_over = own.is_none();
+        let missing = MissingCluster::find(own, &self.members.load()).unwrap_or_default();
+        for server in &missing.failed_servers {
+            self.members.force_leave(server, false).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        stop.run_until_cancelled(async { tokio::join!(self.advertise(), self.watch()) }).await;
+    }
+
+    /// Keeps this server's tags current until it belongs to a cluster, which is permanent.
+    async fn advertise(&self) {
+        loop {
+            let own = self.raft.cluster_id();
+            let starts_over = own.is_none() && lock(&self.state).starts_over;
+            let cluster = own.map_or(ClusterTag::Empty, ClusterTag::Id).value();
+            let tags =
+                [(ClusterTag::KEY, cluster), (START_OVER_TAG, starts_over.then(|| "1".to_owned()))];
+            self.members.set_tags(tags).await;
+            if own.is_some() {
+                return;
+            }
+            sleep(ADVERTISE_INTERVAL).await;
+        }
+    }
+
+    async fn watch(&self) {
+        let mut members = self.members.clone();
+        let mut logged = None;
+        loop {
+            let reason = match self.raft.cluster_id() {
+                None => self.try_bootstrap(&mut logged).await,
+                own => MissingCluster::find(own, &members.load()).as_ref().map(describe),
+            };
+            if self.record_wait(reason).is_some_and(|waited| self.wait <= waited)
+                && let Err(reason) = self.start_over().await
+            {
+                tracing::warn!(reason, "cannot start over");
+            }
+            tokio::select! {
+                biased;
+                () = members.changed() => {}
+                () = sleep(CHECK_INTERVAL) => {}
+            }
+        }
+    }
+
+    /// Returns how long this server has been waiting.
+    fn record_wait(&self, reason: Option<String>) -> Option<Duration> {
+        let before = lock(&self.state).waiting.take();
+        let since = before.as_ref().map_or_else(Instant::now, |(_, since)| *since);
+        lock(&self.state).waiting = Some((reason?, since));
+        if before.is_none()
+            && let Some(notice) = self.describe_wait()
+        {
+            tracing::warn!("{notice}");
+        }
+        Some(since.elapsed())
+    }
+
+    /// Bootstraps once all expected servers are present. Returns the reason if an earlier cluster prevents that.
+    async fn try_bootstrap(&self, logged: &mut Option<Founding>) -> Option<String> {
+        let expect = self.expect;
+        if expect == 0 {
+            return None;
+        }
+        let found = founding(expect, &self.members.load(), &self.datacenter);
+        let is_new = logged.replace(found.clone()).as_ref() != Some(&found);
+        match &found {
+            Founding::Waiting(there) if is_new => {
+                tracing::info!(
+                    there,
+                    expect,
+                    "waiting for more servers before a cluster can be founded"
+                );
+            }
+            Founding::Disagrees { node, expects } if is_new => tracing::error!(
+                "server `{node}` has `bootstrap_expect = {expects}`, this one {expect}: no cluster is founded until \
+                 both say the same"
+            ),
+            Founding::Exists(node) if is_new => {
+                tracing::info!(%node, "another server has founded a cluster already; waiting until it adds this one");
+            }
+            Founding::Ready(servers) => {
+                if let Some(reason) = self.find_earlier_cluster(servers).await {
+                    return Some(reason);
+                }
+                // Contacting the seeds may have brought new members.
+                let members = self.members.load();
+                if founding(expect, &members, &self.datacenter) == found {
+                    match self.raft.found(servers.clone()).await {
+                        Ok(()) => tracing::debug!("asked to found a cluster"),
+                        Err(fault) => tracing::info!(reason = %fault, "no cluster was founded yet"),
+                    }
+                }
+            }
+            Founding::Waiting(_) | Founding::Disagrees { .. } | Founding::Exists(_) => {}
+        }
+        None
+    }
+
+    async fn find_earlier_cluster(&self, servers: &[RaftPeer]) -> Option<String> {
+        let members = self.members.load();
+        let asks =
+            |it: &Member| it.status == MemberStatus::Alive && it.tags.contains_key(START_OVER_TAG);
+        if lock(&self.state).starts_over || members.iter().any(asks) {
+            return None;
+        }
+        if let Some(missing) = MissingCluster::find(None, &members) {
+            return Some(describe(&missing));
+        }
+        // If no running agent knows the earlier cluster, only the configuration does.
+        let founders =
+            members.iter().filter(|it| servers.iter().any(|server| server.node == it.name));
+        let silent = self.members.find_replaced_seeds(&self.seeds, founders).await;
+        if let Some(missing) = MissingCluster::find(None, &self.members.load()) {
+            return Some(describe(&missing));
+        }
+        let is_majority = servers.len() / 2 < silent.len();
+        is_majority.then(|| format!("{} in `retry_join` do not answer", silent.join(", ")))
+    }
+}
+
+fn describe(missing: &MissingCluster) -> String {
+    let names: Vec<&str> = missing.failed_servers.iter().map(|name| name.as_str()).collect();
+    match missing.client_count {
+        _ if !names.is_empty() => format!("its servers have failed ({})", names.join(", ")),
+        1 => "a client agent belongs to it".to_owned(),
+        count => format!("{count} client agents belong to it"),
+    }
+}
+
+/// Set by an empty server that has given up the earlier cluster, until it belongs to a new one.
+const START_OVER_TAG: &str = "start_over";
+
+const ADVERTISE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How often to check, besides whenever members change.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
