@@ -312,7 +312,7 @@ const PURGE_IN_MEMORY: (u64, usize) = (2_048, 4 * 1024 * 1024);
 
 /// How many bytes stay in a log on disk for servers that are away briefly, and at most for any server: more than others
 /// write while a large state is sent.
-const KEEP_ON_DISK: (u64, u64) = (64 * 1024 * 1024, LogSizes::BYTES_MAX);
+const KEEP_ON_DISK: (u64, u64) = (16 * 1024 * 1024, LogSizes::BYTES_MAX);
 
 /// The same for a log in memory.
 const KEEP_IN_MEMORY: (u64, u64) = (4 * 1024 * 1024, 64 * 1024 * 1024);
