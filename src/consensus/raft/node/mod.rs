@@ -52,8 +52,8 @@ use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::{Command, Reply};
 use lictor_state::cluster::{
-    Cluster, Consistency, LeaderContact, PeerChange, PeerReport, Propose, Proposed, RaftPeer,
-    Renewals, Transport,
+    Cluster, Consistency, LeaderContact, PeerChange, PeerReport, Propose, ProposeFault, Proposed,
+    RaftPeer, Renewals, Transport,
 };
 use lictor_state::publish::Publisher;
 use openraft::RaftMetrics;
