@@ -1,26 +1,33 @@
-//! The newest journal of a database → the same without what a power loss left half-written at its end.
+//! Repairs the journals of a database before fjall opens them: removes a torn write, and rewrites pages that may exist
+//! only in the page cache.
 //!
 //! fjall writes a batch as a start, its items, and an end with their checksum. It cuts off a batch without an end. Where the
 //! end is there and a page before it is not, it refuses the whole database, although nobody was told that this batch is
 //! durable.
+//!
+//! The format is private to fjall, which is therefore pinned. The tests compare it with what fjall writes.
 
-use std::io::{self, BufReader, Read, Seek};
+use std::io::{self, BufReader, Read, Seek, Write as _};
+use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use fs_err::{self as fs, File, OpenOptions};
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::raft::data_dir::sync_dir;
+use crate::raft::health::is_full;
+
 /// The whole batches at the beginning of a journal.
 #[derive(Default)]
 pub(in crate::raft) struct Survey {
     /// The number of the last one, if there is one.
-    last: Option<u64>,
+    pub(super) last: Option<u64>,
     pub(in crate::raft) end: u64,
 }
 
-/// Cuts a torn batch off, with all that follows it. Returns the number of the last whole batch, if there is one.
-pub(super) fn cut_torn_end(database: &Path) -> io::Result<Option<u64>> {
-    let Some(path) = newest(database)? else { return Ok(None) };
+/// Cuts a torn batch off, with all that follows it. Returns the whole batches of the newest journal.
+pub(super) fn cut_torn_end(database: &Path) -> io::Result<Survey> {
+    let Some(path) = newest(database)? else { return Ok(Survey::default()) };
     let Survey { last, end } = survey(&path, u64::MAX)?;
     let mut journal = File::open(&path)?;
     journal.seek(io::SeekFrom::Start(end))?;
@@ -32,7 +39,57 @@ pub(super) fn cut_torn_end(database: &Path) -> io::Result<Option<u64>> {
         file.set_len(end)?;
         file.sync_all()?;
     }
-    Ok(last)
+    Ok(Survey { last, end })
+}
+
+/// Writes all journals to disk again. Only the first `end` bytes of the newest one are in use.
+///
+/// Linux marks the pages of a failed sync as clean: reads still return them, but no later sync writes them (Rebello et al.,
+/// USENIX ATC 2020). Tables need no rewrite, because fjall refers to a table only after its sync has succeeded.
+pub(super) fn rewrite(database: &Path, end: u64) -> io::Result<()> {
+    let mut journals = list(database)?;
+    if let Some(newest) = journals.pop() {
+        rewrite_file(&newest, end)?;
+    }
+    for sealed in journals {
+        rewrite_file(&sealed, fs::metadata(&sealed)?.len())?;
+    }
+    sync_dir(database)
+}
+
+/// Replaces a file with a durable copy of its first bytes. A new file does not depend on how the file system left the
+/// blocks of the failed write.
+fn rewrite_file(path: &Path, length: u64) -> io::Result<()> {
+    let temporary = path.with_extension("new");
+    let copied = File::create(&temporary).and_then(|file| copy(path, length, file));
+    let replaced = match copied {
+        Ok(file) => {
+            // `operator recover` may run as root. Any other user owns the copy anyway.
+            let original = fs::metadata(path)?;
+            let _ = chown(&temporary, Some(original.uid()), Some(original.gid()));
+            file.sync_all().and_then(|()| fs::rename(&temporary, path))
+        }
+        // A server must start on a full disk to answer reads. Overwriting needs no space.
+        Err(fault) if is_full(&fault) => {
+            let _ = fs::remove_file(&temporary);
+            return copy(path, length, OpenOptions::new().write(true).open(path)?)?.sync_all();
+        }
+        Err(fault) => Err(fault),
+    };
+    replaced.inspect_err(|_| drop(fs::remove_file(&temporary)))
+}
+
+/// Copies through user space: `copy_file_range` may share the blocks of the source instead of writing them.
+fn copy(source: &Path, length: u64, mut target: File) -> io::Result<File> {
+    let mut source = File::open(source)?.take(length);
+    let mut buffer = vec![0; COPY_BYTES];
+    loop {
+        let count = source.read(&mut buffer)?;
+        if count == 0 {
+            return Ok(target);
+        }
+        target.write_all(buffer.get(..count).unwrap_or_default())?;
+    }
 }
 
 /// Reads a journal up to the first batch that is not whole, or has this number or a higher one.
@@ -51,16 +108,22 @@ pub(in crate::raft) fn survey(path: &Path, below: u64) -> io::Result<Survey> {
     }
 }
 
-/// The journal that is written to. Journals have numbers for names.
+/// The journal that is written to.
 pub(in crate::raft) fn newest(database: &Path) -> io::Result<Option<PathBuf>> {
-    let mut newest = None;
+    Ok(list(database)?.pop())
+}
+
+/// All journals, oldest first. Their names are numbers.
+fn list(database: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut journals = Vec::new();
     for entry in fs::read_dir(database)? {
         let path = entry?.path();
         let is_journal = path.extension().is_some_and(|ending| ending == "jnl");
         let number = path.file_stem().and_then(|name| name.to_str()?.parse::<u64>().ok());
-        newest = newest.max(number.filter(|_| is_journal).map(|number| (number, path)));
+        journals.extend(number.filter(|_| is_journal).map(|number| (number, path)));
     }
-    Ok(newest.map(|(_, path)| path))
+    journals.sort_unstable();
+    Ok(journals.into_iter().map(|(_, path)| path).collect())
 }
 
 /// Reads a batch and returns its number; nothing, where it is not whole.
@@ -105,6 +168,9 @@ fn read<const LENGTH: usize>(journal: &mut impl Read) -> io::Result<[u8; LENGTH]
     journal.read_exact(&mut bytes)?;
     Ok(bytes)
 }
+
+/// The size of the buffer for copying a journal.
+const COPY_BYTES: usize = 256 * 1024;
 
 /// What a batch begins with: then come the count of its items and its number (u32 and u64, little endian).
 const START: u8 = 1;

@@ -8,6 +8,9 @@
 //! - A journal is freed only after 64 MB of writes, and removed rows stay in their tables until a compaction passes by:
 //!   an idle database does not shrink by itself, so a new one takes its place ([`Store::replace`]).
 //! - It refuses a journal with a torn write in it, so that is cut off before ([`journal`]).
+//! - After a failed sync it reads its journal from the page cache, and appends behind pages that are not on disk. A failure
+//!   cannot be recorded on the disk that failed, so success is: a database without the file `closed` has its journals
+//!   rewritten before it is opened.
 //! - A creation that was interrupted is neither finished nor opened, so the first one is made beside its place too.
 
 pub(in crate::raft) mod journal;
@@ -25,6 +28,7 @@ use lictor_base::model::limits::STORE_TABLES_OPEN_MAX;
 
 use crate::raft::data_dir::{make_private_dir, sync_dir};
 use crate::raft::replacement;
+use crate::raft::store::journal::Survey;
 
 /// Which database it is.
 #[derive(Clone, Debug)]
@@ -53,7 +57,12 @@ impl Store {
             Self::create(&options, |_new| Ok(()))?;
             replacement::finish(&options.path)?;
         }
-        let last = journal::cut_torn_end(&options.path)?;
+        let Survey { last, end } = journal::cut_torn_end(&options.path)?;
+        if !options.path.join(CLOSED_FILE).exists() {
+            journal::rewrite(&options.path, end)?;
+        }
+        // A replacement may have failed between its rename and its sync.
+        options.path.parent().map_or(Ok(()), sync_dir)?;
         let store = Self::open_database(options)?;
         // The journal is synced before its rows go to a table. If it ends before them it lost more than a torn write, and
         // the tables hold parts of what is gone.
@@ -111,6 +120,11 @@ impl Store {
     }
 
     fn open_database(options: StoreOptions) -> Result<Self, fjall::Error> {
+        // Needs no sync: a restart of the machine, which could undo it, also empties the page cache.
+        match fs::remove_file(options.path.join(CLOSED_FILE)) {
+            Err(fault) if fault.kind() != io::ErrorKind::NotFound => return Err(fault.into()),
+            Ok(()) | Err(_) => {}
+        }
         let database = Database::builder(&options.path)
             .cache_size(options.cache_bytes)
             .max_cached_files(Some(STORE_TABLES_OPEN_MAX))
@@ -131,6 +145,16 @@ impl Store {
     /// What the database takes on disk.
     pub(in crate::raft) fn bytes_on_disk(&self) -> io::Result<u64> {
         bytes_on_disk(&self.options.path)
+    }
+}
+
+impl Drop for Store {
+    fn drop(&mut self) {
+        // fjall refuses this after any failed write or sync.
+        if !std::thread::panicking() && self.database.persist(PersistMode::SyncAll).is_ok() {
+            // Without the file, the next start only takes longer.
+            let _ = fs::File::create(self.options.path.join(CLOSED_FILE));
+        }
     }
 }
 
@@ -163,6 +187,9 @@ pub(in crate::raft) fn bytes_on_disk(folder: &Path) -> io::Result<u64> {
     }
     Ok(bytes)
 }
+
+/// An empty file that exists while the database is closed, if all of its syncs have succeeded.
+const CLOSED_FILE: &str = "closed";
 
 /// Rows kept in memory until they go to a table, in bytes.
 const MEMTABLE_BYTES: u64 = 4 * 1024 * 1024;

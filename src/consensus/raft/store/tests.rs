@@ -1,11 +1,15 @@
-//! A database that gives back its room, one whose creation was interrupted, and one whose journal was torn or cut.
+//! A database that gives back its room, one whose creation was interrupted, and one whose journal was torn or cut; the
+//! rewrite after a failure, and the format of fjall's journal.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::time::Duration;
 
+use expect_test::expect;
 use fjall::PersistMode;
 use fs_err as fs;
 
-use crate::raft::store::{Store, StoreOptions};
+use crate::raft::store::{CLOSED_FILE, Store, StoreOptions, journal};
 
 fn open(dir: &Path) -> Result<Store, fjall::Error> {
     Store::open(StoreOptions { path: dir.join("store"), rows: "rows", cache_bytes: 1024 * 1024 })
@@ -106,4 +110,97 @@ fn a_journal_that_ends_before_its_tables_is_damage() {
     drop(store);
     edit_journal(dir.path(), |bytes| bytes.truncate(bytes.len() / 2));
     assert!(open(dir.path()).is_err());
+}
+
+#[test]
+fn a_database_that_was_closed_is_not_rewritten() {
+    let dir = tempfile::tempdir().unwrap();
+    let inode = || fs::metadata(dir.path().join("store/0.jnl")).unwrap().ino();
+    write(&open(dir.path()).unwrap(), 0..3, b"x");
+    let before = inode();
+    let _store = open(dir.path()).unwrap();
+    assert_eq!(inode(), before);
+    assert!(!dir.path().join("store").join(CLOSED_FILE).exists(), "a crash would go unnoticed");
+}
+
+/// Opens the database, writes to it, and then loses the pages of the journal that it found.
+#[track_caller]
+fn check_old_pages_are_not_needed(dir: &Path) {
+    let old = dir.join("old");
+    fs::hard_link(dir.join("store/0.jnl"), &old).unwrap();
+    write(&open(dir).unwrap(), [9], b"x");
+    fs::write(old, [0; 4096]).unwrap();
+    assert_eq!(read(&open(dir).unwrap()), (vec![0, 1, 2, 9], 9));
+}
+
+/// The process may have been killed between a failed sync and any reaction to it.
+#[test]
+fn the_journal_is_rewritten_after_a_crash() {
+    let dir = tempfile::tempdir().unwrap();
+    write(&open(dir.path()).unwrap(), 0..3, b"x");
+    fs::remove_file(dir.path().join("store").join(CLOSED_FILE)).unwrap();
+    // The remains of an interrupted rewrite.
+    fs::write(dir.path().join("store/0.new"), [7; 4096]).unwrap();
+    check_old_pages_are_not_needed(dir.path());
+}
+
+#[tokio::test]
+async fn the_journal_is_rewritten_after_a_failure_of_the_database() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path()).unwrap();
+    write(&store, 0..3, b"x");
+    // The next table cannot be created.
+    let (tables, aside) = (store.rows.path().join("tables"), dir.path().join("aside"));
+    fs::rename(&tables, &aside).unwrap();
+    store.rows.rotate_memtable().unwrap();
+    let failed = async {
+        while store.database.persist(PersistMode::Buffer).is_ok() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), failed).await.expect("the flush fails");
+    fs::rename(&aside, &tables).unwrap();
+    drop(store);
+    check_old_pages_are_not_needed(dir.path());
+}
+
+#[test]
+fn a_sealed_journal_is_rewritten_whole() {
+    let dir = tempfile::tempdir().unwrap();
+    let [sealed, newest, old] = ["9.jnl", "10.jnl", "old"].map(|name| dir.path().join(name));
+    fs::write(&sealed, "sealed").unwrap();
+    fs::write(&newest, "newest").unwrap();
+    fs::hard_link(&sealed, &old).unwrap();
+    journal::rewrite(dir.path(), 3).unwrap();
+    fs::write(old, "lost").unwrap();
+    assert_eq!([sealed, newest].map(|path| fs::read_to_string(path).unwrap()), ["sealed", "new"]);
+}
+
+/// A start truncates the journal at the first record that [`journal`] cannot parse. If this test fails after an update of
+/// fjall, adapt the parser, and keep it able to read the bytes below: existing data dirs contain them.
+#[test]
+fn fjall_writes_the_journal_format_that_is_parsed_here() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path()).unwrap();
+    let path = journal::newest(&dir.path().join("store")).unwrap().unwrap();
+    let (mut start, mut batches) = (0, Vec::new());
+    let mut parse = |name: &str, write: &dyn Fn()| {
+        let number = store.database.seqno();
+        write();
+        store.database.persist(PersistMode::Buffer).unwrap();
+        let survey = journal::survey(&path, u64::MAX).unwrap();
+        assert_eq!(survey.last, Some(number), "{name}");
+        let (bytes, end) = (fs::read(&path).unwrap(), usize::try_from(survey.end).unwrap());
+        assert!(bytes[end..].iter().take(4096).all(|byte| *byte == 0), "{name} has more records");
+        let shown = bytes[start..end].escape_ascii().to_string().replace(&"L".repeat(70_000), "…");
+        batches.push(format!("{name}: {}", shown.replace("\\x", " ")));
+        start = end;
+    };
+    parse("batch", &|| write(&store, *b"K", b"VALUE"));
+    parse("insert", &|| store.meta.insert("KEY", "").unwrap());
+    // Long enough for compression, for a separate file, and for a length of three bytes.
+    parse("large", &|| store.rows.insert("KEY", "L".repeat(70_000)).unwrap());
+    parse("remove", &|| store.rows.remove("KEY").unwrap());
+    parse("clear", &|| store.meta.clear().unwrap());
+    expect![[r""]].assert_eq(&batches.join("\n"));
 }
