@@ -54,6 +54,7 @@ impl World {
                 self.broken.insert(number);
             }
             (Change::Slow(time), _, Some(disk)) => disk.slow(time),
+            (Change::Hang(time), _, Some(disk)) => disk.hang(time),
             (Change::Pause(time), Some(server), _) => {
                 server.process.suspend();
                 self.tasks.spawn(async move {
@@ -76,7 +77,12 @@ impl World {
                 let _ = self.changes.send(ChangeRequest { change, number });
             }
             (
-                Change::Fail | Change::Slow(_) | Change::Pause(_) | Change::Clock(_) | Change::Stop,
+                Change::Fail
+                | Change::Slow(_)
+                | Change::Hang(_)
+                | Change::Pause(_)
+                | Change::Clock(_)
+                | Change::Stop,
                 ..,
             ) => {}
         }

@@ -86,6 +86,8 @@ pub(super) enum Change {
     Fail,
     /// `slow n1 200ms`: a sync takes up to this time.
     Slow(Duration),
+    /// `hang n1 75s`: no write to its log completes for this time.
+    Hang(Duration),
     /// `pause n1 2s`: the process does nothing for this time.
     Pause(Duration),
     /// `clock n1 1h`: its clock is this much ahead.
@@ -141,8 +143,12 @@ const PLAIN: &[(&str, Change)] = &[
 type TimedChange = (&'static str, fn(Duration) -> Change);
 
 /// The words of the changes that need one.
-const TIMED: &[TimedChange] =
-    &[("slow", Change::Slow), ("pause", Change::Pause), ("clock", Change::Clock)];
+const TIMED: &[TimedChange] = &[
+    ("slow", Change::Slow),
+    ("hang", Change::Hang),
+    ("pause", Change::Pause),
+    ("clock", Change::Clock),
+];
 
 impl FromStr for Script {
     type Err = String;
@@ -301,7 +307,10 @@ impl fmt::Display for Step {
                 if let Some((word, _)) = PLAIN.iter().find(|(_, plain)| plain == change) {
                     return write!(out, "{word}{names}");
                 }
-                let (Change::Slow(time) | Change::Pause(time) | Change::Clock(time)) = change
+                let (Change::Slow(time)
+                | Change::Hang(time)
+                | Change::Pause(time)
+                | Change::Clock(time)) = change
                 else {
                     unreachable!("{change:?} has no word")
                 };

@@ -21,12 +21,14 @@ use nix::sys::statvfs::statvfs;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::raft::stall::{Stalls, hang_reason};
 use crate::raft::store::GaveUp;
 
 /// What is known of the disk.
 pub(in crate::raft) struct Health {
     /// The first failure since the log was read.
     failure: watch::Sender<Option<DiskFailure>>,
+    pub(in crate::raft) stalls: Stalls,
     /// Where to try whether there is room; nothing without a disk.
     data_dir: Option<PathBuf>,
     /// Counts the room, in bytes; nothing where it cannot be told.
@@ -71,7 +73,14 @@ impl Health {
         count: impl Fn() -> Option<u64> + Send + Sync + 'static,
     ) -> Self {
         let (failure, counted) = (watch::Sender::new(None), Mutex::new(None));
-        Self { failure, data_dir: None, count: Box::new(count), free_bytes_min, counted }
+        Self {
+            failure,
+            stalls: Stalls::default(),
+            data_dir: None,
+            count: Box::new(count),
+            free_bytes_min,
+            counted,
+        }
     }
 
     /// Notes a failure; only the first one counts, the others follow from it.
@@ -121,6 +130,11 @@ impl Health {
 
     pub(in crate::raft) fn has_failed(&self) -> bool {
         self.failure.borrow().is_some()
+    }
+
+    /// Whether the disk has failed or is stalled.
+    pub(in crate::raft) fn is_impaired(&self) -> bool {
+        self.has_failed() || self.stalls.longest().is_some()
     }
 
     /// How long ago it was.
@@ -177,15 +191,16 @@ impl Health {
     /// Whether the disk can be written to at all.
     ///
     /// # Errors
-    /// [`ProposeFault::Storage`], where it failed.
+    /// [`ProposeFault::Storage`], where it failed or hangs.
     pub(in crate::raft) fn check(&self) -> Result<(), ProposeFault> {
         self.refusal().map_or(Ok(()), Err)
     }
 
-    /// What a writer is told after a failure.
+    /// What a writer is told after a failure, or while the disk hangs.
     pub(in crate::raft) fn refusal(&self) -> Option<ProposeFault> {
         let failure = self.failure.borrow();
-        failure.as_ref().map(|failure| refused(&failure.reason, failure.cure.until()))
+        let failed = failure.as_ref().map(|failure| refused(&failure.reason, failure.cure.until()));
+        failed.or_else(|| self.stalls.is_hung().then(hang_refusal))
     }
 
     /// Whether so many bytes can be written without need, and the room that writers need is left.
@@ -203,30 +218,6 @@ impl Health {
             Some(free_bytes) if free_bytes < needed_bytes => Err(full(free_bytes, needed_bytes)),
             _ => Ok(()),
         }
-    }
-
-    /// Waits for work with the disk, but not for ever: fjall holds a write back until its own thread caught up, and does
-    /// not look whether that one is still alive. `bytes` says how much may have to be written; it is asked only when the
-    /// work takes long.
-    ///
-    /// # Errors
-    /// The disk counts as failed when the work takes longer than [`DISK_WORK_MAX`] and a slow disk's time for the bytes.
-    pub(in crate::raft) async fn within<T>(
-        &self,
-        work: impl Future<Output = T>,
-        bytes: impl FnOnce() -> u64,
-    ) -> io::Result<T> {
-        let mut work = std::pin::pin!(work);
-        if let Ok(done) = tokio::time::timeout(DISK_WORK_MAX, work.as_mut()).await {
-            return Ok(done);
-        }
-        let more = Duration::from_secs(bytes() / DISK_BYTES_A_SECOND_MIN);
-        tokio::time::timeout(more, work).await.map_err(|_elapsed| {
-            let reason =
-                format!("the disk did not answer for {} s", (DISK_WORK_MAX + more).as_secs());
-            self.fail(reason.clone());
-            io::Error::new(ErrorKind::TimedOut, reason)
-        })
     }
 
     /// Lets a command of so many bytes through.
@@ -273,6 +264,11 @@ pub(in crate::raft) fn refusal(reason: &str) -> ProposeFault {
     refused(reason, AFTER_RESTART)
 }
 
+/// The error for a writer while the disk hangs.
+pub(in crate::raft) fn hang_refusal() -> ProposeFault {
+    refused(&hang_reason(), "as soon as it answers")
+}
+
 fn refused(reason: &str, until: &str) -> ProposeFault {
     ProposeFault::Storage(format!("{reason}; reads go on, writes {until}"))
 }
@@ -303,12 +299,6 @@ const WRITE_FACTOR: u64 = 4;
 /// The room below which writes are refused, in bytes: a count does not see what writers before it were let through
 /// with, and they may have as much in flight as may be proposed at one time.
 pub(in crate::raft) const FREE_BYTES_MIN: u64 = WRITE_FACTOR * PROPOSED_BYTES_MAX as u64;
-
-/// How long one piece of work with the disk may take. Disks give up on a request after 30 s, and try it once more.
-const DISK_WORK_MAX: Duration = Duration::from_secs(60);
-
-/// What the slowest disk writes in a second, in bytes.
-const DISK_BYTES_A_SECOND_MIN: u64 = MIB;
 
 /// The length of the file that is written to see whether there is room.
 const TRIED_BYTES: usize = 1024 * 1024;

@@ -18,9 +18,10 @@
 //! Invariants
 //! - Nothing is acknowledged before it is durable, applied and published.
 //! - What was acknowledged is there after any crash, or the server refuses to start and says why.
-//! - A failed disk stops writes, never reads: the last View stays. One that does not answer for a minute has failed
-//!   too. Only a restart tries the disk again, because after a failed sync nobody knows what is on it. A full disk is
-//!   refused beforehand and forgiven when there is room.
+//! - A failed disk stops writes, never reads: the last View stays. Only a restart tries the disk again, and rewrites the
+//!   journals first. A full disk is refused beforehand and forgiven when there is room.
+//! - A disk that does not respond has not failed: the server leaves its client agents and the leadership to other servers,
+//!   and continues when the disk does.
 //! - A panic that ends the consensus costs less than a second: it starts again from the disk. Without a data dir, and after
 //!   several panics in a row, [`RaftNode::ended`] tells whoever runs it to end the process.
 //! - Heartbeats and elections take as long as the network and the disks of the voters need. The lease under which a leader
@@ -71,6 +72,8 @@ mod replacement;
 mod recovery;
 
 mod health;
+
+mod stall;
 
 mod meter;
 

@@ -10,6 +10,7 @@ use lictor_control::api;
 use lictor_state::catalog::Command;
 use lictor_state::cluster::{Answered, CallFault, CallHandler, Method, Propose as _};
 use lictor_state::publish::Reader;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::server::catalog_access::CatalogAccess;
@@ -21,6 +22,8 @@ use crate::server::recall::Recall;
 /// What answers the calls of other agents.
 pub(super) struct Answers {
     raft: RaftNode,
+    /// Whether client agents should use another server.
+    shedding: watch::Receiver<bool>,
     reader: Reader,
     datacenters: Option<KnownDatacenters>,
     front: Arc<Front>,
@@ -37,6 +40,7 @@ impl Answers {
     ) -> Self {
         Self {
             raft: raft.clone(),
+            shedding: raft.shedding(),
             reader: catalog.reader.clone(),
             datacenters: catalog.datacenters.clone(),
             front: Arc::clone(&dns.front),
@@ -50,9 +54,15 @@ impl Answers {
     /// Says what changes of the catalog. The stop does not wait for that: another server knows it too.
     async fn tell(&self, audience: Audience, body: Bytes) -> Result<Bytes, CallFault> {
         let age = || self.raft.leader_contact().last_contact;
-        let answer = remote::answer_follower(&self.reader, audience, &body, age);
-        let stopping = || Err(CallFault::Refused("this agent is about to stop".to_owned()));
-        self.stop.run_until_cancelled(answer).await.unwrap_or_else(stopping)
+        let mut shedding = self.shedding.clone();
+        tokio::select! {
+            biased;
+            () = self.stop.cancelled() => {
+                Err(CallFault::Refused("this agent is about to stop".to_owned()))
+            }
+            Ok(_) = shedding.wait_for(|is_shedding| *is_shedding) => Err(shed()),
+            answer = remote::answer_follower(&self.reader, audience, &body, age) => answer,
+        }
     }
 
     /// Whether an agent may have a Command agreed on, or change the cluster.
@@ -72,6 +82,9 @@ impl Answers {
 impl CallHandler for Answers {
     fn answer(&self, method: Method, body: Bytes) -> Answered<'_> {
         match method {
+            Method::Order | Method::Resolve if *self.shedding.borrow() => {
+                Box::pin(std::future::ready(Err(shed())))
+            }
             Method::Follow => Box::pin(self.tell(Audience::Datacenter, body)),
             Method::FollowAbroad => Box::pin(self.tell(Audience::Abroad, body)),
             Method::FollowPrimary => Box::pin(async move {
@@ -103,4 +116,9 @@ impl CallHandler for Answers {
             _ => self.raft.answer(method, body),
         }
     }
+}
+
+/// A refusal makes client agents of every version retry the call at their next server.
+fn shed() -> CallFault {
+    CallFault::Refused("the disk of this server is stalled or has failed".to_owned())
 }

@@ -108,6 +108,7 @@ impl ServerCalls {
     ) -> (Arc<dyn CallHandler>, ServeOptions) {
         let per_client_max = config.limits.rpc_max_conns_per_client;
         let clients = Clients::new(CLIENT_METRICS, files.rpc_connections, per_client_max);
+        self.relayed.close_while(raft.shedding());
         let options = ServeOptions {
             clients: Arc::new(clients),
             lost: self.lost.clone(),

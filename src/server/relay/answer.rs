@@ -21,6 +21,8 @@ use lictor_consensus::rpc::HttpHandler;
 use lictor_control::api::Caller;
 use lictor_control::api::relay::RelayingAgent;
 use lictor_control::api::router::{Respond, Responding};
+use tokio::sync::watch;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::server::relay::ConnectionTasks;
@@ -28,7 +30,11 @@ use crate::server::relay::kept_stream::KeptStream;
 
 /// Answers the requests of other agents' clients, from when the API is open until it stops.
 #[derive(Default)]
-pub(in crate::server) struct RelayedRequests(OnceLock<OpenApi>);
+pub(in crate::server) struct RelayedRequests {
+    open: OnceLock<OpenApi>,
+    /// Whether agents should use another server for now.
+    shedding: OnceLock<watch::Receiver<bool>>,
+}
 
 struct OpenApi {
     api: Arc<dyn Respond>,
@@ -44,14 +50,43 @@ impl RelayedRequests {
         head_bytes_max: usize,
         stop: CancellationToken,
     ) {
-        let opened = self.0.set(OpenApi { api, head_bytes_max, stop });
+        let opened = self.open.set(OpenApi { api, head_bytes_max, stop });
         assert!(opened.is_ok(), "the API opens once");
+    }
+
+    /// Refuses new connections and ends the open ones whenever `shedding` is true.
+    pub(in crate::server) fn close_while(&self, shedding: watch::Receiver<bool>) {
+        self.shedding.get_or_init(|| shedding);
+    }
+
+    fn is_shedding(&self) -> bool {
+        self.shedding.get().is_some_and(|shedding| *shedding.borrow())
+    }
+
+    async fn wait_for_shedding(&self) {
+        if let Some(mut shedding) = self.shedding.get().cloned()
+            && shedding.wait_for(|is_shedding| *is_shedding).await.is_ok()
+        {
+            return;
+        }
+        std::future::pending::<()>().await;
+    }
+
+    /// Waits until shedding outlasts [`SHED_GRACE`].
+    async fn wait_for_lasting_shedding(&self) {
+        loop {
+            self.wait_for_shedding().await;
+            sleep(SHED_GRACE).await;
+            if self.is_shedding() {
+                return;
+            }
+        }
     }
 }
 
 impl HttpHandler for RelayedRequests {
     fn is_open(&self) -> bool {
-        self.0.get().is_some_and(|open| !open.stop.is_cancelled())
+        self.open.get().is_some_and(|open| !open.stop.is_cancelled()) && !self.is_shedding()
     }
 
     fn serve<'a>(
@@ -61,8 +96,13 @@ impl HttpHandler for RelayedRequests {
         stop: &'a CancellationToken,
     ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
         Box::pin(async move {
-            if let Some(open) = self.0.get() {
-                serve(open, stream, peer, stop).await;
+            if let Some(open) = self.open.get() {
+                tokio::select! {
+                    biased;
+                    () = serve(open, stream, peer, stop, self.wait_for_shedding()) => {}
+                    // Blocking queries would miss changes. The agent repeats them at another server.
+                    () = self.wait_for_lasting_shedding() => {}
+                }
             }
         })
     }
@@ -73,6 +113,7 @@ async fn serve(
     stream: Box<dyn ByteStream>,
     peer: SocketAddr,
     stop: &CancellationToken,
+    shedding: impl Future<Output = ()>,
 ) {
     let (stream, tasks) = (KeptStream::new(stream), ConnectionTasks::default());
     let answer = |request| answer(&*open.api, peer, request).map(Ok::<_, Infallible>);
@@ -98,6 +139,7 @@ async fn serve(
             biased;
             () = stop.cancelled() => {}
             () = open.stop.cancelled() => {}
+            () = shedding => {}
         }
     });
     let mut is_stopping = false;
@@ -125,6 +167,9 @@ fn answer(api: &dyn Respond, peer: SocketAddr, mut request: Request<Incoming>) -
     let caller = Caller { client: peer.ip(), agent: Some(agent) };
     api.respond(request.map(Body::new), caller)
 }
+
+/// How long requests in flight may take once the server sheds its client agents: longer than a write waits by default.
+const SHED_GRACE: Duration = Duration::from_secs(8);
 
 /// How long an agent may take to hang up after the last words, be it at a stop.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);

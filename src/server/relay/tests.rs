@@ -19,7 +19,7 @@ use lictor_state::acl::AclsDisabled;
 use lictor_state::cluster::Cluster;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -33,6 +33,8 @@ struct Pool {
     route: ServerRoute,
     /// The RPC of each server, which ends with it.
     rpc: Vec<fixture::Agent>,
+    /// Whether the first server sheds its client agents.
+    shedding: watch::Sender<bool>,
 }
 
 impl Pool {
@@ -40,8 +42,12 @@ impl Pool {
     fn new(apis: Vec<Arc<dyn Respond>>) -> Self {
         let (network, route) = (Network::default(), ServerRoute::new(1));
         let (mut rpc, mut servers) = (Vec::new(), Vec::new());
+        let shedding = watch::Sender::new(false);
         for (number, api) in (1..).zip(apis) {
             let requests = RelayedRequests::default();
+            if number == 1 {
+                requests.close_while(shedding.subscribe());
+            }
             requests.open(api, HTTP_HEAD_BYTES_MAX, CancellationToken::new());
             rpc.push(network.agent_with(number, Some(Arc::new(requests))));
             servers.push(address(number));
@@ -53,7 +59,7 @@ impl Pool {
             options.node = NodeName::new("a1").unwrap();
         });
         agent.stop = stop;
-        Self { agent, network, route, rpc }
+        Self { agent, network, route, rpc, shedding }
     }
 
     /// One server, and the agent that asks it.
@@ -215,6 +221,22 @@ async fn a_read_goes_to_another_server_where_a_write_does_not() {
     // A write that no server got goes to the next one.
     pool.route.fail(address(2));
     assert!(pool.ask("PUT /v1/kv/a one").await.ends_with("\ntrue"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_and_waiting_reads_leave_a_server_that_sheds_its_client_agents() {
+    let (stalled, working) = (Arc::new(Silent::default()), leader());
+    let pool = Pool::new(vec![stalled.clone(), working.router.clone()]);
+    let write = async {
+        stalled.0.notified().await;
+        pool.shedding.send_replace(true);
+        sleep(Duration::from_millis(10)).await;
+        timeout(Duration::from_secs(1), put(&pool, 1)).await.unwrap()
+    };
+    let read = timeout(Duration::from_secs(10), pool.ask("GET /v1/kv/1?raw"));
+    let (read, written) = tokio::join!(read, write);
+    assert!(written.ends_with("true"), "{written}");
+    assert!(read.unwrap().ends_with("\none"));
 }
 
 #[tokio::test(start_paused = true)]

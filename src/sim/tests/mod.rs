@@ -8,6 +8,8 @@ mod cluster;
 
 mod identity;
 
+mod hung_disk;
+
 mod pace;
 
 mod recovery;
@@ -57,7 +59,7 @@ mod scripts {
     each_file! { "tests/sim", "sim", super::hold,
         agent_at_a_new_leader agent_at_a_removed_server agents_without_servers behind_server blocked_udp bridge
         dead_switch deaf_leader dns_during_elections dns_without_servers
-        empty_majority ended_consensus failing_disk hand_over lease_after_restart moved_alone
+        empty_majority ended_consensus failing_disk hand_over hung_follower hung_leader lease_after_restart moved_alone
         moved_apart moved_instance moved_together new_addresses removed_leader removed_lease restarted_leader
         slow_disk slow_disks slow_network updates
         updates_at_a_wrong_clock wiped_server write_at_a_failed_disk

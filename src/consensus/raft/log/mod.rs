@@ -38,6 +38,7 @@ use crate::raft::log::disk::{Extent, LogMeta, SharedDisk};
 use crate::raft::log::journal::Journal;
 use crate::raft::log::shared::{LogContent, SharedLog, TAIL_BYTES_MAX};
 use crate::raft::log::writer::{Done, Job, Writer, closed};
+use crate::raft::stall::STALL_MIN;
 use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 
 /// The log; clones are the same one.
@@ -116,7 +117,7 @@ impl LogStore {
         Self { shared, disk, room, end: Arc::default(), health }
     }
 
-    /// Ends the wait of writers and voters for a disk that does not answer. Works for as long as it is polled.
+    /// Reports a stall while a write of the log thread is overdue. Works for as long as it is polled.
     pub(in crate::raft) async fn watch(self) {
         let working = || self.shared.at_work.load(Ordering::Acquire);
         loop {
@@ -126,31 +127,23 @@ impl LogStore {
                     tokio::time::sleep(WATCH_EVERY).await;
                 }
             };
-            if let Err(error) = self.health.within(ended, || 0).await {
-                let waiting = self.shared.lock().close();
-                for job in waiting {
-                    job.complete(Err(io::Error::new(error.kind(), error.to_string())));
-                }
-                return;
-            }
+            // A disk that is always slow is not stalled.
+            self.health.stalls.observe(ended, STALL_MIN.max(4 * self.write_time())).await;
             tokio::time::sleep(WATCH_EVERY).await;
         }
     }
 
     /// Waits until all that was asked for is durable and the files are closed. Later calls fail.
     pub(in crate::raft) async fn close(&self) {
-        let closed = async {
-            let flushed = self.flush().await;
-            self.shared.lock().is_closed = true;
-            self.shared.wake();
-            let end = lock(&self.end).take();
-            if let Some(end) = end {
-                // An error is all that it ever says.
-                let _ = end.await;
-            }
-            flushed
-        };
-        if let Err(error) = self.health.within(closed, || 0).await.flatten() {
+        let flushed = self.flush().await;
+        self.shared.lock().is_closed = true;
+        self.shared.wake();
+        let end = lock(&self.end).take();
+        if let Some(end) = end {
+            // An error is all that it ever says.
+            let _ = end.await;
+        }
+        if let Err(error) = flushed {
             tracing::warn!(%error, "the log was closed without a last flush");
         }
     }

@@ -259,7 +259,7 @@ fn a_log_is_rewritten_for_its_garbage_only() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn write_to_a_stalled_disk_gets_an_error() {
+async fn a_write_to_a_stalled_disk_completes_when_the_disk_does() {
     let dir = tempfile::tempdir().unwrap();
     let OpenLog { disk, meta, extent, .. } = DataDir::open(dir.path()).unwrap().open_log().unwrap();
     let (open, opened) = mpsc::channel();
@@ -269,15 +269,20 @@ async fn write_to_a_stalled_disk_gets_an_error() {
     let mut writer = log.clone();
     let (flushed, written) = TypeConfig::oneshot();
     writer.append([command_entry(0)], IOFlushed::signal(flushed)).await.unwrap();
-    let vote = Vote::new(1, 1);
-    let (voted, written, ()) = tokio::join!(writer.save_vote(&vote), written, log.clone().watch());
-    let reason = "the disk did not answer for 60 s";
-    assert_eq!(voted.unwrap_err().to_string(), reason);
-    assert_eq!(written.unwrap().unwrap_err().to_string(), reason);
-    assert_eq!(health.failure().as_deref(), Some(reason));
-    assert!(writer.save_vote(&vote).await.is_err());
+    let hang = async {
+        health.stalls.hung().await;
+        assert!(health.check().is_err());
+        tokio::time::resume();
+        drop(open);
+        written.await.unwrap().unwrap();
+    };
+    tokio::select! {
+        () = hang => {}
+        () = log.clone().watch() => panic!("the watch ended"),
+    }
+    assert_eq!(health.check(), Ok(()));
+    writer.save_vote(&Vote::new(1, 1)).await.unwrap();
     log.close().await;
-    drop(open);
 }
 
 /// An entry that carries a command.

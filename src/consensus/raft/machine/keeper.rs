@@ -183,7 +183,7 @@ impl Keeper {
         }
         let keeper = Arc::clone(self);
         let close = spawn_blocking(move || drop(lock(&keeper.mirror).take()));
-        self.health.within(close, || 0).await?.map_err(io::Error::other)?;
+        close.await.map_err(io::Error::other)?;
         result
     }
 
@@ -263,7 +263,7 @@ impl Keeper {
         };
         // All rows may have to be written.
         let bytes = || self.state().catalog.stored_bytes();
-        let done = self.health.within(spawn_blocking(locked), bytes).await?;
+        let done = self.health.stalls.observe_bulk(spawn_blocking(locked), bytes).await;
         done.map_err(io::Error::other)?
     }
 
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_database_that_does_not_answer_is_a_failed_disk() {
+    async fn a_database_that_hangs_refuses_writes_until_it_answers() {
         let dir = tempfile::tempdir().unwrap();
         let (mirror, state) = Mirror::open(&dir.path().join("state")).unwrap();
         let health = Arc::new(Health::new(None, 0));
@@ -377,16 +377,15 @@ mod tests {
             let _ = released.recv();
             Ok(mirror)
         });
-        let minute = || tokio::time::advance(Duration::from_secs(61));
-        let after_its_begin = async {
+        let hang = async {
             begun.await.unwrap();
-            minute().await;
+            tokio::time::advance(Duration::from_secs(61)).await;
+            health.stalls.stalled().await;
+            assert!(health.check().is_err());
+            drop(release);
         };
-        let (told, ()) = tokio::join!(stuck, after_its_begin);
-        assert_eq!(told.unwrap_err().to_string(), "the disk did not answer for 60 s");
-        assert_eq!(health.failure().as_deref(), Some("the disk did not answer for 60 s"));
-        let (closed, ()) = tokio::join!(keeper.close(), minute());
-        closed.unwrap_err();
-        drop(release);
+        tokio::join!(stuck, hang).0.unwrap();
+        assert_eq!(health.check(), Ok(()));
+        keeper.close().await.unwrap();
     }
 }

@@ -22,6 +22,7 @@ use crate::raft::node::peers::Change;
 use crate::raft::node::read::{Barrier, Renewal};
 use crate::raft::node::status::LogProgress;
 use crate::raft::node::write::Write;
+use crate::raft::stall::hang_reason;
 use crate::raft::types::{LogId, Raft, TypeConfig, Vote};
 
 type RaftFailure = openraft::errors::RaftError<TypeConfig>;
@@ -32,6 +33,12 @@ impl CallHandler for RaftNode {
             let consensus = self.inner.consensus.load_full();
             let raft = &consensus.raft;
             match method {
+                // They would queue up in memory for as long as the disk hangs.
+                Method::Heartbeat | Method::Append | Method::State
+                    if self.inner.health.stalls.is_hung() =>
+                {
+                    Err(refuse(hang_reason()))
+                }
                 Method::PreVote => {
                     let request = self.open(&body).await?;
                     self.vote(request, async |request| raft.pre_vote(request).await).await

@@ -20,6 +20,7 @@ use crate::raft::meter::count_states;
 use crate::raft::node::consensus::Consensus;
 use crate::raft::node::failover::replace_lost_leaders;
 use crate::raft::node::offers::{Offered, hand_on};
+use crate::raft::node::shedding::shed_while_impaired;
 use crate::raft::node::start::{open_in_background, take_part};
 use crate::raft::node::status::gather_reports;
 use crate::raft::node::{Inner, RaftNode};
@@ -46,6 +47,7 @@ impl RaftNode {
         tasks.spawn(in_process(restart_when_ended(Arc::downgrade(&self.inner))));
         tasks.spawn(in_process(gather_reports(Arc::downgrade(&self.inner))));
         tasks.spawn(in_process(replace_lost_leaders(Arc::downgrade(&self.inner))));
+        tasks.spawn(in_process(shed_while_impaired(Arc::downgrade(&self.inner))));
     }
 
     /// Ends what is left of the consensus, and starts it again from the disk. What a bug left half-done in memory is not

@@ -24,6 +24,7 @@ use crate::raft::node::offers::Offers;
 use crate::raft::node::peers::finish_changes;
 use crate::raft::node::retention::forget_entries;
 use crate::raft::node::start::{Parts, consensus};
+use crate::raft::stall::STALL_MIN;
 use crate::raft::types::{Raft, TypeConfig};
 
 /// What the consensus says of itself.
@@ -99,8 +100,8 @@ impl Consensus {
         let mut shown = self.shown.clone();
         while shown.changed().await.is_ok() {}
         // openraft takes everything that it finds in the log for durable.
-        let flushed = self.keeper.health().within(self.log.flush(), || 0).await;
-        flushed.flatten().map_err(consensus)?;
+        let flushed = self.keeper.health().stalls.observe(self.log.flush(), STALL_MIN).await;
+        flushed.map_err(consensus)?;
         let (log, keeper) = (self.log.clone(), Arc::clone(&self.keeper));
         let (cluster, state) = (Arc::clone(&network.cluster), keeper.state());
         let parts = Parts { id, cluster, home: None, log, state, keeper };

@@ -73,7 +73,12 @@ impl Inner {
         if self.health.has_failed() {
             return last_contact;
         }
-        last_contact.min(self.contact.unconfirmed_for())
+        let age = last_contact.min(self.contact.unconfirmed_for());
+        if *self.is_shedding.borrow() {
+            // Heartbeats still arrive, but the other servers commit entries that this one cannot store.
+            return age.max(self.health.stalls.longest().unwrap_or_default());
+        }
+        age
     }
 
     /// Time since the leader was heard; on the leader, since a quorum of the others was.

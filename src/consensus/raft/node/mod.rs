@@ -27,6 +27,8 @@ mod contact;
 
 mod failover;
 
+mod shedding;
+
 mod pace;
 
 mod founding;
@@ -58,7 +60,7 @@ use lictor_state::cluster::{
 use lictor_state::publish::Publisher;
 use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -81,6 +83,7 @@ use crate::raft::node::read::Renewal;
 pub(in crate::raft) use crate::raft::node::start::serve;
 pub use crate::raft::node::start::start;
 pub(in crate::raft) use crate::raft::node::start::{Parts, on_disk, run};
+use crate::raft::stall::time_limited;
 use crate::raft::types::{PeerNode, TypeConfig};
 
 /// What a server needs to take part.
@@ -144,6 +147,8 @@ struct Inner {
     publisher: Arc<Publisher>,
     /// Whether the disk can be written to.
     health: Arc<Health>,
+    /// See [`RaftNode::shedding`].
+    is_shedding: watch::Sender<bool>,
     /// The data dir, until it is unlocked.
     home: Mutex<Option<DataDir>>,
     /// Whether there is one, from which the consensus can start again.
@@ -213,16 +218,21 @@ impl RaftNode {
     /// Stops in order: everything acknowledged is on disk afterwards, and the data dir is unlocked.
     ///
     /// # Errors
-    /// [`RaftFault`], where the mirror could not be written; the log still has everything.
+    /// [`RaftFault`], where the mirror could not be written or the disk hangs; the log still has everything.
     pub async fn shutdown(&self) -> Result<(), RaftFault> {
         let inner = &self.inner;
         inner.is_stopping.store(true, Ordering::Release);
-        let _turn = inner.restarting.lock().await;
-        lock(&inner.tasks).abort_all();
-        let closed = self.consensus().stop().await;
-        let home = lock(&inner.home).take();
-        let path = home.as_ref().map(DataDir::mirror_path).unwrap_or_default();
-        drop(home);
+        let path = lock(&inner.home).as_ref().map(DataDir::mirror_path).unwrap_or_default();
+        let stop = Box::pin(async {
+            let _turn = inner.restarting.lock().await;
+            lock(&inner.tasks).abort_all();
+            let closed = self.consensus().stop().await;
+            // Not after a timeout: a thread may still write there.
+            drop(lock(&inner.home).take());
+            closed
+        });
+        let bytes = || self.consensus().keeper.state().catalog.stored_bytes();
+        let closed = time_limited(stop, bytes).await.flatten();
         closed.map_err(|source| RaftFault::Unwritten { path, source })
     }
 

@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::raft::health::hang_refusal;
 use crate::raft::network::message::encode;
 use crate::raft::node::RaftNode;
 use crate::raft::types::PeerNode;
@@ -48,7 +49,11 @@ impl RaftNode {
     pub(super) async fn order<O: LeaderOrder>(&self, order: &O) -> Result<O::Result, ProposeFault> {
         let give_up = Instant::now() + self.inner.leader_hold;
         let attempt = || self.attempt(order);
-        let (index, result) = repeat(attempt, |_| self.wait_for_leader(give_up)).await?;
+        let (index, result) = tokio::select! {
+            biased;
+            done = repeat(attempt, |_| self.wait_for_leader(give_up)) => done?,
+            () = self.inner.health.stalls.hung() => return Err(unconfirmed::<O>(hang_refusal())),
+        };
         if self.shows(index).await {
             return Ok(result);
         }

@@ -84,7 +84,7 @@ impl RaftNode {
         }
         let _turn = inner.restarting.lock().await;
         let running = self.consensus();
-        if inner.is_stopping() || inner.health.has_failed() || running.ended.is_cancelled() {
+        if inner.is_stopping() || inner.health.is_impaired() || running.ended.is_cancelled() {
             return;
         }
         tracing::info!(

@@ -95,6 +95,6 @@ impl RaftNode {
             let metrics = consensus.watched.borrow_watched();
             Voters::of(&metrics, inner.id) == Voters::Own
         };
-        inner.health.has_failed() && is_sole()
+        inner.health.check().is_err() && is_sole()
     }
 }

@@ -13,6 +13,7 @@ use lictor_state::publish::Publisher;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -160,6 +161,7 @@ pub(in crate::raft) async fn run(
             pace_min,
             publisher,
             health,
+            is_shedding: watch::Sender::new(false),
             is_on_disk: home.is_some(),
             home: Mutex::new(home),
             room: proposing_room(),

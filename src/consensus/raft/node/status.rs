@@ -55,7 +55,9 @@ impl RaftNode {
     /// What this server says of itself when another asks.
     pub(super) fn report(&self) -> PeerReport {
         let pace = self.own_pace().factor();
-        PeerReport { pace, ..self.describe().own_report(self.inner.id) }
+        let report = self.describe().own_report(self.inner.id);
+        let is_sound = report.is_sound && !self.inner.health.is_impaired();
+        PeerReport { is_sound, pace, ..report }
     }
 
     /// Asks another server how it is.

@@ -421,9 +421,8 @@ async fn a_proposal_whose_writer_left_counts_until_it_is_done() {
     node.shutdown().await.unwrap();
 }
 
-#[tokio::test]
-async fn a_disk_that_does_not_answer_counts_as_failed() {
-    let dir = tempfile::tempdir().unwrap();
+/// Starts on a disk that hangs after three writes, until the sender is dropped. Pauses the clock.
+async fn start_hanging(dir: &Path) -> (RaftNode, Reader, mpsc::Sender<()>) {
     let (release, released) = mpsc::channel::<()>();
     let is_stuck = Arc::new(AtomicBool::new(false));
     let stuck = Arc::clone(&is_stuck);
@@ -432,19 +431,44 @@ async fn a_disk_that_does_not_answer_counts_as_failed() {
         let _ = stuck.load(Ordering::Acquire).then(|| released.recv());
         Ok(())
     };
-    let (node, reader) = start_guarded(dir.path(), guard).await;
+    let (node, reader) = start_guarded(dir, guard).await;
     write(&node, 0..3).await;
     is_stuck.store(true, Ordering::Release);
     tokio::time::pause();
-    let text = "the disk did not answer for 60 s; reads go on, writes only after a restart";
+    (node, reader, release)
+}
+
+#[tokio::test]
+async fn a_disk_that_hangs_refuses_writes_until_it_answers() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, reader, release) = start_hanging(dir.path()).await;
+    let text = "the disk did not answer for 60 s; reads go on, writes as soon as it answers";
     let refused = ProposeFault::Storage(text.to_owned());
     // The disk may still do what it was asked for.
     let unconfirmed = ProposeFault::Unconfirmed(refused.to_string());
     assert_eq!(node.propose(&Principal::Agent, set("lost", "x")).await, Err(unconfirmed));
     assert_eq!(node.propose(&Principal::Agent, set("a", "1")).await, Err(refused));
     assert_eq!(reader.load().keys().count(), 3);
-    node.shutdown().await.unwrap();
+    assert_eq!(node.barrier(Consistency::Linearizable).await, Ok(()));
+    assert!(!*node.shedding().borrow(), "client agents have no other server");
+    tokio::time::resume();
     drop(release);
+    let recovered = async {
+        while node.inner.health.is_impaired() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), recovered).await.expect("the stall ends");
+    write(&node, 3..6).await;
+    node.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_disk_that_hangs_does_not_prevent_the_stop() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, _reader, _release) = start_hanging(dir.path()).await;
+    node.shutdown().await.unwrap_err();
+    assert!(DataDir::open(dir.path()).is_err(), "the log thread still uses the data dir");
 }
 
 #[tokio::test]

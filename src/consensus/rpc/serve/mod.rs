@@ -251,7 +251,7 @@ const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 const TELL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The refusal of a client that wants HTTP where nothing answers it.
-const NO_HTTP: &str = "this agent is no server, or one that is about to start or to stop";
+const NO_HTTP: &str = "this agent is no server, or one that is about to start or to stop, or whose disk does not work";
 
 const TOO_MANY_CONNECTIONS: &str =
     "this address has too many open connections (limits.rpc_max_conns_per_client)";

@@ -1,0 +1,76 @@
+//! Moves client agents and the leadership to other servers while the disk of this one is stalled or has failed.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use lictor_state::cluster::{Cluster, PeerReport};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::raft::node::{Inner, RaftNode};
+
+impl RaftNode {
+    /// Whether client agents should use another server: the disk of this one is stalled or has failed, and that of another
+    /// voter works.
+    #[must_use]
+    pub fn shedding(&self) -> watch::Receiver<bool> {
+        self.inner.is_shedding.subscribe()
+    }
+
+    /// Transfers the leadership, if this server has it and the others can do without it. Returns whether it tried.
+    async fn shed_leadership(&self) -> bool {
+        let Some(successor) = successor(&self.describe()) else { return false };
+        tracing::warn!(successor, "transferring the leadership, because the disk is stalled");
+        // openraft may be blocked on the disk. Then its heartbeats stop, and the others hold an election.
+        let _ = timeout(TRANSFER_AFTER, self.hand_over(Some(successor))).await;
+        true
+    }
+}
+
+/// Updates [`RaftNode::shedding`] and transfers the leadership, for as long as the server runs.
+pub(super) async fn shed_while_impaired(inner: Weak<Inner>) {
+    loop {
+        let Some(health) = inner.upgrade().map(|inner| Arc::clone(&inner.health)) else { return };
+        tokio::select! {
+            biased;
+            () = health.failed() => {}
+            () = health.stalls.stalled() => {}
+        }
+        let mut transfer_at = Instant::now() + TRANSFER_AFTER;
+        loop {
+            let Some(node) = inner.upgrade().map(|inner| RaftNode { inner }) else { return };
+            let is_impaired = health.is_impaired();
+            let is_shedding = is_impaired && working_voters(&node.describe()).next().is_some();
+            let update = |old: &mut bool| std::mem::replace(old, is_shedding) != is_shedding;
+            node.inner.is_shedding.send_if_modified(update);
+            if !is_impaired {
+                break;
+            }
+            if transfer_at <= Instant::now() && node.shed_leadership().await {
+                transfer_at = Instant::now() + TRANSFER_AFTER;
+            }
+            drop(node);
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+}
+
+/// The reports of the other voters that work.
+fn working_voters(cluster: &Cluster) -> impl Iterator<Item = &PeerReport> {
+    let is_voter = |id| cluster.peers.iter().any(|peer| peer.id == id && peer.is_voter);
+    cluster.reports.iter().filter(move |report| report.is_sound && is_voter(report.id))
+}
+
+/// The voter that should take over, if this server leads and the others can elect a leader without it.
+fn successor(cluster: &Cluster) -> Option<u64> {
+    let voters = cluster.peers.iter().filter(|peer| peer.is_voter).count();
+    let has_quorum = voters / 2 < working_voters(cluster).count();
+    let best = working_voters(cluster).max_by_key(|report| report.last_log)?;
+    (cluster.is_leader && has_quorum).then_some(best.id)
+}
+
+/// How long a leader stays after its stall was detected. If all servers share the stalled storage, their reports show it
+/// by then.
+const TRANSFER_AFTER: Duration = Duration::from_secs(3);
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
