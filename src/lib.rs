@@ -59,7 +59,8 @@
 //! | [names](lictor_names) | `zone` | reads zone files, and looks names up in them |
 //! | | `dns` | turns a DNS query into its answer, without sockets or a clock |
 //! | | `forward` | asks recursors about names that are not ours |
-//! | [consensus](lictor_consensus) | `rpc` | carries calls between agents over the network |
+//! | [consensus](lictor_consensus) | `outbound` | opens TCP connections to other agents from `bind_addr` |
+//! | | `rpc` | carries calls between agents over the network |
 //! | | `gossip` | knows the agents of the datacenter, and which of them are alive: foca |
 //! | | `raft` | has the servers agree on Commands, and stores them: openraft, fjall |
 //! | | `remote` | lets an agent that is no server use the servers, and hold what it is asked for |

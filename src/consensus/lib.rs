@@ -2,6 +2,8 @@
 //!
 //! `src/lib.rs` has the map of all floors and rooms.
 
+mod outbound;
+
 pub mod rpc;
 
 pub mod gossip;

@@ -204,7 +204,7 @@ impl CatalogAccess {
         let CatalogKeeper::Servers(remote) = &self.keeper else { return None };
         let route = remote.route.clone();
         Some(Arc::new(ServerRelay::new(
-            Tcp(self.tls.clone()),
+            Tcp { tls: self.tls.clone(), bound: Some(config.bind_addr) },
             route,
             config.settings.leader_hold,
             stop.clone(),

@@ -80,7 +80,7 @@ async fn start_parts(
     let metrics = Metrics::install(config.metric_names.clone());
     let pid_file = config.settings.pid_file.as_deref().map(PidFile::write).transpose()?;
     let mut rng = generator();
-    let calls = ServerCalls::new(identity.advertised, &sockets.cluster, tls.clone());
+    let calls = ServerCalls::new(&config, identity.advertised, &sockets.cluster, tls.clone());
     let (stops, seed) = (Stops::default(), rng.u64(..));
     let catalog =
         CatalogAccess::open(&config, &identity, data_dir, &calls, seed, &stops.http).await?;

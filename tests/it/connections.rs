@@ -80,11 +80,25 @@ fn the_configuration_says_how_many_rpc_connections_one_address_may_have() {
     let port: u16 = members[0]["Tags"]["port"].as_str().unwrap().parse().unwrap();
     let open = || TcpStream::connect(("127.0.0.1", port)).unwrap();
     let (_first, mut second) = (open(), open());
+    second.write_all(b"\xFFlictor>").unwrap();
     second.set_read_timeout(Some(HANG)).unwrap();
     let mut refusal = Vec::new();
     second.read_to_end(&mut refusal).unwrap();
     let refusal = String::from_utf8_lossy(&refusal);
     assert!(refusal.contains("limits.rpc_max_conns_per_client"), "{refusal}");
+}
+
+#[test]
+fn a_refused_rpc_connection_comes_from_the_bind_address_and_is_logged_on_both_sides() {
+    let server = Agent::dev().args(["-hcl", "limits { rpc_max_conns_per_client = 1 }"]).start();
+    let client = server.used_by("c1").args(["-bind", "127.0.0.7"]).start();
+    // The client agent follows the catalog on one connection, and needs another one for this request.
+    let mut connection = Connection::open(client.http).unwrap();
+    connection.ask("GET", "/v1/kv/a", "").unwrap();
+    let line = server.wait_for_line("refused an RPC connection");
+    assert!(line.contains("127.0.0.7:"), "{line}");
+    let line = client.wait_for_line("a server refused an RPC connection");
+    assert!(line.contains("limits.rpc_max_conns_per_client"), "{line}");
 }
 
 #[test]

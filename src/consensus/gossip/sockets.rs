@@ -1,7 +1,7 @@
 //! What the messages of a pool travel on: the sockets of the system, or those of a simulated network.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,8 +10,10 @@ use std::time::Duration;
 
 use lictor_base::accept::{Accept, ByteStream, TcpListeners};
 use lictor_base::model::address::any_source_for;
-use tokio::net::{TcpListener, TcpStream, UdpSocket, lookup_host};
+use tokio::net::{TcpListener, UdpSocket, lookup_host};
 use tokio::time::timeout;
+
+use crate::outbound;
 
 /// Sockets on one port, bound and silent.
 pub struct PoolSockets {
@@ -75,7 +77,8 @@ impl PoolSockets {
         let is_ipv4 = |socket: &UdpSocket| socket.local_addr().is_ok_and(|it| it.is_ipv4());
         let sockets = udp.into_iter().map(|socket| (is_ipv4(&socket), socket)).collect();
         let (udp, port) = (FamilySockets { sockets, turn: AtomicUsize::new(0) }, tcp.port());
-        Self::with(Box::new(udp), Box::new(tcp), Arc::new(SystemSockets), port)
+        let dialer = SystemSockets { bound: tcp.addresses().next().map(|address| address.ip()) };
+        Self::with(Box::new(udp), Box::new(tcp), Arc::new(dialer), port)
     }
 
     /// Any that do the same.
@@ -163,7 +166,10 @@ impl Accept for Incoming {
 }
 
 /// The sockets of the system.
-struct SystemSockets;
+struct SystemSockets {
+    /// The address that the pool listens on. It has several only if they are wildcards.
+    bound: Option<IpAddr>,
+}
 
 impl StreamDialer for SystemSockets {
     fn look_up<'a>(&'a self, host: &'a str, port: u16) -> Opening<'a, Vec<SocketAddr>> {
@@ -171,7 +177,7 @@ impl StreamDialer for SystemSockets {
     }
 
     fn dial(&self, to: SocketAddr) -> Opening<'_, Stream> {
-        Box::pin(async move { Ok(Box::new(TcpStream::connect(to).await?) as Stream) })
+        Box::pin(async move { Ok(Box::new(outbound::connect(self.bound, to).await?) as Stream) })
     }
 
     fn is_closed(&self, to: SocketAddr) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
@@ -192,3 +198,17 @@ async fn is_udp_closed(to: SocketAddr) -> io::Result<bool> {
 
 /// How long a machine may take to say that a port is closed.
 const UNREACHABLE_WAIT: Duration = Duration::from_millis(200);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn streams_come_from_the_address_of_the_pool() {
+        let udp = UdpSocket::bind("127.0.0.7:0").await.unwrap();
+        let sockets = PoolSockets::new(udp, TcpListener::bind("127.0.0.7:0").await.unwrap());
+        let peer = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _stream = sockets.dialer.dial(peer.local_addr().unwrap()).await.unwrap();
+        assert_eq!(peer.accept().await.unwrap().1.ip().to_string(), "127.0.0.7");
+    }
+}

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use lictor_base::accept::{Accept, ByteStream, Clients};
+use lictor_base::accept::{Accept, Clients};
 use lictor_base::model::limits::RPC_BODY_BYTES_MAX;
 use lictor_base::tls::Restriction;
 use lictor_state::cluster::{Answered, Call, CallFault, CallHandler, Method, Transport as _};
@@ -162,10 +162,6 @@ impl Arrival for DuplexStream {
 
     async fn open(self) -> io::Result<(Self, Restriction)> {
         Ok((self, Restriction::default()))
-    }
-
-    fn into_raw(self) -> impl ByteStream {
-        self
     }
 }
 

@@ -31,6 +31,8 @@ mod client;
 
 mod serve;
 
+mod throttle;
+
 pub mod fixture;
 
 use std::net::SocketAddr;
@@ -39,6 +41,7 @@ use std::time::Duration;
 
 pub use self::client::{Client, ClientOptions, Dial, Tcp, open_http};
 pub use self::serve::{Arrival, CLIENT_METRICS, HttpHandler, ServeOptions, serve, serve_streams};
+pub use self::throttle::LogThrottle;
 
 /// Hears the RPC address of an agent when a connection to or from it breaks: perhaps it is gone. Several connections may
 /// break at one time. Must not block.

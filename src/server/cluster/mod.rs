@@ -71,9 +71,14 @@ pub(in crate::server) struct ServerCalls {
 
 impl ServerCalls {
     /// Calls of the server that others reach on these sockets at this address.
-    pub(in crate::server) fn new(address: IpAddr, sockets: &ClusterSockets, tls: Tls) -> Self {
+    pub(in crate::server) fn new(
+        config: &Config,
+        address: IpAddr,
+        sockets: &ClusterSockets,
+        tls: Tls,
+    ) -> Self {
         let ports = (sockets.rpc_port(), sockets.pool_port());
-        Self::over(Tcp(tls.clone()), address, ports, tls)
+        Self::over(Tcp { tls: tls.clone(), bound: Some(config.bind_addr) }, address, ports, tls)
     }
 
     /// The same over any streams, for an agent that listens on these ports for RPC and gossip.

@@ -12,7 +12,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use lictor_base::model::limits::{
     RELAY_BODY_WINDOW_BYTES, RELAY_CONNECTIONS_MAX, RELAYED_REQUESTS_MAX,
 };
-use lictor_consensus::rpc::{Dial, open_http};
+use lictor_consensus::rpc::{Dial, LogThrottle, open_http};
 use lictor_control::api::answer::holding::hold;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
@@ -22,6 +22,8 @@ use crate::server::relay::ConnectionTasks;
 /// The open connections to the server that requests go to.
 pub(super) struct Connections<D> {
     dial: D,
+    /// Throttles the warning about a server's connection limit.
+    over_limit: LogThrottle,
     /// Locked while one is opened, so that the requests that come meanwhile share it.
     open: Mutex<Open>,
 }
@@ -58,7 +60,7 @@ pub(super) enum PlaceFault {
 impl<D: Dial> Connections<D> {
     pub(super) fn new(dial: D) -> Self {
         let open = Open { connections: Vec::new(), patience: PATIENCE_MIN };
-        Self { dial, open: Mutex::new(open) }
+        Self { dial, over_limit: LogThrottle::default(), open: Mutex::new(open) }
     }
 
     /// A place on a connection to this server, for which one is opened if need be. Connections to other servers end with
@@ -75,7 +77,8 @@ impl<D: Dial> Connections<D> {
             return Err(PlaceFault::Full);
         }
         let begun = Instant::now();
-        let Ok(connection) = timeout(*patience, connect(&self.dial, server)).await else {
+        let connecting = connect(&self.dial, server, &self.over_limit);
+        let Ok(connection) = timeout(*patience, connecting).await else {
             // All servers may be far away.
             *patience = (*patience * 2).min(PATIENCE_MAX);
             return Err(PlaceFault::Unreachable("it does not answer".to_owned()));
@@ -92,8 +95,12 @@ fn place_on(connection: &Arc<RelayConnection>) -> Option<RequestPermit> {
     Some(RequestPermit { connection: Arc::clone(connection), _permit: permit })
 }
 
-async fn connect<D: Dial>(dial: &D, server: SocketAddr) -> Result<RelayConnection, String> {
-    let stream = open_http(dial, server).await?;
+async fn connect<D: Dial>(
+    dial: &D,
+    server: SocketAddr,
+    over_limit: &LogThrottle,
+) -> Result<RelayConnection, String> {
+    let stream = open_http(dial, server, over_limit).await?;
     let tasks = ConnectionTasks::default();
     let streams_max = usize::try_from(RELAYED_REQUESTS_MAX).unwrap_or(usize::MAX);
     let (requests, connection) = http2::Builder::new(tasks.starter())

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use lictor_base::accept::{Accept, ByteStream};
+use lictor_base::accept::Accept;
 use lictor_base::tls::Restriction;
 use lictor_consensus::gossip::{
     DatagramSocket, Opening, PoolSockets, Stream, StreamDialer, StreamListener,
@@ -91,10 +91,6 @@ impl Arrival for SimStream {
 
     async fn open(self) -> io::Result<(Self, Restriction)> {
         Ok((self, Restriction::default()))
-    }
-
-    fn into_raw(self) -> impl ByteStream {
-        self
     }
 }
 

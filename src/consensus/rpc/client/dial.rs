@@ -1,7 +1,7 @@
 //! Address → a connection that both sides have agreed on, however far away the other side is.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -14,8 +14,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
+use crate::outbound;
+use crate::rpc::LogThrottle;
 use crate::rpc::client::link::CallLink;
-use crate::rpc::hello::{Hello, HelloFault};
+use crate::rpc::hello::{Hello, HelloFault, TOO_MANY_CONNECTIONS};
 
 /// Opens streams to other agents.
 pub trait Dial: Send + Sync + 'static {
@@ -37,14 +39,18 @@ pub trait Dial: Send + Sync + 'static {
 
 /// Opens TCP connections, and encrypts them as these settings say.
 #[derive(Clone, Default)]
-pub struct Tcp(pub Tls);
+pub struct Tcp {
+    pub tls: Tls,
+    /// The preferred source address: `bind_addr`.
+    pub bound: Option<IpAddr>,
+}
 
 impl Dial for Tcp {
     type Stream = AgentConnection;
     type Raw = TcpStream;
 
     async fn dial(&self, to: SocketAddr) -> io::Result<TcpStream> {
-        let stream = TcpStream::connect(to).await?;
+        let stream = outbound::connect(self.bound, to).await?;
         prepare(&stream)?;
         // A call that was given up must not arrive once the way is whole again: a newer one may have been answered.
         SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
@@ -52,7 +58,7 @@ impl Dial for Tcp {
     }
 
     async fn secure(&self, stream: TcpStream, to: SocketAddr) -> io::Result<AgentConnection> {
-        self.0.connect(stream, to).await
+        self.tls.connect(stream, to).await
     }
 }
 
@@ -67,12 +73,16 @@ pub(in crate::rpc) fn prepare(stream: &TcpStream) -> io::Result<()> {
 }
 
 /// Opens a connection to a server on which the caller speaks HTTP/2. Waits for a host that does not answer until the
-/// future is dropped.
+/// future is dropped. `over_limit` throttles the warning about a server's connection limit.
 ///
 /// # Errors
 /// Why there is none, for people. Nothing was sent on it.
-pub async fn open_http<D: Dial>(dial: &D, to: SocketAddr) -> Result<D::Stream, String> {
-    let opened = open(dial, to, Hello::new(Lane::Http, None), || true).await;
+pub async fn open_http<D: Dial>(
+    dial: &D,
+    to: SocketAddr,
+    over_limit: &LogThrottle,
+) -> Result<D::Stream, String> {
+    let opened = open(dial, to, Hello::new(Lane::Http, None), over_limit, || true).await;
     opened.map_err(|fault| fault.reason)
 }
 
@@ -81,11 +91,12 @@ pub(super) async fn reach<D: Dial>(
     dial: &D,
     to: SocketAddr,
     hello: Hello,
+    over_limit: &LogThrottle,
     link: &CallLink,
 ) -> Option<D::Stream> {
     let mut pause = PAUSE_MIN;
     while !link.is_empty() {
-        match open(dial, to, hello, || !link.is_empty()).await {
+        match open(dial, to, hello, over_limit, || !link.is_empty()).await {
             Ok(stream) => {
                 link.note(None);
                 return Some(stream);
@@ -116,6 +127,7 @@ async fn open<D: Dial>(
     dial: &D,
     to: SocketAddr,
     hello: Hello,
+    over_limit: &LogThrottle,
     is_wanted: impl Fn() -> bool,
 ) -> Result<D::Stream, Unopened> {
     let stream = connect(dial, to, is_wanted).await.map_err(|fault| Unopened {
@@ -130,7 +142,11 @@ async fn open<D: Dial>(
     match timeout(RPC_HANDSHAKE_TIMEOUT, agree).await {
         Ok(Ok(stream)) => Ok(stream),
         Ok::<_, _>(Err::<_, HelloFault>(fault)) => {
-            Err(Unopened { reason: fault.to_string(), is_refused: true })
+            let reason = fault.to_string();
+            if reason == TOO_MANY_CONNECTIONS && over_limit.admit() {
+                tracing::warn!(server = %to, reason, "a server refused an RPC connection");
+            }
+            Err(Unopened { reason, is_refused: true })
         }
         Err(_) => {
             let reason = "it accepts connections, and says nothing".to_owned();

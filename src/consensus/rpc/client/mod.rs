@@ -28,7 +28,7 @@ use self::link::{CallLink, PendingCall};
 use crate::rpc::frame::Frame;
 use crate::rpc::hello::Hello;
 use crate::rpc::wire::Wire;
-use crate::rpc::{ALIVE_TICK, Lost};
+use crate::rpc::{ALIVE_TICK, LogThrottle, Lost};
 
 pub struct Client<D = Tcp> {
     shared: Arc<ClientInner<D>>,
@@ -51,6 +51,8 @@ struct ClientInner<D> {
     options: ClientOptions,
     /// Links with a connection, and those with calls that wait for one.
     links: Mutex<HashMap<(SocketAddr, Lane), Arc<CallLink>>>,
+    /// Throttles the warning about a server's connection limit.
+    over_limit: LogThrottle,
 }
 
 /// Why a connection ended.
@@ -68,7 +70,8 @@ impl<D: Dial> Client<D> {
     /// A client over other streams.
     #[must_use]
     pub fn with(dial: D, options: ClientOptions) -> Self {
-        let shared = Arc::new(ClientInner { dial, options, links: Mutex::default() });
+        let (links, over_limit) = (Mutex::default(), LogThrottle::default());
+        let shared = Arc::new(ClientInner { dial, options, links, over_limit });
         Self { shared, tasks: Mutex::default() }
     }
 
@@ -127,7 +130,7 @@ impl<D: Dial> ClientInner<D> {
     async fn keep(&self, to: SocketAddr, lane: Lane, link: &Arc<CallLink>) {
         loop {
             let hello = Hello::new(lane, self.options.own);
-            if let Some(stream) = dial::reach(&self.dial, to, hello, link).await {
+            if let Some(stream) = dial::reach(&self.dial, to, hello, &self.over_limit, link).await {
                 let Err(broken) = converse(Wire::new(stream), link).await;
                 tracing::debug!(%to, ?lane, reason = %broken, "lost an RPC connection");
                 link.lose(&broken.to_string());

@@ -175,6 +175,10 @@ async fn refuse_stranger(
 /// The oldest and the newest version of the protocol that this agent speaks.
 const VERSIONS: (u8, u8) = (1, 1);
 
+/// The refusal of a client that exceeds a connection limit. Clients recognize it by its text, so it must not change.
+pub(in crate::rpc) const TOO_MANY_CONNECTIONS: &str =
+    "this address has too many open connections (limits.rpc_max_conns_per_client)";
+
 /// Stands where the version would.
 const REFUSED: u8 = 0;
 

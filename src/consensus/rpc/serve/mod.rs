@@ -7,27 +7,26 @@ mod conversation;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::accept::{
     Accept, ByteStream, ClientMetrics, Clients, Whose, accept_all, drain, linger,
 };
 use lictor_base::model::limits::{RPC_HANDSHAKE_TIMEOUT, RPC_LANE_BYTES_MAX};
-use lictor_base::model::lock::lock;
 use lictor_base::supervise::in_process;
 use lictor_base::tls::{self, AgentConnection, Restriction, Tls};
 use lictor_state::cluster::{CallHandler, Lane, Method};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use self::conversation::CallConversation;
-use crate::rpc::Lost;
 use crate::rpc::client::prepare;
-use crate::rpc::hello::{self, Hello, HelloFault};
+use crate::rpc::hello::{self, Hello, HelloFault, TOO_MANY_CONNECTIONS};
+use crate::rpc::{LogThrottle, Lost};
 
 /// What a server bounds, and to whom it reports.
 #[derive(Clone)]
@@ -60,8 +59,7 @@ struct ListenerContext {
     options: ServeOptions,
     /// Bytes that calls may hold, for each lane that carries some.
     lanes: [Arc<Semaphore>; 4],
-    /// When the log last spoke of a client that was refused.
-    told: Mutex<Option<Instant>>,
+    refusals: LogThrottle,
     stop: CancellationToken,
 }
 
@@ -72,9 +70,6 @@ pub trait Arrival: Send + 'static {
 
     /// Encrypts it, if the client does, and finds out what the client may not do.
     fn open(self) -> impl Future<Output = io::Result<(Self::Stream, Restriction)>> + Send;
-
-    /// Leaves it as it is, for a client that is refused without a look at it.
-    fn into_raw(self) -> impl ByteStream;
 }
 
 /// A listener whose connections are [prepared](prepare).
@@ -101,7 +96,7 @@ pub async fn serve_streams<L>(
     L: Accept<Stream: Arrival, Peer = SocketAddr>,
 {
     let shared = Arc::new(ListenerContext::new(answer, options, stop.clone()));
-    let mut connections = JoinSet::new();
+    let (mut connections, over_limit) = (JoinSet::new(), LogThrottle::default());
     accept_all(&listener, "RPC", &mut connections, &stop, |connections, stream, peer| {
         let shared = Arc::clone(&shared);
         let clients = &shared.options.clients;
@@ -110,7 +105,15 @@ pub async fn serve_streams<L>(
                 shared.open(stream, peer).await;
                 drop(admission);
             }));
-        } else if let Some(place) = clients.refuse() {
+            return;
+        }
+        if over_limit.admit() {
+            tracing::warn!(
+                %peer,
+                "refused an RPC connection: too many are open from this address (limits.rpc_max_conns_per_client), or in total (the limit of open files)"
+            );
+        }
+        if let Some(place) = clients.refuse() {
             connections.spawn(in_process(turn_away(stream, place, stop.clone())));
         }
     })
@@ -121,11 +124,13 @@ pub async fn serve_streams<L>(
     }
 }
 
-/// Refuses a client that has too many connections.
+/// Refuses a client that has too many connections. A client that uses TLS can read the reason only after the handshake.
 async fn turn_away(arrival: impl Arrival, _place: OwnedSemaphorePermit, stop: CancellationToken) {
-    let mut stream = arrival.into_raw();
-    let refuse = hello::refuse(&mut stream, TOO_MANY_CONNECTIONS);
-    if let Ok(Ok(())) = timeout(RPC_HANDSHAKE_TIMEOUT, refuse).await {
+    let refuse = timeout(RPC_HANDSHAKE_TIMEOUT, async {
+        let (mut stream, _) = arrival.open().await?;
+        hello::refuse(&mut stream, TOO_MANY_CONNECTIONS).await.map(|()| stream)
+    });
+    if let Some(Ok(Ok(stream))) = stop.run_until_cancelled(refuse).await {
         linger(stream, LINGER_TIMEOUT, &stop).await;
     }
 }
@@ -147,16 +152,12 @@ impl Arrival for (TcpStream, Tls) {
     async fn open(self) -> io::Result<(AgentConnection, Restriction)> {
         self.1.accept(self.0).await
     }
-
-    fn into_raw(self) -> impl ByteStream {
-        self.0
-    }
 }
 
 impl ListenerContext {
     fn new(answer: Arc<dyn CallHandler>, options: ServeOptions, stop: CancellationToken) -> Self {
         let lanes = [(); 4].map(|()| Arc::new(Semaphore::new(RPC_LANE_BYTES_MAX)));
-        Self { answer, options, lanes, told: Mutex::default(), stop }
+        Self { answer, options, lanes, refusals: LogThrottle::default(), stop }
     }
 
     /// Serves one connection, from its first byte to its end.
@@ -225,16 +226,13 @@ impl ListenerContext {
         }
     }
 
-    /// Says in the log whom this agent refused, at most once in [`TELL_INTERVAL`].
+    /// Logs a refused client, at a limited rate.
     fn tell(&self, peer: SocketAddr, fault: &HelloFault) {
         if let HelloFault::Io(fault) = fault {
             tracing::debug!(%peer, error = %fault, "an RPC connection broke before it was open");
             return;
         }
-        let now = Instant::now();
-        let mut told = lock(&self.told);
-        if told.is_none_or(|told| TELL_INTERVAL <= now - told) {
-            *told = Some(now);
+        if self.refusals.admit() {
             tracing::warn!(%peer, reason = %fault, "refused a connection to the RPC port");
         }
     }
@@ -247,11 +245,5 @@ pub const CLIENT_METRICS: ClientMetrics =
 /// How long a client that was refused may take to read why.
 const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long the log says nothing of further clients that are refused.
-const TELL_INTERVAL: Duration = Duration::from_secs(10);
-
 /// The refusal of a client that wants HTTP where nothing answers it.
 const NO_HTTP: &str = "this agent is no server, or one that is about to start or to stop, or whose disk does not work";
-
-const TOO_MANY_CONNECTIONS: &str =
-    "this address has too many open connections (limits.rpc_max_conns_per_client)";

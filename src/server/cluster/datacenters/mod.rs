@@ -1,6 +1,7 @@
 //! The servers of all datacenters → the way to each of the others, and how far it is.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +31,7 @@ struct DatacentersInner {
     own: Datacenter,
     transport: Arc<dyn Transport>,
     tls: Tls,
+    bind_addr: IpAddr,
     /// How long a request waits for a server.
     hold: Duration,
     /// Ends the waits of requests that were passed on.
@@ -66,6 +68,7 @@ impl KnownDatacenters {
             own,
             transport,
             tls,
+            bind_addr: config.bind_addr,
             hold,
             stop,
             joins_others,
@@ -177,10 +180,11 @@ impl KnownDatacenters {
     }
 
     fn way(&self, datacenter: &Datacenter) -> (ServerRoute, Arc<dyn Relay>) {
-        let DatacentersInner { tls, hold, stop, primary, .. } = &*self.0;
+        let DatacentersInner { tls, bind_addr, hold, stop, primary, .. } = &*self.0;
         let known = primary.as_ref().filter(|(name, _)| name == datacenter);
         let route = known.map_or_else(new_route, |(_, route)| route.clone());
-        let relay = ServerRelay::new(Tcp(tls.clone()), route.clone(), *hold, stop.clone());
+        let dial = Tcp { tls: tls.clone(), bound: Some(*bind_addr) };
+        let relay = ServerRelay::new(dial, route.clone(), *hold, stop.clone());
         (route, Arc::new(relay))
     }
 }

@@ -1,0 +1,114 @@
+//! Opens TCP connections to other agents from the address that this agent is bound to.
+//!
+//! Firewalls and `rpc_max_conns_per_client` identify an agent by its source address. The bound address is only preferred:
+//! a peer in another datacenter may be reachable through another interface alone, and its replies to the bound address may
+//! be lost without any error.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use lictor_base::model::address::any_source_for;
+use tokio::net::{TcpSocket, TcpStream, UdpSocket};
+use tokio::time::timeout;
+
+/// Connects from `bound` if that is a specific address from which the peer can be reached, and otherwise from the address
+/// that the system chooses.
+pub(crate) async fn connect(bound: Option<IpAddr>, to: SocketAddr) -> io::Result<TcpStream> {
+    let bound = bound.filter(|ip| !ip.is_unspecified() && ip.is_ipv4() == to.is_ipv4());
+    match bound {
+        Some(source) if default_source(to).await.ok() != Some(source) => {
+            prefer(connect_from(source, to), TcpStream::connect(to)).await
+        }
+        Some(_) | None => TcpStream::connect(to).await,
+    }
+}
+
+/// The source address that the routing table has for a peer. Connecting a UDP socket sends nothing.
+async fn default_source(to: SocketAddr) -> io::Result<IpAddr> {
+    let socket = UdpSocket::bind(any_source_for(to)).await?;
+    socket.connect(to).await?;
+    Ok(socket.local_addr()?.ip())
+}
+
+async fn connect_from(source: IpAddr, to: SocketAddr) -> io::Result<TcpStream> {
+    let socket = if source.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.bind(SocketAddr::new(source, 0))?;
+    socket.connect(to).await
+}
+
+/// Returns the first success. `fallback` starts when `preferred` fails, or after [`HEAD_START`] (as in RFC 8305 §5).
+async fn prefer<T>(
+    preferred: impl Future<Output = io::Result<T>>,
+    fallback: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    let (mut preferred, fallback) = (pin!(preferred), pin!(fallback));
+    match timeout(HEAD_START, preferred.as_mut()).await {
+        Ok(Ok(connected)) => Ok(connected),
+        Ok(Err(_)) => fallback.await,
+        Err(_elapsed) => match select(preferred, fallback).await {
+            Either::Left((Ok(connected), _)) | Either::Right((Ok(connected), _)) => Ok(connected),
+            Either::Left((Err(_), fallback)) => fallback.await,
+            // The peer is down: waiting for a reply that may never come would hide that.
+            Either::Right((Err(fault), _)) if fault.kind() == io::ErrorKind::ConnectionRefused => {
+                Err(fault)
+            }
+            Either::Right((Err(_), preferred)) => preferred.await,
+        },
+    }
+}
+
+/// A distant peer needs no longer one, because both attempts take the same round trip.
+const HEAD_START: Duration = Duration::from_millis(100);
+
+#[cfg(test)]
+mod tests {
+    use std::io::ErrorKind::{ConnectionRefused, NetworkUnreachable};
+
+    use tokio::net::TcpListener;
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_comes_from_the_bound_address_where_possible() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        for (bound, source) in [
+            ("127.0.0.7", "127.0.0.7"),
+            ("127.0.0.1", "127.0.0.1"),
+            ("0.0.0.0", "127.0.0.1"),
+            ("::1", "127.0.0.1"),
+            // No interface has this address.
+            ("192.0.2.1", "127.0.0.1"),
+        ] {
+            let _stream =
+                connect(bound.parse().ok(), listener.local_addr().unwrap()).await.unwrap();
+            assert_eq!(listener.accept().await.unwrap().1.ip().to_string(), source, "{bound}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_fallback_is_used_only_if_the_preferred_attempt_fails_or_is_silent() {
+        let attempt = |(ms, result): (u64, Result<&'static str, io::ErrorKind>)| async move {
+            sleep(Duration::from_millis(ms)).await;
+            result.map_err(io::Error::from)
+        };
+        let (bound, other, never) = (Ok("bound"), Ok("other"), 1_000_000);
+        for (preferred, fallback, expected) in [
+            ((50, bound), (1, other), (50, bound)),
+            ((600, bound), (600, other), (600, bound)),
+            ((600, bound), (1, Err(NetworkUnreachable)), (600, bound)),
+            ((1, Err(NetworkUnreachable)), (1, other), (2, other)),
+            ((200, Err(ConnectionRefused)), (200, other), (300, other)),
+            ((never, bound), (10, other), (110, other)),
+            ((never, bound), (10, Err(ConnectionRefused)), (110, Err(ConnectionRefused))),
+        ] {
+            let begun = Instant::now();
+            let result = prefer(attempt(preferred), attempt(fallback)).await;
+            let ms = u64::try_from(begun.elapsed().as_millis()).unwrap();
+            assert_eq!((ms, result.map_err(|fault| fault.kind())), expected);
+        }
+    }
+}
