@@ -265,7 +265,7 @@ pub(in crate::raft) fn refusal(reason: &str) -> ProposeFault {
 }
 
 /// The error for a writer while the disk hangs.
-pub(in crate::raft) fn hang_refusal() -> ProposeFault {
+fn hang_refusal() -> ProposeFault {
     refused(&hang_reason(), "as soon as it answers")
 }
 

@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 /// The start time of each overdue operation.
 #[derive(Default)]
@@ -71,16 +71,6 @@ impl Stalls {
         // The sender lives as long as `self`.
         let _ = self.0.subscribe().wait_for(|overdue| !overdue.is_empty()).await;
     }
-
-    /// Waits until the disk hangs, but at least for [`HANG_POLL`], so that a request that needs no disk can finish first.
-    pub(in crate::raft) async fn hung(&self) {
-        loop {
-            sleep(HANG_POLL).await;
-            if self.is_hung() {
-                return;
-            }
-        }
-    }
 }
 
 impl Drop for StallGuard<'_> {
@@ -120,9 +110,6 @@ pub(in crate::raft) const STALL_MIN: Duration = Duration::from_secs(3);
 
 /// Disks give up on a request after 30 s, and retry it once.
 const HUNG_AFTER: Duration = Duration::from_secs(60);
-
-/// How often a waiting request checks for a hang.
-const HANG_POLL: Duration = Duration::from_secs(5);
 
 /// The throughput of the slowest disk.
 const BYTES_PER_SECOND_MIN: u64 = 1024 * 1024;

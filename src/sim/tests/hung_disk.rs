@@ -21,7 +21,7 @@ async fn start() -> (Servers, u8, Agents) {
     let leader = servers.leader().await;
     let agents = Agents::new(&servers, 1, 1);
     agents.start(1);
-    sleep(Duration::from_secs(15)).await;
+    sleep(Duration::from_secs(5)).await;
     (servers, leader, agents)
 }
 
@@ -49,12 +49,12 @@ async fn client_agents_and_the_leadership_avoid_a_server_whose_disk_hangs() {
         let agent = agents.agent(1).unwrap();
         let hung = if is_leader { leader } else { leader % 3 + 1 };
         let address = SocketAddr::new(servers.ip(hung), RPC_PORT);
-        servers.disk(hung).unwrap().hang(Duration::from_secs(75));
+        servers.disk(hung).unwrap().hang(Duration::from_secs(21));
         servers.set(leader, "first").await.unwrap();
         sleep(Duration::from_secs(9)).await;
         assert_ne!(servers.leader().await, hung);
         assert!(Duration::from_secs(5) <= servers.node(hung).leader_contact().last_contact);
-        for _ in 0..11 {
+        for _ in 0..2 {
             route_to(&agent, address);
             write_promptly(&agent).await;
             assert_ne!(agent.route.current(), Some(address));
@@ -72,9 +72,9 @@ async fn client_agents_and_the_leadership_avoid_a_server_whose_disk_hangs() {
 async fn servers_whose_disks_all_hang_keep_their_leader_and_their_client_agents() {
     let (servers, leader, _agents) = start().await;
     let term = servers.node(leader).cluster().term;
-    (1..=3).for_each(|number| servers.disk(number).unwrap().hang(Duration::from_secs(20)));
+    (1..=3).for_each(|number| servers.disk(number).unwrap().hang(Duration::from_secs(12)));
     let check = async {
-        sleep(Duration::from_secs(15)).await;
+        sleep(Duration::from_secs(10)).await;
         assert!((1..=3).all(|number| !*servers.node(number).shedding().borrow()));
     };
     tokio::join!(servers.set(leader, "slow"), check).0.unwrap();

@@ -270,7 +270,9 @@ async fn a_write_to_a_stalled_disk_completes_when_the_disk_does() {
     let (flushed, written) = TypeConfig::oneshot();
     writer.append([command_entry(0)], IOFlushed::signal(flushed)).await.unwrap();
     let hang = async {
-        health.stalls.hung().await;
+        health.stalls.stalled().await;
+        assert_eq!(health.check(), Ok(()));
+        tokio::time::advance(std::time::Duration::from_secs(60)).await;
         assert!(health.check().is_err());
         tokio::time::resume();
         drop(open);

@@ -12,7 +12,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::raft::health::hang_refusal;
 use crate::raft::network::message::encode;
 use crate::raft::node::RaftNode;
 use crate::raft::types::PeerNode;
@@ -52,7 +51,7 @@ impl RaftNode {
         let (index, result) = tokio::select! {
             biased;
             done = repeat(attempt, |_| self.wait_for_leader(give_up)) => done?,
-            () = self.inner.health.stalls.hung() => return Err(unconfirmed::<O>(hang_refusal())),
+            fault = self.wait_for_disk_timeout() => return Err(unconfirmed::<O>(fault)),
         };
         if self.shows(index).await {
             return Ok(result);

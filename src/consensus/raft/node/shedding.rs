@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use lictor_state::cluster::{Cluster, PeerReport};
+use lictor_state::cluster::{Cluster, PeerReport, ProposeFault};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -15,6 +15,25 @@ impl RaftNode {
     #[must_use]
     pub fn shedding(&self) -> watch::Receiver<bool> {
         self.inner.is_shedding.subscribe()
+    }
+
+    /// Waits until a request should stop waiting for openraft, which may be blocked on the disk: the disk hangs, or it is
+    /// stalled and the client can use another server. A request that needs no disk has [`REQUEST_POLL`] to finish first.
+    pub(super) async fn wait_for_disk_timeout(&self) -> ProposeFault {
+        let Inner { health, is_shedding, .. } = &*self.inner;
+        loop {
+            sleep(REQUEST_POLL).await;
+            if health.stalls.longest().is_none() {
+                continue;
+            }
+            if let Some(refusal) = health.refusal() {
+                return refusal;
+            }
+            if *is_shedding.borrow() {
+                let reason = "its disk is not responding; use another server";
+                return ProposeFault::Storage(reason.to_owned());
+            }
+        }
     }
 
     /// Transfers the leadership, if this server has it and the others can do without it. Returns whether it tried.
@@ -72,5 +91,8 @@ fn successor(cluster: &Cluster) -> Option<u64> {
 /// How long a leader stays after its stall was detected. If all servers share the stalled storage, their reports show it
 /// by then.
 const TRANSFER_AFTER: Duration = Duration::from_secs(3);
+
+/// How often a waiting request checks the disk.
+const REQUEST_POLL: Duration = Duration::from_secs(5);
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

@@ -202,5 +202,10 @@ fn fjall_writes_the_journal_format_that_is_parsed_here() {
     parse("large", &|| store.rows.insert("KEY", "L".repeat(70_000)).unwrap());
     parse("remove", &|| store.rows.remove("KEY").unwrap());
     parse("clear", &|| store.meta.clear().unwrap());
-    expect![[r""]].assert_eq(&batches.join("\n"));
+    expect![[r#"
+        batch:  01 02 00 00 00 00 00 00 00 00 00 00 00 02 00 00 01 00 00 00 00 00 00 00 01 00 05 00 00 00 05 00 00 00KVALUE 02 00 00 02 00 00 00 00 00 00 00 04 00 01 00 00 00 01 00 00 00lastK 03 c0# bd ad f2 dc` 98FJL 03
+        insert:  01 01 00 00 00 01 00 00 00 00 00 00 00 02 00 00 02 00 00 00 00 00 00 00 03 00 00 00 00 00 00 00 00 00KEY 03h 89 ab 9dp: f1%FJL 03
+        large:  01 01 00 00 00 02 00 00 00 00 00 00 00 02 00 00 01 00 00 00 00 00 00 00 03 00p 11 01 00p 11 01 00KEY… 03 a5 cb8P 02 e8 00 0bFJL 03
+        remove:  01 01 00 00 00 03 00 00 00 00 00 00 00 02 01 00 01 00 00 00 00 00 00 00 03 00 00 00 00 00 00 00 00 00KEY 03 10 02 02u:Q 07 f1FJL 03
+        clear:  01 01 00 00 00 04 00 00 00 00 00 00 00 04 02 00 00 00 00 00 00 00 03 b9 96 1fa b7 81 0c?FJL 03"#]].assert_eq(&batches.join("\n"));
 }
