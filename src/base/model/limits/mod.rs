@@ -201,12 +201,8 @@ pub const SNAPSHOT_TEXT_BYTES_MAX: u64 = 64 * 1024;
 /// One record of a snapshot, in bytes: several times the largest value of a key.
 pub const SNAPSHOT_RECORD_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// How many times larger a snapshot may be once it is unpacked, beyond [`SNAPSHOT_UNPACKED_BYTES_FREE`]: catalogs
-/// shrink to a tenth or a fiftieth, decompression bombs to a thousandth.
-pub const SNAPSHOT_RATIO_MAX: u64 = 200;
-
-/// What a snapshot may unpack to, in bytes, whatever its own size.
-pub const SNAPSHOT_UNPACKED_BYTES_FREE: u64 = 16 * 1024 * 1024;
+/// Padding after the last file of a snapshot, in bytes: `tar` fills its last record with zeros.
+pub const SNAPSHOT_PADDING_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Snapshots that are made at one time; one beyond it waits for its turn.
 pub const SNAPSHOTS_MADE_MAX: usize = 4;

@@ -277,7 +277,7 @@ fn files() -> Vec<(&'static str, String)> {
         ("blocks and parentheses within each other in a template", number(max::TEMPLATE_DEPTH_MAX)),
         ("interface addresses that templates see", number(max::INTERFACE_ADDRESSES_MAX)),
         ("snapshot to restore, packed or unpacked", bytes(wide(max::SNAPSHOT_STATE_BYTES_MAX))),
-        ("unpacked size, as a multiple of the packed size", number(wide(max::SNAPSHOT_RATIO_MAX))),
+        ("padding after the files of a snapshot", bytes(wide(max::SNAPSHOT_PADDING_BYTES_MAX))),
         ("record of a snapshot", bytes(wide(max::SNAPSHOT_RECORD_BYTES_MAX))),
         ("snapshots taken at one time", number(max::SNAPSHOTS_MADE_MAX)),
         ("time for each 64 KiB of a snapshot", time(max::SNAPSHOT_PIECE_TIMEOUT)),

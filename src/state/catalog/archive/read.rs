@@ -4,8 +4,7 @@ use std::io::{self, BufReader, Read};
 
 use flate2::bufread::GzDecoder;
 use lictor_base::model::limits::{
-    SNAPSHOT_RATIO_MAX, SNAPSHOT_STATE_BYTES_MAX, SNAPSHOT_TEXT_BYTES_MAX,
-    SNAPSHOT_UNPACKED_BYTES_FREE,
+    SNAPSHOT_PADDING_BYTES_MAX, SNAPSHOT_STATE_BYTES_MAX, SNAPSHOT_TEXT_BYTES_MAX,
 };
 use lictor_base::model::number::Revision;
 use sha2::{Digest, Sha256};
@@ -64,12 +63,16 @@ pub fn read(source: impl Read, rules: RuleParser) -> Result<Archive, ArchiveFaul
     let mut source = Unsealing::new(source);
     check_head(source.head().map_err(ArchiveFault::Data)?)?;
     let gzip = GzDecoder::new(BufReader::new(source));
-    let mut tar = tar::Archive::new(Unpacking { gzip, count: 0 });
+    let mut tar = tar::Archive::new(gzip);
     let content = read_files(&mut tar, rules)?;
     // To the end of the gzip member, whose checksum stands there.
-    let mut unpacking = tar.into_inner();
-    io::copy(&mut unpacking, &mut io::sink()).map_err(ArchiveFault::Data)?;
-    let source = unpacking.gzip.into_inner();
+    let mut padding = tar.into_inner().take(SNAPSHOT_PADDING_BYTES_MAX + 1);
+    io::copy(&mut padding, &mut io::sink()).map_err(ArchiveFault::Data)?;
+    if padding.limit() == 0 {
+        let text = format!("more than {SNAPSHOT_PADDING_BYTES_MAX} bytes follow its last file");
+        return Err(ArchiveFault::Content(text));
+    }
+    let source = padding.into_inner().into_inner();
     let is_sealed = source.buffer().is_empty()
         && source.into_inner().find_seal().map_err(ArchiveFault::Data)?;
     let archive = content.check()?;
@@ -192,30 +195,6 @@ impl SnapshotFiles {
             None => Ok(Archive { description, catalog, provenance }),
             Some(wrong) => Err(ArchiveFault::State(wrong.clone())),
         }
-    }
-}
-
-/// A gzip member that may not grow beyond measure.
-struct Unpacking<R> {
-    /// The packed bytes.
-    gzip: GzDecoder<BufReader<Unsealing<R>>>,
-    /// How many came out.
-    count: u64,
-}
-
-impl<R: Read> Read for Unpacking<R> {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let count = self.gzip.read(out)?;
-        self.count += u64::try_from(count).unwrap_or(u64::MAX);
-        let packed = self.gzip.get_ref().get_ref().count();
-        let count_max = packed.saturating_mul(SNAPSHOT_RATIO_MAX).max(SNAPSHOT_UNPACKED_BYTES_FREE);
-        if count_max < self.count {
-            let text = format!(
-                "it unpacks to more than {SNAPSHOT_RATIO_MAX} times its size, which no snapshot does"
-            );
-            return Err(io::Error::other(text));
-        }
-        Ok(count)
     }
 }
 

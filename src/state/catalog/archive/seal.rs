@@ -43,20 +43,13 @@ pub(super) struct Unsealing<R> {
     hash: Sha256,
     /// What was read and is not handed out.
     held: Vec<u8>,
-    /// How much was handed out.
-    count: u64,
     /// Whether the source has ended.
     is_ended: bool,
 }
 
 impl<R: Read> Unsealing<R> {
     pub(super) fn new(source: R) -> Self {
-        Self { source, hash: Sha256::new(), held: Vec::new(), count: 0, is_ended: false }
-    }
-
-    /// How many bytes were handed out.
-    pub(super) fn count(&self) -> u64 {
-        self.count
+        Self { source, hash: Sha256::new(), held: Vec::new(), is_ended: false }
     }
 
     /// The first bytes that there are, ten of them unless the source ends before.
@@ -103,7 +96,6 @@ impl<R: Read> Read for Unsealing<R> {
             self.hash.update(held);
         }
         self.held.drain(..count);
-        self.count += u64::try_from(count).unwrap_or(u64::MAX);
         Ok(count)
     }
 }

@@ -6,6 +6,9 @@ use expect_test::{Expect, expect};
 use fastrand::Rng;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use lictor_base::model::limits::{
+    KV_VALUE_BYTES_MAX, SNAPSHOT_PADDING_BYTES_MAX, SNAPSHOT_STATE_BYTES_MAX,
+};
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
@@ -18,7 +21,7 @@ use crate::catalog::archive::{
     Archive, ArchiveFault, ArchivedServer, Description, inventory, read, write,
 };
 use crate::catalog::backup::encode;
-use crate::catalog::fixture::random_command;
+use crate::catalog::fixture::{random_command, set};
 use crate::catalog::{Catalog, Command};
 
 /// A catalog after random Commands.
@@ -254,26 +257,40 @@ fn contents_that_do_not_belong_together_are_refused() {
 }
 
 #[test]
-fn what_unpacks_beyond_measure_is_refused() {
-    let bomb = vec![0; 64 * 1024 * 1024];
-    let mut bytes = Vec::new();
-    let mut gzip = GzEncoder::new(Sealing::new(&mut bytes), Compression::best());
-    gzip.write_all(&{
-        let mut header = tar::Header::new_ustar();
-        header.set_path("state.bin").unwrap();
-        header.set_size(bomb.len() as u64);
-        header.set_cksum();
-        header.as_bytes().to_vec()
-    })
-    .unwrap();
-    gzip.write_all(&bomb).unwrap();
-    gzip.finish().unwrap().finish().unwrap();
-    assert!(bytes.len() < 100_000);
+fn a_snapshot_that_compresses_very_well_is_read() {
+    let (mut before, value) = (Catalog::default(), " ".repeat(KV_VALUE_BYTES_MAX));
+    for number in 1..=34 {
+        apply(&mut before, Revision(number), Now(0), &set(number.to_string(), &value, None));
+    }
+    let bytes = pack(&before);
+    let archive = open(&bytes).unwrap();
+    assert!(200 * (bytes.len() as u64) < archive.description.size, "{} bytes", bytes.len());
+    assert!(before.rows().eq(archive.catalog.rows()));
+}
+
+#[test]
+fn the_unpacked_size_is_limited() {
+    let gzip = |content: &[u8]| {
+        let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
+        gzip.write_all(content).unwrap();
+        gzip.finish().unwrap()
+    };
+    // The header is enough for the refusal.
+    let mut header = tar::Header::new_ustar();
+    header.set_path("state.bin").unwrap();
+    header.set_size(SNAPSHOT_STATE_BYTES_MAX + 1);
+    header.set_cksum();
     check(
-        &bytes,
-        &expect![
-            "failed to read snapshot file: failed to read or write snapshot data: it unpacks to more than 200 times its size, which no snapshot does; copy the file again, or save a new one"
-        ],
+        &gzip(header.as_bytes()),
+        &expect![[
+            r#"failed to read snapshot file: "state.bin" is larger than the 2147483648 bytes that are allowed"#
+        ]],
+    );
+    let mut padded = unpack(&pack(&catalog(30)));
+    padded.resize(padded.len() + usize::try_from(SNAPSHOT_PADDING_BYTES_MAX).unwrap(), 0);
+    check(
+        &gzip(&padded),
+        &expect!["failed to read snapshot file: more than 16777216 bytes follow its last file"],
     );
     let large = vec![b'x'; 64 * 1024 + 1];
     check(
