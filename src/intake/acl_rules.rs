@@ -167,6 +167,30 @@ mod tests {
     }
 
     #[test]
+    fn a_generated_rule_is_parsed_as_the_same_rule() {
+        let names = [
+            "cafe\u{301}",
+            "हिन्दी",
+            "a${b",
+            "${\"}\\",
+            "\" {}\nacl = \"write",
+            "\0\u{1b}\u{9b}\u{202e}",
+            "\\ud800",
+        ];
+        for name in names.map(str::to_owned) {
+            for subject in [
+                RuleSubject::Exact(Named::Key, name.clone()),
+                RuleSubject::Prefix(Named::Key, name),
+            ] {
+                let rule = AclRule { subject, access: Access::Read };
+                let text = rule.to_string();
+                assert!(!text.contains(lictor_base::model::terminal::is_obeyed), "{text:?}");
+                assert_eq!(acl_rules(&text), Ok(vec![rule]), "{text}");
+            }
+        }
+    }
+
+    #[test]
     fn what_is_wrong_is_named() {
         check(
             r#"service "x" { policy = "foo" }"#,

@@ -5,7 +5,7 @@ use std::iter::Peekable;
 use std::sync::Arc;
 use std::vec::IntoIter;
 
-use lictor_state::acl::Named;
+use lictor_state::acl::{Named, hcl_string};
 
 use crate::acl_rules::{acl_rules, fields, named, own_text, parse, settings};
 use crate::fault::Place;
@@ -31,18 +31,18 @@ pub fn translate_acl_rules(text: &str) -> Result<String, String> {
         page.leave_a_line();
         page.comment(Some(&field.place), "", |_| true);
         if let Some(text) = own_text(&field.value) {
-            let _ = writeln!(page.text, "{key} = {}", quoted(text));
+            let _ = writeln!(page.text, "{key} = {}", hcl_string(text));
         }
         for (name, block) in named(field) {
             if page.text.ends_with("}\n") {
                 page.leave_a_line();
             }
-            let _ = writeln!(page.text, "{key} {} {{", quoted(name));
+            let _ = writeln!(page.text, "{key} {} {{", hcl_string(name));
             for setting in settings(block) {
                 page.comment(Some(&setting.place), "  ", |_| true);
                 if let Some(text) = own_text(&setting.value) {
                     let key = self::key(&setting.key);
-                    let _ = writeln!(page.text, "  {key} = {}", quoted(text));
+                    let _ = writeln!(page.text, "  {key} = {}", hcl_string(text));
                 }
             }
             page.comment(next, "  ", |comment| comment.is_inside);
@@ -90,23 +90,7 @@ impl Translation {
 fn key(name: &str) -> String {
     let is_plain = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-    if is_plain { name.to_owned() } else { quoted(name) }
-}
-
-/// A text as HCL has it, where `${` would begin an expression.
-fn quoted(text: &str) -> String {
-    let mut shown = String::from("\"");
-    for c in text.chars() {
-        match c {
-            '"' | '\\' => shown.extend(['\\', c]),
-            '$' => shown.push_str("\\x24"),
-            c if c.is_control() => {
-                let _ = write!(shown, "\\u{:04x}", u32::from(c));
-            }
-            c => shown.push(c),
-        }
-    }
-    shown + "\""
+    if is_plain { name.to_owned() } else { hcl_string(name) }
 }
 
 #[cfg(test)]

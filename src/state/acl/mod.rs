@@ -30,6 +30,8 @@ mod missing;
 
 mod dns_rights;
 
+mod hcl_string;
+
 use std::sync::{Arc, LazyLock};
 
 use lictor_base::model::name::{NodeName, ServiceName};
@@ -37,6 +39,7 @@ use lictor_base::model::name::{NodeName, ServiceName};
 pub use self::bind_name::BindName;
 pub use self::dns_rights::{CatalogRules, DnsRights};
 pub use self::grants::{Grants, RuleSettings};
+pub use self::hcl_string::hcl_string;
 pub use self::missing::{MissingRule, MissingRules};
 pub use self::rule_set::{Access, AclRule, DefaultPolicy, Named, RuleSet, RuleSubject, Whole};
 pub use self::templates::PolicyTemplate;

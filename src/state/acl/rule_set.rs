@@ -6,6 +6,7 @@ use std::str::FromStr;
 use lictor_base::model::uuid_text::UuidText;
 use serde::{Deserialize, Serialize};
 
+use crate::acl::hcl_string::hcl_string;
 use crate::acl::missing::{MissingRule, MissingRules};
 use crate::acl::rules::{Rules, stronger};
 
@@ -134,10 +135,10 @@ impl fmt::Display for AclRule {
         let access = word(&self.access);
         match &self.subject {
             RuleSubject::Exact(kind, name) => {
-                write!(out, "{} {name:?} {{ policy = {access:?} }}", word(kind))
+                write!(out, "{} {} {{ policy = {access:?} }}", word(kind), hcl_string(name))
             }
             RuleSubject::Prefix(kind, name) => {
-                write!(out, "{}_prefix {name:?} {{ policy = {access:?} }}", word(kind))
+                write!(out, "{}_prefix {} {{ policy = {access:?} }}", word(kind), hcl_string(name))
             }
             RuleSubject::Whole(kind) => write!(out, "{} = {access:?}", word(kind)),
         }

@@ -1,0 +1,23 @@
+//! Quotes a string for generated rules, so that the HCL parser reads the same string back.
+
+use std::fmt::Write as _;
+
+use lictor_base::model::terminal::is_obeyed;
+
+/// Returns the string in quotes. `$` is escaped because `${` begins an expression, in which escapes do not apply.
+#[must_use]
+pub fn hcl_string(text: &str) -> String {
+    let mut quoted = String::from("\"");
+    for character in text.chars() {
+        match character {
+            '"' | '\\' => quoted.extend(['\\', character]),
+            '$' => quoted.push_str("\\x24"),
+            _ if is_obeyed(character) => {
+                // Writing to a String cannot fail.
+                let _ = write!(quoted, "\\u{:04x}", u32::from(character));
+            }
+            _ => quoted.push(character),
+        }
+    }
+    quoted + "\""
+}
