@@ -11,7 +11,7 @@ use lictor_base::model::limits::DOCUMENT_DEPTH_MAX;
 
 use crate::fault::{Fault, Place};
 use crate::json;
-use crate::lexer::{HclToken, tokens};
+use crate::lexer::{HclToken, quote_if_short, tokens};
 use crate::value::{Field, Kind, Value};
 
 /// Reads a document. An object holds a key as often as it is stated.
@@ -110,7 +110,8 @@ impl HclParser {
             HclToken::OpenBrace => return self.object(place),
             HclToken::OpenBracket => return self.list(place),
             HclToken::Word(word) => {
-                return Err(Fault::at(&place, format!("`{word}` is no value"))
+                let text = format!("{} is no value", quote_if_short(&word, "this word"));
+                return Err(Fault::at(&place, text)
                     .hint("strings are written in `\"`, booleans as `true` or `false`"));
             }
             HclToken::End => {

@@ -39,9 +39,9 @@ impl HclToken {
     /// How errors call it.
     pub(crate) fn name(&self) -> String {
         match self {
-            Self::Word(word) => format!("`{word}`"),
+            Self::Word(word) => quote_if_short(word, "a word"),
             Self::Text(_) => "a string".to_owned(),
-            Self::Number(number) => format!("the number `{number}`"),
+            Self::Number(_) => "a number".to_owned(),
             Self::Assign => "`=`".to_owned(),
             Self::OpenBrace => "`{`".to_owned(),
             Self::CloseBrace => "`}`".to_owned(),
@@ -51,6 +51,11 @@ impl HclToken {
             Self::End => "the end of the file".to_owned(),
         }
     }
+}
+
+/// Quotes a word for an error message. A longer word may be a secret that lacks its quotes, so it is only described.
+pub(crate) fn quote_if_short(word: &str, description: &str) -> String {
+    if word.len() <= "false".len() { format!("`{word}`") } else { description.to_owned() }
 }
 
 /// Splits a text into tokens; the last one is [`HclToken::End`].
@@ -219,7 +224,9 @@ impl<'a> HclLexer<'a> {
         let raw = self.text.get(start..self.at).unwrap_or_default();
         match read_number(raw) {
             Some(number) => Ok(HclToken::Number(number)),
-            None => Err(self.fault(start, format!("`{raw}` is no number"))),
+            None => {
+                Err(self.fault(start, format!("{} is no number", quote_if_short(raw, "this word"))))
+            }
         }
     }
 

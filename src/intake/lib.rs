@@ -126,6 +126,7 @@ pub use self::unicode::mend;
 pub use self::zones::{LoadedZones, RefusedZone, load_zone, load_zones};
 
 use lictor_base::model::definition::ServiceDefinition;
+use lictor_base::model::redact::redact;
 use lictor_state::catalog::archive::RuleParser;
 
 use self::read::Notes;
@@ -233,6 +234,10 @@ fn examine(mut notes: Notes, sources: &Sources) -> Examined {
     // What nobody stated may stand in a source that could not be read.
     let is_sure = |fault: &Fault| is_complete || fault.place.is_some();
     faults.extend(notes.problems.into_iter().map(|problem| problem.fault).filter(is_sure));
+    let mut warnings = [gathered.warnings, notes.warnings, open].concat();
+    for text in faults.iter_mut().map(|fault| &mut fault.text).chain(&mut warnings) {
+        *text = redact(text).into_owned();
+    }
     Examined {
         config,
         outline: gathered.outline,
@@ -240,7 +245,7 @@ fn examine(mut notes: Notes, sources: &Sources) -> Examined {
         faults,
         missing: notes.missing.into_iter().filter(is_sure).collect(),
         disabled: notes.disabled,
-        warnings: [gathered.warnings, notes.warnings, open].concat(),
+        warnings,
         exposed,
     }
 }

@@ -201,7 +201,7 @@ fn flatten(value: &Value, path: &str, is_secret: bool, values: &mut Vec<(String,
     ));
 }
 
-fn is_secret_key(key: &str) -> bool {
+pub(crate) fn is_secret_key(key: &str) -> bool {
     let key = key.to_lowercase();
     key == "encrypt"
         || is_secret_name(&key)

@@ -6,6 +6,7 @@ use std::time::Duration;
 use lictor_base::model::definition::{Probe, Timing, Tls};
 use lictor_base::model::limits::{CHECK_INTERVAL_MIN_MS, KEY_SHOWN_CHARS_MAX, UNIT_NAME_BYTES_MAX};
 use lictor_base::model::name::{NodeName, ServiceId};
+use lictor_base::model::redact::HIDDEN;
 use lictor_base::model::time::GoDuration;
 use serde_json::{Value as Json, json};
 
@@ -189,15 +190,18 @@ fn warn_of_target(notes: &mut Notes, value: &Value, key: &str, target: &str) {
     let target = if key == "grpc" { target.split('/').next().unwrap_or_default() } else { target };
     let has_port = target.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     let lower = target.to_ascii_lowercase();
+    // Without a scheme, `redact` does not recognize the user information.
+    let shown =
+        target.rsplit_once('@').map_or(target.to_owned(), |(_, host)| format!("{HIDDEN}@{host}"));
     match key {
         "http" if !lower.starts_with("http://") && !lower.starts_with("https://") => {
             notes.warn(
                 place,
-                format!("`{target}` is no URL that begins with `http://` or `https://`"),
+                format!("`{shown}` is no URL that begins with `http://` or `https://`"),
             );
         }
         "tcp" | "udp" | "h2ping" | "grpc" if !has_port => {
-            notes.warn(place, format!("`{target}` names no port; write `host:port`"));
+            notes.warn(place, format!("`{shown}` names no port; write `host:port`"));
         }
         _ => {}
     }

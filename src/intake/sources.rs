@@ -20,7 +20,7 @@ use crate::exposure::readable_secrets;
 use crate::fault::{Fault, Place};
 use crate::flags::flag_document;
 use crate::keys::CONFIG;
-use crate::outline::Outline;
+use crate::outline::{Outline, is_secret_key};
 use crate::repeats::{self, Repeated};
 use crate::schema::{self, Author, Misfit, SchemaFlaw};
 use crate::value::{Kind, Value};
@@ -285,7 +285,9 @@ pub(crate) fn fault_of(misfit: &Misfit) -> Fault {
         }
         SchemaFlaw::WrongType { expected, found, .. } => {
             let found_name = match &found.kind {
-                Kind::Number(raw) => format!("`{raw}`"),
+                Kind::Number(raw) if !misfit.path.iter().any(|key| is_secret_key(key)) => {
+                    format!("`{raw}`")
+                }
                 _ => found.kind_name().to_owned(),
             };
             let subject = if path.is_empty() { "the file".to_owned() } else { format!("`{path}`") };

@@ -74,6 +74,8 @@ mod dns_rights;
 
 mod terminal;
 
+mod secrets;
+
 mod tidy;
 
 mod recipes;

@@ -9,6 +9,7 @@ use crate::model::health::Status;
 use crate::model::limits::HEADLINE_CHARS_MAX;
 use crate::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
 use crate::model::number::Revision;
+use crate::model::redact::redact;
 use crate::model::time::Now;
 
 /// One check of a node, or of one service on it.
@@ -145,12 +146,14 @@ pub fn maintenance_reason(notes: &str) -> Option<&str> {
 /// How Consul's notes end where no reason was given.
 const NO_MAINTENANCE_REASON: &str = "but no reason was provided. This is a default message.";
 
-/// The first line of an output that says something, as far as a log or a table shows it.
+/// The first line of an output that says something, as far as a log or a table shows it, without
+/// credentials.
 #[must_use]
 pub fn headline(output: &str) -> String {
     let line = output.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
+    let line = redact(line);
     match line.char_indices().nth(HEADLINE_CHARS_MAX) {
         Some((end, _)) => format!("{}…", line.get(..end).unwrap_or_default()),
-        None => line.to_owned(),
+        None => line.into_owned(),
     }
 }

@@ -4,6 +4,8 @@ use std::fmt;
 
 use crate::model::limits::{META_ENTRIES_MAX, META_KEY_BYTES_MAX, META_VALUE_BYTES_MAX};
 use crate::model::node::Meta;
+use crate::model::redact::{HIDDEN, redact};
+use crate::model::secret_name::is_secret_name;
 
 /// Why metadata cannot be kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,6 +98,7 @@ impl fmt::Display for MetaFault {
                 "Node metadata cannot contain more than {META_ENTRIES_MAX} key/value pairs"
             ),
             Self::Pair { key, value, flaw } => {
+                let value = if is_secret_name(key) { HIDDEN.into() } else { redact(value) };
                 write!(out, "Couldn't load metadata pair ('{key}', '{value}'): {flaw}")
             }
         }

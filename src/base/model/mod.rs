@@ -88,3 +88,5 @@ pub mod zone_update;
 pub mod primary_config;
 
 pub mod secret_name;
+
+pub mod redact;

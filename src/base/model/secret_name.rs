@@ -1,15 +1,31 @@
-//! Which names say that their value is a secret, for everything that is shown to people.
+//! Recognizes the names of fields, parameters and headers whose values are secrets.
 
-use std::sync::LazyLock;
-
-use regex::Regex;
-
-/// What such a name ends in, as a regular expression.
-pub const SECRET_NAME: &str = "(?i:token|secret(?:_?id)?|pass(?:word|wd)?|pwd|key|auth(?:orization)?|cookie|credentials?|sig(?:nature)?)";
+/// The suffixes of such names, in lower case.
+pub const SECRET_NAME_SUFFIXES: [&str; 17] = [
+    "token",
+    "secret",
+    "secretid",
+    "secret_id",
+    "pass",
+    "password",
+    "passwd",
+    "passphrase",
+    "pwd",
+    "key",
+    "auth",
+    "authorization",
+    "cookie",
+    "credential",
+    "credentials",
+    "sig",
+    "signature",
+];
 
 #[must_use]
-pub fn is_secret_name(name: &str) -> bool {
-    static ENDING: LazyLock<Option<Regex>> =
-        LazyLock::new(|| Regex::new(&format!("{SECRET_NAME}$")).ok());
-    ENDING.as_ref().is_none_or(|ending| ending.is_match(name))
+pub fn is_secret_name(name: impl AsRef<[u8]>) -> bool {
+    let name = name.as_ref();
+    SECRET_NAME_SUFFIXES.iter().any(|suffix| {
+        let end = name.get(name.len().saturating_sub(suffix.len())..);
+        end.is_some_and(|end| end.eq_ignore_ascii_case(suffix.as_bytes()))
+    })
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use lictor_base::model::limits;
+use lictor_base::model::redact::redact;
 use reqwest::Method;
 
 use crate::cli::fault::Fault;
@@ -335,7 +336,7 @@ impl AgentClient {
     }
 
     fn unreachable(&self, doing: &str, error: &reqwest::Error) -> Fault {
-        let (doing, address) = (doing.to_owned(), self.endpoint.shown.clone());
+        let (doing, address) = (doing.to_owned(), redact(&self.endpoint.shown).into_owned());
         if error.is_builder() {
             let text = format!("{doing}: {address} is no address of an agent");
             return Fault::Advised { text, hint: endpoint::FORMS.to_owned() };

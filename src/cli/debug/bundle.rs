@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use fs_err::os::unix::fs::OpenOptionsExt as _;
 use tempfile::{NamedTempFile, TempDir};
 
 use crate::cli::fault::Fault;
@@ -37,8 +38,11 @@ impl Bundle {
     }
 
     pub(super) fn append(&self, name: &str, text: &str) -> Result<(), Fault> {
-        let file =
-            fs_err::OpenOptions::new().create(true).append(true).open(self.draft.path().join(name));
+        let file = fs_err::OpenOptions::new()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(self.draft.path().join(name));
         // The path of the draft would mean nothing in an error.
         file.and_then(|file| file.file().write_all(text.as_bytes())).map_err(fault)
     }

@@ -58,8 +58,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     client.block_on(recording.record(output))?;
     let missing = recording.missing.into_inner();
     for line in &missing {
-        output.note(&format!("warning: {line}"));
-        bundle.append("missing.txt", &format!("{line}\n"))?;
+        output.note(&format!("warning: {}", line.trim_end()));
+        bundle.append("missing.txt", line)?;
     }
     output.line(&format!("Saved debug archive: {}", bundle.finish()?.display()))
 }
@@ -125,7 +125,7 @@ impl Recording<'_> {
             let end = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
             self.bundle.append(
                 "agent.log",
-                &redact::text(&String::from_utf8_lossy(rest.drain(..end).as_slice())),
+                &redact::lines(&String::from_utf8_lossy(rest.drain(..end).as_slice())),
             )
         });
         self.excuse("agent.log", following.await)
@@ -135,10 +135,10 @@ impl Recording<'_> {
         if !self.wants(part) {
             return Ok(());
         }
-        let kept = self.ask(endpoint).await.and_then(|mut value| {
-            redact::json(&mut value);
-            self.bundle.append(file, &format!("{value:#}\n"))
-        });
+        let kept = self
+            .ask(endpoint)
+            .await
+            .and_then(|value| self.bundle.append(file, &redact::json(value)));
         self.excuse(file, kept)
     }
 
@@ -156,7 +156,7 @@ impl Recording<'_> {
             Err(fault) => {
                 self.missing
                     .borrow_mut()
-                    .push(redact::text(&format!("{file}: {}", fault::chain(&fault))));
+                    .push(redact::lines(&format!("{file}: {}", fault::chain(&fault))));
                 Ok(())
             }
         }

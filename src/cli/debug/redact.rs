@@ -1,46 +1,62 @@
-//! Hides what looks like a secret. The agent never shows its own; these are what users put into metadata, headers, URLs
-//! and the output of checks.
+//! Redacts the files of a bundle, and escapes their control characters.
+//!
+//! A bundle leaves the organization, so its patterns are wider than those of the log. It applies those too, since the
+//! agent may be an older version.
 
 use std::sync::LazyLock;
 
-use lictor_base::model::secret_name::{SECRET_NAME, is_secret_name};
+use lictor_base::model::redact::{HIDDEN, redact};
+use lictor_base::model::secret_name::{SECRET_NAME_SUFFIXES, is_secret_name};
+use lictor_base::model::terminal::escaped;
 use regex::Regex;
 use serde_json::Value;
 
-pub(super) fn text(text: &str) -> String {
-    PATTERNS.iter().fold(text.to_owned(), |text, pattern| {
-        pattern.replace_all(&text, "${1}hidden${2}").into_owned()
-    })
+/// Redacts each line by itself, so that an unterminated quote does not hide the lines after it.
+pub(super) fn lines(lines: &str) -> String {
+    lines.lines().map(|line| escaped(text(line).as_bytes(), &[]) + "\n").collect()
 }
 
-pub(super) fn json(value: &mut Value) {
+/// Returns the content of a JSON file.
+pub(super) fn json(mut value: Value) -> String {
+    hide(&mut value, false);
+    escaped(format!("{value:#}\n").as_bytes(), &['\n'])
+}
+
+fn hide(value: &mut Value, is_secret: bool) {
     match value {
+        Value::String(string) if is_secret => HIDDEN.clone_into(string),
         Value::String(string) => *string = text(string),
-        Value::Array(items) => items.iter_mut().for_each(json),
+        Value::Array(items) => items.iter_mut().for_each(|item| hide(item, is_secret)),
         Value::Object(fields) => {
             for (key, value) in fields {
-                if value.is_string() && is_secret_name(key) {
-                    *value = "hidden".into();
-                } else {
-                    json(value);
-                }
+                let is_header = key.ends_with("Header") || key.ends_with("Headers");
+                hide(value, is_secret || is_header || is_secret_name(key));
             }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }
 
-#[expect(clippy::expect_used, reason = "the patterns are constants, and a test uses them all")]
-fn compile(pattern: &str) -> Regex {
-    Regex::new(&format!("(?i){}", pattern.replace("NAME", SECRET_NAME))).expect("a valid pattern")
+fn text(text: &str) -> String {
+    let replacement = format!("${{1}}{HIDDEN}${{2}}");
+    PATTERNS.iter().fold(redact(text).into_owned(), |text, pattern| {
+        pattern.replace_all(&text, &replacement).into_owned()
+    })
 }
 
-/// Each has a group for what stands before the secret, and perhaps one for what follows.
+#[expect(clippy::expect_used, reason = "the patterns are constants, and a test uses them all")]
+fn compile(pattern: &str) -> Regex {
+    let pattern = pattern.replace("NAME", &SECRET_NAME_SUFFIXES.join("|"));
+    Regex::new(&format!("(?i){pattern}")).expect("a valid pattern")
+}
+
+/// Each has a group for the text before the secret, and may have one for the text after it.
 static PATTERNS: LazyLock<[Regex; 4]> = LazyLock::new(|| {
     [
-        r"(://)[^/\s]+(@)",
+        // `user:password@host` without a scheme.
+        r"(\w:)[^/\s]+(@)",
         r#"((?:bearer|basic) )[^\s"\\]+"#,
-        r#"(NAME\\?"? ?[=:] ?\\?"?(?:token |bearer |basic )?)[^\s&"\\]+"#,
+        r#"((?:NAME)\\?"? ?: ?\\?"?(?:token |bearer |basic )?)[^\s&"\\]+"#,
         // A handler may have printed the value that it got.
         r"(Failed to run watch handler.* error=).*",
     ]
@@ -49,21 +65,27 @@ static PATTERNS: LazyLock<[Regex; 4]> = LazyLock::new(|| {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     #[test]
     fn secrets_are_hidden_and_the_rest_stays() {
         let with = |secret: &str| {
             json!([
-                { "db_Password": secret, "ACLTokenTTL": "30s" },
+                { "db_Password": secret, "ACLTokenTTL": "30s", "Header": { "X-Any": [secret] } },
                 format!("GET http://{secret}@db/ping?api_key={secret}&deep=1 failed"),
                 format!(r#"output="{{\"token\": \"{secret}\"}}" Bearer {secret}"#),
-                format!("password = {secret} Authorization: Token {secret} /?pwd={secret}&sig={secret}"),
+                format!("password = {secret} /?pwd={secret}&sig={secret} Authorization: {secret}"),
+                format!("token: {secret} app:{secret}@tcp(db) ?note=pass%3D{secret}"),
                 format!("Failed to run watch handler: watch=nodes error={secret}"),
             ])
         };
-        let mut value = with("a:b");
-        super::json(&mut value);
-        assert_eq!(value, with("hidden"));
+        let file = super::json(with("a.b"));
+        assert_eq!(serde_json::from_str::<Value>(&file).unwrap(), with("<hidden>"));
+    }
+
+    #[test]
+    fn control_characters_are_escaped() {
+        assert_eq!(super::json(json!("\u{9b}\u{202e}")), "\"\\u009b\\u202e\"\n");
+        assert_eq!(super::lines("pass=\"a\n\u{1b}b"), "pass=\"<hidden>\n\\u001bb\n");
     }
 }

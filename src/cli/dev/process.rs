@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::process::Stdio;
 
+use fs_err::os::unix::fs::OpenOptionsExt as _;
 use nix::sys::signal::Signal;
 use tokio::process::Command;
 use tokio::sync::{mpsc, watch};
@@ -80,7 +81,8 @@ pub(super) async fn keep(
 
 fn launch(start: &Start) -> Result<ChildProgram, Fault> {
     let mut options = fs_err::OpenOptions::new();
-    let log = options.create(true).append(true).open(&start.log).map_err(Fault::File)?;
+    let log =
+        options.create(true).append(true).mode(0o640).open(&start.log).map_err(Fault::File)?;
     let log = log.into_parts().0;
     let copy = log.try_clone().map_err(Fault::File)?;
     let mut command = Command::new("/proc/self/exe");

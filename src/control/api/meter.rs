@@ -10,6 +10,7 @@ use axum::http::{Method, StatusCode};
 use lictor_base::model::limits::{METRIC_TEXTS_MAX, NAME_BYTES_MAX};
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
+use lictor_base::model::redact::redact;
 use lictor_state::catalog::state::ServiceEntry;
 use metrics::{Histogram, Label};
 use tokio::time::{Duration, Instant};
@@ -80,7 +81,7 @@ pub(in crate::api) fn count_lookup(
         // Names and tags are few each, and their pairs would be many.
         let is_known = free_text(&format!("{}\n{tag}", label.value())) != OTHERS;
         let tag = if is_known { tag } else { OTHERS };
-        count("query-tags", vec![label.clone(), Label::new("tag", tag.to_owned())]);
+        count("query-tags", vec![label.clone(), Label::new("tag", redact(tag).into_owned())]);
     }
     if service.is_none() {
         count("not-found", vec![label]);
@@ -137,7 +138,7 @@ fn free_text(text: &str) -> String {
         }
         known.insert(text.to_owned());
     }
-    text.to_owned()
+    redact(text).into_owned()
 }
 
 /// A route's name: Consul writes an underscore for what a path holds behind its last slash.

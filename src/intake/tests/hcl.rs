@@ -277,3 +277,31 @@ fn endless_lists_of_mistakes_end_soon() {
     expect!["-hcl:1:11: `node_meta` has 50000 entries, 4096 are allowed"]
         .assert_eq(&last_line(format!("node_meta {{ {entries} }}")));
 }
+
+#[test]
+fn errors_and_warnings_quote_no_secret() {
+    let fragments = [
+        "acl_token = s424242-x",
+        "acl_token = 424242ab-b92e",
+        "acl_token = 424242",
+        "acl_token 424242",
+        r#"encrypt = "424242""#,
+        r#"acl { tokens { agent = 424242 } }"#,
+        r#"retry_join = ["a" s424242]"#,
+        r#"retry_join = ["provider=aws secret_access_key=424242"]"#,
+        r#"recursors = ["https://u:424242@dns.test/?token=424242"]"#,
+        r#"node_meta { "db password" = "424242" }"#,
+        r#"node_meta { "a b" = "postgres://u:424242@db" }"#,
+        r#"check { name = "a" interval = "1s" http = "u:424242@web/?api_key=424242" }"#,
+        r#"check { name = "a" interval = "1s" tcp = "redis://u:424242@db" }"#,
+        r#"check { name = "a" interval = "1s" http = "http://web" header { X = [424242] } }"#,
+        r#"dns_keys = [{ name = "a" secret = "424242!" }]"#,
+    ];
+    for fragment in fragments {
+        let sources =
+            Sources { dev: true, fragments: vec![fragment.to_owned()], ..Sources::default() };
+        let shown =
+            load(&sources).map_or_else(|fault| fault.to_string(), |it| it.warnings.concat());
+        assert!(shown.contains("-hcl:1:") && !shown.contains("424242"), "{fragment}: {shown}");
+    }
+}

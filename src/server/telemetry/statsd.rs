@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::address::any_source_for;
+use lictor_base::model::terminal::is_obeyed;
 use lictor_control::api::{MetricsSnapshot, MetricsSpan, Program as _, Sample};
 use lictor_intake::StatsdSettings;
 use tokio::net::{UdpSocket, UnixDatagram, lookup_host};
@@ -99,15 +100,16 @@ impl StatsdSink {
 
     fn line(&self, name: &str, labels: &[(String, String)], value: &str) -> String {
         // Clients choose some labels, and must not begin a metric of their own with them.
-        let plain =
-            |text: &str| text.replace(|it: char| it.is_whitespace() || ":|,#@".contains(it), "_");
+        let is_special = |it: char| it.is_whitespace() || is_obeyed(it) || ":|,#@".contains(it);
+        let plain = |text: &str| text.replace(is_special, "_");
         let Some(tags) = &self.tags else {
             let parts =
                 [plain(name)].into_iter().chain(labels.iter().map(|(_, value)| plain(value)));
             return format!("{}:{value}", parts.collect::<Vec<_>>().join("."));
         };
         let own = labels.iter().map(|(key, value)| format!("{key}:{}", plain(value)));
-        let tags = tags.iter().cloned().chain(own).collect::<Vec<_>>().join(",");
+        let configured = tags.iter().map(|tag| tag.replace(|it| is_obeyed(it) || it == '|', "_"));
+        let tags = configured.chain(own).collect::<Vec<_>>().join(",");
         format!("{}:{value}{}{tags}", plain(name), if tags.is_empty() { "" } else { "|#" })
     }
 }
@@ -149,7 +151,7 @@ mod tests {
 
     #[test]
     fn labels_become_parts_of_names_or_tags() {
-        let labels = vec![("service".to_owned(), "a:1|c\nb".to_owned())];
+        let labels = vec![("service".to_owned(), "a:1|c\n\u{1b}b".to_owned())];
         let sample = Sample {
             name: "t".to_owned(),
             labels,
@@ -163,7 +165,10 @@ mod tests {
         };
         let snapshot = MetricsSnapshot { samples: vec![sample], ..Default::default() };
         let lines = |tags| StatsdSink { address: String::new(), tags }.lines(&snapshot);
-        assert_eq!(lines(None), ["t.a_1_c_b:1|ms", "t.a_1_c_b:9|ms", "t.a_1_c_b:3|ms|@0.25"]);
-        assert_eq!(lines(Some(vec!["env:x".to_owned()]))[0], "t:1|ms|#env:x,service:a_1_c_b");
+        assert_eq!(lines(None), ["t.a_1_c__b:1|ms", "t.a_1_c__b:9|ms", "t.a_1_c__b:3|ms|@0.25"]);
+        assert_eq!(
+            lines(Some(vec!["env:x|\ny".to_owned()]))[0],
+            "t:1|ms|#env:x__y,service:a_1_c__b"
+        );
     }
 }

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use lictor_base::model::redact::redact;
 use lictor_base::model::text;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -81,7 +82,8 @@ pub(super) fn find(
         }
         Some((scheme @ ("http" | "https"), rest)) => (scheme, rest.to_owned()),
         Some((scheme, _)) => {
-            let text = format!("unknown scheme {scheme}:// in the agent's address {address}");
+            let text =
+                format!("unknown scheme {scheme}:// in the agent's address {}", redact(&address));
             return Err(Fault::Advised { text, hint: FORMS.to_owned() });
         }
         None if secured => ("https", with_port(&address, "8501")),

@@ -121,7 +121,7 @@ fn headers(probe: &HttpProbe<'_>) -> Result<HeaderMap, String> {
         headers.remove(&header);
         for value in values {
             let value = HeaderValue::from_str(value)
-                .map_err(|_| format!("`{value}` is no value of the header `{name}`"))?;
+                .map_err(|_| format!("a value of the header `{name}` has illegal characters"))?;
             headers.append(header.clone(), value);
         }
     }

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
+use lictor_base::model::terminal::escaped;
 use serde::Serialize;
 
 use crate::api::answer::json;
@@ -182,8 +183,12 @@ fn clean(name: &str) -> String {
     if cleaned.starts_with(|c: char| c.is_ascii_digit()) { format!("_{cleaned}") } else { cleaned }
 }
 
+/// The exposition format has no escapes for other control characters, so they become part of the value as `\u001b`.
 fn escape(value: &str) -> String {
-    value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+    escaped(value.as_bytes(), &['\n'])
+        .replace('\\', "\\\\")
+        .replace('"', "\\\"")
+        .replace('\n', "\\n")
 }
 
 /// The length of an interval, in seconds (go-metrics' default, which Consul's rates are made of).

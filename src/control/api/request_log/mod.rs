@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use axum::extract::Request;
 use axum::http::{Method, Uri};
 use axum::response::Response;
+use lictor_base::model::redact::HIDDEN;
 use lictor_base::model::time::GoDuration;
 use tokio::time::Instant;
 use tracing::Level;
@@ -53,7 +54,7 @@ impl Drop for RequestLog {
     }
 }
 
-/// Path and query as they were sent, but for tokens.
+/// Path and query as they were sent, but for tokens. The log redacts other credentials.
 fn redact(uri: &Uri) -> String {
     let path = single_slashes(&decode_lossy(uri.path()));
     // Ids of tokens are secrets in Consul's first ACLs.
@@ -79,9 +80,6 @@ fn redact(uri: &Uri) -> String {
     }
     url
 }
-
-/// What stands in the place of a secret, in Consul's spelling.
-const HIDDEN: &str = "<hidden>";
 
 #[cfg(test)]
 mod tests;

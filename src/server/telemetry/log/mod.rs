@@ -104,3 +104,6 @@ pub(in crate::server) fn filter(level: LogLevel) -> Targets {
     };
     directives.parse().unwrap_or_default()
 }
+
+#[cfg(test)]
+mod tests;

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::io::Write as _;
 
+use lictor_base::model::terminal::escaped;
 use lictor_control::api::MetricsSnapshot;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -47,5 +48,16 @@ fn text(snapshot: &MetricsSnapshot) -> String {
 
 fn name(name: &str, labels: &[(String, String)]) -> String {
     let labels = labels.iter();
-    labels.fold(name.to_owned(), |name, (label, value)| format!("{name};{label}={value}"))
+    let name =
+        labels.fold(name.to_owned(), |name, (label, value)| format!("{name};{label}={value}"));
+    escaped(name.as_bytes(), &[])
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_label_cannot_begin_a_line() {
+        let labels = [("service".to_owned(), "a\n\u{1b}".to_owned())];
+        assert_eq!(super::name("t", &labels), r"t;service=a\n\u001b");
+    }
 }

@@ -4,9 +4,12 @@
 //! Where the setting names a folder, every file has such a name. Where it names a file, that is the one that is
 //! written to, and it is renamed when the next one begins, so that `tail -F` can follow the log.
 
+use std::fs::Permissions;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
 
+use fs_err::os::unix::fs::OpenOptionsExt as _;
 use fs_err::{self as fs, File, OpenOptions};
 use lictor_base::model::time::Now;
 use lictor_intake::{LogPath, LogRotation};
@@ -42,6 +45,12 @@ impl LogFile {
         let metadata = file.metadata()?;
         // A terminal or pipe has no size, and stays where it is.
         let rotation = if metadata.is_file() { rotation } else { LogRotation::default() };
+        if metadata.is_file() {
+            deny_others(file.path());
+            for stamp in stamps(path).unwrap_or_default() {
+                deny_others(&stamped(path, stamp));
+            }
+        }
         let path = path.clone();
         Ok(Self { path, rotation, file, begun: now, bytes: metadata.len(), stamp })
     }
@@ -91,16 +100,7 @@ impl LogFile {
     /// Removes the oldest files but for as many as are to stay.
     fn remove_oldest(&self) -> io::Result<()> {
         let Some(files_max) = self.rotation.files_max else { return Ok(()) };
-        let mut stamps: Vec<u64> = Vec::new();
-        let here = PathBuf::from(".");
-        let folder = &self.path.folder;
-        for entry in fs::read_dir(if folder.as_os_str().is_empty() { &here } else { folder })? {
-            let name = entry?.file_name();
-            let stamp: Option<u64> = name.to_str().and_then(|name| {
-                name.strip_prefix(&self.path.start)?.strip_suffix(&self.path.end)?.parse().ok()
-            });
-            stamps.extend(stamp);
-        }
+        let mut stamps = stamps(&self.path)?;
         stamps.sort_unstable();
         stamps.truncate(stamps.len().saturating_sub(files_max));
         stamps.iter().try_for_each(|stamp| fs::remove_file(stamped(&self.path, *stamp)))
@@ -118,6 +118,20 @@ impl Write for LogFile {
     }
 }
 
+/// The timestamps in the names of this log's files.
+fn stamps(path: &LogPath) -> io::Result<Vec<u64>> {
+    let folder = if path.folder.as_os_str().is_empty() { Path::new(".") } else { &path.folder };
+    let mut stamps = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let name = entry?.file_name();
+        let stamp: Option<u64> = name
+            .to_str()
+            .and_then(|name| name.strip_prefix(&path.start)?.strip_suffix(&path.end)?.parse().ok());
+        stamps.extend(stamp);
+    }
+    Ok(stamps)
+}
+
 fn stamped(path: &LogPath, stamp: u64) -> PathBuf {
     path.folder.join(format!("{}{stamp}{}", path.start, path.end))
 }
@@ -127,7 +141,18 @@ fn nanoseconds(now: Now) -> u64 {
 }
 
 fn append_to(path: &PathBuf) -> io::Result<File> {
-    OpenOptions::new().create(true).append(true).open(path)
+    OpenOptions::new().create(true).append(true).mode(0o640).open(path)
+}
+
+/// Removes the permissions of other users from an existing file. Only its owner can, so a failure is ignored.
+fn deny_others(path: &Path) {
+    let mode = fs::symlink_metadata(path)
+        .ok()
+        .filter(std::fs::Metadata::is_file)
+        .map(|it| it.permissions().mode());
+    if let Some(mode) = mode.filter(|mode| mode & 0o007 != 0) {
+        let _ = fs::set_permissions(path, Permissions::from_mode(mode & 0o770));
+    }
 }
 
 #[cfg(test)]

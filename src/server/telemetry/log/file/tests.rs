@@ -142,3 +142,23 @@ fn what_is_no_file_is_written_to_as_it_is() {
     assert_eq!(log.rotation, LogRotation::default());
     log.write_line(Now(0), b"one\n").unwrap();
 }
+
+#[test]
+fn other_users_cannot_read_new_rotated_or_existing_files() {
+    let folder = tempfile::tempdir().unwrap();
+    for name in ["agent.log", "agent-5.log", "unrelated.log"] {
+        fs::write(folder.path().join(name), "old\n").unwrap();
+        fs::set_permissions(folder.path().join(name), Permissions::from_mode(0o644)).unwrap();
+    }
+    let path = LogPath::new(&format!("{}/agent.log", folder.path().display()));
+    let rotation = LogRotation { bytes_max: Some(1), ..LogRotation::default() };
+    let mut log = LogFile::open(&path, rotation, Now(1)).unwrap();
+    log.write_line(Now(2), b"one\n").unwrap();
+    log.write_line(Now(3), b"two\n").unwrap();
+    let files: Vec<_> = fs::read_dir(folder.path()).unwrap().map(Result::unwrap).collect();
+    assert_eq!(files.len(), 5);
+    for file in files {
+        let is_public = file.metadata().unwrap().permissions().mode() & 0o007 != 0;
+        assert_eq!(is_public, file.file_name() == "unrelated.log", "{file:?}");
+    }
+}

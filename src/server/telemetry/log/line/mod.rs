@@ -6,12 +6,14 @@
 //! ```
 //! What clients and programs wrote stands in fields. A field is one word, or one text in quotes with everything escaped
 //! that could end it, begin a line or command a terminal; [`LOG_FIELD_CHARS_MAX`] characters of it are shown.
+//! Credentials are redacted here, in the message and in every field, so that no destination of the log receives them.
 
 use std::borrow::Cow;
 use std::fmt::{self, Write};
 
 use lictor_base::model::limits::LOG_FIELD_CHARS_MAX;
-use lictor_base::model::terminal::is_obeyed;
+use lictor_base::model::redact::redact;
+use lictor_base::model::terminal::{escaped, is_obeyed};
 use serde_json::{Map, Value, json};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
@@ -45,6 +47,7 @@ impl LineForm {
     /// A line that no event stands for.
     pub(in crate::server) fn compose(self, level: Level, module: &str, fields: Fields) -> String {
         let Fields { message, others } = fields;
+        let message = redact(&message);
         match self {
             Self::Text => {
                 let mut line = text_head(level, module, &message);
@@ -62,7 +65,8 @@ impl LineForm {
                 object.insert("@module".to_owned(), json!(module));
                 object.insert("@timestamp".to_owned(), json!(timestamp()));
                 object.extend(others.into_iter().map(|(name, value)| (name.to_owned(), value)));
-                format!("{}\n", Value::Object(object))
+                // serde_json escapes only the control characters below the space.
+                escaped(Value::Object(object).to_string().as_bytes(), &[]) + "\n"
             }
         }
     }
@@ -132,7 +136,7 @@ impl Visit for Fields {
             // Writing to a String cannot fail.
             let _ = write!(self.message, "{value:?}");
         } else {
-            self.others.push((field.name(), json!(shorten(&format!("{value:?}")))));
+            self.others.push((field.name(), json!(shorten(&redact(&format!("{value:?}"))))));
         }
     }
 
@@ -140,7 +144,7 @@ impl Visit for Fields {
         if field.name() == "message" {
             self.message.push_str(value);
         } else {
-            self.others.push((field.name(), json!(shorten(value))));
+            self.others.push((field.name(), json!(shorten(&redact(value)))));
         }
     }
 

@@ -1,0 +1,186 @@
+//! Replaces credentials in free text: the user information of URLs, and values that follow a secret name.
+//!
+//! The text may be percent-encoded, or quoted with backslashes. The time is linear in its length. Redact a text before
+//! truncating it, since a truncated URL may lack the `@` that marks its password.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use crate::model::secret_name::is_secret_name;
+
+/// The placeholder for a secret, in Consul's spelling.
+pub const HIDDEN: &str = "<hidden>";
+
+/// Returns the text with [`HIDDEN`] in the place of each credential.
+#[must_use]
+pub fn redact(text: &str) -> Cow<'_, str> {
+    let mut secrets = find_secrets(text.as_bytes(), DECODINGS_MAX);
+    if secrets.is_empty() {
+        return Cow::Borrowed(text);
+    }
+    secrets.sort_by_key(|secret| secret.start);
+    let (mut redacted, mut done) = (String::new(), 0);
+    for secret in secrets {
+        if done < secret.start {
+            redacted.extend([text.get(done..secret.start).unwrap_or_default(), HIDDEN]);
+        }
+        done = done.max(secret.end);
+    }
+    Cow::Owned(redacted + text.get(done..).unwrap_or_default())
+}
+
+/// The ranges may overlap. Each begins and ends next to an ASCII character, or ends with the text.
+fn find_secrets(text: &[u8], decodings: usize) -> Vec<Range<usize>> {
+    let (mut secrets, mut at) = (Vec::new(), 0);
+    while let Some(rest @ [_, ..]) = text.get(at..) {
+        let (name, after) = rest.split_at(span(rest, is_name_byte));
+        let before = at.checked_sub(1).and_then(|at| text.get(at)).copied();
+        let secret = user_information(after).or_else(|| secret_value(before, name, after));
+        match secret.filter(|secret| !secret.is_empty()) {
+            Some(Range { start, end }) => {
+                at += name.len();
+                secrets.push(at + start..at + end);
+                at += end;
+            }
+            None => at += name.len().max(1),
+        }
+    }
+    if 0 < decodings && text.contains(&b'%') {
+        let (decoded, offsets) = percent_decode(text);
+        let offset = |at: usize| offsets.get(at).copied().unwrap_or(text.len());
+        let encoded = find_secrets(&decoded, decodings - 1);
+        secrets.extend(encoded.iter().map(|secret| offset(secret.start)..offset(secret.end)));
+    }
+    secrets
+}
+
+/// Finds `user:password` in `://user:password@host`. A user name alone may be a token.
+fn user_information(text: &[u8]) -> Option<Range<usize>> {
+    let url = text.strip_prefix(b"://")?;
+    let authority = take(url, |byte| byte != b'/' && !ends_word(byte));
+    let last_at_sign = |text: &[u8]| text.iter().rposition(|byte| *byte == b'@');
+    let end = last_at_sign(authority).or_else(|| {
+        // If no port follows the colon, it begins a password that contains a slash.
+        let port = authority.split(|byte| *byte == b':').skip(1).last()?;
+        let is_host = authority.starts_with(b"[") || port.iter().all(u8::is_ascii_digit);
+        let near = url.get(..PASSWORD_BYTES_MAX).unwrap_or(url);
+        if is_host { None } else { last_at_sign(take(near, |byte| !ends_word(byte))) }
+    })?;
+    Some("://".len().."://".len() + end)
+}
+
+/// Finds the value in the text `after` a name: `name=value`, `"name": "value"`, `Name: value`, `--name value`.
+fn secret_value(before: Option<u8>, name: &[u8], after: &[u8]) -> Option<Range<usize>> {
+    if is_any_of(name, &["bearer", "basic"]) {
+        return credentials(after);
+    }
+    if !is_secret_name(name) {
+        return None;
+    }
+    let closing_quote = quote(after).map_or(0, |(backslashes, _)| backslashes + 1);
+    let separator = take(after.get(closing_quote..)?, |byte| b" \t=:".contains(&byte));
+    let start = closing_quote + separator.len();
+    let value = after.get(start..)?;
+    let is_delimited = quote(value).is_some() || value.starts_with(b"[");
+    let has_colon = separator.contains(&b':');
+    // `key: not found` and `auth:8080` are no assignments.
+    let is_header = separator.starts_with(b": ") && closing_quote == 0 && is_header_name(name);
+    let is_flag = name.starts_with(b"-") && separator == b" " && before == Some(b' ');
+    if !(separator.contains(&b'=') || (has_colon && is_delimited) || is_header || is_flag) {
+        return None;
+    }
+    if let Some((backslashes, mark)) = quote(value) {
+        let start = start + backslashes + 1;
+        return Some(start..start + quoted_length(after.get(start..)?, backslashes, mark));
+    }
+    if let Some(list) = value.strip_prefix(b"[") {
+        return Some(start + 1..start + 1 + span(list, |byte| byte != b']'));
+    }
+    let is_parameter = matches!(before, Some(b'?' | b'&' | b';'));
+    let is_whole_line = is_header || is_any_of(take(value, is_name_byte), &["bearer", "basic"]);
+    let value = take(value, |byte| match byte {
+        b'&' => !is_parameter,
+        b' ' => is_whole_line,
+        _ => !ends_word(byte),
+    });
+    // Backslashes at the end escape the quote that follows.
+    Some(start..start + value.iter().rposition(|byte| *byte != b'\\')? + 1)
+}
+
+/// Finds the credentials after an authentication scheme (RFC 9110 §11.4), but not a word as in "bearer token".
+fn credentials(after: &[u8]) -> Option<Range<usize>> {
+    let value = take(after.strip_prefix(b" ")?, |byte| byte != b'\\' && !ends_word(byte));
+    let is_encoded = |byte: &u8| byte.is_ascii_digit() || byte.is_ascii_uppercase();
+    value.iter().skip(1).any(is_encoded).then_some(1..1 + value.len())
+}
+
+/// Whether a secret name is unlikely to end a phrase of an error message.
+fn is_header_name(name: &[u8]) -> bool {
+    name.iter().any(|byte| b"-_".contains(byte))
+        || is_any_of(name, &["authorization", "cookie", "password", "passwd", "secret", "apikey"])
+}
+
+/// The number of backslashes before the quotation mark that begins the text, and that mark.
+fn quote(text: &[u8]) -> Option<(usize, u8)> {
+    let backslashes = span(text, |byte| byte == b'\\');
+    text.get(backslashes).filter(|mark| b"\"'".contains(mark)).map(|mark| (backslashes, *mark))
+}
+
+/// The length of a string whose opening mark had so many backslashes. Each level of quoting doubles the inner ones.
+fn quoted_length(text: &[u8], backslashes: usize, mark: u8) -> usize {
+    let mut run = 0;
+    for (at, byte) in text.iter().enumerate() {
+        if *byte == mark && run % (2 * backslashes + 2) == backslashes {
+            return at - backslashes;
+        }
+        run = if *byte == b'\\' { run + 1 } else { 0 };
+    }
+    text.len()
+}
+
+/// Returns the decoded bytes, and the offset in `text` of each.
+fn percent_decode(text: &[u8]) -> (Vec<u8>, Vec<usize>) {
+    let digit = |at: usize| char::from(*text.get(at)?).to_digit(16);
+    let escape = |at: usize| u8::try_from(digit(at + 1)? * 16 + digit(at + 2)?).ok();
+    let (mut decoded, mut offsets, mut at) = (Vec::new(), Vec::new(), 0);
+    while let Some(&byte) = text.get(at) {
+        let (byte, length) = match byte {
+            b'%' => escape(at).map_or((byte, 1), |byte| (byte, 3)),
+            b'+' => (b' ', 1),
+            _ => (byte, 1),
+        };
+        decoded.push(byte);
+        offsets.push(at);
+        at += length;
+    }
+    (decoded, offsets)
+}
+
+fn is_any_of(name: &[u8], words: &[&str]) -> bool {
+    words.iter().any(|word| name.eq_ignore_ascii_case(word.as_bytes()))
+}
+
+fn is_name_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-'
+}
+
+fn ends_word(byte: u8) -> bool {
+    byte.is_ascii_whitespace() || byte == b'"' || byte == b'`'
+}
+
+fn span(text: &[u8], fits: impl Fn(u8) -> bool) -> usize {
+    text.iter().position(|byte| !fits(*byte)).unwrap_or(text.len())
+}
+
+fn take(text: &[u8], fits: impl Fn(u8) -> bool) -> &[u8] {
+    text.split_at(span(text, fits)).0
+}
+
+/// A parameter may contain a URL whose own parameters are encoded.
+const DECODINGS_MAX: usize = 2;
+
+/// How far the `@` is sought after a slash.
+const PASSWORD_BYTES_MAX: usize = 256;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,49 @@
+use super::{HIDDEN, redact};
+use crate::model::check::headline;
+use crate::model::limits::HEADLINE_CHARS_MAX;
+
+/// The secrets of each line are between `«` and `»`.
+const CASES: &str = r#"
+GET http://«app:pw»@db/ping?api_key=«k1»&deep=1;sig=«é» failed
+https://«ghp_token»@host and socks5://«u:p@ss»@proxy:1080/a@b
+postgres://«app:ab/cd»@db/x
+http://«u:p%2F%20x»@db/?Token=«a%20b+c»
+db_secret   = «x» password="«one two»" pass='«a b»' pwd=«a&b\c» end
+password="«a\"b\\»" end
+output="password=\"«one \\\" two»\" token=«x»\" end" was=passing
+password="«not terminated»
+{"token": "«x»", "Authorization":[«"x", "y"»], "user": "me"}
+{\"SecretID\":\"«x»\"}
+Authorization: «Token x y»
+X-Consul-Token: «x»
+auth=«Bearer abc»
+sent Bearer «eyJhbGci.x» and basic «dXNlcjpwYXNz»
+mysql --password «x» -h db
+Meta.password == "«x»"
+/warn/a?note=at+postgres%3A%2F%2F«app%3Apw»%40db%2Fx+password+%3D+«x»+end
+/a?note=pass%3d%22«one%20two»%22&tok%65n=«x»
+/a?next=%2Fb%3Fnote%3Dpassword%253D«x»
+token lacks permission 'key:write' on "app/name"
+invalid token: expired; cannot read /etc/a.key: no such file
+service:auth:1 getty@tty1 http://auth:8080/@me http://[::1]/@me
+the bearer token needs basic authentication
+keys=3 ACLTokenTTL=30s token=
+100% é %zz %e2%82
+"#;
+
+#[test]
+fn credentials_are_hidden_and_other_text_is_unchanged() {
+    for case in CASES.lines() {
+        let pieces = case.split(['«', '»']).enumerate();
+        let expected: String =
+            pieces.map(|(number, piece)| if number % 2 == 1 { HIDDEN } else { piece }).collect();
+        assert_eq!(redact(&case.replace(['«', '»'], "")), expected);
+        assert_eq!(redact(&expected), expected, "a second pass");
+    }
+}
+
+#[test]
+fn a_headline_is_redacted_before_it_is_truncated() {
+    let output = format!("http://app:{}@db is down", "x".repeat(HEADLINE_CHARS_MAX));
+    assert_eq!(headline(&output), "http://<hidden>@db is down");
+}

@@ -1,0 +1,34 @@
+use std::sync::Mutex;
+
+use lictor_base::model::limits::LOG_FIELD_CHARS_MAX;
+use lictor_base::model::terminal::is_obeyed;
+
+use super::*;
+
+const CONTROLS: &str = "\"\r\0\u{1b}[2J\u{7f}\u{9b}\u{2028}\u{202e}";
+
+/// Logs one event that has credentials and control characters in its message and in each kind of field.
+fn logged(form: impl FormatEvent<Registry, DefaultFields> + Send + Sync + 'static) -> String {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let log = tracing_subscriber::registry().with(layer(form, Mutex::new(file.reopen().unwrap())));
+    let text = format!("http://u:HUNTER@db?sig=HUNTER password=\"a HUNTER\" {CONTROLS}");
+    let long = format!("http://u:HUNTER{}@db", "x".repeat(LOG_FIELD_CHARS_MAX));
+    tracing::subscriber::with_default(log, || {
+        tracing::warn!(plain = text, display = %text, debug = ?text, long, line = "a\nb", "{text}");
+    });
+    let written = fs_err::read_to_string(file.path()).unwrap();
+    let line = written.strip_suffix('\n').unwrap();
+    assert!(!line.contains("HUNTER") && !line.contains(is_obeyed), "{line:?}");
+    assert_eq!(line.matches("http://<hidden>@db").count(), 5, "{line}");
+    line.to_owned()
+}
+
+#[test]
+fn no_format_has_credentials_or_control_characters() {
+    logged(LineForm::Text);
+    let object: serde_json::Value = serde_json::from_str(&logged(LineForm::Json)).unwrap();
+    assert!(object["plain"].as_str().unwrap().ends_with(CONTROLS), "{object}");
+    for form in [LineForm::Text, LineForm::Json] {
+        logged(SyslogForm(form, lictor_intake::SyslogFacility::default()));
+    }
+}

@@ -1,0 +1,97 @@
+//! Credentials that operators and clients supply reach neither the log, the metrics, a debug bundle nor an error.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::{Command, Output};
+
+use fs_err as fs;
+use lictor_base::model::terminal::is_obeyed;
+
+use crate::harness::Agent;
+
+/// `AGENT` is the address of an API that answers these requests with errors.
+const CONFIG: &str = r#"
+    node_meta { db_password = "HUNTER" proxy = "http://u:HUNTER@proxy:3128" }
+    http_config { response_headers { X-Any = "HUNTER" } }
+    ui_config { dashboard_url_templates { service = "https://u:HUNTER@grafana/?auth_token=HUNTER" } }
+    checks = [
+        { name = "url" http = "http://u:HUNTER@AGENT/v1/no?token=HUNTER" interval = "1s" status = "passing" },
+        { name = "header" http = "http://AGENT/" header { X-Any = ["HUNTER\n"] } interval = "1s" status = "passing" },
+        { name = "ttl" ttl = "1h" notes = "password=HUNTER" },
+    ]
+    watches = [
+        { type = "nodes" handler_type = "http" http_handler_config { path = "http://u:HUNTER@AGENT/v1/HUNTER" } },
+        { type = "services" handler = "echo cannot reach redis://:HUNTER@cache; exit 1" },
+    ]
+"#;
+
+const REQUESTS: [(&str, &str); 4] = [
+    (
+        "PUT",
+        "/v1/agent/check/warn/ttl?note=postgres%3A%2F%2Fu%3AHUNTER%40db+pass%3D%22a+HUNTER%22+%1B%C2%9B",
+    ),
+    ("PUT", "/v1/agent/maintenance?enable=true&reason=api_key%3DHUNTER"),
+    ("GET", "/v1/catalog/service/secret=HUNTER?tag=a%22%5C%0A%1Bpass%3DHUNTER"),
+    ("GET", "/v1/catalog/nodes?token=HUNTER&filter=Meta.password%3D%3D%22HUNTER%22"),
+];
+
+#[test]
+fn no_output_of_an_agent_has_credentials_or_control_characters() {
+    let (other, directory) = (Agent::dev().start(), tempfile::tempdir().unwrap());
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    let config = CONFIG.replace("AGENT", &other.http.to_string());
+    let agent = Agent::dev()
+        .args(["-hcl", &config, "-log-level", "debug", "-log-file", &path("log")])
+        .start();
+    for (method, url) in REQUESTS {
+        agent.must(method, url, "");
+    }
+    for text in [
+        "critical: check=url",
+        "critical: check=header",
+        "watch=nodes",
+        "watch=services",
+        "filter=",
+    ] {
+        agent.wait_for_line(text);
+    }
+    let address = format!("-http-addr={}", agent.http);
+    let debug =
+        lictor(&["debug", &address, "-duration=0s", "-archive=false", "-output", &path("bundle")]);
+    assert!(debug.status.success(), "{debug:?}");
+    let metrics = agent.must("GET", "/v1/agent/metrics?format=prometheus", "");
+    assert!(metrics.contains(r#"tag="a\"\\\n\\u001bpass=<hidden>""#), "{metrics}");
+    assert_clean("metrics", &metrics);
+    agent.signal(nix::sys::signal::Signal::SIGTERM);
+    assert_clean("standard output", &agent.wait().1);
+
+    assert!(fs::read_to_string(path("log")).unwrap().contains("output=\"postgres://<hidden>@db"));
+    assert!(
+        fs::read_to_string(path("bundle/history.json")).unwrap().contains("postgres://<hidden>@db")
+    );
+    let bundle = fs::read_dir(path("bundle")).unwrap().map(|file| file.unwrap().path());
+    for file in bundle.chain([path("log").into()]) {
+        let name = file.display().to_string();
+        assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o007, 0, "{name}");
+        assert_clean(&name, &fs::read_to_string(file).unwrap());
+    }
+}
+
+#[test]
+fn an_error_hides_the_password_in_the_address_of_the_agent() {
+    // Neither address can be parsed, so no connection is attempted.
+    for address in ["http://u:HUNTER@localhost:port", "ftp://u:HUNTER@localhost"] {
+        let error = String::from_utf8(lictor(&["members", "-http-addr", address]).stderr).unwrap();
+        assert!(error.contains("://<hidden>@localhost"), "{error}");
+        assert_clean("the error", &error);
+    }
+}
+
+fn lictor(arguments: &[&str]) -> Output {
+    Command::new(env!("CARGO_BIN_EXE_lictor")).args(arguments).output().unwrap()
+}
+
+fn assert_clean(name: &str, text: &str) {
+    for line in text.split('\n') {
+        assert!(!line.contains("HUNTER") && !line.contains(is_obeyed), "{name}: {line:?}");
+    }
+}
