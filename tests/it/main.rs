@@ -82,4 +82,6 @@ mod recipes;
 
 mod tls;
 
+mod tls_settings;
+
 mod quic;

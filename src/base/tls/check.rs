@@ -1,7 +1,7 @@
 //! The certificates of two agents → what is right and what is wrong between them.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
 use crate::model::tls_config::TlsFiles;
+use crate::tls::names::AnyName;
 use crate::tls::{AnyCertificate, TlsFault, files, trust};
 
 /// One thing that was looked at.
@@ -149,7 +150,7 @@ fn judge(
         Err(fault) => return vec![Finding::new("certificate", Err(fault.to_string()))],
     };
     let names = names(&parsed);
-    let fault = verify(own, others, authorities, name.or(names.first().map(String::as_str)));
+    let fault = verify(own, others, authorities, name);
     let issuer = match &fault {
         Some(CertificateError::UnknownIssuer | CertificateError::BadSignature) => Err(format!(
             "{}, which is not in `ca_file`: all agents need certificates of one authority",
@@ -167,7 +168,7 @@ fn judge(
         }
         _ => Ok(format!("until {until}")),
     };
-    let listed = names.join(", ");
+    let listed = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
     let is_for_another = matches!(
         &fault,
         Some(CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. })
@@ -199,7 +200,12 @@ fn verify(
     // One that is no certificate leaves nobody to trust.
     let verifier = trust::servers(authorities, Arc::new(ring::default_provider()));
     let Ok(verifier) = verifier else { return Some(CertificateError::UnknownIssuer) };
-    let name = name.and_then(|name| ServerName::try_from(name.to_owned()).ok())?;
+    let verifier: Arc<dyn ServerCertVerifier> =
+        if name.is_some() { verifier } else { Arc::new(AnyName(verifier)) };
+    // rustls always requires a name, although `AnyName` ignores it.
+    let Ok(name) = ServerName::try_from(name.unwrap_or("localhost")) else {
+        return Some(CertificateError::NotValidForName);
+    };
     match verifier.verify_server_cert(own, others, &name, &[], UnixTime::now()) {
         Err(Error::InvalidCertificate(fault)) => Some(fault),
         Err(_) => Some(CertificateError::BadEncoding),
@@ -218,8 +224,8 @@ fn shown(name: &GeneralName<'_>) -> Option<String> {
     match name {
         GeneralName::DNSName(name) => Some((*name).to_owned()),
         GeneralName::IPAddress(bytes) => {
-            let v4 = <[u8; 4]>::try_from(*bytes).map(std::net::IpAddr::from);
-            v4.or(<[u8; 16]>::try_from(*bytes).map(std::net::IpAddr::from))
+            let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+            v4.or(<[u8; 16]>::try_from(*bytes).map(IpAddr::from))
                 .ok()
                 .map(|address| address.to_string())
         }

@@ -93,9 +93,10 @@ impl<V: ?Sized> Trust<V> {
             return Err(CertificateError::Expired.into());
         }
         if let Some(name) = name {
-            // One whose names cannot be read is for nobody.
+            // Without a readable subjectAltName the certificate matches no name, but it is still trusted: callers
+            // that do not verify names ignore exactly this error.
             if !matches!(parsed.subject_alternative_name(), Ok(Some(_))) {
-                return Ok(false);
+                return Err(CertificateError::NotValidForName.into());
             }
             verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
         }
