@@ -6,11 +6,14 @@ pub(super) mod import;
 
 mod dump;
 
+use std::collections::BTreeSet;
+
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::cli::client::{AgentClient, ClientFlags, Request, decode};
 use crate::cli::fault::Fault;
+use crate::cli::moving::dump::pick;
 
 /// How the old cluster is asked: with the certificates for the new one, and with its token unless there is another.
 fn flags_of_old(new: &ClientFlags, address: &str, token_file: Option<&String>) -> ClientFlags {
@@ -19,6 +22,37 @@ fn flags_of_old(new: &ClientFlags, address: &str, token_file: Option<&String>) -
         Some(file) => ClientFlags { token: None, token_file: Some(file.clone()), ..flags },
         None => flags,
     }
+}
+
+/// Whether both agents report the same servers. An agent that does not answer fails the caller's next request.
+///
+/// IDs alone are not enough, because a lictor server imports the node ID of the Consul server on its machine.
+fn is_same_cluster(old: &AgentClient, new: &AgentClient) -> bool {
+    let has_same = |servers: fn(&AgentClient) -> Option<BTreeSet<String>>| {
+        let (old, new) = (servers(old)?, servers(new)?);
+        Some(!old.is_empty() && old == new)
+    };
+    has_same(raft_peers).or_else(|| has_same(alive_servers)).unwrap_or(false)
+}
+
+/// The ID and address of each Raft peer. Requires `operator:read`.
+fn raft_peers(client: &AgentClient) -> Option<BTreeSet<String>> {
+    let request = Request::get("", "/v1/operator/raft/configuration").with("stale", None);
+    let configuration: Value = client.ask_json(&request).ok()?;
+    let peers = items(&configuration, "Servers").iter();
+    Some(peers.map(|peer| pick(peer, "ID Address").to_string()).collect())
+}
+
+/// The ID and gossip address of each server that is alive. Requires `node:read`.
+fn alive_servers(client: &AgentClient) -> Option<BTreeSet<String>> {
+    let members: Vec<Value> = client.ask_json(&Request::get("", "/v1/agent/members")).ok()?;
+    let servers = members.iter().filter_map(|member| {
+        let tags = member.get("Tags")?;
+        let is_alive = member.get("Status")?.as_u64() == Some(MEMBER_ALIVE);
+        (is_alive && text(tags, "role") == "consul")
+            .then(|| format!("{} {}", text(tags, "id"), pick(member, "Addr Port")))
+    });
+    Some(servers.collect())
 }
 
 /// Refuses a token that may not read everything of these kinds. Consul would leave things out of its answers in silence.
@@ -68,6 +102,9 @@ fn items<'a>(object: &'a Value, field: &str) -> &'a [Value] {
 
 /// Consul answers so many questions about rights in one request.
 const RIGHTS_ASKED_MAX: usize = 64;
+
+/// `Status` in `/v1/agent/members`.
+const MEMBER_ALIVE: u64 = 1;
 
 const ASKING_OLD: &str = "Error asking the old cluster";
 const ASKING_NEW: &str = "Error asking the new cluster";

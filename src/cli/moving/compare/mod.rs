@@ -18,7 +18,9 @@ use self::report::ComparisonReport;
 use crate::cli::client::{AgentClient, ClientFlags, Request};
 use crate::cli::fault::Fault;
 use crate::cli::moving::dump::Dump;
-use crate::cli::moving::{ASKING_NEW, ASKING_OLD, check_sees_all, flags_of_old, sees_a_part};
+use crate::cli::moving::{
+    ASKING_NEW, ASKING_OLD, check_sees_all, flags_of_old, is_same_cluster, sees_a_part,
+};
 use crate::cli::output::Output;
 use crate::cli::table::Layout;
 
@@ -90,9 +92,7 @@ pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), Faul
     let new_dns = flags.dns_addr.clone().or_else(|| std::env::var("LICTOR_DNS_ADDR").ok());
     let mut old = ComparedCluster::open(&old, flags.old_dns.as_deref(), ASKING_OLD, output)?;
     let mut new = ComparedCluster::open(&flags.client, new_dns.as_deref(), ASKING_NEW, output)?;
-    if old.dns.address == new.dns.address {
-        output.note("warning: old and new are the same agent; `-http-addr` and `-dns-addr` name the new one");
-    }
+    check_are_two(&mut old, &mut new)?;
     let service = flags.service.as_deref().map(str::to_lowercase);
     let mut ask = |only: Option<&BTreeSet<String>>| {
         let (mut before, mut after) =
@@ -117,6 +117,29 @@ pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), Faul
         Layout::Pretty => output.lines(&report.lines(flags.all))?,
     }
     if report.differing().is_empty() { Ok(()) } else { Err(Fault::Silent(2)) }
+}
+
+/// Refuses to compare a cluster with itself, which would report no difference whatever the other cluster contains.
+fn check_are_two(old: &mut ComparedCluster, new: &mut ComparedCluster) -> Result<(), Fault> {
+    if is_same_cluster(&old.client, &new.client) {
+        return Err(Fault::Advised {
+            text: "both HTTP addresses lead to the same cluster; nothing was compared".to_owned(),
+            hint:
+                "`-old` names an agent of the old cluster, and `-http-addr` one of the new cluster"
+                    .to_owned(),
+        });
+    }
+    if old.dns.is_same_cluster(&mut new.dns) {
+        return Err(Fault::Advised {
+            text: format!(
+                "the DNS addresses {} and {} lead to the same cluster; nothing was compared",
+                old.dns.address, new.dns.address
+            ),
+            hint: "`-old-dns` names a DNS server of the old cluster, and `-dns-addr` one of the new cluster"
+                .to_owned(),
+        });
+    }
+    Ok(())
 }
 
 impl ComparedCluster {

@@ -96,6 +96,25 @@ impl NameServer {
         Ok(Self { address, domain, addresses_max: limit.unwrap_or(RECORDS_MAX), stream: None })
     }
 
+    /// Whether both have the same address, or return the same servers for the service `consul`.
+    pub(super) fn is_same_cluster(&mut self, other: &mut Self) -> bool {
+        self.address == other.address
+            || self.servers().is_some_and(|servers| Some(servers) == other.servers())
+    }
+
+    /// The SRV records of the service `consul` and their addresses; `None` if the query fails or ACLs hide the service.
+    fn servers(&mut self) -> Option<BTreeSet<String>> {
+        let question = NameQuestion {
+            name: format!("{CONSUL_SERVICE}.service.{}", self.domain),
+            kind: RecordType::SRV,
+            service: CONSUL_SERVICE.to_owned(),
+            is_about_servers: true,
+        };
+        let (message, _) = self.ask(&question).ok()?;
+        let records = message.answers.iter().chain(&message.additionals);
+        (!message.answers.is_empty()).then(|| records.map(|record| host(&record.data)).collect())
+    }
+
     pub(super) fn ask_all(
         &mut self,
         questions: &[NameQuestion],

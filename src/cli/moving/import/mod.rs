@@ -5,11 +5,10 @@ mod follow;
 mod plan;
 
 use clap::Args;
-use serde_json::Value;
 
 use crate::cli::client::{AgentClient, ClientFlags, Request};
 use crate::cli::fault::Fault;
-use crate::cli::moving::{ASKING_NEW, ASKING_OLD, flags_of_old};
+use crate::cli::moving::{ASKING_NEW, ASKING_OLD, flags_of_old, is_same_cluster};
 use crate::cli::output::Output;
 use crate::cli::snapshot::{RestoreOptions, upload};
 
@@ -76,10 +75,7 @@ fn check_is_lictor(new: &AgentClient) -> Result<(), Fault> {
 }
 
 fn check_are_two(old: &AgentClient, new: &AgentClient) -> Result<(), Fault> {
-    // With the ids and addresses of the servers. A token that may not read them shows in the next step.
-    let request = Request::get("", "/v1/operator/raft/configuration").with("stale", None);
-    let [old, new] = [old, new].map(|client| client.ask_json::<Value>(&request).ok());
-    if old.is_none() || old != new {
+    if !is_same_cluster(old, new) {
         return Ok(());
     }
     Err(Fault::Advised {
