@@ -19,6 +19,9 @@ MASTER = "aaaaaaaa-1111-4111-8111-111111111111"
 ACL = f"""primary_datacenter = "dc1"
 acl {{ enabled = true default_policy = "deny" tokens {{ master = "{MASTER}" agent = "{MASTER}" }} }}"""
 SERVER = "server = true bootstrap_expect = {} performance {{ raft_multiplier = 1 }}"
+# Consul's default. With a multiplier of 1, a leader steps down whenever a busy machine delays it by half a second.
+STABLE_LEADER = "performance { raft_multiplier = 5 }"
+ANONYMOUS = "00000000-0000-0000-0000-000000000002"
 # No test depends on it but a hanging one.
 PATIENCE = int(os.environ.get("PATIENCE", 120))
 # Each process has a network of its own.
@@ -33,10 +36,27 @@ def until(is_true, what):
     return wait_until(is_true, PATIENCE, what, pause=0.1)
 
 
+def found(find, what):
+    """Waits until `find` returns a true value, and returns that value."""
+    results = []
+    until(lambda: results.append(find()) or results[-1], what)
+    return results[-1]
+
+
+def dig(server, name, transport="+tcp"):
+    """The addresses of a name; None if the server does not answer, or returns SERVFAIL."""
+    ip, port = server.split(":")
+    words = ["dig", f"@{ip}", "-p", port, transport, "+tries=1", "+time=2", "+noall", "+comments", "+answer", name]
+    said = subprocess.run(words, capture_output=True, text=True).stdout
+    if "NOERROR" not in said and "NXDOMAIN" not in said:
+        return None
+    return sorted(line.split()[-1] for line in said.splitlines() if line.split()[3:4] == ["A"])
+
+
 class Agent:
-    def __init__(self, binary, folder, number, settings, ports=8000):
+    def __init__(self, binary, folder, number, settings):
         self.binary, self.ip, self.name = binary, address(number), f"m{number}"
-        self.http, self.dns = f"{self.ip}:{ports + 500}", f"{self.ip}:{ports + 600}"
+        self.http, self.dns = f"{self.ip}:8500", f"{self.ip}:8600"
         self.data = os.path.join(folder, self.name, "lictor" if binary == LICTOR else "consul")
         os.makedirs(self.data)
         own = f'node_name = "{self.name}" bind_addr = "{self.ip}" client_addr = "{self.ip}" data_dir = "{self.data}"'
@@ -54,6 +74,9 @@ class Agent:
     def stop(self):
         self.process.terminate()
         self.process.wait(PATIENCE)
+
+    def is_running(self):
+        return self.process is not None and self.process.poll() is None
 
     def kill(self):
         if self.process:
@@ -76,7 +99,13 @@ class Agent:
             return 0, str(fault).encode(), 0
 
     def must(self, method, path, body=None):
-        status, answer, _ = self.ask(method, path, body)
+        def attempt():
+            result = self.ask(method, path, body)
+            # Consul may hold an election at any time, and fails the requests that it interrupts.
+            is_interrupted = self.binary == CONSUL and result[0] == 500 and b"leader" in result[1]
+            return None if is_interrupted else result
+
+        status, answer, _ = found(attempt, f"a leader for {path} at {self.name}")
         assert status == 200, (self.name, path, status, answer)
         return json.loads(answer or "null")
 
@@ -88,17 +117,20 @@ class Agent:
 
     def ready(self):
         """Waits until the cluster has a leader, and this agent has registered its node."""
-        until(lambda: b'"lan"' in self.ask("GET", f"catalog/node/{self.name}")[1], f"{self.name} of {self.binary}")
+        def wait_for(path, text, what):
+            until(lambda: text in self.ask("GET", path)[1], f"{what} of {self.name} ({self.binary})")
+
+        wait_for(f"catalog/node/{self.name}", b'"lan"', "the node")
+        if self.binary == CONSUL:
+            # The leader adds this check, which sessions need, after it has initialized its CA and applied its log.
+            wait_for(f"health/node/{self.name}?consistent", b"Agent alive and reachable", "serfHealth")
+        if self.binary == CONSUL and ACL in self.settings:
+            # Each agent leaves the legacy ACL mode by itself, some seconds after the election.
+            wait_for(f"acl/token/{ANONYMOUS}", b"Anonymous Token", "the ACL system")
         return self
 
     def dig(self, name):
-        """The addresses of a name; nothing where the agent gives no answer, or SERVFAIL."""
-        ip, port = self.dns.split(":")
-        words = ["dig", f"@{ip}", "-p", port, "+tcp", "+tries=1", "+time=2", "+noall", "+comments", "+answer", name]
-        said = subprocess.run(words, capture_output=True, text=True).stdout
-        if "NOERROR" not in said and "NXDOMAIN" not in said:
-            return None
-        return sorted(line.split()[-1] for line in said.splitlines() if line.split()[3:4] == ["A"])
+        return dig(self.dns, name)
 
     def environment(self):
         return {**os.environ, "CONSUL_HTTP_ADDR": self.http, "CONSUL_HTTP_TOKEN": MASTER}
@@ -117,8 +149,8 @@ class Site(unittest.TestCase):
     def setUp(self):
         self.folder = self.enterContext(tempfile.TemporaryDirectory(prefix="moving-"))
 
-    def agent(self, binary, number, *settings, ports=8000):
-        agent = Agent(binary, self.folder, number, settings, ports)
+    def agent(self, binary, number, *settings):
+        agent = Agent(binary, self.folder, number, settings)
         self.addCleanup(agent.kill)
         return agent
 
@@ -128,11 +160,7 @@ class Site(unittest.TestCase):
     def three_consuls(self, *settings):
         join = f"retry_join = {json.dumps([address(number) for number in (1, 2, 3)])}"
         servers = [self.agent(CONSUL, number, SERVER.format(3), join, *settings).start() for number in (1, 2, 3)]
-        for server in servers:
-            server.ready()
-            # Each Consul server leaves its legacy ACL mode by itself, some seconds after the election.
-            until(lambda: b"legacy mode" not in server.ask("GET", "acl/policies")[1], f"the ACL system of {server.name}")
-        return servers
+        return [server.ready() for server in servers]
 
     def spawn(self, agent, *words):
         """Starts a command; its `said()` is what it has printed so far."""
@@ -163,5 +191,9 @@ def meanwhile(look):
 
 
 def leader_of(servers):
-    leader = servers[0].get("status/leader")
-    return next((server for server in servers if leader.startswith(server.ip + ":")), None)
+    """Waits until the first server names one of them as the leader, and returns that one."""
+    def find():
+        named = servers[0].ask("GET", "status/leader")[1].decode()
+        return next((server for server in servers if named.startswith(f'"{server.ip}:')), None)
+
+    return found(find, "a leader")

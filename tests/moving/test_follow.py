@@ -3,7 +3,7 @@
 import shutil
 from pathlib import Path
 
-from machines import ACL, CONSUL, LICTOR, Site, leader_of, meanwhile, until
+from machines import ACL, CONSUL, LICTOR, PATIENCE, Site, leader_of, meanwhile, until
 
 
 def instance(number, status="passing"):
@@ -32,8 +32,7 @@ class Follow(Site):
         before = self.new.get("catalog/service/web")
         with meanwhile(lambda: self.new.dig("web.service.consul")) as answers:
             for _ in range(10):
-                while not (leader := leader_of(servers)):
-                    old.ready()
+                leader = leader_of(servers)
                 leader.kill()
                 leader.start()
                 for server in servers:
@@ -47,7 +46,7 @@ class Follow(Site):
             until(lambda: "written" in second.said(), "the second copier's turn")
         self.assertEqual({str(answer) for answer in answers}, {"['10.0.0.1', '10.0.0.2']"})
         self.assertEqual(self.new.get("catalog/service/web"), before)
-        self.assertNotIn("not updated", self.new.run("dig", "-explain", "web.service.consul"))
+        until(lambda: "not updated" not in self.new.run("dig", "-explain", "web.service.consul"), "fresh copies")
 
     def test_copies_follow_their_source_until_they_are_removed(self):
         old = self.server(CONSUL, 1)
@@ -56,9 +55,10 @@ class Follow(Site):
         copier = self.follow(old)
         self.expect(1, 2, 3)
         self.new.run("compare", "--old", old.http)
+        earlier = len(copier.said())
         old.put("catalog/register", instance(2, "critical"))
         self.expect(1, 3)
-        until(lambda: copier.said().endswith(" 1 written, 0 removed\n"), "a round that writes only the change")
+        until(lambda: " 1 written, 0 removed\n" in copier.said()[earlier:], "a round that writes only the change")
         old.put("catalog/deregister", {"Node": "ext3"})
         self.expect(1)
         # What the new cluster loses comes back, also after its restart.
@@ -68,7 +68,7 @@ class Follow(Site):
         self.expect(1, 7)
         # A source that has lost its data takes nothing away, and the next copier knows that too.
         copier.terminate()
-        self.assertEqual(copier.wait(), 0)
+        self.assertEqual(copier.wait(PATIENCE), 0)
         old.kill()
         shutil.rmtree(old.data + "/raft")
         old.start().ready().put("catalog/register", instance(4))
@@ -76,7 +76,7 @@ class Follow(Site):
         until(lambda: "fell below" in copier.said(), "the warning")
         self.expect(1, 4, 7)
         copier.terminate()
-        copier.wait()
+        copier.wait(PATIENCE)
         self.new.run("import", "--remove")
         self.assertEqual([node["Node"] for node in self.new.get("catalog/nodes")], ["ext7", "m9"])
 

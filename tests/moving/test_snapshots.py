@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import sample
-from machines import ACL, CONSUL, LICTOR, Site, meanwhile, until
+from machines import ACL, CONSUL, LICTOR, Site, address, meanwhile, until
 
 REQUESTS = [("GET", path, None) for path in [
     "kv/app/bytes", "kv/app/empty", "kv/plain", "kv/app/?recurse", "agent/self", "acl/tokens", "acl/token/self",
@@ -53,7 +53,8 @@ class Snapshots(Site):
         self.old = self.server(CONSUL, 1, ACL, "connect { enabled = true }")
         self.new = self.server(LICTOR, 2, ACL, 'log_level = "debug"')
         self.secrets = sample.fill(self.old)
-        self.snapshot = self.old.ask("GET", "snapshot")[1]
+        status, self.snapshot, _ = self.old.ask("GET", "snapshot")
+        self.assertEqual(status, 200, self.snapshot)
         self.restored = self.new.run("snapshot", "restore", self.file(self.snapshot))
 
     def file(self, content):
@@ -170,6 +171,21 @@ class Snapshots(Site):
             self.new.run("snapshot", "restore", large)
         self.assertEqual({str(answer) for answer in answers}, {"['10.0.0.1', '10.0.0.2']"})
         self.assertEqual(len(self.new.get("kv/big/?keys")), 50_000)
+
+    def test_compare_refuses_one_cluster_on_both_sides(self):
+        join = f'retry_join = ["{self.old.ip}"]'
+        both = f'client_addr = "{address(3)} {address(4)}"'
+        client = self.agent(CONSUL, 3, ACL, join, both).start().ready()
+        refusal = "both HTTP addresses lead to the same cluster"
+        self.assertIn(refusal, self.compare("-http-addr", client.http, code=1))
+        self.assertIn(refusal, self.compare("-http-addr", f"{address(4)}:8500", old=client, code=1))
+        # This token may not read the Raft configuration.
+        token = self.file(self.old.put("acl/token", {"Policies": [{"Name": "names"}]})["SecretID"].encode())
+        self.assertIn(refusal, self.compare("-http-addr", client.http, "-token-file", token, "-service", "db", code=1))
+        self.compare("-old-token-file", token, "-service", "db")
+        until(lambda: client.dig("consul.service.consul"), "DNS at the client agent")
+        for dns in (self.old.dns, client.dns):
+            self.assertRegex(self.compare("-dns-addr", dns, code=1), "the DNS addresses .* lead to the same cluster")
 
     def test_compare_names_what_is_missing_and_a_dead_side(self):
         accessor = json.loads(self.new.ask("GET", "acl/token/self", token=self.secrets[2])[1])["AccessorID"]
