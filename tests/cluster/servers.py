@@ -46,6 +46,7 @@ class Server:
         self.binary, self.name, self.address, self.inside = binary, name, address, inside
         self.data, self.log = os.path.join(folder, name), os.path.join(folder, f"{name}.log")
         self.http, self.dns, self.rpc, self.serf = free_ports(4)
+        self.extra_flags = []
         self.process = None
         self.is_paused = False
 
@@ -61,7 +62,7 @@ class Server:
             words += ["-server", f"-bootstrap-expect={expect}"]
         os.makedirs(self.data, exist_ok=True)
         with open(self.log, "ab") as log:
-            command = [*self.inside, self.binary, "agent", "-retry-interval=1s", *words]
+            command = [*self.inside, self.binary, "agent", "-retry-interval=1s", *words, *self.extra_flags]
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         self.is_paused = False
 
