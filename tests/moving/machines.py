@@ -126,7 +126,7 @@ class Agent:
             wait_for(f"health/node/{self.name}?consistent", b"Agent alive and reachable", "serfHealth")
         if self.binary == CONSUL and ACL in self.settings:
             # Each agent leaves the legacy ACL mode by itself, some seconds after the election.
-            wait_for(f"acl/token/{ANONYMOUS}", b"Anonymous Token", "the ACL system")
+            wait_for(f"acl/token/{ANONYMOUS}", b'"AccessorID"', "the ACL system")
         return self
 
     def dig(self, name):

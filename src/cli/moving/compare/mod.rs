@@ -129,7 +129,11 @@ fn check_are_two(old: &mut ComparedCluster, new: &mut ComparedCluster) -> Result
                     .to_owned(),
         });
     }
-    if old.dns.is_same_cluster(&mut new.dns) {
+    // Equal records alone prove nothing: a Consul that restored lictor's snapshot lists lictor's servers for a while.
+    let has_same_dns = old.dns.address == new.dns.address
+        || (old.healthy_servers()? != new.healthy_servers()?
+            && old.dns.servers().is_some_and(|servers| Some(servers) == new.dns.servers()));
+    if has_same_dns {
         return Err(Fault::Advised {
             text: format!(
                 "the DNS addresses {} and {} lead to the same cluster; nothing was compared",
@@ -170,6 +174,14 @@ impl ComparedCluster {
             return Err(sees_a_part(self.doing, "node, service, key and query"));
         }
         Ok(Survey { dump, ..survey })
+    }
+
+    /// The instances of the service `consul` that this cluster's DNS should return.
+    fn healthy_servers(&self) -> Result<BTreeSet<String>, Fault> {
+        let request = Request::get(self.doing, "/v1/health/service/consul").with("passing", None);
+        let instances: Vec<serde_json::Value> = self.client.ask_json(&request)?;
+        let fields = ["/Node/Node", "/Node/Address", "/Service/Port"];
+        Ok(instances.iter().map(|it| format!("{:?}", fields.map(|at| it.pointer(at)))).collect())
     }
 
     fn read(&self, path: &str) -> Result<serde_json::Value, Fault> {

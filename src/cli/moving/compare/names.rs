@@ -96,14 +96,8 @@ impl NameServer {
         Ok(Self { address, domain, addresses_max: limit.unwrap_or(RECORDS_MAX), stream: None })
     }
 
-    /// Whether both have the same address, or return the same servers for the service `consul`.
-    pub(super) fn is_same_cluster(&mut self, other: &mut Self) -> bool {
-        self.address == other.address
-            || self.servers().is_some_and(|servers| Some(servers) == other.servers())
-    }
-
     /// The SRV records of the service `consul` and their addresses; `None` if the query fails or ACLs hide the service.
-    fn servers(&mut self) -> Option<BTreeSet<String>> {
+    pub(super) fn servers(&mut self) -> Option<BTreeSet<String>> {
         let question = NameQuestion {
             name: format!("{CONSUL_SERVICE}.service.{}", self.domain),
             kind: RecordType::SRV,
