@@ -36,7 +36,7 @@ pub struct DnsSecret(pub Vec<u8>);
 /// What a key may change in a zone; a list that is not stated allows everything.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateRight {
-    /// Patterns of names, in full or relative to the zone; `*` stands for any text, `@` for the apex.
+    /// Name patterns in lower case; `names::dns::primary` matches them.
     pub names: Option<Vec<String>>,
     pub types: Option<Vec<u16>>,
 }
@@ -46,31 +46,6 @@ impl PrimaryConfig {
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty() && self.secondaries.is_empty() && self.zones.is_empty()
     }
-}
-
-impl UpdateRight {
-    /// Whether a name of the zone may be changed.
-    #[must_use]
-    pub fn covers(&self, zone: &str, name: &str) -> bool {
-        let is_meant = |pattern: &String| match format!("{}.", pattern.trim_end_matches('.'))
-            .as_str()
-        {
-            "@." => name == zone,
-            full => {
-                fits(full, name) || !pattern.ends_with('.') && fits(&format!("{full}{zone}"), name)
-            }
-        };
-        self.names.as_ref().is_none_or(|names| names.iter().any(is_meant))
-    }
-}
-
-fn fits(pattern: &str, text: &str) -> bool {
-    let Some((before, last)) = pattern.rsplit_once('*') else { return pattern == text };
-    let mut parts = before.split('*');
-    let middle = text.strip_suffix(last).and_then(|text| text.strip_prefix(parts.next()?));
-    middle
-        .and_then(|middle| parts.try_fold(middle, |rest, part| Some(rest.split_once(part)?.1)))
-        .is_some()
 }
 
 impl fmt::Debug for DnsSecret {
@@ -86,23 +61,3 @@ pub static TSIG_ALGORITHMS: [(&str, hmac::Algorithm); 4] = [
     ("hmac-sha384", hmac::HMAC_SHA384),
     ("hmac-sha512", hmac::HMAC_SHA512),
 ];
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn patterns_are_full_or_relative() {
-        for (pattern, covered, other) in [
-            ("_acme-challenge.*", "_acme-challenge.z.", "x._acme-challenge.z."),
-            ("_acme-challenge.*", "_acme-challenge.a.b.z.", "_acme-challenges.z."),
-            ("@", "z.", "a.z."),
-            ("www", "www.z.", "www.a.z."),
-            ("*.dyn.z.", "a.b.dyn.z.", "dyn.z."),
-            ("a-*-b.*", "a-1-b.z.", "a-b.z."),
-        ] {
-            let right = UpdateRight { names: Some(vec![pattern.to_owned()]), types: None };
-            assert!(right.covers("z.", covered) && !right.covers("z.", other), "{pattern}");
-        }
-    }
-}

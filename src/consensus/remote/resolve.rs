@@ -29,6 +29,9 @@ pub struct ResolveRequest {
     /// none, the server applies its own token and lists.
     #[serde(default)]
     pub rights: Option<DnsRights>,
+    /// Distinguishes a signed update from identical earlier ones. It stays the same when the agent retries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nonce: Option<u64>,
 }
 
 /// How another datacenter's server asks.

@@ -59,6 +59,17 @@ impl Default for Rules {
     }
 }
 
+impl Rules {
+    pub(in crate::api) fn is_blocked(&self, path: &str) -> bool {
+        if self.blocked.is_empty() {
+            return false;
+        }
+        // Normalized, so that neither percent-encoding nor a repeated slash bypasses the list.
+        let path = single_slashes(&decode_lossy(path));
+        self.blocked.iter().any(|prefix| path.starts_with(prefix))
+    }
+}
+
 /// Serves a request of a known path, whatever its method.
 ///
 /// All checks run before the future is made, so that thousands of waiting futures do not hold the request's head and the
@@ -294,9 +305,7 @@ fn refuse_agent(route: &Route, caller: &Caller) -> Option<Fault> {
 
 /// The rule that forbids a request.
 pub(in crate::api) fn refuse(rules: &Rules, client: IpAddr, head: &Parts) -> Option<Fault> {
-    let is_blocked = |path: &str| rules.blocked.iter().any(|beginning| path.starts_with(beginning));
-    // As it will be understood: neither an escape nor a slash too many leads past it.
-    if !rules.blocked.is_empty() && is_blocked(&single_slashes(&decode_lossy(head.uri.path()))) {
+    if rules.is_blocked(head.uri.path()) {
         return Some(Fault::Forbidden("Endpoint is blocked by agent configuration"));
     }
     if is_read(head) || rules.writers.is_empty() {

@@ -78,6 +78,7 @@ impl ForwardedCaller {
             wants_wan: self.wants_wan && visit.is_none(),
             visit,
             rights: Some(self.rights.clone()),
+            nonce: None,
         }
     }
 }

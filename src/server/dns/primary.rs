@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
@@ -35,6 +36,8 @@ pub(super) struct Primary {
     rates: Mutex<(u64, HashMap<String, u32>)>,
     /// Anybody can send what is refused, so the log says it only a few times.
     logged: Mutex<Repeats<(IpAddr, String)>>,
+    /// See [`primary::needs_nonce`]. It starts at a random value, so that agents and their restarts use different ones.
+    next_nonce: AtomicU64,
 }
 
 /// The messages that one request gets: none, one, or those of a transfer.
@@ -69,7 +72,7 @@ impl Iterator for Replies {
 }
 
 impl Primary {
-    pub(super) fn new(propose: Option<Arc<dyn Propose>>) -> Self {
+    pub(super) fn new(propose: Option<Arc<dyn Propose>>, seed: u64) -> Self {
         Self {
             propose,
             reconfigured: Notify::new(),
@@ -77,6 +80,7 @@ impl Primary {
             transfers: TransferPlaces::new(),
             rates: Mutex::default(),
             logged: Mutex::default(),
+            next_nonce: AtomicU64::new(seed),
         }
     }
 
@@ -144,18 +148,37 @@ impl Front {
         self: &Arc<Self>,
         incoming: &Incoming<'_>,
     ) -> Option<BoxFuture<'static, Replies>> {
+        let draw = || self.primary.next_nonce.fetch_add(1, Ordering::Relaxed);
+        self.begin_with_nonce(incoming, primary::needs_nonce(incoming).then(draw))
+    }
+
+    /// The same with the nonce of the agent that received the message.
+    pub(super) fn begin_with_nonce(
+        self: &Arc<Self>,
+        incoming: &Incoming<'_>,
+        nonce: Option<u64>,
+    ) -> Option<BoxFuture<'static, Replies>> {
         let place = Arc::clone(&self.primary.requests).try_acquire_owned().ok()?;
         let (front, message) = (Arc::clone(self), HeldMessage::of(incoming));
         Some(Box::pin(async move {
             let _place = place;
-            front.answer_as_primary(message).await.unwrap_or_default()
+            front.answer_as_primary(message, nonce).await.unwrap_or_default()
         }))
     }
 
-    async fn answer_as_primary(self: Arc<Self>, message: HeldMessage) -> Option<Replies> {
+    async fn answer_as_primary(
+        self: Arc<Self>,
+        message: HeldMessage,
+        nonce: Option<u64>,
+    ) -> Option<Replies> {
         let (incoming, client) = (message.incoming(), message.source.ip());
         if let Some(servers) = self.fetcher.servers() {
-            return Some(match servers.pass_on(incoming.bytes, client).await {
+            let refused =
+                primary::refuse_forwarding(&self.known(&self.moment(), &Nothing), &incoming);
+            if let Some((replier, refusal)) = refused {
+                return Some(self.conclude(replier, Err(refusal), client));
+            }
+            return Some(match servers.pass_on(incoming.bytes, client, nonce).await {
                 Some(reply) => Some(reply.into()).into(),
                 None => Replies::failure(incoming.bytes),
             });
@@ -177,7 +200,13 @@ impl Front {
                     Err(Refusal::new(ResponseCode::ServFail, "too many transfers are under way"))
                 }
             },
-            Ok(PrimaryTask::Update(key, update)) => self.update(&key, &update, client).await,
+            Ok(PrimaryTask::Update(key, mut update)) => {
+                // A receipt without a nonce is of a message that arrived in clear text, where anybody could capture it.
+                if self.reader.load().update_outcome(update.receipt).is_none() {
+                    update.receipt.mac ^= nonce.unwrap_or(0);
+                }
+                self.update(&key, &update, client).await
+            }
             Err(refusal) => Err(refusal),
         };
         Some(self.conclude(replier, done, client))
@@ -275,7 +304,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_key_has_its_own_rate() {
-        let primary = Primary::new(None);
+        let primary = Primary::new(None, 0);
         let work = async {
             assert!((0..UPDATES_PER_SECOND_MAX).all(|_| primary.count_update("a").is_ok()));
             assert!(primary.count_update("a").is_err() && primary.count_update("b").is_ok());

@@ -35,7 +35,12 @@ struct SecurePort {
 impl Respond for SecurePort {
     fn respond(&self, request: Request, caller: Caller) -> Responding {
         if StreamService::is_asked_by(&request) && self.tls.https_has_dns() {
-            return Box::pin(Arc::clone(&self.dns).answer_http1(request, caller.client));
+            let is_blocked = self.api.is_blocked(request.uri().path());
+            return Box::pin(Arc::clone(&self.dns).answer_http1(
+                request,
+                caller.client,
+                is_blocked,
+            ));
         }
         self.api.respond(request, caller)
     }
@@ -62,12 +67,15 @@ impl HttpArrival for (TcpStream, Arc<SecurePort>) {
     }
 
     async fn admit(self) -> io::Result<Option<Self::Stream>> {
-        let (client, dns) = (self.0.peer_addr()?, Arc::clone(&self.1.dns));
+        let (client, port) = (self.0.peer_addr()?, Arc::clone(&self.1));
         let stream = self.open().await?;
         if stream.get_ref().1.alpn_protocol() != Some(ALPN_HTTP2) {
             return Ok(Some(stream));
         }
-        Box::pin(dns.serve_http2(stream, client)).await;
+        Box::pin(
+            port.dns.serve_http2(stream, client, || port.api.is_blocked(StreamService::HTTPS_PATH)),
+        )
+        .await;
         Ok(None)
     }
 }

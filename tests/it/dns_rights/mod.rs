@@ -2,6 +2,8 @@
 
 mod transports;
 
+mod updates;
+
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -34,10 +36,9 @@ const NAMES: [(&str, &str, &str); 10] = [
 
 #[tokio::test]
 async fn each_name_over_each_transport_is_judged_by_the_agent_that_is_asked() {
-    let key = r#"dns_keys "key" { secret = "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=" update "dyn.test" {} }"#;
     let [server_denies, client_denies]: [IpAddr; 2] =
         [[127, 0, 0, 2], [127, 0, 0, 3]].map(Into::into);
-    let server = listening(Agent::dev(), server_denies).args(["-hcl", key]).start();
+    let server = listening(Agent::dev(), server_denies).args(["-hcl", KEY]).start();
     let client = listening(client_of(&server, "c1", Agent::dev()), client_denies).start();
     register(&server, "db", "");
     register(&server, "cache", "10.0.0.8");
@@ -243,20 +244,31 @@ fn set_dns_token(agent: &Agent, secret: &str) {
     call(agent, "PUT", "/v1/agent/token/dns", &json!({"Token": secret}));
 }
 
+async fn fill_dynamic_zone(server: &Agent) {
+    let name = |text: &str| Name::from_ascii(text).unwrap();
+    let update = signed_update(
+        [
+            ("cname.dyn.test.", RData::CNAME(CNAME(name("db.service.consul.")))),
+            ("srv.dyn.test.", RData::SRV(SRV::new(0, 0, 1, name("vault.node.consul.")))),
+        ]
+        .map(|(owner, data)| Record::from_rdata(name(owner), 60, data)),
+    );
+    let reply = text::show(&Transport::Tcp.exchange(server, LOCALHOST, &update).await);
+    assert!(reply.starts_with("status NOERROR"), "{reply}");
+}
+
+/// An update of `dyn.test` with the id 0, signed with [`KEY`].
 #[expect(
     clippy::disallowed_methods,
     reason = "the server compares the time of a signature with its clock"
 )]
-async fn fill_dynamic_zone(server: &Agent) {
-    let name = |text: &str| Name::from_ascii(text).unwrap();
+fn signed_update(records: impl IntoIterator<Item = Record>) -> Vec<u8> {
     let mut message = Message::query();
+    message.metadata.id = 0;
     message.metadata.op_code = OpCode::Update;
-    message.add_query(Query::query(name("dyn.test."), RecordType::SOA));
-    for (owner, data) in [
-        ("cname.dyn.test.", RData::CNAME(CNAME(name("db.service.consul.")))),
-        ("srv.dyn.test.", RData::SRV(SRV::new(0, 0, 1, name("vault.node.consul.")))),
-    ] {
-        message.add_authority(Record::from_rdata(name(owner), 60, data));
+    message.add_query(Query::query(Name::from_ascii("dyn.test.").unwrap(), RecordType::SOA));
+    for record in records {
+        message.add_authority(record);
     }
     let key = DnsKey {
         algorithm: TSIG_ALGORITHMS[1],
@@ -266,9 +278,7 @@ async fn fill_dynamic_zone(server: &Agent) {
         update: [].into(),
     };
     let now = Now::default().after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap());
-    let update = sign_request(message.to_vec().unwrap(), "key.", &key, now).unwrap();
-    let reply = text::show(&Transport::Tcp.exchange(server, LOCALHOST, &update).await);
-    assert!(reply.starts_with("status NOERROR"), "{reply}");
+    sign_request(message.to_vec().unwrap(), "key.", &key, now).unwrap()
 }
 
 async fn dig(agent: &Agent, name: &str) -> String {
@@ -285,7 +295,7 @@ fn is_answer(reply: &str) -> bool {
     reply.starts_with("status NOERROR") || reply.starts_with("status NXDOMAIN")
 }
 
-fn wait_until(what: &str, is_so: impl Fn() -> bool) {
+pub(crate) fn wait_until(what: &str, is_so: impl Fn() -> bool) {
     let has_happened = (0..6_000).any(|_| {
         is_so() || {
             std::thread::sleep(Duration::from_millis(10));
@@ -294,6 +304,8 @@ fn wait_until(what: &str, is_so: impl Fn() -> bool) {
     });
     assert!(has_happened, "it took more than a minute until {what}");
 }
+
+const KEY: &str = r#"dns_keys "key" { secret = "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=" update "dyn.test" {} }"#;
 
 const ROOT: &str = "11111111-2222-3333-4444-555555555555";
 

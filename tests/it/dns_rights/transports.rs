@@ -79,7 +79,27 @@ async fn over_stream(mut stream: impl AsyncRead + AsyncWrite + Unpin, message: &
     reply
 }
 
-async fn over_http(mut stream: TlsStream<TcpStream>, message: &[u8]) -> Vec<u8> {
+/// The HTTP statuses of a query over HTTP/1.1 and over HTTP/2.
+pub(super) async fn https_statuses(agent: &Agent, from: IpAddr, message: &[u8]) -> [u16; 2] {
+    let to = Transport::Https.address(agent);
+    let response = post(connect_tls(from, to).await, message).await;
+    let mut tls = client_config(Trusted::Anybody, None).unwrap();
+    tls.alpn_protocols = vec![b"h2".to_vec()];
+    let connector = TlsConnector::from(Arc::new(tls));
+    let stream = connector.connect("localhost".try_into().unwrap(), connect(from, to).await);
+    let (mut sender, connection) = h2::client::handshake(stream.await.unwrap()).await.unwrap();
+    tokio::spawn(connection);
+    let request = axum::http::Request::post("https://localhost/dns-query");
+    let request = request.header("content-type", "application/dns-message").body(()).unwrap();
+    let (answer, mut body) = sender.send_request(request, false).unwrap();
+    body.send_data(message.to_vec().into(), true).unwrap();
+    [
+        str::from_utf8(&response[9..12]).unwrap().parse().unwrap(),
+        answer.await.unwrap().status().as_u16(),
+    ]
+}
+
+async fn post(mut stream: TlsStream<TcpStream>, message: &[u8]) -> Vec<u8> {
     let head = format!(
         "POST /dns-query HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
          Content-Type: application/dns-message\r\nContent-Length: {}\r\n\r\n",
@@ -89,6 +109,11 @@ async fn over_http(mut stream: TlsStream<TcpStream>, message: &[u8]) -> Vec<u8> 
     let mut response = Vec::new();
     // The server may close the connection without a TLS alert.
     let _ = stream.read_to_end(&mut response).await;
+    response
+}
+
+async fn over_http(stream: TlsStream<TcpStream>, message: &[u8]) -> Vec<u8> {
+    let mut response = post(stream, message).await;
     assert!(response.starts_with(b"HTTP/1.1 200"), "{}", response.escape_ascii());
     let head_end = response.windows(4).position(|four| four == b"\r\n\r\n").unwrap();
     response.split_off(head_end + 4)

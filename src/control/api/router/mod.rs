@@ -25,6 +25,11 @@ use crate::api::{Api, Caller, page};
 /// Answers requests, whoever asks.
 pub trait Respond: Send + Sync {
     fn respond(&self, request: Request, caller: Caller) -> Responding;
+
+    /// Whether `http_config.block_endpoints` covers a path; for endpoints that share a port with the API.
+    fn is_blocked(&self, _path: &str) -> bool {
+        false
+    }
 }
 
 /// A response that is being made.
@@ -133,6 +138,10 @@ impl Router {
 }
 
 impl Respond for Router {
+    fn is_blocked(&self, path: &str) -> bool {
+        self.api.services.rules.load().is_blocked(path)
+    }
+
     fn respond(&self, mut request: Request, caller: Caller) -> Responding {
         if !request.uri().path().starts_with("/v1/")
             && let Some(uri) = page::api_beside(&self.api, request.uri())

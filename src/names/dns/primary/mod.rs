@@ -20,6 +20,8 @@ mod live;
 
 mod update;
 
+mod pattern;
+
 mod served;
 
 mod import;
@@ -33,7 +35,7 @@ pub use self::served::{ServedChange, ServedZones};
 pub use self::transfer::{Transfer, notification, serial_of, transfer};
 pub use self::tsig::sign_request;
 pub use self::update::judge_outcome;
-use crate::dns::{Incoming, Known, question};
+use crate::dns::{Incoming, Known, Transport, question};
 
 /// What a message that was admitted asks for.
 pub enum PrimaryTask {
@@ -70,12 +72,7 @@ pub fn admit(
     let mut check = || {
         let verify = |at| tsig::verify(incoming.bytes, at, known, &mut replier.signer);
         let signed = question.signature_at.map(verify).transpose()?;
-        if !known.config.access.allows(incoming.source.ip()) {
-            return Err(Refusal::new(
-                ResponseCode::Refused,
-                "`allow_clients` or `deny_clients` keeps this client out",
-            ));
-        }
+        check_client(known, incoming)?;
         match signed {
             _ if question.head.opcode == OpCode::Update => {
                 update::admit(&question.asked, signed, known)
@@ -86,6 +83,37 @@ pub fn admit(
     };
     let task = check();
     Some((replier, task))
+}
+
+/// Checks a message that a client agent is about to forward to a server. If this agent's access lists deny the sender,
+/// returns the reason and a replier, which cannot sign: only servers have the keys.
+#[must_use]
+pub fn refuse_forwarding(known: &Known<'_>, incoming: &Incoming<'_>) -> Option<(Replier, Refusal)> {
+    let refusal = check_client(known, incoming).err()?;
+    Some((Replier::new(&question::read(incoming, true).ok()?, incoming, known), refusal))
+}
+
+fn check_client(known: &Known<'_>, incoming: &Incoming<'_>) -> Result<(), Refusal> {
+    if known.config.access.allows(incoming.source.ip()) {
+        return Ok(());
+    }
+    let cause = "`allow_clients` or `deny_clients` keeps this client out";
+    Err(Refusal::new(ResponseCode::Refused, cause))
+}
+
+/// Whether an identical earlier message may have been a different update, and not a retransmission or a replay.
+///
+/// Clients of HTTPS and QUIC use the id 0 (RFC 8484 §4.1, RFC 9250 §4.2.1), so equal updates within one second have equal
+/// signatures. Encryption keeps others from capturing and replaying such a message.
+#[must_use]
+pub fn needs_nonce(incoming: &Incoming<'_>) -> bool {
+    let is_encrypted = match incoming.transport {
+        Transport::Udp | Transport::Tcp => false,
+        Transport::Tls | Transport::Https | Transport::Quic => true,
+    };
+    let signed_id =
+        || tsig::signed_id(incoming.bytes, question::read(incoming, true).ok()?.signature_at?);
+    is_encrypted && signed_id() == Some(0)
 }
 
 #[must_use]

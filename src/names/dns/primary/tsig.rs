@@ -113,6 +113,11 @@ pub(super) fn verify<'k>(
     Ok(Signed { key_name, key, message, receipt: Receipt::new(record.time, fudge, mac) })
 }
 
+/// The message id that the signature at offset `at` covers. Unlike the id in the header, it cannot be forged.
+pub(super) fn signed_id(bytes: &[u8], at: usize) -> Option<u16> {
+    TsigRecord::read(Cursor { bytes, at }).map(|record| record.original_id)
+}
+
 /// Signs a request of ours; nothing where it has no id, or the key's name is no name.
 #[must_use]
 pub fn sign_request(mut message: Vec<u8>, name: &str, key: &DnsKey, now: Now) -> Option<Vec<u8>> {

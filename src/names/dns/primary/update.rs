@@ -19,7 +19,7 @@ use crate::dns::cursor::Cursor;
 use crate::dns::primary::served::seed;
 use crate::dns::primary::transfer::ZoneSource;
 use crate::dns::primary::tsig::Signed;
-use crate::dns::primary::{PrimaryTask, Refusal};
+use crate::dns::primary::{PrimaryTask, Refusal, pattern};
 use crate::dns::question::{Asked, CLASS_ANY, CLASS_IN};
 use crate::zone::{decompress_rdata, fold_rdata, folded_name, is_sound, read_data, type_word};
 
@@ -58,7 +58,7 @@ pub(super) fn admit(
     let (prerequisites, mut changes) = (prerequisites(required)?, Vec::new());
     for stated in stated {
         let Stated { name, record, .. } = &stated;
-        let allowed = within(right, change(&stated)?).filter(|_| right.covers(&zone, name));
+        let allowed = within(right, change(&stated)?).filter(|_| covers(right, &zone, name));
         let allowed = allowed.ok_or_else(|| {
             refused(format!(
                 "key `{key_name}` may not change {} of `{name}`",
@@ -224,6 +224,12 @@ fn change(Stated { name, class, record }: &Stated) -> Result<ZoneChange, Refusal
             type_word(kind)
         ))),
     }
+}
+
+/// Whether the key may change `name`.
+fn covers(right: &UpdateRight, zone: &str, name: &str) -> bool {
+    let patterns = right.names.as_ref();
+    patterns.is_none_or(|patterns| patterns.iter().any(|it| pattern::is_match(it, zone, name)))
 }
 
 /// A change as far as the key's types go. DHCP servers end a lease by deleting all sets, which then means all of theirs.

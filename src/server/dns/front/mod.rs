@@ -87,16 +87,16 @@ impl Front {
             DnsCatalog::Held(held) => (held.reader(), Some(DnsServers::new(held)), None, None),
         };
         let cookie_secret = CookieSecret(rng.u128(..).to_ne_bytes());
-        let node = config.node.clone();
+        let (node, seed) = (config.node.clone(), rng.u64(..));
         let front = Self {
             reader,
             token: DnsToken::new(tokens),
             config: ArcSwap::from_pointee(effective(config, &forwarder)),
             zones: AllZones::default(),
-            primary: Primary::new(propose),
+            primary: Primary::new(propose, seed),
             age: CatalogAge::new(),
             cookie_secret,
-            seed: rng.u64(..),
+            seed,
             fetcher: Fetcher::new(forwarder, servers, datacenters, &node, rng.fork()),
             node,
         };
@@ -180,7 +180,7 @@ impl Front {
     ) -> Result<Bytes, CallFault> {
         let refused = || CallFault::Refused("such a query is not answered".to_owned());
         let request = ResolveRequest::read(body)?;
-        let query = request.query.clone();
+        let (query, nonce) = (request.query.clone(), request.nonce);
         self.token.look_up().await;
         let caller = Caller::of_request(request, self.token.tokens()).await;
         let (source, transport) = (SocketAddr::new(caller.client, UNKNOWN_PORT), Transport::Tcp);
@@ -188,7 +188,7 @@ impl Front {
         let incoming = Incoming { bytes: &query, transport, source };
         // No transfer comes this way: the agent could name any client.
         if dns::primary::is_signed_update(&incoming) {
-            let mut replies = self.begin_as_primary(&incoming).ok_or_else(refused)?.await;
+            let mut replies = self.begin_with_nonce(&incoming, nonce).ok_or_else(refused)?.await;
             return replies.next().map(Bytes::from).ok_or_else(refused);
         }
         let is_outdated = !self.reader.load().is_ready()

@@ -77,6 +77,7 @@ impl DnsServers {
         &self,
         update: &[u8],
         client: IpAddr,
+        nonce: Option<u64>,
     ) -> Option<Bytes> {
         let request = ResolveRequest {
             query: Bytes::copy_from_slice(update),
@@ -84,6 +85,7 @@ impl DnsServers {
             wants_wan: false,
             visit: None,
             rights: None,
+            nonce,
         };
         self.held.resolve(&request, UPDATE_PATIENCE).await.ok()
     }

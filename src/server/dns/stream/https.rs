@@ -34,6 +34,8 @@ use crate::server::dns::stream::end::{ConnectionEnd, Late};
 use crate::server::dns::stream::multiplexed::{self, HeldBytes, HeldPart, Streams};
 
 impl StreamService {
+    pub(in crate::server) const HTTPS_PATH: &str = PATH;
+
     pub(in crate::server) fn is_asked_by<B>(request: &Request<B>) -> bool {
         request.uri().path() == PATH
     }
@@ -43,10 +45,12 @@ impl StreamService {
         self: Arc<Self>,
         request: Request<Body>,
         client: IpAddr,
+        is_blocked: bool,
     ) -> Response<Body> {
         let (head, body) = request.into_parts();
         let response = match timeout(DNS_TCP_MESSAGE_TIMEOUT, to_bytes(body, BODY_BYTES_MAX)).await
         {
+            Ok(Ok(_)) if is_blocked => refusal(BLOCKED),
             Ok(Ok(body)) => {
                 self.answer_request(&head, &body, SocketAddr::new(client, UNKNOWN_PORT)).await
             }
@@ -56,8 +60,13 @@ impl StreamService {
         response.map(Body::from)
     }
 
-    /// Serves a connection of HTTP/2 to its end.
-    pub(in crate::server) async fn serve_http2(&self, stream: impl ByteStream, client: SocketAddr) {
+    /// Serves a connection of HTTP/2 to its end. `is_blocked` is called for each request, so that a reload applies at once.
+    pub(in crate::server) async fn serve_http2(
+        &self,
+        stream: impl ByteStream,
+        client: SocketAddr,
+        is_blocked: impl Fn() -> bool + Send + Sync,
+    ) {
         let Some(seat) = self.admit(client) else { return };
         let handshake = Builder::new()
             .max_concurrent_streams(DNS_TCP_ANSWERS_UNDER_WAY_MAX.try_into().unwrap_or(u32::MAX))
@@ -70,11 +79,15 @@ impl StreamService {
                 Ok(connection) => connection,
                 Err(end) => return end.report(client),
             };
-        let held = &HeldBytes::new(&seat);
+        let (held, is_blocked) = (&HeldBytes::new(&seat), &is_blocked);
         let exchange = |(request, responder): (Request<RecvStream>, _)| async move {
             let ((head, body), part) = (request.into_parts(), &mut held.part());
             let body = Late::Rest.after(DNS_TCP_MESSAGE_TIMEOUT, receive(body, part)).await?;
-            let response = self.answer_request(&head, &body, client).await;
+            let response = if is_blocked() {
+                refusal(BLOCKED)
+            } else {
+                self.answer_request(&head, &body, client).await
+            };
             part.set(response.body().len())?;
             let sent = send(response, responder).map_err(ConnectionEnd::failed);
             Late::Reader.after(DNS_TCP_WRITE_TIMEOUT, sent).await
@@ -212,6 +225,9 @@ const PATH: &str = "/dns-query";
 const DNS_MESSAGE: &str = "application/dns-message";
 
 const BODY_BYTES_MAX: usize = u16::MAX as usize;
+
+const BLOCKED: (StatusCode, &str) =
+    (StatusCode::FORBIDDEN, "Endpoint is blocked by agent configuration");
 
 const TOO_LARGE: (StatusCode, &str) =
     (StatusCode::PAYLOAD_TOO_LARGE, "a query has at most 65535 bytes");

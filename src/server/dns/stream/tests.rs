@@ -26,7 +26,7 @@ async fn lasts<T>(client: impl AsyncFnOnce(DuplexStream, &StreamService) -> T) -
     let service = StreamService::new(&front, Places::new(4, 2));
     let ((near, far), begun) = (duplex(1 << 20), Instant::now());
     let (_kept, ended) = tokio::join!(client(near, &service), async {
-        service.serve_http2(far, CLIENT).await;
+        service.serve_http2(far, CLIENT, || false).await;
         begun.elapsed()
     });
     Duration::from_secs(ended.as_secs())

@@ -1,0 +1,136 @@
+//! Matches the `names` patterns of an update key against owner names, label by label.
+
+/// Whether `pattern` matches `name`. `zone` and `name` are absolute; all three are in lower case and zone file syntax.
+///
+/// A pattern is absolute if it ends with a dot or with the labels of the zone, and relative to the zone otherwise.
+pub(super) fn is_match(pattern: &str, zone: &str, name: &str) -> bool {
+    if pattern == "@" || pattern == "@." {
+        return name == zone;
+    }
+    let ((mut pattern, has_final_dot), (zone, _)) = (parse(pattern), parse(zone));
+    let (name, _) = parse(name);
+    let is_absolute = has_final_dot || pattern.ends_with(&zone);
+    let labels = if is_absolute { Some(&*name) } else { name.strip_suffix(&*zone) };
+    let Some(labels) = labels else { return false };
+    // A final `*` may also match no label, so that `_acme-challenge.*` covers the challenge for the apex.
+    let is_open_ended = pattern.pop_if(|label| *label == [Symbol::Star]).is_some();
+    let mut steps = Vec::new();
+    for label in &pattern {
+        steps.push(Some(label));
+        if *label == [Symbol::Star] {
+            steps.push(None);
+        }
+    }
+    if is_open_ended {
+        steps.push(None);
+    }
+    glob(steps, labels, |pattern, label| is_label_match(pattern, label))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Symbol {
+    /// An unescaped `*`. It is a wildcard only in a pattern.
+    Star,
+    Byte(u8),
+}
+
+/// Splits a name into labels and resolves escapes (RFC 1035 §5.1). Also returns whether it ends with a dot.
+fn parse(text: &str) -> (Vec<Vec<Symbol>>, bool) {
+    let (mut labels, mut label, mut rest) = (Vec::new(), Vec::new(), text.as_bytes());
+    while let Some((&first, tail)) = rest.split_first() {
+        rest = tail;
+        match first {
+            b'.' => labels.push(std::mem::take(&mut label)),
+            b'*' => label.push(Symbol::Star),
+            b'\\' => {
+                let (byte, length) = unescape(tail);
+                label.push(Symbol::Byte(byte.to_ascii_lowercase()));
+                rest = tail.get(length..).unwrap_or_default();
+            }
+            byte => label.push(Symbol::Byte(byte)),
+        }
+    }
+    let has_final_dot = label.is_empty();
+    labels.extend((!has_final_dot).then_some(label));
+    (labels, has_final_dot)
+}
+
+/// The byte that the text after a backslash encodes, and the length of the encoding.
+fn unescape(text: &[u8]) -> (u8, usize) {
+    let digits = text.get(..3).filter(|digits| digits.iter().all(u8::is_ascii_digit));
+    match digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok()) {
+        Some(byte) => (byte, 3),
+        None => (text.first().copied().unwrap_or(b'\\'), 1),
+    }
+}
+
+fn is_label_match(pattern: &[Symbol], label: &[Symbol]) -> bool {
+    let steps = pattern.iter().map(|symbol| match symbol {
+        Symbol::Star => None,
+        Symbol::Byte(byte) => Some(*byte),
+    });
+    glob(steps, label, |byte, symbol| match symbol {
+        Symbol::Star => *byte == b'*',
+        Symbol::Byte(other) => byte == other,
+    })
+}
+
+/// Whether `steps` consume all `items`. `None` consumes any number of items, `Some` one that `accepts` approves.
+fn glob<S, T>(
+    steps: impl IntoIterator<Item = Option<S>>,
+    items: &[T],
+    accepts: impl Fn(&S, &T) -> bool,
+) -> bool {
+    // The numbers of items that the steps so far can consume, in ascending order.
+    let mut consumed = vec![0];
+    for step in steps {
+        let Some(&fewest) = consumed.first() else { return false };
+        consumed = match step {
+            None => (fewest..=items.len()).collect(),
+            Some(step) => {
+                let is_accepted = |at: &usize| items.get(*at).is_some_and(|it| accepts(&step, it));
+                consumed.into_iter().filter(is_accepted).map(|at| at + 1).collect()
+            }
+        };
+    }
+    consumed.last() == Some(&items.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_match;
+
+    #[test]
+    fn pattern_is_absolute_or_relative_and_matches_whole_labels() {
+        // Names are relative to the zone `example.dev`; the empty one is the apex.
+        let cases: &[(&str, &[&str], &[&str])] = &[
+            ("@", &[""], &["a"]),
+            ("*", &["", "a", "a.b", "*"], &[]),
+            ("www", &["www"], &["", "www.a", "a.www", "wwww"]),
+            ("*.dev", &["a.dev", "a.b.dev", "*.dev"], &["", "www", "dev"]),
+            ("*dev", &["dev", "mydev"], &["", "www", "a.dev"]),
+            ("example.*", &["example", "example.a"], &["", "www"]),
+            ("e*", &["e1"], &["", "e1.a"]),
+            ("*.lab", &["a.lab", r"a\.b.lab"], &["lab", r"www\.lab", r"a.www\.lab"]),
+            (
+                "_acme-challenge.*",
+                &["_acme-challenge", "_acme-challenge.a.b"],
+                &["x._acme-challenge", "_acme-challenges", r"_acme-challenge\.a"],
+            ),
+            ("a-*-b.*", &["a-1-b", "a--b.c"], &["a-b", "a-1.2-b"]),
+            ("www.example.dev", &["www"], &["www.example.dev"]),
+            ("*.dyn.example.dev.", &["a.b.dyn"], &["dyn", r"a\.dyn"]),
+            ("www.", &[], &["www"]),
+            ("*2", &["a2"], &[r"a\032"]),
+            (r"a\ b", &[r"a\032b"], &["a032b"]),
+            (r"\*.apps", &["*.apps"], &["x.apps"]),
+        ];
+        for (pattern, matching, others) in cases {
+            for name in matching.iter().chain(*others) {
+                let owner = format!("{name}.example.dev.");
+                let found = is_match(pattern, "example.dev.", owner.trim_start_matches('.'));
+                assert_eq!(found, matching.contains(name), "`{pattern}` and `{owner}`");
+            }
+        }
+    }
+}
