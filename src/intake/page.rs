@@ -34,7 +34,11 @@ pub(crate) fn read(notes: &mut Notes, root: &Value, page: &mut PageSettings) {
         let link = read::map(stanza, DASHBOARDS).remove("service").unwrap_or_default();
         let scheme = link.split("://").next().unwrap_or_default().to_ascii_lowercase();
         if link.is_empty() || ["http", "https"].contains(&scheme.as_str()) {
-            page.dashboard = link;
+            page.dashboard = without_credentials(&link);
+            if page.dashboard != link {
+                let text = "credentials are removed from the dashboard link: the web page shows it without a token";
+                notes.warn(read::place(stanza, DASHBOARDS), text);
+            }
         } else {
             let text =
                 "the link to a dashboard is left out: it must begin with http:// or https://";
@@ -64,6 +68,27 @@ fn read_keys(
     }
 }
 
+/// Removes the user info (RFC 3986 §3.2.1) from a URL template, and the query parameters that are named like secrets.
+fn without_credentials(link: &str) -> String {
+    let Some((scheme, rest)) = link.split_once("://") else { return link.to_owned() };
+    let (authority, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    let host = authority.rsplit('@').next().unwrap_or_default();
+    let (rest, fragment) = rest.split_at(rest.find('#').unwrap_or(rest.len()));
+    let Some((path, query)) = rest.split_once('?') else {
+        return format!("{scheme}://{host}{rest}{fragment}");
+    };
+    let public: Vec<&str> = query.split('&').filter(|it| !is_secret_parameter(it)).collect();
+    let separator = if public.is_empty() { "" } else { "?" };
+    format!("{scheme}://{host}{path}{separator}{}{fragment}", public.join("&"))
+}
+
+fn is_secret_parameter(parameter: &str) -> bool {
+    let Some((name, value)) = parameter.split_once('=') else { return false };
+    let name = name.to_ascii_lowercase().replace(['-', '_'], "");
+    // A placeholder is filled from the catalog, with the rights of the page's user.
+    !value.starts_with("{{") && SECRET_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+}
+
 /// `v1` and its like belong to the API.
 fn is_path_piece(piece: &str) -> bool {
     !matches!(piece.as_bytes(), [] | [b'v', b'0'..=b'9', ..])
@@ -71,3 +96,27 @@ fn is_path_piece(piece: &str) -> bool {
 }
 
 const DASHBOARDS: &str = "dashboard_url_templates";
+
+const SECRET_SUFFIXES: [&str; 6] = ["password", "passwd", "pwd", "secret", "token", "apikey"];
+
+#[cfg(test)]
+mod tests {
+    use super::without_credentials;
+
+    #[test]
+    fn credentials_are_removed_from_a_dashboard_link() {
+        for (link, public) in [
+            ("https://ann:p@ss@g.test/d/{{Service.Name}}", "https://g.test/d/{{Service.Name}}"),
+            ("https://key@g.test", "https://g.test"),
+            ("https://g.test/?a=1&auth_token=x&b=2#top", "https://g.test/?a=1&b=2#top"),
+            ("https://g.test?Password=x&api-key=y", "https://g.test"),
+        ] {
+            assert_eq!(without_credentials(link), public);
+        }
+        for link in
+            ["", "https://g.test/a@b?to=c@d&token={{Service.Meta.t}}#e?f", "http://g.test/?"]
+        {
+            assert_eq!(without_credentials(link), link);
+        }
+    }
+}

@@ -16,6 +16,8 @@ pub(super) mod endpoint;
 
 mod tls;
 
+mod filtered;
+
 /// The flags of every command that asks an agent.
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = CONNECTION_HEADING)]
@@ -309,15 +311,6 @@ impl AgentClient {
     /// Whether an answer has said that the token hid something.
     pub(super) fn is_filtered(&self) -> bool {
         self.is_filtered.get()
-    }
-
-    /// Says that the answers were not all that there is, if the token hid something.
-    pub(super) fn note_filtered(&self, output: &mut Output) {
-        if self.is_filtered.get() {
-            output.note(
-                "note: this is not all: the token may not see some nodes or services; `lictor acl whoami` shows it",
-            );
-        }
     }
 
     fn query_of(&self, request: &Request<'_>) -> String {

@@ -64,6 +64,14 @@ fn dns_authorizer(tokens: &dyn Tokens) -> Authorizer {
 }
 
 impl Authorizer {
+    /// Whether a rule or the default grants `service:write` for any name.
+    #[must_use]
+    pub fn has_any_service_write(&self) -> bool {
+        let AuthorizerKind::By(set) = &self.0 else { return true };
+        let mut rules = set.rules(Named::Service).list(Named::Service);
+        set.default == DefaultPolicy::Allow || rules.any(|rule| rule.access == Access::Write)
+    }
+
     /// Its rules for nodes and services.
     #[must_use]
     pub fn catalog_rules(&self) -> CatalogRules {

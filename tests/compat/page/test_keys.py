@@ -74,7 +74,7 @@ class Keys(PageTest):
     def test_login_and_logout_count_for_all_tabs(self):
         self.example(ACL)
         self.open("", "Log in to see how things are", "operator:read", "the default decides")
-        self.open("dc1/services", "Without a token, some of this is hidden. Log in")
+        self.open("dc1/services", "Without a token, some of this may be hidden. Log in")
         self.open("settings", "not logged in")
         self.browser.type("Secret of a token", "wrong" + ENTER)
         self.browser.sees("not accepted")

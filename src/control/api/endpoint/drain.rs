@@ -51,9 +51,11 @@ async fn of_catalog(api: &Api, call: &Call, settings: &DnsSettings) -> Result<Dr
     // The same rights as for the maintenance itself.
     match &id {
         None => call.acl.node_write(node).or_lack("node:write", node.as_str())?,
-        Some(id) => permit(
-            view.instance(node, id).is_none_or(|it| call.acl.service_write(&it.service.name)),
-        )?,
+        Some(id) => permit(match view.instance(node, id) {
+            Some(instance) => call.acl.service_write(&instance.service.name),
+            // Only a caller that could find out by registering the id learns that it is unused.
+            None => call.acl.has_any_service_write(),
+        })?,
     }
     let is_drained =
         |it: &Instance| it.node.name == *node && id.as_ref().is_none_or(|id| it.service.id == *id);

@@ -1,13 +1,14 @@
 //! Call × what is asked for → whether it may be done, and whether it is shown.
 //!
 //! Writes and reads of one thing are refused (`permit`, 403); lists are shown without what the caller may not
-//! see (`shows…`), and say so in a header. What is left out looks as if it were not there.
+//! see (`shows…`), and a header reports that to callers with a token. What is left out looks as if it were not there.
 
 use std::sync::atomic::Ordering;
 
 use lictor_base::model::check::Check;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::prepared_query::PreparedQuery;
+use lictor_state::acl::stored::ANONYMOUS_SECRET;
 use lictor_state::catalog::Instance;
 
 use crate::api::fault::Fault;
@@ -51,9 +52,11 @@ impl Call {
         is_allowed
     }
 
-    /// Whether something was left out up to now.
+    /// Whether the response reports that results were filtered. A caller without a token of its own must not learn that
+    /// something hidden exists.
     pub(in crate::api) fn is_filtered(&self) -> bool {
         self.is_filtered.load(Ordering::Relaxed)
+            && self.own_secret().is_some_and(|secret| secret != ANONYMOUS_SECRET)
     }
 
     /// Whether a node stays.

@@ -32,8 +32,8 @@ impl Tokens for OneToken {
     fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenFault> {
         match principal.secret() {
             Some("master") => Ok(Authorizer::allow_all()),
+            Some("powerless" | "anonymous") | None => Ok(Authorizer::deny_all()),
             Some(_) => Err(TokenFault::Unknown),
-            None => Ok(Authorizer::deny_all()),
         }
     }
 }
@@ -100,7 +100,8 @@ async fn judge(line: &str, token: Option<&str>) -> Result<(), String> {
     }
     let whole = show(whole).await;
     let is_marked = |shown: &str| shown.contains("x-consul-results-filtered-by-acls: true\n");
-    if is_marked(&whole) || is_marked(&shown) != tells_secret(&whole) {
+    let is_due = token == Some("powerless") && tells_secret(&whole);
+    if is_marked(&whole) || is_marked(&shown) != is_due {
         return Err(format!(
             "{line}: the header about filtered results is wrong\n{shown}\n{whole}"
         ));
@@ -114,9 +115,29 @@ async fn caller_without_rights_learns_nothing_and_changes_nothing() {
     let is_open = |line: &str| line.contains("/v1/acl/login") || line.contains("/v1/acl/bootstrap");
     let mut wrong = Vec::new();
     for (_, line) in rows().filter(|(_, line)| !is_open(line)) {
-        wrong.extend(judge(line, None).await.err());
+        for token in [None, Some("powerless")] {
+            wrong.extend(judge(line, token).await.err());
+        }
     }
     assert!(wrong.is_empty(), "\n{}\n", wrong.join("\n"));
+}
+
+#[tokio::test]
+async fn anonymous_token_is_not_told_that_results_are_filtered() {
+    assert_eq!(judge("GET /v1/catalog/nodes", Some("anonymous")).await, Ok(()));
+}
+
+#[tokio::test]
+async fn drain_does_not_reveal_whether_an_instance_exists() {
+    let server = holder().await;
+    let register = r#"PUT /v1/agent/service/register < {"Name": "here"}"#;
+    assert_eq!(send(&server, register, Some("master")).await.status(), StatusCode::OK);
+    let drain = async |id: &str, token: Option<&str>| {
+        ask(&server, &format!("GET /v1/dns/drain?service={id}"), token).await
+    };
+    assert!(drain("absent", Some("master")).await.starts_with("200\n"));
+    assert!(drain("absent", None).await.starts_with("403\n"));
+    assert_eq!(drain("here", None).await, drain("absent", None).await);
 }
 
 #[tokio::test]

@@ -34,12 +34,13 @@ const NAMES: &[&str] = &[
     "l-web", "l-db", "l-node", "q-own", "q-db", "q-", "secret", "<hidden>",
 ];
 
-/// One that follows a policy without a secret, and allows all with any.
+/// Applies a policy to the secret `user` and to callers without one, and allows everything to other secrets.
 struct Following(Authorizer);
 
 impl Tokens for Following {
     fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenFault> {
-        Ok(principal.secret().map_or_else(|| self.0.clone(), |_| Authorizer::allow_all()))
+        let is_user = principal.secret().is_none_or(|secret| secret == "user");
+        Ok(if is_user { self.0.clone() } else { Authorizer::allow_all() })
     }
 }
 
@@ -48,7 +49,8 @@ async fn check(policy: RuleSet, lines: &[&str], expected: Expect) {
     let server = server_with(false, Some(1), Arc::new(Following(Authorizer::by(policy))), &[]);
     let ask = async |line: &str, query: &str| {
         let mut parts = line.splitn(3, ' ');
-        let request = Request::builder().method(parts.next().unwrap());
+        let request =
+            Request::builder().method(parts.next().unwrap()).header("X-Consul-Token", "user");
         let uri = format!("{}{query}", parts.next().unwrap());
         let body = Body::from(parts.next().unwrap_or_default().to_owned());
         show(server.send(request.uri(uri).body(body).unwrap()).await).await

@@ -1,6 +1,6 @@
 // Requests to the HTTP API, and the notices that say how far their answers can be trusted.
 
-import { datacenter, isAbroad } from './address.js';
+import { agent, datacenter, isAbroad } from './address.js';
 import { h } from './dom.js';
 import { notice, prose, time } from './parts.js';
 import { token } from './token.js';
@@ -77,10 +77,11 @@ export async function watch(path, params, render) {
 }
 
 async function judge(headers) {
-  const isFiltered = headers.has('X-Consul-Results-Filtered-By-ACLs');
+  // The header is sent only to callers with a token.
+  const isFiltered = token() ? headers.has('X-Consul-Results-Filtered-By-ACLs') : agent.acl;
   notice(
     'filtered',
-    isFiltered && [token() ? 'Your token hides some of this. ' : 'Without a token, some of this is hidden. ', login()],
+    isFiltered && [token() ? 'Your token hides some of this. ' : 'Without a token, some of this may be hidden. ', login()],
   );
   // Not every endpoint tells of the leader. This one does, for any token and with an empty list.
   if (!headers.has('X-Consul-KnownLeader')) ({ headers } = await send('health/node/-'));
