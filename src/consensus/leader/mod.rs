@@ -22,12 +22,15 @@ mod servers;
 
 mod acl;
 
+mod replication;
+
 use lictor_base::model::member::Member;
 use lictor_base::model::name::Datacenter;
 
 pub use self::acl::{expired_tokens, initial_management};
 pub use self::autopilot::found as found_autopilot;
 pub use self::reconcile::{date_copies, reconcile, remove_forgotten};
+pub use self::replication::{release_global_tokens, replicate};
 pub use self::servers::{
     ClusterBinding, ClusterTag, Founding, MissingCluster, RAFT_ID_TAG, ServerClock, alive_servers,
     founding,

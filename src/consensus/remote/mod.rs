@@ -30,6 +30,8 @@ mod prefetch;
 
 mod primary;
 
+mod replication;
+
 mod resolve;
 
 mod order;
@@ -41,6 +43,7 @@ pub use self::held::{FollowFault, Followed, HeldCatalog, HeldOptions};
 pub use self::message::{decode, encode};
 pub use self::order::{OrderMessage, RemoteServers, answer_order, read_order};
 pub use self::prefetch::{PrefetchScope, PrefetchState};
+pub use self::replication::{ReplicationClient, ReplicationRequest};
 pub use self::resolve::{ResolveRequest, Visit};
 pub use self::route::ServerRoute;
 

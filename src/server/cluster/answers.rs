@@ -5,10 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lictor_base::model::principal::Principal;
 use lictor_consensus::raft::RaftNode;
-use lictor_consensus::remote::{self, Audience};
+use lictor_consensus::remote::{self, Audience, ReplicationRequest};
 use lictor_control::api;
 use lictor_state::catalog::Command;
-use lictor_state::cluster::{Answered, CallFault, CallHandler, Method, Propose as _};
+use lictor_state::cluster::{Answered, CallFault, CallHandler, Consistency, Method, Propose as _};
 use lictor_state::publish::Reader;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -65,6 +65,21 @@ impl Answers {
         }
     }
 
+    /// Sends policies and roles to a secondary datacenter.
+    async fn send_acls(&self, request: ReplicationRequest) -> Result<Bytes, CallFault> {
+        let is_secondary =
+            self.datacenters.as_ref().is_some_and(|it| it.route_to_primary().is_some());
+        if is_secondary || !self.front.token.tokens().are_enabled() {
+            let text = "this server has ACLs disabled, or names another `primary_datacenter`";
+            return Err(CallFault::Refused(text.to_owned()));
+        }
+        // A stale answer would undo changes that the secondary has already replicated.
+        let barrier = self.raft.barrier(Consistency::Lease).await;
+        barrier.map_err(|fault| CallFault::Refused(fault.to_string()))?;
+        let answer = self.stop.run_until_cancelled(request.answer(&self.reader)).await;
+        answer.ok_or_else(|| CallFault::Refused("this agent is about to stop".to_owned()))
+    }
+
     /// Whether an agent may have a Command agreed on, or change the cluster.
     fn may_order(&self, principal: &Principal, command: Option<&Command>) -> bool {
         let tokens = self.front.token.tokens();
@@ -86,7 +101,10 @@ impl CallHandler for Answers {
                 Box::pin(std::future::ready(Err(shed())))
             }
             Method::Follow => Box::pin(self.tell(Audience::Datacenter, body)),
-            Method::FollowAbroad => Box::pin(self.tell(Audience::Abroad, body)),
+            Method::FollowAbroad => match ReplicationRequest::read(&body) {
+                Some(request) => Box::pin(self.send_acls(request)),
+                None => Box::pin(self.tell(Audience::Abroad, body)),
+            },
             Method::FollowPrimary => Box::pin(async move {
                 let primary = match &self.datacenters {
                     Some(datacenters) => datacenters.follow_primary(body).await,

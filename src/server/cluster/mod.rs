@@ -24,6 +24,8 @@ mod connections;
 
 mod answers;
 
+mod acl_replication;
+
 use std::error::Error as _;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -42,6 +44,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::server::ServerFault;
 use crate::server::catalog_access::{CatalogAccess, CatalogKeeper, RemoteCatalog};
+use crate::server::cluster::acl_replication::AclReplicator;
 use crate::server::cluster::answers::Answers;
 use crate::server::cluster::bootstrap::Bootstrap;
 use crate::server::cluster::connections::{BrokenConnections, Lost};
@@ -202,10 +205,7 @@ impl ClusterService {
         joining.first().await.map_err(ServerFault::Join)?;
         spawn_restarting("joining", &stop, &mut tasks, move |stop| joining.clone().run(stop));
         let role = spawn_role(own, &members, &stop, &mut tasks);
-        if let Some(primary) = catalog.primary.clone() {
-            let run = move |stop| primary.clone().run(stop);
-            spawn_restarting("tokens of the primary datacenter", &stop, &mut tasks, run);
-        }
+        spawn_primary_acls(config, catalog, &stop, &mut tasks);
         if let Some(fault) = &sockets.without_wan {
             let reason = fault.source().map(ToString::to_string);
             tracing::warn!(reason, "{fault}: this server cannot be joined to them");
@@ -283,6 +283,22 @@ fn spawn_role(
         servers::locate(raft.clone(), known.clone(), stop)
     });
     role
+}
+
+/// In a secondary datacenter, starts following the primary's tokens, policies and roles.
+fn spawn_primary_acls(
+    config: &Config,
+    catalog: &CatalogAccess,
+    stop: &CancellationToken,
+    tasks: &mut JoinSet<()>,
+) {
+    if let Some(primary) = catalog.primary.clone() {
+        let run = move |stop| primary.clone().run(stop);
+        spawn_restarting("tokens of the primary datacenter", stop, tasks, run);
+    }
+    if let Some(replicator) = AclReplicator::new(config, catalog) {
+        spawn_restarting("ACL replication", stop, tasks, move |stop| replicator.clone().run(stop));
+    }
 }
 
 /// Starts what finds other datacenters, and keeps up with their servers.

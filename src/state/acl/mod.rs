@@ -22,6 +22,8 @@ mod tokens;
 
 pub mod stored;
 
+pub mod replication;
+
 mod templates;
 
 mod grants;

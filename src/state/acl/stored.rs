@@ -27,7 +27,7 @@ pub struct AclToken {
     pub roles: Vec<UuidText>,
     #[serde(default)]
     pub identities: Identities,
-    /// Whether Consul would keep it in its datacenter. All tokens are kept here.
+    /// Whether it is valid only in its own datacenter.
     #[serde(default)]
     pub is_local: bool,
     #[serde(default)]

@@ -79,6 +79,13 @@ impl Catalog {
         stored.or_else(anonymous)
     }
 
+    /// Whether a token is global and came from a snapshot. In a secondary datacenter, such a token is a copy that Consul
+    /// had replicated from the primary.
+    #[must_use]
+    pub fn is_restored_global(&self, token: &AclToken) -> bool {
+        !token.is_local && !token.is_anonymous() && token.create_revision < self.tables.restored
+    }
+
     /// All policies, by id.
     #[must_use]
     pub fn acl_policies(&self) -> Vec<Arc<AclPolicy>> {

@@ -1,5 +1,7 @@
 //! Tokens as callers of the API show them.
 
+mod datacenters;
+
 mod endpoints;
 
 mod secrets;

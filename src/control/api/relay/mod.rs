@@ -18,6 +18,7 @@ use lictor_base::model::limits::HTTP_BODY_HELD_BYTES_FEW;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_state::acl::DnsRights;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
 use crate::api::fault::Fault;
@@ -204,6 +205,32 @@ pub(in crate::api) async fn send_on(
     send_abroad(call, way, method, body).await
 }
 
+/// Forwards a request to the primary datacenter, even one that came from another datacenter.
+pub(in crate::api) async fn send_to_primary(
+    api: &Api,
+    call: &Call,
+    method: Method,
+    body: Bytes,
+) -> Result<Response, Fault> {
+    if call.params.has(FOR_PRIMARY) {
+        let text = "The datacenters disagree about `primary_datacenter`";
+        return Err(Fault::Refused(text.to_owned()));
+    }
+    let known = api.services.datacenters.as_ref().zip(api.options.primary_datacenter.as_ref());
+    let way = known.and_then(|(known, primary)| known.relay_to(primary.folded()));
+    let agent = call.agent().cloned();
+    let agent = agent.unwrap_or_else(|| own_agent(api, api.services.rules.load_full()));
+    let way = (way.ok_or(Fault::Datacenter)?, RelayingAgent { is_abroad: true, ..agent });
+    let mut target = format!("{}?{FOR_PRIMARY}", call.path());
+    for name in ["index", "wait", "stale", "consistent", "pretty"] {
+        if let Some(value) = call.params.first(name) {
+            target.extend(["&", name, "="]);
+            target.extend(utf8_percent_encode(value, NON_ALPHANUMERIC));
+        }
+    }
+    send(call, way, (method, &target), body).await
+}
+
 /// Has a server answer a read about this agent's DNS, under this agent's DNS rights.
 pub(in crate::api) async fn ask_server(
     api: &Api,
@@ -312,6 +339,9 @@ const OF_CONNECTION: [HeaderName; 11] = [
     HeaderName::from_static("keep-alive"),
     HeaderName::from_static("proxy-connection"),
 ];
+
+/// The query parameter that keeps a request for the primary datacenter from being forwarded in a loop.
+const FOR_PRIMARY: &str = "for-primary";
 
 /// Where an agent says who it is.
 const RELAYED_BY: HeaderName = HeaderName::from_static("x-lictor-relayed-by");

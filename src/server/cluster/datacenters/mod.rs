@@ -91,6 +91,10 @@ impl KnownDatacenters {
         self.0.primary.as_ref().map(|(_, route)| route.clone())
     }
 
+    pub(super) fn transport(&self) -> Arc<dyn Transport> {
+        Arc::clone(&self.0.transport)
+    }
+
     /// Whether a datacenter is another one that is known, by its folded name. Until a server that is told to join others
     /// has found any, each name may be one of theirs.
     pub(in crate::server) fn has_other(&self, folded: &str) -> bool {

@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
+use axum::body::{Body, Bytes};
+use axum::http::Method;
 use axum::response::Response;
 use lictor_base::model::principal::TokenSecret;
 use lictor_intake::{legacy_acl_rules, translate_acl_rules};
@@ -17,11 +18,14 @@ use serde::Serialize;
 use crate::api::Api;
 use crate::api::answer::{json, text};
 use crate::api::endpoint::acl::links::{new_id, parse_id};
-use crate::api::endpoint::acl::{check_enabled, permit_write, read_acl};
+use crate::api::endpoint::acl::token::is_stored_elsewhere;
+use crate::api::endpoint::acl::{check_enabled, permit_write, primary, read_acl};
 use crate::api::fault::Fault;
 use crate::api::json::acl::LegacyTokenJson;
 use crate::api::json::acl::stated::{StatedLegacyToken, read_legacy};
 use crate::api::read::blocking::read;
+use crate::api::relay::send_to_primary;
+use crate::api::request::body::read_json;
 use crate::api::request::call::Call;
 
 #[derive(Serialize)]
@@ -44,6 +48,10 @@ pub(super) async fn info(api: Api, call: Call) -> Result<Response, Fault> {
     check_enabled(&api)?;
     let secret = call.named(MISSING)?;
     let options = call.read_options(&api.options)?;
+    if primary::is_missing(&api, |view| view.acl_token_of(SecretHash::of(&secret)).is_some()).await
+    {
+        return send_to_primary(&api, &call, Method::GET, Bytes::new()).await;
+    }
     let (view, index) = read(&api, options, vec![Topic::Acl], |view| view.tables().acl).await?;
     let token = view.acl_token_of(SecretHash::of(&secret));
     let shown: Vec<_> = token.iter().filter_map(|token| LegacyTokenJson::new(token)).collect();
@@ -52,21 +60,26 @@ pub(super) async fn info(api: Api, call: Call) -> Result<Response, Fault> {
 
 pub(super) async fn create(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
-    let stated = read_legacy(body).await?;
-    store(&api, &call, stated).await
+    let body = read_json(body).await?;
+    let stated = read_legacy(body.clone().into()).await?;
+    store(&api, &call, stated, body).await
 }
 
 pub(super) async fn update(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
-    let stated = read_legacy(body).await?;
+    let body = read_json(body).await?;
+    let stated = read_legacy(body.clone().into()).await?;
     if stated.id.is_empty() {
         return Err(Fault::Invalid("ACL ID must be set".to_owned()));
     }
-    store(&api, &call, stated).await
+    store(&api, &call, stated, body).await
 }
 
 pub(super) async fn clone(api: Api, call: Call) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
+    if is_of_primary(&api, &call.named(MISSING)?).await {
+        return send_to_primary(&api, &call, Method::PUT, Bytes::new()).await;
+    }
     let before = find(&api, &call)?.ok_or(TokenFault::Unknown)?;
     let token = AclToken {
         accessor: new_id()?,
@@ -78,6 +91,9 @@ pub(super) async fn clone(api: Api, call: Call) -> Result<Response, Fault> {
 
 pub(super) async fn destroy(api: Api, call: Call) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
+    if is_of_primary(&api, &call.named(MISSING)?).await {
+        return primary::delete_token(&api, &call, Method::PUT, find(&api, &call)?).await;
+    }
     if let Some(token) = find(&api, &call)? {
         if token.is_anonymous() {
             let text = "Delete operation not permitted on the anonymous token";
@@ -92,6 +108,9 @@ pub(super) async fn destroy(api: Api, call: Call) -> Result<Response, Fault> {
 /// The rules of a token, in today's language.
 pub(super) async fn translate(api: Api, call: Call) -> Result<Response, Fault> {
     let accessor = call.named("Bad request: Missing token ID")?;
+    if is_stored_elsewhere(&api, &call).await? {
+        return send_to_primary(&api, &call, Method::GET, Bytes::new()).await;
+    }
     let (view, _) = read_acl(&api, &call).await?;
     let token = view.acl_token(&parse_id("token", &accessor)?).ok_or(TokenFault::Unknown)?;
     let legacy = token.legacy.as_ref().ok_or_else(|| {
@@ -106,7 +125,20 @@ fn find(api: &Api, call: &Call) -> Result<Option<Arc<AclToken>>, Fault> {
     Ok(api.services.reader.load().acl_token_of(SecretHash::of(&secret)))
 }
 
-async fn store(api: &Api, call: &Call, stated: StatedLegacyToken) -> Result<Response, Fault> {
+async fn is_of_primary(api: &Api, secret: &str) -> bool {
+    primary::owns_token(api, |view| view.acl_token_of(SecretHash::of(secret))).await
+}
+
+/// `body` is the request that `stated` was read from.
+async fn store(
+    api: &Api,
+    call: &Call,
+    stated: StatedLegacyToken,
+    body: Bytes,
+) -> Result<Response, Fault> {
+    if is_of_primary(api, &stated.id).await {
+        return send_to_primary(api, call, Method::PUT, body).await;
+    }
     let StatedLegacyToken { id, name, kind, rules: text } = stated;
     let is_management = match kind.as_str() {
         "" | "client" => false,

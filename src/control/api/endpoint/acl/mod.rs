@@ -17,6 +17,8 @@ mod missing;
 
 mod policy;
 
+mod primary;
+
 mod role;
 
 mod template;
@@ -132,7 +134,7 @@ struct ReplicationJson {
     last_error: &'static str,
 }
 
-/// Tokens of other datacenters are asked for, not copied.
+/// Reports that replication is off: global tokens are looked up at the primary, and no replication token is used.
 async fn replication(api: Api, call: Call) -> Result<Response, Fault> {
     check_enabled(&api)?;
     let never = "0001-01-01T00:00:00Z";

@@ -12,6 +12,7 @@ use lictor_state::catalog::command::AclDelete;
 use crate::api::Api;
 use crate::api::answer::json;
 use crate::api::endpoint::acl::links::{check_name, check_no_id, check_same_id, new_id, parse_id};
+use crate::api::endpoint::acl::primary::{Replicated, is_secondary};
 use crate::api::endpoint::acl::{permit_write, read_acl};
 use crate::api::fault::Fault;
 use crate::api::json::acl::PolicyJson;
@@ -46,6 +47,9 @@ fn unknown() -> Fault {
 
 pub(super) async fn create(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
+    if is_secondary(&api) {
+        return Replicated::Policy.put(&api, &call, body).await;
+    }
     let stated = read_policy(body).await?;
     check_no_id("policy", &stated.id)?;
     store(&api, &call, new_id()?, stated).await
@@ -58,6 +62,9 @@ pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fa
         return create(api, call, body).await;
     }
     let id = parse_id("policy", &path)?;
+    if Replicated::Policy.is_of_primary(&api, &id) {
+        return Replicated::Policy.put(&api, &call, body).await;
+    }
     let stated = read_policy(body).await?;
     check_same_id("Policy", &stated.id, &id)?;
     let view = api.services.reader.load_full();
@@ -76,6 +83,9 @@ pub(super) async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
     if AclPolicy::global_management().id == id {
         let text = "Delete operation not permitted on the builtin global-management policy";
         return Err(Fault::Refused(text.to_owned()));
+    }
+    if Replicated::Policy.is_of_primary(&api, &id) {
+        return Replicated::Policy.delete(&api, &call, id).await;
     }
     api.change(&call, Command::AclPolicyDelete(AclDelete { id })).await?;
     json(call.pretty, &true)

@@ -15,6 +15,7 @@ use crate::api::answer::{json, not_found};
 use crate::api::endpoint::acl::links::{
     check_identities, check_name, check_no_id, check_same_id, new_id, parse_id, policies,
 };
+use crate::api::endpoint::acl::primary::{Replicated, await_replication, is_secondary};
 use crate::api::endpoint::acl::{permit_write, read_acl};
 use crate::api::fault::Fault;
 use crate::api::json::acl::RoleJson;
@@ -52,6 +53,9 @@ pub(super) async fn named(api: Api, call: Call) -> Result<Response, Fault> {
 
 pub(super) async fn create(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
+    if is_secondary(&api) {
+        return Replicated::Role.put(&api, &call, body).await;
+    }
     let stated = read_role(body).await?;
     check_no_id("role", &stated.id)?;
     store(&api, &call, new_id()?, stated).await
@@ -64,6 +68,9 @@ pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fa
         return create(api, call, body).await;
     }
     let id = parse_id("role", &path)?;
+    if Replicated::Role.is_of_primary(&api, &id) {
+        return Replicated::Role.put(&api, &call, body).await;
+    }
     let stated = read_role(body).await?;
     check_same_id("Role", &stated.id, &id)?;
     if api.services.reader.load().acl_role(&id).is_none() {
@@ -75,6 +82,9 @@ pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fa
 pub(super) async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
     let id = parse_id("role", &call.named("Bad request: Missing role ID")?)?;
+    if Replicated::Role.is_of_primary(&api, &id) {
+        return Replicated::Role.delete(&api, &call, id).await;
+    }
     api.change(&call, Command::AclRoleDelete(AclDelete { id })).await?;
     json(call.pretty, &true)
 }
@@ -89,6 +99,7 @@ async fn store(
     let StatedRole { name, description, policies: links, identities, .. } = stated;
     check_name("Role", &name)?;
     check_identities(&identities, "role")?;
+    await_replication(api, |view| policies(view, &links).is_ok()).await;
     let role = AclRole {
         id: id.clone(),
         name,

@@ -25,12 +25,13 @@ use crate::api::answer::json;
 use crate::api::endpoint::acl::links::{
     check_identities, check_same_id, new_id, parse_id, policies, roles,
 };
-use crate::api::endpoint::acl::{check_enabled, permit_write, read_acl};
+use crate::api::endpoint::acl::{check_enabled, permit_read, permit_write, primary, read_acl};
 use crate::api::fault::Fault;
 use crate::api::json::acl::stated::{StatedToken, read_bootstrap, read_token};
 use crate::api::json::acl::{Secrecy, TokenJson};
 use crate::api::read::blocking::read;
-use crate::api::relay::send_on;
+use crate::api::relay::{send_on, send_to_primary};
+use crate::api::request::body::read_json;
 use crate::api::request::call::Call;
 
 /// Newer clients may choose the secret of the first token.
@@ -105,10 +106,24 @@ pub(super) async fn own(api: Api, call: Call) -> Result<Response, Fault> {
 }
 
 pub(super) async fn one(api: Api, call: Call) -> Result<Response, Fault> {
+    if is_stored_elsewhere(&api, &call).await? {
+        return send_to_primary(&api, &call, Method::GET, Bytes::new()).await;
+    }
     let (view, index) = read_acl(&api, &call).await?;
     let accessor = call.named(MISSING)?;
     let token = view.acl_token(&parse_id("token", &accessor)?).ok_or(TokenFault::Unknown)?;
     index.answer(&call, &TokenJson::new(&view, &token, secrecy(&call)))
+}
+
+/// Whether a read of the token whose accessor is in the path has to go to the primary datacenter.
+pub(super) async fn is_stored_elsewhere(api: &Api, call: &Call) -> Result<bool, Fault> {
+    if !primary::is_secondary(api) {
+        return Ok(false);
+    }
+    permit_read(api, call)?;
+    call.check_datacenter(&api.options)?;
+    let accessor = parse_id("token", &call.named(MISSING)?)?;
+    Ok(primary::is_missing(api, |view| view.acl_token(&accessor).is_some()).await)
 }
 
 /// Who may change tokens may use them all.
@@ -118,7 +133,11 @@ pub(super) fn secrecy(call: &Call) -> Secrecy {
 
 pub(super) async fn create(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     permit_write(&api, &call)?;
-    let stated = read_token(body).await?;
+    let body = read_json(body).await?;
+    let stated = read_token(body.clone().into()).await?;
+    if !stated.is_local && primary::is_secondary(&api) {
+        return send_to_primary(&api, &call, Method::PUT, body).await;
+    }
     if !stated.method.is_empty() {
         let text = "AuthMethod field is disallowed outside of Login";
         return Err(Fault::Refused(text.to_owned()));
@@ -139,6 +158,9 @@ pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fa
         None => (path.as_str(), false),
     };
     let accessor = parse_id("token", accessor)?;
+    if primary::owns_token(&api, |view| view.acl_token(&accessor)).await {
+        return send_to_primary(&api, &call, Method::PUT, read_json(body).await?).await;
+    }
     let stated = read_token(body).await?;
     let unknown = || Fault::Refused(format!("Cannot find token {:?}", accessor.as_str()));
     let before = api.services.reader.load().acl_token(&accessor).ok_or_else(unknown)?;
@@ -173,6 +195,10 @@ pub(super) async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
         let text = "Delete operation not permitted on the anonymous token";
         return Err(Fault::Refused(text.to_owned()));
     }
+    if primary::owns_token(&api, |view| view.acl_token(&id)).await {
+        let copy = api.services.reader.load().acl_token(&id);
+        return primary::delete_token(&api, &call, Method::DELETE, copy).await;
+    }
     api.change(&call, Command::AclTokenDelete(AclDelete { id })).await?;
     json(call.pretty, &true)
 }
@@ -189,6 +215,7 @@ async fn clone(
         accessor: new_id()?,
         secret: TokenSecret::new(new_id()?.as_str()),
         description,
+        is_local: before.is_local || primary::is_secondary(api),
         created: api.services.program.now(),
         ..AclToken::clone(before)
     };
@@ -283,6 +310,10 @@ async fn store(
     if token.is_local {
         refuse_datacenters(&stated.identities)?;
     }
+    let has_links = |view: &View| {
+        policies(view, &stated.policies).is_ok() && roles(view, &stated.roles).is_ok()
+    };
+    primary::await_replication(api, has_links).await;
     let view = api.services.reader.load_full();
     let token = AclToken {
         description: stated.description,

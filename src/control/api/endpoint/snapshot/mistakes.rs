@@ -4,6 +4,7 @@
 
 use lictor_base::model::copies::COPIER_KEY;
 use lictor_base::model::name::Datacenter;
+use lictor_state::acl::replication::replicated_revision;
 use lictor_state::catalog::archive::Archive;
 use lictor_state::catalog::{Catalog, View};
 
@@ -51,8 +52,13 @@ fn would_be_lost(view: &View, incoming: &Catalog) -> Option<String> {
     let query = view.prepared_queries().find(|it| restored < it.modify_revision);
     // Before the first restore, rights were only given to get the new cluster going.
     let is_new = |revision| 0 < restored.0 && restored < revision;
-    let policy = view.acl_policies().into_iter().find(|it| is_new(it.modify_revision));
-    let role = view.acl_roles().find(|it| is_new(it.modify_revision));
+    // Replicas come back from the primary datacenter.
+    let is_own = |description: &str| replicated_revision(description).is_none();
+    let policy = view
+        .acl_policies()
+        .into_iter()
+        .find(|it| is_new(it.modify_revision) && is_own(&it.description));
+    let role = view.acl_roles().find(|it| is_new(it.modify_revision) && is_own(&it.description));
     let token =
         view.acl_tokens().into_iter().find(|it| is_new(it.modify_revision) && !it.is_initial());
     key.map(|pair| format!("the key {:?}", pair.key.to_string()))

@@ -60,12 +60,22 @@ pub(in crate::api) async fn restore(api: Api, call: Call, body: Body) -> Result<
     restored?;
     time_since("consul.raft.restoreUserSnapshot", begun);
     tracing::info!(index, from = %call.client, "restored user snapshot");
-    let lines: Vec<String> =
+    let mut lines: Vec<String> =
         provenance.left_out.iter().map(|left| format!("Left out: {left}\n")).collect();
+    lines.extend(global_tokens_note(&api));
     for LeftOut { kind, count, reason, .. } in &provenance.left_out {
         tracing::info!(kind, count, reason, "records of the snapshot were left out");
     }
     Ok(if lines.is_empty() { empty() } else { lines.concat().into_response() })
+}
+
+/// Announces that a secondary datacenter is about to drop the global tokens that it has restored.
+fn global_tokens_note(api: &Api) -> Option<String> {
+    let primary = api.options.primary_datacenter.as_ref()?.as_str();
+    let view = api.services.reader.load();
+    view.acl_tokens().iter().any(|token| view.is_restored_global(token)).then(|| {
+        format!("Left out: global tokens other than `initial_management`, as soon as {primary} is reachable: it owns them\n")
+    })
 }
 
 /// A snapshot that was found good.

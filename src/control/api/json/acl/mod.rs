@@ -11,6 +11,7 @@ use base64::prelude::BASE64_STANDARD;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
+use lictor_state::acl::replication::public_description;
 use lictor_state::acl::stored::{AclPolicy, AclRole, AclToken, GLOBAL_MANAGEMENT, Identities};
 use lictor_state::acl::{AclRule, PolicyTemplate};
 use lictor_state::catalog::View;
@@ -203,11 +204,12 @@ impl<'a> PolicyJson<'a> {
 
     /// The same in a list, which leaves the rules out.
     pub(in crate::api) fn of_list(policy: &'a AclPolicy) -> Self {
-        let parts = (&policy.name, &policy.description, &policy.text, &policy.datacenters);
+        let description = public_description(&policy.description);
+        let parts = (&policy.name, description, &policy.text, &policy.datacenters);
         Self {
             id: policy.id.as_str(),
             name: &policy.name,
-            description: &policy.description,
+            description,
             rules: None,
             datacenters: Some(match listed(&policy.datacenters) {
                 Some(listed) => DatacentersJson::Listed(listed),
@@ -238,13 +240,14 @@ pub(in crate::api) struct RoleJson<'a> {
 
 impl<'a> RoleJson<'a> {
     pub(in crate::api) fn new(view: &View, role: &'a AclRole) -> Self {
+        let description = public_description(&role.description);
         Self {
             id: role.id.as_str(),
             name: &role.name,
-            description: &role.description,
+            description,
             policies: policy_links(view, &role.policies),
             identities: IdentitiesJson::new(&role.identities),
-            hash: hash(&(&role.name, &role.description, &role.policies, &role.identities)),
+            hash: hash(&(&role.name, description, &role.policies, &role.identities)),
             create_index: role.create_revision,
             modify_index: role.modify_revision,
         }

@@ -1,0 +1,103 @@
+//! Computes the commands that align the ACLs of a secondary datacenter with those of the primary.
+//!
+//! A secondary stores local tokens, replicas of the primary's policies and roles, and the policies and roles that it
+//! created itself under an earlier version. Global tokens are looked up at the primary, and are not stored.
+
+use std::collections::BTreeSet;
+
+use lictor_base::model::principal::TokenSecret;
+use lictor_base::model::uuid_text::UuidText;
+use lictor_state::acl::replication::{
+    PrimaryAcls, SharedAcl, replica_description, replicated_revision,
+};
+use lictor_state::acl::stored::{AclPolicy, AclRole, AclToken};
+use lictor_state::catalog::command::AclDelete;
+use lictor_state::catalog::{Command, View};
+
+/// Deletes the global tokens that came from a snapshot, and marks as local those that were created here: they never were
+/// valid elsewhere. The anonymous token and the configured `initial_management` stay as they are.
+#[must_use]
+pub fn release_global_tokens(view: &View, initial: Option<&TokenSecret>) -> Vec<Command> {
+    let mut tokens = view.acl_tokens();
+    tokens.retain(|it| !it.is_local && !it.is_anonymous() && Some(&it.secret) != initial);
+    let commands = tokens.iter().map(|token| {
+        if view.is_restored_global(token) {
+            Command::AclTokenDelete(AclDelete { id: token.accessor.clone() })
+        } else {
+            Command::AclTokenSet(Box::new(AclToken { is_local: true, ..AclToken::clone(token) }))
+        }
+    });
+    commands.collect()
+}
+
+/// Writes the replicas that differ from the primary's policies and roles, and deletes those that the primary has deleted.
+/// A row that was never seen at the primary is left alone.
+#[must_use]
+pub fn replicate(view: &View, primary: &PrimaryAcls) -> Vec<Command> {
+    let (mut commands, mut policies, mut roles) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    for row in &primary.rows {
+        match row {
+            SharedAcl::Policy(policy) => {
+                policies.insert(&policy.id);
+                commands.extend(put_policy(view, policy));
+            }
+            SharedAcl::Role(role) => {
+                roles.insert(&role.id);
+                commands.extend(put_role(view, role));
+            }
+        }
+    }
+    // A primary that lost its data is at a lower revision. Deleting a replica would unlink it from local tokens for good.
+    let may_delete = |description: &str| {
+        replicated_revision(description).is_some_and(|revision| revision < primary.revision)
+    };
+    for role in view.acl_roles() {
+        if !roles.contains(&role.id) && may_delete(&role.description) {
+            commands.push(Command::AclRoleDelete(AclDelete { id: role.id.clone() }));
+        }
+    }
+    for policy in view.acl_policies() {
+        if !policies.contains(&policy.id) && may_delete(&policy.description) {
+            commands.push(Command::AclPolicyDelete(AclDelete { id: policy.id.clone() }));
+        }
+    }
+    commands
+}
+
+fn put_policy(view: &View, original: &AclPolicy) -> Option<Command> {
+    let holder = view.acl_policy_named(&original.name);
+    let mut replica = AclPolicy {
+        name: free_name(&original.name, &original.id, holder.as_ref().map(|it| &it.id)),
+        description: replica_description(&original.description, original.modify_revision),
+        ..original.clone()
+    };
+    let is_current = view.acl_policy(&original.id).is_some_and(|stored| {
+        replica.create_revision = stored.create_revision;
+        replica.modify_revision = stored.modify_revision;
+        *stored == replica
+    });
+    (!is_current).then(|| Command::AclPolicySet(Box::new(replica)))
+}
+
+fn put_role(view: &View, original: &AclRole) -> Option<Command> {
+    let holder = view.acl_role_named(&original.name);
+    let mut replica = AclRole {
+        name: free_name(&original.name, &original.id, holder.map(|it| &it.id)),
+        description: replica_description(&original.description, original.modify_revision),
+        ..original.clone()
+    };
+    let is_current = view.acl_role(&original.id).is_some_and(|stored| {
+        replica.create_revision = stored.create_revision;
+        replica.modify_revision = stored.modify_revision;
+        **stored == replica
+    });
+    (!is_current).then(|| Command::AclRoleSet(Box::new(replica)))
+}
+
+/// The name for a replica. While another row holds the original's name, the id is appended.
+fn free_name(name: &str, id: &UuidText, holder: Option<&UuidText>) -> String {
+    if holder.is_none_or(|holder| holder == id) { name.to_owned() } else { format!("{name}-{id}") }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,215 @@
+//! Transfers the primary datacenter's policies and roles to the leader of a secondary one.
+//!
+//! The call is a [`Method::FollowAbroad`] with a body of its own. An older server reads it as a request about no tokens,
+//! and answers at once without a page.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use lictor_base::model::number::Revision;
+use lictor_state::acl::replication::{PrimaryAcls, SharedAcl};
+use lictor_state::catalog::View;
+use lictor_state::catalog::reply::Topic;
+use lictor_state::cluster::{CallFault, Method, Transport};
+use lictor_state::publish::Reader;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout_at};
+
+use crate::remote::ServerRoute;
+use crate::remote::message::{decode, encode};
+
+/// Polls the primary datacenter, and caches its last answer so that unchanged rows are not sent again.
+pub struct ReplicationClient {
+    transport: Arc<dyn Transport>,
+    route: ServerRoute,
+    version: Option<Version>,
+    acls: PrimaryAcls,
+}
+
+/// Asks for one page of the policies and roles.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct ReplicationRequest {
+    /// The version that the caller has in full.
+    known: Option<Version>,
+    /// The number of rows to skip.
+    offset: usize,
+    /// How long the server waits for a version other than `known`.
+    wait: Duration,
+}
+
+/// The body of both the call and its answer.
+#[derive(Serialize, Deserialize)]
+struct Envelope<T> {
+    replication: Option<T>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Page {
+    version: Version,
+    /// See [`PrimaryAcls::revision`].
+    revision: Revision,
+    /// Empty if the caller has this version.
+    rows: Vec<SharedAcl>,
+}
+
+/// Identifies a set of policies and roles: a write or a restore raises `modified`, and a deletion lowers `count`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Version {
+    modified: Revision,
+    count: usize,
+}
+
+impl ReplicationClient {
+    #[must_use]
+    pub fn new(transport: Arc<dyn Transport>, route: ServerRoute) -> Self {
+        Self { transport, route, version: None, acls: PrimaryAcls::default() }
+    }
+
+    /// Returns the current policies and roles, after waiting up to `wait` for a change. `None` if the server that answered
+    /// is too old to send them.
+    ///
+    /// # Errors
+    /// [`CallFault`], if the primary datacenter is unreachable or has no leader.
+    pub async fn fetch(&mut self, wait: Duration) -> Result<Option<&PrimaryAcls>, CallFault> {
+        let (mut rows, mut loading) = (Vec::new(), None);
+        loop {
+            let request = ReplicationRequest { known: self.version, offset: rows.len(), wait };
+            let Some(page) = self.call(request).await? else { return Ok(None) };
+            if self.version == Some(page.version) {
+                self.acls.revision = page.revision;
+                return Ok(Some(&self.acls));
+            }
+            let is_stuck = page.rows.is_empty() && page.version.count != 0;
+            if *loading.get_or_insert(page.version) != page.version || is_stuck {
+                return Err(CallFault::Refused("the ACLs changed during the transfer".to_owned()));
+            }
+            rows.extend(page.rows);
+            if page.version.count <= rows.len() {
+                self.version = Some(page.version);
+                self.acls = PrimaryAcls { revision: page.revision, rows };
+                return Ok(Some(&self.acls));
+            }
+        }
+    }
+
+    async fn call(&self, request: ReplicationRequest) -> Result<Option<Page>, CallFault> {
+        let unknown = || CallFault::Refused("none of its servers is known to be alive".to_owned());
+        let server = self.route.current().ok_or_else(unknown)?;
+        let body = encode(&Envelope { replication: Some(request) });
+        let timeout = request.wait + ANSWER_TIMEOUT;
+        let answer = self.route.call(&*self.transport, server, Method::FollowAbroad, body, timeout);
+        Ok(decode::<Envelope<Page>>(&answer.await?)?.replication)
+    }
+}
+
+impl ReplicationRequest {
+    /// `None` if the body of a [`Method::FollowAbroad`] is about tokens.
+    #[must_use]
+    pub fn read(body: &[u8]) -> Option<Self> {
+        decode::<Envelope<Self>>(body).ok()?.replication
+    }
+
+    /// Answers from the catalog of this server, which the caller has made sure is current.
+    pub async fn answer(self, reader: &Reader) -> Bytes {
+        let deadline = Instant::now() + self.wait.min(WAIT_MAX);
+        let mut waiter = reader.waiter(vec![Topic::Acl]);
+        loop {
+            let page = self.page(&reader.load());
+            if self.known != Some(page.version)
+                || timeout_at(deadline, waiter.changed()).await.is_err()
+            {
+                return encode(&Envelope { replication: Some(page) });
+            }
+        }
+    }
+
+    fn page(&self, view: &View) -> Page {
+        let policies = view.acl_policies().into_iter().filter(|it| !it.is_global_management());
+        let roles = view.acl_roles().cloned().map(SharedAcl::Role);
+        let all: Vec<_> = policies.map(SharedAcl::Policy).chain(roles).collect();
+        let revisions = all.iter().map(|row| match row {
+            SharedAcl::Policy(policy) => policy.modify_revision,
+            SharedAcl::Role(role) => role.modify_revision,
+        });
+        let modified = revisions.fold(view.tables().restored, Revision::max);
+        let version = Version { modified, count: all.len() };
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        if self.known != Some(version) {
+            for row in all.into_iter().skip(self.offset) {
+                if PAGE_BYTES <= bytes {
+                    break;
+                }
+                bytes += encode(&row).len();
+                rows.push(row);
+            }
+        }
+        Page { version, revision: view.tables().acl, rows }
+    }
+}
+
+/// A page ends with the row that reaches this size. A row fits into a command, so a page fits into a message.
+const PAGE_BYTES: usize = 1024 * 1024;
+
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The time for a read barrier and for one page to cross the WAN.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[cfg(test)]
+mod tests {
+    use lictor_base::model::time::Now;
+    use lictor_state::catalog::{Catalog, Command, apply};
+    use lictor_state::cluster::{Answered, Call};
+    use lictor_state::publish::publisher;
+    use serde_json::json;
+
+    use super::*;
+    use crate::remote::{Audience, answer_follower};
+
+    struct Primary {
+        reader: Reader,
+        is_old: bool,
+    }
+
+    impl Transport for Primary {
+        fn call(&self, _: std::net::SocketAddr, call: Call) -> Answered<'_> {
+            Box::pin(async move {
+                if self.is_old {
+                    let age = || Duration::ZERO;
+                    return answer_follower(&self.reader, Audience::Abroad, &call.body, age).await;
+                }
+                let answer =
+                    ReplicationRequest::read(&call.body).unwrap().answer(&self.reader).await;
+                assert!(answer.len() < 2 * PAGE_BYTES);
+                Ok(answer)
+            })
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_set_arrives_in_pages_and_old_server_sends_none() {
+        let mut catalog = Catalog::default();
+        for number in 2..8 {
+            let policy = json!({
+                "id": format!("10000000-0000-0000-0000-{number:012}"),
+                "name": format!("p{number}"),
+                "text": " ".repeat(PAGE_BYTES / 2),
+            });
+            let command = Command::AclPolicySet(serde_json::from_value(policy).unwrap());
+            apply::apply(&mut catalog, Revision(number), Now(0), &command);
+        }
+        let (publisher, reader) = publisher();
+        publisher.replace(View::new(catalog));
+        for (is_old, expected) in [(false, Some(6)), (true, None)] {
+            let route = ServerRoute::new(0);
+            route.set_servers(&[([192, 0, 2, 1], 8300).into()]);
+            let primary = Primary { reader: reader.clone(), is_old };
+            let mut client = ReplicationClient::new(Arc::new(primary), route);
+            for _ in 0..2 {
+                let acls = client.fetch(Duration::from_secs(1)).await.unwrap();
+                assert_eq!(acls.map(|acls| acls.rows.len()), expected);
+            }
+        }
+    }
+}

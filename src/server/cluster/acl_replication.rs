@@ -1,0 +1,123 @@
+//! Runs ACL replication on the leader of a secondary datacenter. Nothing changes while the primary is unreachable.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_consensus::leader;
+use lictor_consensus::remote::{ReplicationClient, ServerRoute};
+use lictor_intake::Config;
+use lictor_state::catalog::{Command, View};
+use lictor_state::cluster::{Consistency, Propose, Transport};
+use lictor_state::publish::Reader;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use crate::server::catalog_access::CatalogAccess;
+
+#[derive(Clone)]
+pub(super) struct AclReplicator {
+    reader: Reader,
+    propose: Arc<dyn Propose>,
+    transport: Arc<dyn Transport>,
+    route: ServerRoute,
+    initial_management: Option<TokenSecret>,
+}
+
+impl AclReplicator {
+    /// `None` unless this agent is a server of a secondary datacenter.
+    pub(super) fn new(config: &Config, catalog: &CatalogAccess) -> Option<Self> {
+        let datacenters = catalog.datacenters.as_ref()?;
+        Some(Self {
+            reader: catalog.reader.clone(),
+            propose: Arc::clone(&catalog.propose),
+            transport: datacenters.transport(),
+            route: datacenters.route_to_primary()?,
+            initial_management: config.acl.tokens.initial_management.clone(),
+        })
+    }
+
+    pub(super) async fn run(self, stop: CancellationToken) {
+        stop.run_until_cancelled(self.replicate_while_leader()).await;
+    }
+
+    async fn replicate_while_leader(&self) {
+        let mut client = ReplicationClient::new(Arc::clone(&self.transport), self.route.clone());
+        let (mut wait, mut failures) = (Duration::ZERO, 0_u32);
+        loop {
+            if !self.propose.cluster().is_leader {
+                sleep(RETRY_PAUSE).await;
+                continue;
+            }
+            match self.round(&mut client, wait).await {
+                Ok(has_changed) => {
+                    if FAILURES_BEFORE_WARNING <= std::mem::take(&mut failures) {
+                        tracing::info!("ACL replication from the primary datacenter has resumed");
+                    }
+                    // A change can free a name that another replica needs.
+                    wait = if has_changed { Duration::ZERO } else { POLL_WAIT };
+                    sleep(ROUND_PAUSE).await;
+                }
+                Err(reason) => {
+                    (wait, failures) = (Duration::ZERO, failures.saturating_add(1));
+                    if failures == FAILURES_BEFORE_WARNING {
+                        tracing::warn!(reason, "cannot replicate ACLs from the primary datacenter");
+                    }
+                    sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Fetches the primary's policies and roles and applies the differences. Returns whether there were any.
+    async fn round(&self, client: &mut ReplicationClient, wait: Duration) -> Result<bool, String> {
+        let primary = client.fetch(wait).await.map_err(|fault| fault.to_string())?;
+        self.propose.barrier(Consistency::Lease).await.map_err(|fault| fault.to_string())?;
+        let planned = self.reader.load_full();
+        let mut commands = primary.map(|it| leader::replicate(&planned, it)).unwrap_or_default();
+        commands.extend(leader::release_global_tokens(&planned, self.initial_management.as_ref()));
+        let has_changed = !commands.is_empty();
+        for command in commands {
+            if !self.propose.cluster().is_leader
+                || is_outdated(&command, &planned, &self.reader.load())
+            {
+                return Ok(true);
+            }
+            let deleted = match &command {
+                Command::AclTokenDelete(delete) => planned.acl_token(&delete.id),
+                _ => None,
+            };
+            let reply = self.propose.propose(&Principal::Agent, command).await;
+            reply
+                .map_err(|fault| fault.to_string())?
+                .is_done()
+                .map_err(|reject| reject.to_string())?;
+            if let Some(token) = deleted {
+                let accessor = token.accessor.as_str();
+                tracing::info!(
+                    accessor,
+                    "deleted the restored copy of a global token; the primary datacenter now resolves it"
+                );
+            }
+        }
+        primary.map(|_| has_changed).ok_or_else(|| "its servers have to be upgraded".to_owned())
+    }
+}
+
+/// Whether a command that was computed from `planned` would undo a restore, or a client's change of a token.
+fn is_outdated(command: &Command, planned: &View, current: &View) -> bool {
+    let is_token_changed = |id| planned.acl_token(id) != current.acl_token(id);
+    planned.tables().restored != current.tables().restored
+        || matches!(command, Command::AclTokenSet(token) if is_token_changed(&token.accessor))
+}
+
+/// How long a call waits for a change at the primary. It also bounds how long a restore here goes unnoticed.
+const POLL_WAIT: Duration = Duration::from_secs(2);
+
+/// Batches changes that follow each other closely.
+const ROUND_PAUSE: Duration = Duration::from_millis(20);
+
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// Failures are normal until the WAN pool is joined, and during elections.
+const FAILURES_BEFORE_WARNING: u32 = 20;
