@@ -36,6 +36,8 @@
 //! | a server comes to count as dead | `consensus/gossip/membership/failure.rs` finds it failed, `consensus/leader/reconcile` takes it out of DNS, `consensus/leader/servers` out of Raft; if it led, `consensus/raft/node/failover.rs` begins an election |
 //! | a client agent learns of a service | `names/dns/held.rs`, `consensus/remote/held.rs`, `consensus/remote/follow.rs`; for outages, `consensus/remote/prefetch` |
 //! | an agent that was cut off counts as alive again | `consensus/gossip/membership/reconnect.rs` |
+//! | empty servers wait for a cluster that may return | `consensus/leader/servers/identity.rs` has the rule, `server/cluster/bootstrap.rs` applies it, `consensus/remote/switch.rs` moves a client agent |
+//! | servers of two versions stay identical | `state/catalog/level.rs`, `consensus/raft/node/levels.rs` |
 //! | a program runs on many nodes | `base/model/remote_job`, `cli/exec`, `control/agent/remote_job` |
 //! | data comes from Consul | `state/catalog/archive/records` reads snapshots, `server/takeover.rs` the data dir of an agent, `cli/moving` a running cluster |
 //! | a session expires | `consensus/leader/sessions`, `server/leading.rs` |

@@ -28,6 +28,7 @@
 //!   answers reads has one length, so that no server can vote for another one before it ends.
 //! - A write that was not taken goes to the next leader; one whose fate is unknown is never repeated, and says so.
 //! - A server follows one cluster for ever, and promises its part in a new one to one founder at a time.
+//! - A command is proposed only when every server supports it. A server that finds a newer one stops applying.
 //! - A damaged mirror is made anew while the log holds everything since the beginning; later it is refused.
 //! - A restored backup takes the place of everything in memory and on disk in one step, and revisions go on from the
 //!   higher of the two sides.
