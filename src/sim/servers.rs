@@ -41,8 +41,8 @@ struct ServersState {
     /// How many servers wait for each other, to found a cluster. Without any, the servers have no pool, and do only what
     /// they are told.
     founders: u8,
-    /// Further servers that bootstrap together, and the only agent that they join.
-    replacements: Option<(RangeInclusive<u8>, IpAddr)>,
+    /// Further servers that bootstrap together, and join only the host `seed`.
+    replacements: Option<RangeInclusive<u8>>,
     /// Whether logs forget what is applied, so that servers which were away are sent the whole state.
     is_forgetful: bool,
     /// The dynamic zones and keys of all servers and agents.
@@ -119,7 +119,8 @@ impl Servers {
 
     /// Gives these servers the `bootstrap_expect` of the first ones, and `seed` as their `retry_join`.
     pub(super) fn replace_founders(&self, numbers: RangeInclusive<u8>, seed: IpAddr) {
-        lock(&self.state).replacements = Some((numbers, seed));
+        self.net.name("seed".to_owned(), seed);
+        lock(&self.state).replacements = Some(numbers);
     }
 
     /// Gives servers and agents that start from now on these zones and keys.
@@ -342,11 +343,9 @@ impl ServersState {
             config.ports.serf_lan = None;
         } else if number <= self.founders {
             config.bootstrap_expect = self.founders.into();
-        } else if let Some((_, seed)) =
-            self.replacements.as_ref().filter(|(it, _)| it.contains(&number))
-        {
+        } else if self.replacements.as_ref().is_some_and(|it| it.contains(&number)) {
             config.bootstrap_expect = self.founders.into();
-            config.join.retry = vec![Seed { host: seed.to_string(), port: None }];
+            config.join.retry = vec![Seed { host: "seed".to_owned(), port: None }];
         }
         config
     }

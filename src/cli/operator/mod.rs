@@ -34,7 +34,9 @@ pub(super) enum Verb {
     )]
     Recover(recover::Flags),
     /// Lets empty servers replace a cluster whose servers will not return
-    #[command(after_help = "lictor operator start-over")]
+    #[command(
+        after_help = "lictor operator start-over\nlictor operator start-over -http-addr 10.0.0.4:8500"
+    )]
     StartOver(start_over::Flags),
 }
 

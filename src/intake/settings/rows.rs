@@ -406,7 +406,7 @@ settings! {
         "acl.enable_token_persistence": Bool, "`false`", Restart;
         /// let DNS show all nodes, services and prepared queries
         "acl.dns_reads_all": Bool, "`false`", Restart;
-        /// datacenter whose tokens count in this one too
+        /// datacenter that owns global tokens, policies and roles
         "primary_datacenter": Text, "none", Restart;
     }
 

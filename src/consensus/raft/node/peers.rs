@@ -94,6 +94,10 @@ impl RaftNode {
     ) -> Result<Performed<()>, ProposeFault> {
         let consensus = self.inner.consensus.load_full();
         let _turn = self.inner.changing.lock().await;
+        // A leader that was removed stays in office for a moment. The change is left to its successor.
+        if self.metrics().membership_config.get_node(&self.inner.id).is_none() {
+            return Ok(Performed::NotLeader);
+        }
         let changed = consensus.raft.change_membership(change, keeps_removed);
         tokio::pin!(changed);
         let changed = loop {
