@@ -60,6 +60,8 @@ mod exec;
 
 mod cluster;
 
+mod start_over;
+
 mod formats;
 
 mod served;

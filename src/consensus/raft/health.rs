@@ -196,7 +196,7 @@ impl Health {
         self.refusal().map_or(Ok(()), Err)
     }
 
-    /// What a writer is told after a failure, or while the disk hangs.
+    /// The error for a writer after a failure, or while the disk hangs.
     pub(in crate::raft) fn refusal(&self) -> Option<ProposeFault> {
         let failure = self.failure.borrow();
         let failed = failure.as_ref().map(|failure| refused(&failure.reason, failure.cure.until()));

@@ -111,7 +111,7 @@ fn is_outdated(command: &Command, planned: &View, current: &View) -> bool {
         || matches!(command, Command::AclTokenSet(token) if is_token_changed(&token.accessor))
 }
 
-/// How long a call waits for a change at the primary. It also bounds how long a restore here goes unnoticed.
+/// How long a call waits for a change at the primary. It also bounds the delay until a local restore is detected.
 const POLL_WAIT: Duration = Duration::from_secs(2);
 
 /// Batches changes that follow each other closely.

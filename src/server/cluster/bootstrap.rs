@@ -133,9 +133,11 @@ impl Bootstrap {
 
     /// Returns how long this server has been waiting.
     fn record_wait(&self, reason: Option<String>) -> Option<Duration> {
-        let before = lock(&self.state).waiting.take();
+        let mut state = lock(&self.state);
+        let before = state.waiting.take();
         let since = before.as_ref().map_or_else(Instant::now, |(_, since)| *since);
-        lock(&self.state).waiting = Some((reason?, since));
+        state.waiting = Some((reason?, since));
+        drop(state);
         if before.is_none()
             && let Some(notice) = self.describe_wait()
         {

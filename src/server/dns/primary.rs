@@ -201,7 +201,7 @@ impl Front {
                 }
             },
             Ok(PrimaryTask::Update(key, mut update)) => {
-                // A receipt without a nonce is of a message that arrived in clear text, where anybody could capture it.
+                // A receipt without a nonce belongs to a message that arrived in clear text, and may have been captured.
                 if self.reader.load().update_outcome(update.receipt).is_none() {
                     update.receipt.mac ^= nonce.unwrap_or(0);
                 }

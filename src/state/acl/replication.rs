@@ -1,4 +1,4 @@
-//! Tells the policies and roles that a secondary datacenter replicates from the primary apart from its own.
+//! Distinguishes the policies and roles that a secondary datacenter replicates from its own.
 //!
 //! A replica carries a marker at the end of its description, which the API hides. A description passes unchanged through
 //! the servers of every version and through snapshots, which a new field would not.

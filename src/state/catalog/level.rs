@@ -3,9 +3,8 @@
 //! A release that adds a command or a field, or changes the effect of one, adds a [`CommandLevel`]. The leader proposes
 //! a command only when every server has its level.
 
-use serde::{Deserialize, Serialize};
-
 use lictor_base::model::zone_update::{ZoneChange, ZoneRecord, ZoneUpdate};
+use serde::{Deserialize, Serialize};
 
 use crate::catalog::Command;
 
