@@ -9,7 +9,9 @@ pub(super) fn record<T>(work: impl FnOnce() -> T) -> (T, Vec<String>) {
         let previous = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
             PANICS.with_borrow_mut(|panics| {
-                panics.iter_mut().for_each(|it| it.push(info.to_string()))
+                if let Some(panics) = panics {
+                    panics.push(info.to_string());
+                }
             });
             previous(info);
         }));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use lictor_base::model::lock::lock;
 use lictor_base::model::member::{Member, MemberStatus};
-use lictor_base::model::name::Datacenter;
+use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::GoDuration;
 use lictor_consensus::leader::{ClusterTag, Founding, MissingCluster, founding};
 use lictor_consensus::raft::RaftNode;
@@ -210,7 +210,7 @@ impl Bootstrap {
 }
 
 fn describe(missing: &MissingCluster) -> String {
-    let names: Vec<&str> = missing.failed_servers.iter().map(|name| name.as_str()).collect();
+    let names: Vec<&str> = missing.failed_servers.iter().map(NodeName::as_str).collect();
     match missing.client_count {
         _ if !names.is_empty() => format!("its servers have failed ({})", names.join(", ")),
         1 => "a client agent belongs to it".to_owned(),
