@@ -88,7 +88,8 @@ pub(super) async fn https_statuses(agent: &Agent, from: IpAddr, message: &[u8]) 
     let connector = TlsConnector::from(Arc::new(tls));
     let stream = connector.connect("localhost".try_into().unwrap(), connect(from, to).await);
     let (mut sender, connection) = h2::client::handshake(stream.await.unwrap()).await.unwrap();
-    tokio::spawn(connection);
+    let mut tasks = tokio::task::JoinSet::new();
+    tasks.spawn(connection);
     let request = axum::http::Request::post("https://localhost/dns-query");
     let request = request.header("content-type", "application/dns-message").body(()).unwrap();
     let (answer, mut body) = sender.send_request(request, false).unwrap();

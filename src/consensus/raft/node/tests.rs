@@ -384,7 +384,7 @@ pub(super) async fn start_guarded(
     };
     let parts = on_disk(home, Arc::clone(&health), guarded).unwrap();
     let (publisher, reader) = publisher();
-    (run(options(None), publisher, health, parts).await.unwrap(), reader)
+    (Box::pin(run(options(None), publisher, health, parts)).await.unwrap(), reader)
 }
 
 /// Starts on a disk that fails when the flag says so.
@@ -551,7 +551,7 @@ async fn a_full_disk_is_refused_before_it_fails() {
     let home = DataDir::open(dir.path()).unwrap();
     let parts = on_disk(home, Arc::clone(&health), serve).unwrap();
     let (publisher, reader) = publisher();
-    let node = run(options(None), publisher, health, parts).await.unwrap();
+    let node = Box::pin(run(options(None), publisher, health, parts)).await.unwrap();
     let fault = node.propose(&Principal::Agent, set("a", "1")).await.unwrap_err().to_string();
     assert!(fault.starts_with("this server does not accept writes: disk is full: "), "{fault}");
     assert!(fault.ends_with(" MiB free, 17592186044415 MiB needed"), "{fault}");
