@@ -6,23 +6,27 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
 use lictor_state::catalog::CommandLevel;
-use lictor_state::cluster::{CallFault, Method, ProposeFault};
+use lictor_state::cluster::{CallFault, Method, PeerReport, ProposeFault};
 
 use crate::raft::node::RaftNode;
 use crate::raft::types::Proposal;
 
-/// The level that each other server last reported, by its Raft ID.
-pub(super) type PeerLevels = BTreeMap<u64, CommandLevel>;
+/// The level that each other server last reported, by its Raft ID; `None` if it was asked and has never answered.
+pub(super) type PeerLevels = BTreeMap<u64, Option<CommandLevel>>;
 
 impl RaftNode {
     /// The proposal in a form that every server supports.
     ///
     /// # Errors
     /// [`ProposeFault::Peers`] with the name of the oldest server, if there is no such form.
-    pub(super) fn fit_to_servers(&self, proposal: Proposal) -> Result<Proposal, ProposeFault> {
+    pub(super) async fn fit_to_servers(
+        &self,
+        proposal: Proposal,
+    ) -> Result<Proposal, ProposeFault> {
         if !proposal.is_supported() {
             return Err(too_old(&self.inner.own.name));
         }
@@ -30,25 +34,30 @@ impl RaftNode {
             return Ok(proposal);
         }
         let members = self.metrics().membership_config;
+        let others = || members.nodes().filter(|(id, _)| **id != self.inner.id);
+        // The periodic reports have not covered a server that has just been added, or any server of a new cluster.
+        let unasked = others().filter(|(id, _)| !lock(&self.inner.levels).contains_key(id));
+        let unasked: Vec<_> = unasked.map(|(id, peer)| (*id, peer.address)).collect();
+        join_all(unasked.into_iter().map(|(id, address)| self.measure(id, address))).await;
         let levels = lock(&self.inner.levels);
-        let others = members.nodes().filter(|(id, _)| **id != self.inner.id);
-        fit(proposal, others.map(|(id, peer)| (&peer.name, levels.get(id).copied())))
+        fit(proposal, others().map(|(id, peer)| (&peer.name, levels.get(id).copied().flatten())))
     }
 
-    /// Records the level of a server that has just answered. `reported` is `None` for version 0.1.0.
+    /// Records the level of a server after a request for its report.
     pub(super) async fn record_level(
         &self,
         server: (u64, SocketAddr),
-        reported: Option<CommandLevel>,
+        report: Option<&PeerReport>,
     ) {
-        let level = match reported {
-            Some(level) => Some(level),
-            None => self.probe_level(server).await,
+        let level = match report {
+            Some(PeerReport { level: None, .. }) => self.probe_level(server).await,
+            report => report.and_then(|report| report.level),
         };
         let members = self.metrics().membership_config;
         let mut levels = lock(&self.inner.levels);
         levels.retain(|id, _| members.get_node(id).is_some());
-        levels.extend(level.map(|level| (server.0, level)));
+        let known = levels.entry(server.0).or_default();
+        *known = level.or(*known);
     }
 
     /// The builds of version 0.1.0 differ in one RPC method, which was released together with dynamic zones.

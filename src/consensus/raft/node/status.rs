@@ -69,13 +69,19 @@ impl RaftNode {
         self.inner.network.ask(server, (Method::Progress, patience), LogProgress {}).await
     }
 
-    /// The same, and notes how far away it is.
-    async fn measure(&self, id: u64, address: SocketAddr) -> Result<PeerReport, CallFault> {
+    /// The same, and notes how far away it is and which commands it supports.
+    pub(super) async fn measure(
+        &self,
+        id: u64,
+        address: SocketAddr,
+    ) -> Result<PeerReport, CallFault> {
         let begun = Instant::now();
-        let report = self.ask_report((id, address), REPORT_TIMEOUT).await?;
-        self.inner.round_trips.note(id, begun.elapsed());
-        self.record_level((id, address), report.level).await;
-        Ok(report)
+        let report = self.ask_report((id, address), REPORT_TIMEOUT).await;
+        if report.is_ok() {
+            self.inner.round_trips.note(id, begun.elapsed());
+        }
+        self.record_level((id, address), report.as_ref().ok()).await;
+        report
     }
 
     /// The other servers' answers that are not too old, in the order of their numbers.

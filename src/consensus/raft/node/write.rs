@@ -37,7 +37,7 @@ impl LeaderOrder for Write {
     type Result = Reply;
 
     async fn perform(&self, node: &RaftNode) -> Result<Performed<Reply>, ProposeFault> {
-        node.admit(&node.fit_to_servers(self.proposal.clone())?).await
+        node.admit(&node.fit_to_servers(self.proposal.clone()).await?).await
     }
 }
 
@@ -66,7 +66,7 @@ impl RaftNode {
         }
         // Without its disk this server could not show what it has written.
         self.inner.health.check()?;
-        let proposal = self.fit_to_servers(Proposal::new(command, (self.inner.clock)())?)?;
+        let proposal = self.fit_to_servers(Proposal::new(command, (self.inner.clock)())?).await?;
         self.order(&Write { principal: principal.clone(), proposal }).await
     }
 
