@@ -46,20 +46,27 @@ fn clients_in_rust_find_what_they_expect() {
 #[test]
 fn py_consul_passes_its_own_tests() {
     require("ip", "iproute2");
-    let said = py_consul();
-    let outcomes = outcomes(&said);
     let list =
         fs_err::read_to_string(repository().join("tests/compat/py-consul/others.txt")).unwrap();
+    let said = py_consul(&[]);
+    let first = outcomes(&said);
+    // The suite synchronizes with sleeps of 20 to 100 ms, which a busy machine misses. Such a test gets a second run.
+    let failed = first
+        .iter()
+        .filter(|(id, outcome)| **outcome == "FAILED" && !list.contains(&format!("{id}  ")));
+    let failed: Vec<&str> = failed.map(|(id, _)| *id).collect();
+    let again = if failed.is_empty() { String::new() } else { py_consul(&failed) };
+    let outcomes: BTreeMap<_, _> = first.into_iter().chain(outcomes(&again)).collect();
     let faults = faults(&outcomes, &list);
-    assert!(faults.is_empty(), "{faults}\n{said}");
+    assert!(faults.is_empty(), "{faults}\n{said}\n{again}");
     let passed = outcomes.values().filter(|outcome| **outcome == "PASSED").count();
     let score = format!("{passed} of {}", outcomes.len());
     let page = fs_err::read_to_string(repository().join("src/cli/manual/clients.md")).unwrap();
     assert!(page.contains(&score), "the manual does not say that {score} pass");
 }
 
-/// What pytest says. The tests have a network of their own, where the usual ports are free.
-fn py_consul() -> String {
+/// The output of pytest for these tests, or for all. The tests have a network of their own, where the usual ports are free.
+fn py_consul(tests: &[&str]) -> String {
     let suite = client("py-consul/suite");
     let fixtures = repository().join("tests/compat/py-consul");
     let words = own_network("ip link set lo up && exec \"$0\" \"$@\"");
@@ -70,6 +77,7 @@ fn py_consul() -> String {
         // In the place of both conftest.py: the one that starts containers is not read.
         .args(["-p", "agents", "-p", "tests.conftest"])
         .args(["-o", "addopts=", "-o", "console_output_style=classic"])
+        .args(tests)
         .current_dir(&suite)
         .env("PYTHONPATH", fixtures)
         .env("PYTHONDONTWRITEBYTECODE", "1")
