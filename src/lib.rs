@@ -17,7 +17,7 @@
 //!   socket bytes  ◄────────── dns/ and api/ read ───────────┘   → blocking queries
 //! ```
 //! Only [`lictor_state::catalog::apply::apply`] changes the catalog, only [`lictor_state::publish::Reader::load`] shows
-//! it to others, and only [`lictor_names::dns::respond`] makes DNS answers.
+//! it to others, and only [`lictor_dns::responder::respond`] makes DNS answers.
 //!
 //! A path without `.rs` is a folder, which begins with its `mod.rs`. `cli/manual/development.md` has the recipes for a new
 //! table, configuration key, kind of check and route.
@@ -25,25 +25,25 @@
 //! | to see how | read |
 //! |---|---|
 //! | the program starts and stops | `server/start.rs`, `server/running` |
-//! | a DNS question finds instances in the catalog | `names/dns/resolve` looks the name up, `names/dns/instances` picks the instances that the answer names, by the rule of `names/dns/verdict.rs` |
-//! | a zone is transferred, or changed by an update | `names/dns/primary` checks and writes messages, `server/dns/primary.rs` waits and bounds, `state/catalog/apply/zones.rs` judges updates, `server/dns/secondaries.rs` sends NOTIFY |
+//! | a DNS question finds instances in the catalog | `dns/responder/resolve` looks the name up, `dns/responder/instances` picks the instances that the answer names, by the rule of `dns/responder/verdict.rs` |
+//! | a zone is transferred, or changed by an update | `dns/responder/primary` checks and writes messages, `server/dns/primary.rs` waits and bounds, `state/catalog/apply/zones.rs` judges updates, `server/dns/secondaries.rs` sends NOTIFY |
 //! | DNS travels over TLS, HTTPS or QUIC | `server/dns/stream`, `server/http/secure.rs` |
-//! | a key is written | `control/api/endpoint/kv.rs` takes the request, `state/catalog/apply/kv.rs` changes the catalog |
-//! | a blocking query waits for a change | `control/api/read/blocking.rs`, `state/publish/wait` |
-//! | a health check runs | `control/agent/schedule`, `control/agent/probe` |
-//! | the result of a check reaches the catalog | `control/agent/sync` finds what differs, `control/agent/sync/task.rs` sends it |
-//! | a write at a follower reaches the leader | `consensus/raft/node/write.rs`, `consensus/raft/node/order.rs`; `state/cluster/attempt.rs` decides whether it is repeated |
-//! | a server comes to count as dead | `consensus/gossip/membership/failure.rs` finds it failed, `consensus/leader/reconcile` takes it out of DNS, `consensus/leader/servers` out of Raft; if it led, `consensus/raft/node/failover.rs` begins an election |
-//! | a client agent learns of a service | `names/dns/held.rs`, `consensus/remote/held.rs`, `consensus/remote/follow.rs`; for outages, `consensus/remote/prefetch` |
-//! | an agent that was cut off counts as alive again | `consensus/gossip/membership/reconnect.rs` |
-//! | empty servers wait for a cluster that may return | `consensus/leader/servers/identity.rs` has the rule, `server/cluster/bootstrap.rs` applies it, `consensus/remote/switch.rs` moves a client agent |
-//! | servers of two versions stay identical | `state/catalog/level.rs`, `consensus/raft/node/levels.rs` |
-//! | a program runs on many nodes | `base/model/remote_job`, `cli/exec`, `control/agent/remote_job` |
+//! | a key is written | `api/endpoint/kv.rs` takes the request, `state/catalog/apply/kv.rs` changes the catalog |
+//! | a blocking query waits for a change | `api/read/blocking.rs`, `state/publish/wait` |
+//! | a health check runs | `agent/schedule`, `agent/probe` |
+//! | the result of a check reaches the catalog | `agent/sync` finds what differs, `agent/sync/task.rs` sends it |
+//! | a write at a follower reaches the leader | `cluster/raft/node/write.rs`, `cluster/raft/node/order.rs`; `state/cluster/attempt.rs` decides whether it is repeated |
+//! | a server comes to count as dead | `cluster/gossip/membership/failure.rs` finds it failed, `cluster/leader/reconcile` takes it out of DNS, `cluster/leader/servers` out of Raft; if it led, `cluster/raft/node/failover.rs` begins an election |
+//! | a client agent learns of a service | `dns/responder/held.rs`, `cluster/remote/held.rs`, `cluster/remote/follow.rs`; for outages, `cluster/remote/prefetch` |
+//! | an agent that was cut off counts as alive again | `cluster/gossip/membership/reconnect.rs` |
+//! | empty servers wait for a cluster that may return | `cluster/leader/servers/identity.rs` has the rule, `server/cluster/bootstrap.rs` applies it, `cluster/remote/switch.rs` moves a client agent |
+//! | servers of two versions stay identical | `state/catalog/level.rs`, `cluster/raft/node/levels.rs` |
+//! | a program runs on many nodes | `base/model/remote_job`, `cli/exec`, `agent/remote_job` |
 //! | data comes from Consul | `state/catalog/archive/records` reads snapshots, `server/takeover.rs` the data dir of an agent, `cli/moving` a running cluster |
-//! | a session expires | `consensus/leader/sessions`, `server/leading.rs` |
+//! | a session expires | `cluster/leader/sessions`, `server/leading.rs` |
 //!
 //! # Floors and rooms
-//! A floor is a crate in a folder of `src`, and a room is one of its modules: `dns` is `src/names/dns`. The rooms of the
+//! A floor is a crate in a folder of `src`, and a room is one of its modules: `dns` is `src/dns/responder`. The rooms of the
 //! last floor, this crate, are in `src` itself. A floor imports only from floors before it in this list, which the compiler
 //! ensures; `tests/it/tidy.rs` has the finer rules for rooms.
 //!
@@ -58,16 +58,16 @@
 //! | | `catalog` | holds the replicated state, and changes it: `Command × Catalog → Reply + Changes`, pure |
 //! | | `publish` | shows each new state to readers as an immutable View, and wakes those that wait for a change |
 //! | | `cluster` | is how the rest of the program uses the servers: agreed writes, fresh reads, who leads |
-//! | [names](lictor_names) | `zone` | reads zone files, and looks names up in them |
+//! | [names](lictor_dns) | `zone` | reads zone files, and looks names up in them |
 //! | | `dns` | turns a DNS query into its answer, without sockets or a clock |
 //! | | `forward` | asks recursors about names that are not ours |
-//! | [consensus](lictor_consensus) | `outbound` | opens TCP connections to other agents from `bind_addr` |
+//! | [consensus](lictor_cluster) | `outbound` | opens TCP connections to other agents from `bind_addr` |
 //! | | `rpc` | carries calls between agents over the network |
 //! | | `gossip` | knows the agents of the datacenter, and which of them are alive: foca |
 //! | | `raft` | has the servers agree on Commands, and stores them: openraft, fjall |
 //! | | `remote` | lets an agent that is no server use the servers, and hold what it is asked for |
 //! | | `leader` | decides what the leader does by itself: `View × Members × Now → Commands` |
-//! | [intake](lictor_intake) | `intake` | reads configuration, service definitions and zone files; errors name file, line and column |
+//! | [intake](lictor_config) | `intake` | reads configuration, service definitions and zone files; errors name file, line and column |
 //! | [control](lictor_control) | `agent` | runs the health checks of this machine, and keeps its services and their checks in the catalog |
 //! | | `login` | finds out who shows a bearer token of another system: JWT, Kubernetes |
 //! | | `api` | answers Consul's HTTP API, and serves the web page |

@@ -1,7 +1,7 @@
 //! Has the agent reload its configuration, as SIGHUP does, or shows what that would change.
 
 use clap::Args;
-use lictor_intake::Outline;
+use lictor_config::Outline;
 
 use crate::cli::arguments::pass_over;
 use crate::cli::client::{AgentClient, ClientFlags, Request};

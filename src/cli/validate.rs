@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
-use lictor_intake::{Judged, Language, LoadFault, LoadedZones, Outline, Sources};
-use lictor_names::dns::primary::ZoneImport;
+use lictor_config::{Judged, Language, LoadFault, LoadedZones, Outline, Sources};
+use lictor_dns::responder::primary::ZoneImport;
 
 use crate::cli::client::{AgentClient, ClientFlags};
 use crate::cli::fault::Fault;
@@ -54,7 +54,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     let mut outline = Outline::default();
     let mut dynamic_zones = BTreeSet::new();
     if !sources.paths.is_empty() {
-        match lictor_intake::judge(&sources) {
+        match lictor_config::judge(&sources) {
             Ok(Judged { loaded, notes }) => {
                 let warnings = loaded.warnings.iter().chain(&loaded.exposed);
                 remarks.extend(warnings.map(|text| format!("warning: {text}")));
@@ -79,7 +79,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
         ));
     }
     if let Some(folder) = &zones_dir {
-        let loaded = lictor_intake::load_zones(folder);
+        let loaded = lictor_config::load_zones(folder);
         if flags.diff {
             outline.add_zones(loaded.zones.iter().map(|(_, zone)| zone));
         }

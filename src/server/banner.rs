@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::terminal::escaped;
-use lictor_intake::PageSettings;
+use lictor_config::PageSettings;
 
 use crate::server::notify;
 

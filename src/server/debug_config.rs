@@ -10,7 +10,7 @@ use lictor_base::model::dns_config::STALE_AGE_MIN;
 use lictor_base::model::name::{ServiceId, Tag};
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::version::{CONSUL_VERSION, REVISION};
-use lictor_intake::Config;
+use lictor_config::Config;
 use serde_json::{Value, json};
 
 use crate::server::settings::{Identity, advertised_wan, founds_alone, machine};

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use fs_err as fs;
 use lictor_base::model::limits::CONFIG_FILES_MAX;
-use lictor_intake::Sources;
+use lictor_config::Sources;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 /// Looks at the files of a configuration again and again.

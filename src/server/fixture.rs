@@ -8,14 +8,14 @@ use lictor_base::model::lock::lock;
 use lictor_base::model::member::Member;
 use lictor_base::supervise::in_process;
 use lictor_base::tls::Tls;
-use lictor_consensus::raft::RaftNode;
-use lictor_consensus::raft::fixture::{SimDisk, start_on};
-use lictor_consensus::remote::{HeldCatalog, ServerRoute};
-use lictor_consensus::rpc::serve_streams;
-use lictor_intake::Config;
-pub(crate) use lictor_names::dns::primary::sign_request;
-use lictor_names::dns::query::QueryOptions;
-use lictor_names::dns::{self, Incoming, Outgoing, Transport};
+use lictor_cluster::raft::RaftNode;
+use lictor_cluster::raft::fixture::{SimDisk, start_on};
+use lictor_cluster::remote::{HeldCatalog, ServerRoute};
+use lictor_cluster::rpc::serve_streams;
+use lictor_config::Config;
+pub(crate) use lictor_dns::responder::primary::sign_request;
+use lictor_dns::responder::query::QueryOptions;
+use lictor_dns::responder::{self, Incoming, Outgoing, Transport};
 use lictor_state::cluster::Propose;
 use lictor_state::publish::{self, Reader};
 use tokio::sync::mpsc;
@@ -151,7 +151,7 @@ impl RunningAgent {
 
     /// Asks its DNS, and returns the message that a client would get.
     pub(crate) async fn ask(&self, name: &str, kind: &str) -> Option<Vec<u8>> {
-        self.exchange(dns::query(name, kind, &QueryOptions::default(), 1).unwrap()).await
+        self.exchange(responder::query(name, kind, &QueryOptions::default(), 1).unwrap()).await
     }
 
     /// Sends its DNS a message, and returns the first one that a client would get.

@@ -75,7 +75,7 @@ pub(in crate::server) fn advertised(
         return Ok(bound);
     }
     let private: Vec<IpAddr> =
-        lictor_intake::private_ips().into_iter().filter(IpAddr::is_ipv4).collect();
+        lictor_config::private_ips().into_iter().filter(IpAddr::is_ipv4).collect();
     match private.as_slice() {
         [only] => Ok(*only),
         [] => Err(ServerFault::NoPrivateAddress),

@@ -13,7 +13,7 @@ use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_consensus::leader::{self, SessionTimers, StagingClock, TombstoneClock};
+use lictor_cluster::leader::{self, SessionTimers, StagingClock, TombstoneClock};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
 use lictor_state::cluster::{Propose, Renewals};

@@ -87,13 +87,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use lictor_agent::AgentFault;
 use lictor_base::tls::TlsFault;
-use lictor_consensus::gossip::GossipFault;
-use lictor_consensus::raft::RaftFault;
-pub(crate) use lictor_consensus::raft::{LostEntry, StoppedServer};
-use lictor_control::agent::AgentFault;
-use lictor_intake::{LoadFault, Sources};
-use lictor_names::forward;
+use lictor_cluster::gossip::GossipFault;
+use lictor_cluster::raft::RaftFault;
+pub(crate) use lictor_cluster::raft::{LostEntry, StoppedServer};
+use lictor_config::{LoadFault, Sources};
+use lictor_dns::forward;
 
 #[doc(hidden)]
 pub use crate::server::dns::serve_alone;
@@ -113,7 +113,7 @@ pub use crate::server::telemetry::panics::log_panics;
 /// [`ServerFault`], where it cannot start. Nothing was printed about it yet.
 pub fn run(sources: &Sources) -> Result<ExitCode, ServerFault> {
     let inherited = sockets::Inherited::take();
-    let loaded = lictor_intake::load(sources)?.for_agent()?;
+    let loaded = lictor_config::load(sources)?.for_agent()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("lictor")

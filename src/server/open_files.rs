@@ -4,12 +4,12 @@
 //! restart. So what the databases and the program itself need is set aside first, and the others divide the rest. All
 //! shares together stay below the limit, unless that is less than [`OPEN_FILES_MIN`].
 
+use lictor_agent::ChecksRunning;
 use lictor_base::model::limits::{
     CONNECTIONS_REFUSED_MAX, DNS_TCP_CONNECTIONS_MAX, DNS_TCP_LEAVING_MAX, FORWARDS_MAX,
     OPEN_FILES_MIN, RPC_CONNECTIONS_MAX, SCRIPTS_RUNNING_MAX, SOCKETS_RUNNING_MAX,
     STORE_TABLES_OPEN_MAX,
 };
-use lictor_control::agent::ChecksRunning;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// What each part of the program may have at one time.

@@ -4,6 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use lictor_agent::Agent;
+use lictor_api::relay::{Datacenters, Relay};
+use lictor_api::{
+    Explained, Gathered, KeyAnswers, LogLines, MetricsSnapshot, MetricsSpan, OutlineOf, Program,
+    ProgramAnswer, Rules, Services,
+};
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::explanation::Enquiry;
@@ -13,13 +19,7 @@ use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
-use lictor_control::agent::Agent;
-use lictor_control::api::relay::{Datacenters, Relay};
-use lictor_control::api::{
-    Explained, Gathered, KeyAnswers, LogLines, MetricsSnapshot, MetricsSpan, OutlineOf, Program,
-    ProgramAnswer, Rules, Services,
-};
-use lictor_intake::{LogLevel, Outline, Seed};
+use lictor_config::{LogLevel, Outline, Seed};
 use lictor_state::acl::{Authorizer, DnsRights, MissingRule, Tokens};
 use lictor_state::cluster::Propose;
 use lictor_state::publish::Reader;

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderName, HeaderValue};
+use lictor_agent::{AgentOptions, ChecksRunning, FileDefinitions, ScriptPolicy};
+use lictor_api::{ApiOptions, Rules};
 use lictor_base::model::address::Address;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::version::{CONSUL_VERSION, REVISION};
 use lictor_base::tls::{ServerNames, Tls};
-use lictor_consensus::leader::RAFT_ID_TAG;
-use lictor_consensus::raft::{DataDir, RaftOptions};
-use lictor_control::agent::{AgentOptions, ChecksRunning, FileDefinitions, ScriptPolicy};
-use lictor_control::api::{ApiOptions, Rules};
-use lictor_intake::Config;
+use lictor_cluster::leader::RAFT_ID_TAG;
+use lictor_cluster::raft::{DataDir, RaftOptions};
+use lictor_config::Config;
 use lictor_state::catalog::command::RegisteredMachine;
 
 use crate::server::clock;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use lictor_agent::Agent;
 use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
-use lictor_control::agent::Agent;
-use lictor_intake::Config;
+use lictor_config::Config;
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::ExcerptKey;
 use lictor_state::catalog::reply::Topic;

@@ -4,15 +4,15 @@ use std::error::Error as _;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use lictor_agent::{Agent, AgentOptions};
+use lictor_api::Services;
+use lictor_api::router::Respond;
 use lictor_base::accept::Clients;
 use lictor_base::model::name::NodeName;
 use lictor_base::supervise::{Part, in_process};
 use lictor_base::tls::Tls;
-use lictor_consensus::raft::{DataDir, RaftNode};
-use lictor_control::agent::{Agent, AgentOptions};
-use lictor_control::api::router::Respond;
-use lictor_control::api::{self, Services};
-use lictor_intake::{Config, Loaded, Outline, Sources};
+use lictor_cluster::raft::{DataDir, RaftNode};
+use lictor_config::{Config, Loaded, Outline, Sources};
 use lictor_state::acl::Tokens;
 use lictor_state::cluster::Propose;
 use lictor_state::publish::Reader;
@@ -303,7 +303,7 @@ fn open_api(
     relayed: &RelayedRequests,
 ) -> Arc<dyn Respond> {
     let stop = services.stop.clone();
-    let api = Arc::new(api::router(settings::api_options(config, identity), services));
+    let api = Arc::new(lictor_api::router(settings::api_options(config, identity), services));
     relayed.open(api.clone(), config.http.head_bytes_max, stop);
     api
 }

@@ -6,9 +6,9 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use fs_err as fs;
+use lictor_agent::{AgentOptions, FileDefinitions};
 use lictor_base::durable;
-use lictor_control::agent::{self, AgentOptions, FileDefinitions};
-use lictor_intake::Config;
+use lictor_config::Config;
 
 use crate::server::ServerFault;
 
@@ -23,7 +23,7 @@ impl<'a> Takeover<'a> {
     pub(in crate::server) fn due(config: &'a Config) -> Option<Self> {
         let (source, target) =
             (config.settings.import_dir.as_deref()?, config.data_dir.as_deref()?);
-        agent::is_first_start(target).then_some(Self { source, target })
+        lictor_agent::is_first_start(target).then_some(Self { source, target })
     }
 
     /// Copies the node's id, its tokens and its keys, whose files have the same form here. With its old id the node keeps
@@ -59,13 +59,13 @@ impl<'a> Takeover<'a> {
         files: &FileDefinitions,
     ) -> Result<(), ServerFault> {
         let mut warnings = Vec::new();
-        let read = lictor_intake::read_consul_dir(self.source, &mut warnings);
+        let read = lictor_config::read_consul_dir(self.source, &mut warnings);
         let inheritance = read.map_err(|fault| ServerFault::Takeover(fault.to_string()))?;
         for warning in warnings {
             tracing::warn!("{warning}");
         }
         let (services, checks) = (inheritance.services.len(), inheritance.checks.len());
-        agent::inherit(self.target, options, files, inheritance).await?;
+        lictor_agent::inherit(self.target, options, files, inheritance).await?;
         tracing::info!(from = %self.source.display(), services, checks, "took over from Consul's agent");
         Ok(())
     }

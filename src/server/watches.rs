@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode};
+use lictor_agent::WatchHandlers;
+use lictor_api::Caller;
+use lictor_api::router::Respond;
 use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::watch::{WatchDefinition, WatchProgress};
-use lictor_control::agent::WatchHandlers;
-use lictor_control::api::Caller;
-use lictor_control::api::router::Respond;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::task::JoinSet;

@@ -8,7 +8,7 @@ use fastrand::Rng;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
 use lictor_base::supervise::process::Process;
-use lictor_consensus::remote::{HeldCatalog, ServerRoute};
+use lictor_cluster::remote::{HeldCatalog, ServerRoute};
 use lictor_state::cluster::Propose;
 use tempfile::TempDir;
 use tokio::task::JoinSet;

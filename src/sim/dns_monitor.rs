@@ -16,7 +16,7 @@ use hickory_proto::op::{Message, ResponseCode};
 use lictor_base::model::lock::lock;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::GoDuration;
-use lictor_consensus::remote::PrefetchState;
+use lictor_cluster::remote::PrefetchState;
 use lictor_state::catalog::Reply;
 use lictor_state::cluster::Propose as _;
 use serde_json::{Value, json};

@@ -11,7 +11,7 @@ use lictor_base::model::health::Status;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
 use lictor_base::model::principal::Principal;
-use lictor_consensus::remote::Followed;
+use lictor_cluster::remote::Followed;
 use lictor_state::catalog::state::Instance;
 use lictor_state::catalog::{Command, ExcerptKey, Reply};
 use lictor_state::cluster::{Propose as _, ProposeFault};

@@ -11,7 +11,7 @@ use lictor_base::model::name::Key;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::GoDuration;
 use lictor_base::supervise::process::Process;
-use lictor_consensus::remote::PrefetchState;
+use lictor_cluster::remote::PrefetchState;
 use lictor_state::catalog::command::KvSet;
 use lictor_state::catalog::{Command, View};
 use tokio::time::{Instant, sleep, timeout_at};

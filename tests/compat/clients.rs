@@ -61,7 +61,7 @@ fn py_consul_passes_its_own_tests() {
     assert!(faults.is_empty(), "{faults}\n{said}\n{again}");
     let passed = outcomes.values().filter(|outcome| **outcome == "PASSED").count();
     let score = format!("{passed} of {}", outcomes.len());
-    let page = fs_err::read_to_string(repository().join("src/cli/manual/clients.md")).unwrap();
+    let page = fs_err::read_to_string(repository().join("src/manual/clients.md")).unwrap();
     assert!(page.contains(&score), "the manual does not say that {score} pass");
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use lictor_names::dns::{QueryOptions, query};
+use lictor_dns::responder::{QueryOptions, query};
 use tempfile::TempDir;
 
 use crate::ports::free_address;

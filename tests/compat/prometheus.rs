@@ -68,7 +68,7 @@ fn agents_have_the_numbers_that_the_alerts_ask_for() {
 
 /// The settings that the page shows.
 fn blocks() -> Vec<String> {
-    let page = fs::read_to_string(repository().join("src/cli/manual/monitoring.md")).unwrap();
+    let page = fs::read_to_string(repository().join("src/manual/monitoring.md")).unwrap();
     let blocks = page.split("```yaml\n").skip(1).map(|block| block.split("```").next().unwrap());
     blocks.map(str::to_owned).collect()
 }

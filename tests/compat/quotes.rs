@@ -6,7 +6,7 @@ use crate::transcript::repository;
 
 #[test]
 fn the_manual_quotes_what_is_tested() {
-    let page = fs_err::read_to_string(repository().join("src/cli/manual/resolvers.md")).unwrap();
+    let page = fs_err::read_to_string(repository().join("src/manual/resolvers.md")).unwrap();
     let configs: Vec<String> =
         configs().iter().map(|path| fs_err::read_to_string(path).unwrap()).collect();
     let quotes = quotes(&page);

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
-use lictor_names::dns::{QueryOptions, query, text};
+use lictor_dns::responder::{QueryOptions, query, text};
 use serde_json::Value;
 
 use crate::harness::{Agent, Builder, http};

@@ -107,7 +107,7 @@ fn on_terminal(pager: &str, terminal: &str) -> String {
 
 /// README.md and every page, with their texts.
 fn pages() -> Vec<(PathBuf, String)> {
-    let manual = repository().join("src/cli/manual");
+    let manual = repository().join("src/manual");
     let entries = fs::read_dir(manual).unwrap().map(|entry| entry.unwrap().path());
     let is_page = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "md");
     let mut paths: Vec<PathBuf> = entries.filter(is_page).collect();
@@ -122,10 +122,10 @@ fn pages() -> Vec<(PathBuf, String)> {
 
 #[test]
 fn the_page_of_the_api_has_every_path() {
-    let page = fs::read_to_string(repository().join("src/cli/manual/http-api.md")).unwrap();
+    let page = fs::read_to_string(repository().join("src/manual/http-api.md")).unwrap();
     let shown: BTreeSet<&str> = page.split('`').filter(|word| word.starts_with("/v1/")).collect();
     let mut source = String::new();
-    read_all(&repository().join("src/control/api"), &mut source);
+    read_all(&repository().join("src/api"), &mut source);
     let is_path = |text: &&str| {
         let letters = |byte: u8| byte.is_ascii_lowercase() || matches!(byte, b'/' | b'-' | b'1');
         text.starts_with("/v1/") && 4 < text.len() && text.bytes().all(letters)

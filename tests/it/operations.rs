@@ -16,7 +16,7 @@ fn the_steps_of_the_manual_keep_a_cluster_running() {
     let cluster = Cluster::of(&["-servers=3", "-clients=1"]);
     let tools = tempfile::tempdir().unwrap();
     write_systemctl(&cluster, tools.path());
-    let page = fs::read_to_string(repository().join("src/cli/manual/operations.md")).unwrap();
+    let page = fs::read_to_string(repository().join("src/manual/operations.md")).unwrap();
     let blocks: Vec<&str> = page.split("```sh\n").skip(1).collect();
     let blocks = blocks.into_iter().map(|block| block.split("```").next().unwrap());
     let [restart, save, restore, replace] = blocks.collect::<Vec<_>>()[..] else {

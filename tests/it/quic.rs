@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use lictor_base::tls::{Trusted, client_config};
-use lictor_names::dns::{QueryOptions, query, text};
+use lictor_dns::responder::{QueryOptions, query, text};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint};
 use tokio::net::UdpSocket;

@@ -6,7 +6,7 @@ use crate::tidy::{is_test, quoted, sources};
 
 #[test]
 fn recipes_name_the_files_of_their_examples() {
-    let page = include_str!("../../src/cli/manual/development.md");
+    let page = include_str!("../../src/manual/development.md");
     let recipes: Vec<&str> = page.split("\nExample: ").skip(1).collect();
     assert_eq!(recipes.len(), 4);
     let sources = sources("src");

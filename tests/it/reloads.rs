@@ -11,7 +11,7 @@ use crate::transcript::repository;
 
 #[test]
 fn a_reload_takes_the_settings_that_the_manual_names() {
-    let page = fs::read_to_string(repository().join("src/cli/manual/configuration.md")).unwrap();
+    let page = fs::read_to_string(repository().join("src/manual/configuration.md")).unwrap();
     let rows: BTreeMap<&str, [&str; 3]> = page.lines().filter_map(row).collect();
     assert!(90 < rows.len(), "{rows:?}");
     let folder = tempfile::tempdir().unwrap();

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use fs_err as fs;
 
 /// The crates below `src` that have several rooms. The compiler keeps each from importing the floors above it.
-const FLOORS: &[&str] = &["base", "state", "names", "consensus", "control"];
+const FLOORS: &[&str] = &["base", "state", "dns", "cluster"];
 
 /// Each room, and the rooms that it may import from, besides itself: the borders that are finer than the floors.
 const ROOMS: &[(&str, &[&str])] = &[
@@ -24,17 +24,17 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("outbound", &["model"]),
     ("rpc", &["model", "supervise", "accept", "cluster", "tls", "outbound"]),
     ("gossip", &["model", "supervise", "durable", "accept", "outbound"]),
-    ("dns", &["model", "acl", "zone", "catalog"]),
-    ("forward", &["model", "supervise", "zone", "dns"]),
+    ("responder", &["model", "acl", "zone", "catalog"]),
+    ("forward", &["model", "supervise", "zone", "responder"]),
     ("raft", &["model", "supervise", "catalog", "publish", "cluster"]),
     ("remote", &["model", "supervise", "durable", "acl", "catalog", "publish", "cluster"]),
     ("leader", &["model", "acl", "catalog", "cluster"]),
-    ("intake", &["model", "acl", "zone", "catalog"]),
+    ("config", &["model", "acl", "zone", "catalog"]),
     ("agent", &["model", "supervise", "durable", "catalog", "publish", "cluster", "tls"]),
     ("login", &["model", "tls"]),
     (
         "api",
-        &["model", "supervise", "acl", "catalog", "publish", "cluster", "agent", "login", "intake"],
+        &["model", "supervise", "acl", "catalog", "publish", "cluster", "agent", "login", "config"],
     ),
     (
         "server",
@@ -51,12 +51,12 @@ const ROOMS: &[(&str, &[&str])] = &[
             "tls",
             "rpc",
             "gossip",
-            "dns",
+            "responder",
             "forward",
             "raft",
             "remote",
             "leader",
-            "intake",
+            "config",
             "agent",
             "api",
         ],
@@ -75,11 +75,11 @@ const ROOMS: &[(&str, &[&str])] = &[
             "gossip",
             "raft",
             "remote",
-            "intake",
+            "config",
             "server",
         ],
     ),
-    ("cli", &["model", "catalog", "dns", "forward", "tls", "intake", "server"]),
+    ("cli", &["model", "catalog", "responder", "forward", "tls", "config", "server"]),
 ];
 
 /// Rooms of which another room may know one part only.
@@ -99,11 +99,14 @@ const ABSENT: &[(&str, &[&str])] = &[
     ("tls", &["hickory_proto", "openraft", "fjall", "axum"]),
     ("rpc", &["hickory_proto", "openraft", "fjall", "axum"]),
     ("gossip", &["hickory_proto", "openraft", "fjall", "axum"]),
-    ("dns", &["tokio", "hickory_server", "std::net::UdpSocket", "std::net::TcpStream", "openraft"]),
+    (
+        "responder",
+        &["tokio", "hickory_server", "std::net::UdpSocket", "std::net::TcpStream", "openraft"],
+    ),
     ("forward", &["hickory_server", "openraft", "fjall", "axum"]),
     ("remote", &["tokio::net", "hickory_proto", "openraft", "fjall", "axum"]),
     ("leader", &["tokio", "openraft", "fjall"]),
-    ("intake", &["tokio::net", "axum", "openraft"]),
+    ("config", &["tokio::net", "axum", "openraft"]),
     ("agent", &["openraft", "axum", "fjall"]),
     ("login", &["hickory_proto", "openraft", "fjall", "axum"]),
     ("api", &["hickory_proto", "hickory_server", "openraft", "fjall"]),
@@ -111,7 +114,7 @@ const ABSENT: &[(&str, &[&str])] = &[
 ];
 
 /// Tables that may be longer than [`FILE_LINES_MAX`]: split, they would be several lists for one thing.
-const LONG_FILES: &[&str] = &["src/intake/settings/rows.rs"];
+const LONG_FILES: &[&str] = &["src/config/settings/rows.rs"];
 
 /// Lines of a file.
 const FILE_LINES_MAX: usize = 400;
@@ -141,7 +144,7 @@ fn rooms_import_only_what_they_may_know() {
 fn an_import_from_a_room_below_is_found() {
     let source = Source {
         path: "src/state/catalog/x.rs".to_owned(),
-        text: "use crate::dns::text;\nuse tokio::net;\n    lictor_consensus::raft::start();\n"
+        text: "use crate::dns::text;\nuse tokio::net;\n    lictor_cluster::raft::start();\n"
             .to_owned(),
     };
     let found = imports(&source);
@@ -166,10 +169,10 @@ fn an_import_from_a_room_below_is_found() {
         ]
     );
     let source = Source {
-        path: "src/names/forward/x.rs".to_owned(),
+        path: "src/dns/forward/x.rs".to_owned(),
         text: "use crate::dns::outside::Ask;\nuse crate::dns::text;\n".to_owned(),
     };
-    assert_eq!(imports(&source), ["src/names/forward/x.rs:2: `forward` knows only `dns::outside`"]);
+    assert_eq!(imports(&source), ["src/dns/forward/x.rs:2: `forward` knows only `dns::outside`"]);
 }
 
 #[test]
@@ -192,7 +195,7 @@ fn every_room_is_on_the_map() {
 
 #[test]
 fn a_path_that_is_not_there_is_found() {
-    let map = "//! | a `word` | `names/dns/resolve`, `dns/gone.rs` |\n//! `no/table`\n";
+    let map = "//! | a `word` | `dns/responder/resolve`, `dns/gone.rs` |\n//! `no/table`\n";
     assert_eq!(missing_paths(map), ["src/lib.rs: `dns/gone.rs` is not there"]);
 }
 
@@ -317,7 +320,7 @@ fn room_of(path: &str) -> Option<&str> {
 /// The text of a room's file, with `crate::ROOM` as the path of every room.
 fn as_one_crate(room: &str, text: &str) -> String {
     // `intake` is a crate by itself.
-    let intake = if room == "intake" { "crate::" } else { "lictor_intake::" };
+    let intake = if room == "config" { "crate::" } else { "lictor_config::" };
     let text = text.replace(intake, "crate::intake::");
     FLOORS.iter().fold(text, |text, floor| text.replace(&format!("lictor_{floor}::"), "crate::"))
 }

@@ -13,7 +13,7 @@ from pathlib import Path
 from machines import (ACL, ANONYMOUS, CONSUL, LICTOR, PATIENCE, ROOT, SERVER, STABLE_LEADER, Site, address, dig,
                       leader_of, meanwhile, until)
 
-PAGE = Path(ROOT, "src/cli/manual/moving.md").read_text().replace("10.0.0.", address(""))
+PAGE = Path(ROOT, "src/manual/moving.md").read_text().replace("10.0.0.", address(""))
 # An external service: no agent runs it, so it is in the catalog whichever agents are down.
 EXTERNAL = {"Node": "external", "Address": "192.0.2.1", "Service": {"Service": "db"}}
 UNBOUND = """server:

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::builder::OsStringValueParser;
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use lictor_intake::{FlagSetting, Sources};
+use lictor_config::{FlagSetting, Sources};
 
 use crate::cli::arguments::too_many;
 use crate::cli::fault::Fault;

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::{CommandFactory, FromArgMatches};
 use expect_test::{Expect, expect};
-use lictor_intake::takes_effect;
+use lictor_config::takes_effect;
 
 use crate::cli::agent::Flags;
 use crate::cli::agent::flag::{FLAGS, FlagUse};

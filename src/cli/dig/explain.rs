@@ -2,7 +2,7 @@
 
 use lictor_base::model::explanation::Explanation;
 use lictor_base::model::transport::Transport;
-use lictor_names::dns::explain::show;
+use lictor_dns::responder::explain::show;
 use serde_json::Value;
 
 use crate::cli::client::{AgentClient, Request, decode};

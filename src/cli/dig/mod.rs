@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::Args;
 use lictor_base::model::address::any_source_for;
-use lictor_names::dns::query::{self, EdnsOptions, QueryOptions};
-use lictor_names::dns::text;
+use lictor_dns::responder::query::{self, EdnsOptions, QueryOptions};
+use lictor_dns::responder::text;
 
 use crate::cli::client::ClientFlags;
 use crate::cli::fault::Fault;

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
 use lictor_base::model::terminal::escaped;
-use lictor_intake::LoadFault;
+use lictor_config::LoadFault;
 
 use crate::cli::arguments::ArgumentFault;
 use crate::cli::output::Output;

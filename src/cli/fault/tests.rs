@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use expect_test::{Expect, expect};
 use lictor_base::model::fault::Place;
-use lictor_intake::LoadFault;
+use lictor_config::LoadFault;
 
 use crate::cli::fault::{Fault, report};
 use crate::cli::output::Output;

@@ -7,7 +7,7 @@ use std::{fmt, io};
 
 use hickory_proto::op::{Message, ResponseCode};
 use lictor_base::model::forward_config::DNS_PORT;
-use lictor_names::dns::query::{EdnsOptions, QueryOptions, query};
+use lictor_dns::responder::query::{EdnsOptions, QueryOptions, query};
 
 use crate::cli::dig;
 use crate::cli::resolver::setup::ResolverKind;

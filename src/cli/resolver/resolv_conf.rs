@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use lictor_names::forward::name_servers;
+use lictor_dns::forward::name_servers;
 use nix::net::if_::if_nametoindex;
 
 use crate::cli::resolver::lookup::LOCALHOST;

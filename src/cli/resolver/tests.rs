@@ -11,7 +11,7 @@ fn the_manual_shows_the_lines_of_setup() {
     let agent = AgentDns { address: "127.0.0.1:8600".parse().unwrap(), domain: "consul".into() };
     for kind in ResolverKind::value_variants() {
         let quote = format!("```conf\n{}\n", kind.lines(&agent));
-        assert!(include_str!("../manual/resolvers.md").contains(&quote), "{quote}");
+        assert!(include_str!("../../manual/resolvers.md").contains(&quote), "{quote}");
     }
 }
 

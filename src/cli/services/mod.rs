@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use lictor_base::model::definition::ServiceDefinition;
-use lictor_intake::Sources;
+use lictor_config::Sources;
 use serde_json::{Map, Value, json};
 
 use crate::cli::catalog::pair;
@@ -147,7 +147,7 @@ fn deregister(flags: &DeregisterFlags, output: &mut Output) -> Result<(), Fault>
 /// The services that files state.
 fn definitions(files: &[PathBuf]) -> Result<Vec<ServiceDefinition>, Fault> {
     let sources = Sources { paths: files.to_vec(), ..Sources::default() };
-    let services = lictor_intake::load_services(&sources)?;
+    let services = lictor_config::load_services(&sources)?;
     if services.is_empty() {
         return Err(Fault::Refused("the files state no service".to_owned()));
     }

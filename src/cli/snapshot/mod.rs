@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use fs_err::os::unix::fs::OpenOptionsExt as _;
 use lictor_base::model::time::{GoDuration, parse_duration};
-use lictor_intake::RULE_PARSER;
+use lictor_config::RULE_PARSER;
 use lictor_state::catalog::archive::{self, Archive, KindCount, Provenance};
 use serde_json::json;
 

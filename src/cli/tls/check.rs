@@ -7,7 +7,7 @@ use clap::Args;
 use lictor_base::model::tls_config::TlsFiles;
 use lictor_base::tls::ServerNames;
 use lictor_base::tls::check::{self, Finding};
-use lictor_intake::Sources;
+use lictor_config::Sources;
 
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;
@@ -67,7 +67,7 @@ fn settings(flags: &Flags) -> Result<(TlsFiles, Option<String>), Fault> {
     let (mut files, mut name) = (TlsFiles::default(), None);
     if !paths.is_empty() {
         let sources = Sources { paths, ..Sources::default() };
-        let config = lictor_intake::judge(&sources).map_err(Fault::Load)?.loaded.config;
+        let config = lictor_config::judge(&sources).map_err(Fault::Load)?.loaded.config;
         let names =
             ServerNames { datacenter: config.datacenter.clone(), domain: config.domain.clone() };
         name = config.tls.verify_server_hostname.then(|| names.of(&config.datacenter));

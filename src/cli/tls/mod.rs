@@ -13,7 +13,7 @@ use fs_err::os::unix::fs::OpenOptionsExt as _;
 use lictor_base::model::time::Now;
 use lictor_base::tls::create::{self, Authority, CertificateSubject, Created, Term};
 use lictor_base::tls::{ServerNames, Tls, TlsFault};
-use lictor_intake::Config;
+use lictor_config::Config;
 
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;

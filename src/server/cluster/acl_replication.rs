@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::principal::{Principal, TokenSecret};
-use lictor_consensus::leader;
-use lictor_consensus::remote::{ReplicationClient, ServerRoute};
-use lictor_intake::Config;
+use lictor_cluster::leader;
+use lictor_cluster::remote::{ReplicationClient, ServerRoute};
+use lictor_config::Config;
 use lictor_state::catalog::{Command, View};
 use lictor_state::cluster::{Consistency, Propose, Transport};
 use lictor_state::publish::Reader;

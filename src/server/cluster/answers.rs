@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lictor_base::model::principal::Principal;
-use lictor_consensus::raft::RaftNode;
-use lictor_consensus::remote::{self, Audience, ReplicationRequest};
-use lictor_control::api;
+use lictor_cluster::raft::RaftNode;
+use lictor_cluster::remote::{self, Audience, ReplicationRequest};
 use lictor_state::catalog::Command;
 use lictor_state::cluster::{Answered, CallFault, CallHandler, Consistency, Method, Propose as _};
 use lictor_state::publish::Reader;
@@ -88,7 +87,7 @@ impl Answers {
         let principal = if is_own { &Principal::Anonymous } else { principal };
         let Ok(acl) = tokens.authorizer(principal) else { return false };
         match command {
-            Some(command) => api::may_order(&acl, &self.reader.load(), command),
+            Some(command) => lictor_api::may_order(&acl, &self.reader.load(), command),
             None => acl.operator_write(),
         }
     }

@@ -1,6 +1,6 @@
 //! Bootstraps a cluster from empty servers, unless another cluster may return, and advertises this server's cluster.
 //!
-//! [`lictor_consensus::leader::MissingCluster`] has the rule. The wait ends after `bootstrap_wait`, or with
+//! [`lictor_cluster::leader::MissingCluster`] has the rule. The wait ends after `bootstrap_wait`, or with
 //! `lictor operator start-over`. Both declare the failed servers as left, which releases their client agents.
 
 use std::sync::{Arc, Mutex};
@@ -10,9 +10,9 @@ use lictor_base::model::lock::lock;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::GoDuration;
-use lictor_consensus::leader::{ClusterTag, Founding, MissingCluster, founding};
-use lictor_consensus::raft::RaftNode;
-use lictor_intake::{Config, Seed};
+use lictor_cluster::leader::{ClusterTag, Founding, MissingCluster, founding};
+use lictor_cluster::raft::RaftNode;
+use lictor_config::{Config, Seed};
 use lictor_state::cluster::RaftPeer;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use lictor_base::model::member::Member;
-pub(super) use lictor_consensus::rpc::Lost;
+pub(super) use lictor_cluster::rpc::Lost;
 use lictor_state::cluster::Propose as _;
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lictor_base::model::member::{Member, MemberStatus};
-use lictor_intake::{JoinSettings, Seed};
+use lictor_config::{JoinSettings, Seed};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use lictor_agent::Agent;
 use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::gossip_key::{KeyAnswer, KeyOrder};
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
-use lictor_consensus::gossip::{
+use lictor_cluster::gossip::{
     BlockedUdp, GossipFault, MemberFile, Pool, PoolOptions, PoolSockets, Seal, Timing,
 };
-use lictor_control::agent::Agent;
-use lictor_intake::{Config, GossipEncryption, Seed};
+use lictor_config::{Config, GossipEncryption, Seed};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::Principal;
-use lictor_consensus::leader::{ServerClock, alive_servers};
-use lictor_consensus::raft::RaftNode;
-use lictor_intake::Config;
+use lictor_cluster::leader::{ServerClock, alive_servers};
+use lictor_cluster::raft::RaftNode;
+use lictor_config::Config;
 use lictor_state::cluster::{PeerChange, Propose};
 use lictor_state::publish::Reader;
 use tokio::time::Instant;

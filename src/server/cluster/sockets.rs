@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use lictor_base::accept::TcpListeners;
-use lictor_consensus::gossip::PoolSockets;
-use lictor_intake::Config;
+use lictor_cluster::gossip::PoolSockets;
+use lictor_config::Config;
 use tokio::net::{TcpListener, UdpSocket};
 
 use crate::server::ServerFault;

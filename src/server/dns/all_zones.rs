@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use lictor_base::model::lock::lock;
 use lictor_base::supervise::spawn_blocking;
-use lictor_names::dns::primary::{ServedChange, ServedZones};
-use lictor_names::zone::{StaticZone, Zones};
+use lictor_dns::responder::primary::{ServedChange, ServedZones};
+use lictor_dns::zone::{StaticZone, Zones};
 use lictor_state::catalog::reply::Topic;
 use tokio_util::sync::CancellationToken;
 

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use lictor_consensus::remote::{ResolveRequest, Visit};
-use lictor_names::dns::outside::Visitor;
+use lictor_cluster::remote::{ResolveRequest, Visit};
+use lictor_dns::responder::outside::Visitor;
 use lictor_state::acl::{Authorizer, DnsRights, Tokens};
 use lictor_state::catalog::prepared::FoundQuery;
 

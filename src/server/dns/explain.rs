@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use lictor_base::model::explanation::{Enquiry, Explanation, QuestionReport};
 use lictor_base::supervise::catch;
-use lictor_names::dns::query::{EdnsOptions, QueryOptions};
-use lictor_names::dns::{self, Incoming, Known};
+use lictor_dns::responder::query::{EdnsOptions, QueryOptions};
+use lictor_dns::responder::{self, Incoming, Known};
 use lictor_state::acl::{Authorizer, DnsRights};
 
 use crate::server::dns::caller::Caller;
@@ -26,7 +26,7 @@ impl Front {
         let edns =
             edns.map(|udp_size| EdnsOptions { udp_size, dnssec_ok, ..EdnsOptions::default() });
         let options = QueryOptions { edns, ..QueryOptions::default() };
-        let bytes = dns::query(&enquiry.name, &enquiry.kind, &options, 0)
+        let bytes = responder::query(&enquiry.name, &enquiry.kind, &options, 0)
             .map_err(|fault| fault.to_string())?;
         let source = SocketAddr::new(enquiry.client, UNKNOWN_PORT);
         let incoming = Incoming { bytes: &bytes, transport: enquiry.transport, source };
@@ -38,7 +38,8 @@ impl Front {
         let moment = self.moment_for(Some(&caller));
         let outside = self.fetcher.heard(&findings, Some(&caller));
         let known = self.known(&moment, &outside);
-        let explained = dns::explain::explain(&known, &incoming, &mut self.worker().rng, viewer);
+        let explained =
+            responder::explain::explain(&known, &incoming, &mut self.worker().rng, viewer);
         explained.map(Some).ok_or_else(|| "such a query is not answered".to_owned())
     }
 }
@@ -46,7 +47,7 @@ impl Front {
 /// Says in the log why a question found nothing. It is answered once more for that, station by station.
 pub(in crate::server::dns) fn tell_reason(known: &Known<'_>, incoming: &Incoming<'_>) {
     let mut rng = fastrand::Rng::with_seed(0);
-    let explain = || dns::explain::explain(known, incoming, &mut rng, known.acl);
+    let explain = || responder::explain::explain(known, incoming, &mut rng, known.acl);
     // As for the answer itself: no bug may take the thread.
     let Ok(Some(explanation)) = catch(explain) else { return };
     let QuestionReport { name, kind, transport, client, .. } = &explanation.question;

@@ -11,9 +11,9 @@ use lictor_base::model::lock::lock;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::prepared_query::Failover;
 use lictor_base::supervise::catch;
-use lictor_names::dns::outside::{Ask, Failure, Fetched, Lack, NoExcerpt, Outside, Visitor};
-use lictor_names::dns::{self, Incoming, Known, Outgoing, Transport, Worker};
-use lictor_names::forward::Forwarder;
+use lictor_dns::forward::Forwarder;
+use lictor_dns::responder::outside::{Ask, Failure, Fetched, Lack, NoExcerpt, Outside, Visitor};
+use lictor_dns::responder::{self, Incoming, Known, Outgoing, Transport, Worker};
 use lictor_state::catalog::view::ExcerptNames;
 use lictor_state::catalog::{Catalog, ExcerptKey, View};
 use tokio::sync::Semaphore;
@@ -157,7 +157,7 @@ impl Fetcher {
         let (moment, outside) = (front.moment(), self.heard(FetchedFacts::NONE, None));
         let nothing = View::of_excerpts(Catalog::default(), ExcerptNames::default());
         let known = Known { view: &nothing, ..front.known(&moment, &outside) };
-        let answer = || dns::respond(&known, incoming, &mut front.worker(), &mut Vec::new());
+        let answer = || responder::respond(&known, incoming, &mut front.worker(), &mut Vec::new());
         let Ok(Outgoing::Fetch(lacks)) = catch(answer) else { return Vec::new() };
         let needs = lacks.into_iter().filter_map(|lack| match lack {
             Lack::Excerpt(key) => Some(key),

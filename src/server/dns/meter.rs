@@ -7,7 +7,7 @@ use std::time::Instant;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
 use lictor_base::model::name::NodeName;
-use lictor_names::dns::{Said, Transport};
+use lictor_dns::responder::{Said, Transport};
 use metrics::{Counter, Histogram};
 
 use crate::server::clock;

@@ -40,9 +40,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use lictor_base::model::name::NodeName;
-use lictor_consensus::remote::HeldCatalog;
-use lictor_intake::Config;
-use lictor_names::forward::{self, Forwarder};
+use lictor_cluster::remote::HeldCatalog;
+use lictor_config::Config;
+use lictor_dns::forward::{self, Forwarder};
 use lictor_state::acl::Tokens;
 use lictor_state::cluster::Propose;
 use lictor_state::publish::Reader;

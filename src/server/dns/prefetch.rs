@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::principal::Principal;
-use lictor_consensus::remote::{HeldCatalog, PrefetchScope, PrefetchState};
+use lictor_cluster::remote::{HeldCatalog, PrefetchScope, PrefetchState};
 use lictor_state::acl::{Authorizer, TokenFault, Tokens};
 use lictor_state::catalog::reply::Topic;
 use tokio::time::timeout;

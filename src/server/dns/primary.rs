@@ -13,9 +13,9 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::repeats::Repeats;
 use lictor_base::model::zone_update::{UpdateOutcome, ZoneUpdate};
 use lictor_base::supervise::spawn_blocking;
-use lictor_names::dns::outside::Nothing;
-use lictor_names::dns::primary::{self, PrimaryTask, Refusal, Replier, Transfer};
-use lictor_names::dns::{Incoming, Transport};
+use lictor_dns::responder::outside::Nothing;
+use lictor_dns::responder::primary::{self, PrimaryTask, Refusal, Replier, Transfer};
+use lictor_dns::responder::{Incoming, Transport};
 use lictor_state::catalog::Command;
 use lictor_state::catalog::reply::Reply;
 use lictor_state::cluster::{Propose, ProposeFault};
@@ -142,7 +142,7 @@ impl Primary {
 }
 
 impl Front {
-    /// Begins to answer a message of [`Outgoing::ForPrimary`](lictor_names::dns::Outgoing::ForPrimary); nothing where too
+    /// Begins to answer a message of [`Outgoing::ForPrimary`](lictor_dns::responder::Outgoing::ForPrimary); nothing where too
     /// many are under way.
     pub(in crate::server) fn begin_as_primary(
         self: &Arc<Self>,

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use lictor_intake::LoadedZones;
-use lictor_names::zone::{StaticZone, Zones};
+use lictor_config::LoadedZones;
+use lictor_dns::zone::{StaticZone, Zones};
 
 /// The zones in use, each with its file.
 #[derive(Clone, Default)]
@@ -20,7 +20,7 @@ impl ZoneFiles {
         let Some(folder) = folder else { return Self::default() };
         // Large zones take seconds, which no task here may stand still for.
         let loaded = tokio::task::spawn_blocking(move || {
-            report(&folder, lictor_intake::load_zones(&folder))
+            report(&folder, lictor_config::load_zones(&folder))
         });
         match loaded.await {
             Ok(loaded) => Self { zones: loaded.after(&self.zones) },

@@ -6,7 +6,7 @@ use hickory_proto::op::ResponseCode;
 use lictor_base::model::limits::TSIG_FUDGE_SECONDS;
 use lictor_base::model::zone_update::{Receipt, UpdateOutcome};
 use lictor_base::supervise::spawn_blocking;
-use lictor_names::dns::primary::{Refusal, ZoneImport};
+use lictor_dns::responder::primary::{Refusal, ZoneImport};
 
 use crate::server::clock;
 use crate::server::dns::front::Front;

@@ -18,9 +18,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lictor_api::router::Respond;
 use lictor_base::accept::{Accept, ClientMetrics, Clients, Whose, accept_all, drain, linger};
 use lictor_base::tls::Tls;
-use lictor_control::api::router::Respond;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::OwnedSemaphorePermit;

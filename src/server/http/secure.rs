@@ -8,11 +8,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::extract::Request;
+use lictor_api::Caller;
+use lictor_api::router::{Respond, Responding};
 use lictor_base::accept::Accept;
 use lictor_base::model::limits::TLS_HANDSHAKE_TIMEOUT;
 use lictor_base::tls::{ALPN_HTTP2, Tls};
-use lictor_control::api::Caller;
-use lictor_control::api::router::{Respond, Responding};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;

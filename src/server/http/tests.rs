@@ -3,11 +3,11 @@ use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::routing::{get, put};
 use futures_util::StreamExt as _;
+use lictor_api::router::Responding;
+use lictor_api::{Caller, Endless};
 use lictor_base::model::limits::{
     HTTP_HEAD_BYTES_MAX, HTTP_HEAD_REST_TIMEOUT, HTTP_IDLE_TIMEOUT, HTTP_WRITE_TIMEOUT,
 };
-use lictor_control::api::router::Responding;
-use lictor_control::api::{Caller, Endless};
 use tokio::io::{AsyncReadExt as _, DuplexStream};
 use tower::ServiceExt as _;
 

@@ -15,7 +15,7 @@ use lictor_base::model::history::History;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
-use lictor_consensus::remote::{decode, encode};
+use lictor_cluster::remote::{decode, encode};
 use lictor_state::acl::{MissingRule, MissingRules, Tokens};
 use lictor_state::cluster::{Call, CallFault, Method, Propose, Transport};
 use lictor_state::publish::Reader;

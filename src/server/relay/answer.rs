@@ -13,14 +13,14 @@ use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use lictor_api::Caller;
+use lictor_api::relay::RelayingAgent;
+use lictor_api::router::{Respond, Responding};
 use lictor_base::accept::{ByteStream, linger};
 use lictor_base::model::limits::{
     RELAY_BODIES_WINDOW_BYTES, RELAY_BODY_WINDOW_BYTES, RELAYED_REQUESTS_MAX,
 };
-use lictor_consensus::rpc::HttpHandler;
-use lictor_control::api::Caller;
-use lictor_control::api::relay::RelayingAgent;
-use lictor_control::api::router::{Respond, Responding};
+use lictor_cluster::rpc::HttpHandler;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

@@ -9,11 +9,11 @@ use axum::extract::Request;
 use axum::response::Response;
 use hyper::client::conn::{TrySendError, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use lictor_api::answer::holding::hold;
 use lictor_base::model::limits::{
     RELAY_BODY_WINDOW_BYTES, RELAY_CONNECTIONS_MAX, RELAYED_REQUESTS_MAX,
 };
-use lictor_consensus::rpc::{Dial, LogThrottle, open_http};
-use lictor_control::api::answer::holding::hold;
+use lictor_cluster::rpc::{Dial, LogThrottle, open_http};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 

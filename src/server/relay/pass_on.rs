@@ -8,9 +8,9 @@ use axum::body::{Body, Bytes};
 use axum::http::{Method, Request};
 use axum::response::Response;
 use h2::Reason;
-use lictor_consensus::remote::ServerRoute;
-use lictor_consensus::rpc::Dial;
-use lictor_control::api::relay::{Content, Relay, RelayFault, Relayed};
+use lictor_api::relay::{Content, Relay, RelayFault, Relayed};
+use lictor_cluster::remote::ServerRoute;
+use lictor_cluster::rpc::Dial;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 

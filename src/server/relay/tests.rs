@@ -7,14 +7,14 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use futures_util::future::join_all;
+use lictor_api::fixture::{Server, relaying_agent, server_in, show};
+use lictor_api::router::{Respond, Responding};
+use lictor_api::{Caller, Rules};
 use lictor_base::accept::Clients;
 use lictor_base::model::limits::HTTP_HEAD_BYTES_MAX;
 use lictor_base::model::name::NodeName;
-use lictor_consensus::remote::ServerRoute;
-use lictor_consensus::rpc::fixture::{self, Network, address};
-use lictor_control::api::fixture::{Server, relaying_agent, server_in, show};
-use lictor_control::api::router::{Respond, Responding};
-use lictor_control::api::{Caller, Rules};
+use lictor_cluster::remote::ServerRoute;
+use lictor_cluster::rpc::fixture::{self, Network, address};
 use lictor_state::acl::AclsDisabled;
 use lictor_state::cluster::Cluster;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -321,8 +321,7 @@ async fn the_server_takes_the_agent_for_the_one_that_was_asked() {
 #[tokio::test(start_paused = true)]
 async fn no_agent_asks_for_what_is_about_another_one_alone() {
     let server = leader();
-    let agent =
-        Some(Arc::new(lictor_control::api::relay::RelayingAgent::take(&mut HeaderMap::new())));
+    let agent = Some(Arc::new(lictor_api::relay::RelayingAgent::take(&mut HeaderMap::new())));
     let caller = Caller { client: [10, 0, 0, 7].into(), agent };
     let request = Request::put("/v1/agent/leave").body(Body::empty()).unwrap();
     let refused: Response = server.router.respond(request, caller).await;

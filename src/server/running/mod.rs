@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use lictor_agent::Agent;
+use lictor_api::{OutlineOf, Rules};
 use lictor_base::accept::Clients;
 use lictor_base::tls::Tls;
-use lictor_control::agent::Agent;
-use lictor_control::api::{OutlineOf, Rules};
-use lictor_intake::{Config, Outline, Sources};
+use lictor_config::{Config, Outline, Sources};
 use serde_json::Value;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use imbl::ordmap::DiffItem;
+use lictor_agent::LocalView;
+use lictor_api::OutlineOf;
 use lictor_base::supervise::catch_async;
 use lictor_base::tls::Tls;
-use lictor_control::agent::LocalView;
-use lictor_control::api::OutlineOf;
-use lictor_intake::{Config, HttpConfig, LoadFault, Loaded, Outline, Sources};
+use lictor_config::{Config, HttpConfig, LoadFault, Loaded, Outline, Sources};
 use serde_json::Value;
 
 use crate::server::running::Running;
@@ -72,7 +72,7 @@ impl Running {
 
 /// Reads the files, and the certificates that they name.
 fn read(sources: &Sources) -> Result<(Loaded, Tls), String> {
-    let loaded = lictor_intake::load(sources).and_then(Loaded::for_agent);
+    let loaded = lictor_config::load(sources).and_then(Loaded::for_agent);
     let loaded = loaded.map_err(|fault| fault.to_string())?;
     let tls = Tls::new(&loaded.config.tls, settings::server_names(&loaded.config));
     Ok((loaded, tls.map_err(|fault| fault.to_string())?))
@@ -81,7 +81,7 @@ fn read(sources: &Sources) -> Result<(Loaded, Tls), String> {
 fn outline_files(sources: &Sources) -> Result<Outline, String> {
     let (Loaded { config, mut outline, .. }, _) = read(sources)?;
     let loaded =
-        config.settings.zones_dir.as_deref().map(lictor_intake::load_zones).unwrap_or_default();
+        config.settings.zones_dir.as_deref().map(lictor_config::load_zones).unwrap_or_default();
     if !loaded.refused.is_empty() {
         return Err(LoadFault { faults: loaded.faults().cloned().collect() }.to_string());
     }

@@ -1,6 +1,6 @@
 use std::process::Command;
 
-use lictor_intake::{FlagSetting, LogLevel};
+use lictor_config::{FlagSetting, LogLevel};
 
 use super::reload::changed_for_next_start;
 use super::*;
@@ -27,7 +27,7 @@ fn an_agent_whose_consensus_panics_ends_with_an_error_and_says_what_to_do() {
     let told: Vec<&str> = log.lines().filter(|line| line.contains("[ERROR] agent: ")).collect();
     let [bug, end] = told[..] else { panic!("{log}") };
     assert!(
-        bug.contains("reason=\"a bug of the core\" place=src/consensus/raft/node/inside.rs:"),
+        bug.contains("reason=\"a bug of the core\" place=src/cluster/raft/node/inside.rs:"),
         "{log}"
     );
     assert!(end.contains("stops with exit code 1; start it again"), "{log}");
@@ -48,7 +48,7 @@ fn panic_in_consensus() {
     let code = runtime.block_on(async {
         let signals = AgentSignals::take().unwrap();
         let running = Box::pin(start::start(
-            lictor_intake::load(&sources).unwrap(),
+            lictor_config::load(&sources).unwrap(),
             sources,
             Inherited::default(),
         ))

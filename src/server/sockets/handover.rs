@@ -95,7 +95,7 @@ const STOP_LOOK_INTERVAL: Duration = Duration::from_millis(250);
 mod tests {
     use std::net::{Ipv4Addr, Ipv6Addr, UdpSocket};
 
-    use lictor_intake::Config;
+    use lictor_config::Config;
 
     use super::*;
     use crate::server::sockets::{Binder, bind_plain_dns};

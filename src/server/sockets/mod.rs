@@ -12,7 +12,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use lictor_base::tls::Tls;
-use lictor_intake::{Config, HttpAddress, JoinSettings};
+use lictor_config::{Config, HttpAddress, JoinSettings};
 use nix::sys::socket::{setsockopt, sockopt};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpListener;

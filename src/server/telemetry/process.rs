@@ -5,8 +5,8 @@
 //! given back is counted by nobody, and left out.
 
 use fs_err as fs;
+use lictor_api::{Metric, MetricsSnapshot};
 use lictor_base::model::time::Now;
-use lictor_control::api::{Metric, MetricsSnapshot};
 use nix::sched::{CpuSet, sched_getaffinity};
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
 use nix::sys::time::TimeValLike;

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use lictor_agent::LocalView;
+use lictor_api::Program as _;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::version::{CONSUL_VERSION, REVISION};
-use lictor_consensus::remote::PrefetchState;
-use lictor_control::agent::LocalView;
-use lictor_control::api::Program as _;
+use lictor_cluster::remote::PrefetchState;
 use lictor_state::catalog::View;
 use lictor_state::cluster::Cluster;
 

@@ -4,10 +4,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lictor_api::{MetricsSnapshot, MetricsSpan, Program as _, Sample};
 use lictor_base::model::address::any_source_for;
 use lictor_base::model::terminal::is_obeyed;
-use lictor_control::api::{MetricsSnapshot, MetricsSpan, Program as _, Sample};
-use lictor_intake::StatsdSettings;
+use lictor_config::StatsdSettings;
 use tokio::net::{UdpSocket, UnixDatagram, lookup_host};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

@@ -6,7 +6,7 @@ use std::path::Path;
 use fs_err as fs;
 use lictor_base::durable;
 use lictor_base::model::principal::TokenSecret;
-use lictor_intake::AgentTokens;
+use lictor_config::AgentTokens;
 use serde::{Deserialize, Serialize};
 
 #[derive(Default, Serialize, Deserialize)]

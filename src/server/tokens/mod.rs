@@ -20,8 +20,8 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::time::Now;
-use lictor_consensus::remote::{FollowFault, Followed, HeldCatalog};
-use lictor_intake::{AclConfig, Config, DownPolicy};
+use lictor_cluster::remote::{FollowFault, Followed, HeldCatalog};
+use lictor_config::{AclConfig, Config, DownPolicy};
 use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};
 use lictor_state::acl::{
     Access, Authorizer, DefaultPolicy, LookUp, Named, OwnToken, RuleSet, RuleSettings, TokenFault,

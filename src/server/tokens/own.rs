@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
 use lictor_base::model::principal::{Principal, TokenSecret};
-use lictor_intake::{AgentTokens, Config};
+use lictor_config::{AgentTokens, Config};
 use lictor_state::acl::OwnToken;
 use lictor_state::acl::stored::ANONYMOUS_SECRET;
 

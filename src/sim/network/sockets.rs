@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use lictor_base::accept::Accept;
 use lictor_base::tls::Restriction;
-use lictor_consensus::gossip::{
+use lictor_cluster::gossip::{
     DatagramSocket, Opening, PoolSockets, Stream, StreamDialer, StreamListener,
 };
-use lictor_consensus::rpc::{Arrival, Dial};
+use lictor_cluster::rpc::{Arrival, Dial};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lictor_consensus::raft::RaftNode;
+use lictor_cluster::raft::RaftNode;
 use lictor_state::cluster::Propose as _;
 use tokio::time::Instant;
 

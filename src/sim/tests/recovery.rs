@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lictor_consensus::raft::{LostEntries, StoppedServer};
+use lictor_cluster::raft::{LostEntries, StoppedServer};
 use tokio::time::sleep;
 
 use crate::sim::Servers;

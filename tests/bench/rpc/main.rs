@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use lictor_base::accept::Clients;
 use lictor_base::tls::Tls;
-use lictor_consensus::rpc::{CLIENT_METRICS, Client, ClientOptions, ServeOptions, serve};
+use lictor_cluster::rpc::{CLIENT_METRICS, Client, ClientOptions, ServeOptions, serve};
 use lictor_state::cluster::{Answered, Call, CallHandler, Method, Transport as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};

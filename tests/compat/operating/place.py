@@ -15,7 +15,7 @@ os.environ["PATH"] = f"{os.path.dirname(LICTOR)}:{os.environ['PATH']}:/usr/sbin"
 
 def manual(page, part):
     """The one block of a page that contains `part`."""
-    text = Path(ROOT, "src/cli/manual", page + ".md").read_text()
+    text = Path(ROOT, "src/manual", page + ".md").read_text()
     (block,) = [block for block in re.findall(r"```\w+\n(.*?)```", text, re.S) if part in block]
     return block
 

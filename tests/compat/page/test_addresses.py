@@ -101,7 +101,7 @@ class Addresses(PageTest):
         self.assertEqual((off.status, "-ui" in off.text), (404, True))
 
     def test_folder_is_served_without_what_is_hidden_or_outside(self):
-        self.example(f'ui_dir = "{ROOT}/src/control/api/page/web"')
+        self.example(f'ui_dir = "{ROOT}/src/api/page/web"')
         self.open("", "needs attention")
         Path(self.folder, "ui").mkdir()
         for name, text in [("outside", "secret"), ("ui/.hidden", "secret"), ("ui/index.html", "index"), ("ui/a b.js", "script"), ("ui/big", "x" * (2 ** 24 + 1))]:

@@ -29,7 +29,7 @@ class Health(PageTest):
         self.assertEqual(self.browser.run("arguments[0].href", self.browser.element("Dashboard")), "https://g.example/web/a")
         if os.environ.get("UPDATE_EXPECT"):
             self.browser.screen(900, 650)
-            Path(ROOT, "src/cli/manual/page.png").write_bytes(base64.b64decode(self.browser.send("/screenshot", "GET")))
+            Path(ROOT, "src/manual/page.png").write_bytes(base64.b64decode(self.browser.send("/screenshot", "GET")))
         agent.put("agent/service/register", {"Name": "api.v1"})
         self.open("dc1/services/api.v1", "DNS tells no instance", "service v1, tag api")
 

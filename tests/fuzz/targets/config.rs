@@ -1,7 +1,7 @@
 //! Bytes as configuration, JSON and HCL, and as bodies of definitions: what is wrong has a place inside the file.
 
 use fs_err as fs;
-use lictor_intake::{Sources, check_from_json, load, service_from_json};
+use lictor_config::{Sources, check_from_json, load, service_from_json};
 
 /// Reads bytes as whatever an operator or a client may hand in.
 pub(crate) fn config(bytes: &[u8]) {

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use lictor_control::api::request::filter::{Filter, Shape};
+use lictor_api::request::filter::{Filter, Shape};
 use serde_json::{Value, json};
 
 /// Reads bytes as a filter of each shape, and has it look at an item.

@@ -1,6 +1,6 @@
 //! Bytes as what another agent of the pool sends: a frame that is understood stays the same when it is passed on.
 
-use lictor_consensus::gossip::{read_datagram, rewrite_frame};
+use lictor_cluster::gossip::{read_datagram, rewrite_frame};
 
 /// Reads bytes as a datagram, and as a frame on a stream.
 pub(crate) fn gossip(bytes: &[u8]) {

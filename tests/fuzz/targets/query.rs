@@ -7,8 +7,8 @@ use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::rdata::{A, CNAME, SOA, TXT};
 use hickory_proto::rr::{Name, RData, Record};
 use lictor_base::model::limits::UDP_ANSWER_BYTES_MAX;
-use lictor_names::dns::outside::{Ask, Failure, Fetched, Outside, Told};
-use lictor_names::dns::{Transport, Worker, text};
+use lictor_dns::responder::outside::{Ask, Failure, Fetched, Outside, Told};
+use lictor_dns::responder::{Transport, Worker, text};
 
 use super::world::{ODD, PLAIN, World};
 
@@ -155,7 +155,7 @@ struct Somebody;
 impl Outside for Somebody {
     fn look(&self, ask: &Ask) -> Option<Fetched> {
         let name = || ask.name.clone();
-        let name_of = |text| lictor_names::zone::zone_name(text).unwrap();
+        let name_of = |text| lictor_dns::zone::zone_name(text).unwrap();
         let told = |rcode, answers, authorities| {
             let told = Told { rcode, answers, authorities, additionals: Vec::new(), stale: None };
             Some(Fetched::Told(Arc::new(told)))

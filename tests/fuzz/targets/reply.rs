@@ -5,10 +5,10 @@ use std::sync::{Arc, LazyLock};
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{DNSClass, RecordType};
-use lictor_names::dns::outside::{Ask, Fetched, Outside, Told};
-use lictor_names::dns::query::EdnsOptions;
-use lictor_names::dns::{QueryOptions, Transport, Worker, query, text};
-use lictor_names::forward::hear;
+use lictor_dns::forward::hear;
+use lictor_dns::responder::outside::{Ask, Fetched, Outside, Told};
+use lictor_dns::responder::query::EdnsOptions;
+use lictor_dns::responder::{QueryOptions, Transport, Worker, query, text};
 
 use super::world::ODD;
 
@@ -67,7 +67,7 @@ impl Outside for Always {
 }
 
 static ASK: LazyLock<Ask> = LazyLock::new(|| Ask {
-    name: lictor_names::zone::zone_name("www.example.org").unwrap(),
+    name: lictor_dns::zone::zone_name("www.example.org").unwrap(),
     kind: RecordType::A,
     dnssec_ok: true,
     checking_disabled: false,

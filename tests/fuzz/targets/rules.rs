@@ -2,7 +2,7 @@
 
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_intake::{acl_rules, legacy_acl_rules, translate_acl_rules};
+use lictor_config::{acl_rules, legacy_acl_rules, translate_acl_rules};
 use lictor_state::acl::{Access, DefaultPolicy, Grants, RuleSettings, RuleSubject};
 
 /// Reads bytes as rules, and asks for everything that they name.

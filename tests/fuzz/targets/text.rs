@@ -1,6 +1,6 @@
 //! Bytes as a message and as a name: whatever is shown is shown in a form that is read back as the same bytes.
 
-use lictor_names::dns::{QueryOptions, query, text as form};
+use lictor_dns::responder::{QueryOptions, query, text as form};
 
 /// Shows bytes as a message, and asks for the name that they spell.
 pub(crate) fn text(bytes: &[u8]) {

@@ -11,11 +11,11 @@ use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId, Service
 use lictor_base::model::number::{Revision, Ttl, Weights};
 use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
-use lictor_names::dns::outside::Outside;
-use lictor_names::dns::{
+use lictor_dns::responder::outside::Outside;
+use lictor_dns::responder::{
     CookieSecret, Incoming, Known, Outgoing, Setup, Transport, Worker, respond,
 };
-use lictor_names::zone::{NoFiles, Zones, parse};
+use lictor_dns::zone::{NoFiles, Zones, parse};
 use lictor_state::acl::{AclsDisabled, Authorizer};
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::command::{CheckState, RegisteredMachine, Registration};
@@ -103,7 +103,7 @@ fn zones() -> Arc<Zones> {
         include_str!("../../zones/good_delegation.zone"),
         ALIASES,
     ];
-    let origin = lictor_names::zone::zone_name("example.test");
+    let origin = lictor_dns::zone::zone_name("example.test");
     let read = |text: &str| parse("zone", text.as_bytes(), origin.as_ref(), &mut NoFiles);
     Arc::new(Zones::new(texts.map(|text| Arc::new(read(text).unwrap().zone))))
 }

@@ -8,7 +8,7 @@ use hickory_proto::rr::{Name, RData, RecordType};
 use hickory_proto::serialize::binary::{BinEncodable, BinEncoder, NameEncoding};
 use lictor_base::model::fault::Fault;
 use lictor_base::model::limits::ZONE_CHAIN_MAX;
-use lictor_names::zone::{End, NoFiles, Set, StaticZone, ZoneAnswer, parse, spell_name, zone_name};
+use lictor_dns::zone::{End, NoFiles, Set, StaticZone, ZoneAnswer, parse, spell_name, zone_name};
 
 use super::config::line_lengths;
 

@@ -80,7 +80,7 @@ fn the_table_has_every_path_of_the_manual() {
     let asked: Vec<&str> = text.lines().filter_map(Row::parse).map(|row| row.request).collect();
     let asked = asked.iter().map(|request| request.split(' ').nth(1).unwrap());
     let asked: Vec<&str> = asked.map(|path| path.split('?').next().unwrap()).collect();
-    let page = fs::read_to_string(repository().join("src/cli/manual/http-api.md")).unwrap();
+    let page = fs::read_to_string(repository().join("src/manual/http-api.md")).unwrap();
     let rows = page.lines().filter(|line| line.starts_with("| `/v1/"));
     let paths = rows.flat_map(|row| row.split('|').nth(1).unwrap().split('`').skip(1).step_by(2));
     let missing: Vec<&str> = paths

@@ -16,7 +16,7 @@ mod tls;
 use std::net::{TcpListener, UdpSocket};
 
 use fs_err as fs;
-use lictor_names::dns::{QueryOptions, query, text};
+use lictor_dns::responder::{QueryOptions, query, text};
 use nix::sched::{CpuSet, sched_getaffinity};
 use nix::sys::stat::Mode;
 use nix::unistd::Pid;

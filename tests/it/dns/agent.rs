@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
-use lictor_consensus::remote::Excerpts;
-use lictor_names::dns::outside::{Ask, Failure, Fetched, Lack, NoExcerpt, Outside};
-use lictor_names::dns::{Incoming, Known, Outgoing, Transport, Worker, respond, text};
-use lictor_names::forward::ServerQuery;
+use lictor_cluster::remote::Excerpts;
+use lictor_dns::forward::ServerQuery;
+use lictor_dns::responder::outside::{Ask, Failure, Fetched, Lack, NoExcerpt, Outside};
+use lictor_dns::responder::{Incoming, Known, Outgoing, Transport, Worker, respond, text};
 use lictor_state::catalog::{ExcerptKey, View};
 
 /// What the agent got for one question.

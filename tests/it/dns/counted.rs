@@ -1,6 +1,6 @@
 //! What DNS counts, as `/v1/agent/metrics` shows it to Prometheus.
 
-use lictor_names::dns::{QueryOptions, query};
+use lictor_dns::responder::{QueryOptions, query};
 
 use super::live::ask_tcp;
 use crate::harness::Agent;

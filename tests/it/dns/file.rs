@@ -2,9 +2,9 @@
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, Record, RecordType};
-use lictor_names::dns::outside::Ask;
-use lictor_names::dns::{QueryOptions, Transport, query};
-use lictor_names::zone::{End, NoFiles, Set, parse, zone_name};
+use lictor_dns::responder::outside::Ask;
+use lictor_dns::responder::{QueryOptions, Transport, query};
+use lictor_dns::zone::{End, NoFiles, Set, parse, zone_name};
 
 pub(super) struct File {
     /// What is to be done, each with its line, from 1.

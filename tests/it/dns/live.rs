@@ -7,7 +7,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
-use lictor_names::dns::{Transport, text};
+use lictor_dns::responder::{Transport, text};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

@@ -30,7 +30,7 @@
 //! - `age SECONDS` is how long ago the catalog was last current; only in-process, for a single server's always
 //!   is.
 //! - `? NAME TYPE [OPTION]…` asks; `? raw HEX…` sends these bytes. What follows, up to an empty line, is the
-//!   whole expected message in `lictor_names::dns::text`'s form, normalised: sections sorted, SOA serials hidden.
+//!   whole expected message in `lictor_dns::responder::text`'s form, normalised: sections sorted, SOA serials hidden.
 //!   `ignored` stands for no answer at all.
 //! - Options: `+tcp`, `+noedns`, `+edns=SIZE`, `+ednsversion=N`, `+ednsflags=0xN`, `+ednsopt=CODE[:HEX]`,
 //!   `+do`, `+norec`, `+cd`, `+ad`, `+zflag`, `+opcode=N`, `+class=N`. Without any: UDP, EDNS 1232, RD.

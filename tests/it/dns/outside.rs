@@ -13,7 +13,7 @@ use hickory_server::net::runtime::TokioRuntimeProvider;
 use hickory_server::store::in_memory::InMemoryZoneHandler;
 use hickory_server::zone_handler::{AxfrPolicy, Catalog, ZoneType};
 
-use lictor_names::dns::{QueryOptions, query, text};
+use lictor_dns::responder::{QueryOptions, query, text};
 use nix::sys::signal::Signal;
 use serde_json::json;
 use tokio::runtime::Runtime;

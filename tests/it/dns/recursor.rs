@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
-use lictor_names::dns::Transport;
-use lictor_names::dns::outside::Ask;
+use lictor_dns::responder::Transport;
+use lictor_dns::responder::outside::Ask;
 
 use super::file::Script;
 

@@ -4,8 +4,8 @@ use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
-use lictor_names::dns::query::EdnsOptions;
-use lictor_names::dns::{QueryOptions, query, text};
+use lictor_dns::responder::query::EdnsOptions;
+use lictor_dns::responder::{QueryOptions, query, text};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

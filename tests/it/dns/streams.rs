@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
-use lictor_names::dns::{QueryOptions, query};
+use lictor_dns::responder::{QueryOptions, query};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::Signal;
 use socket2::{Domain, Socket, Type};

@@ -20,11 +20,11 @@ use lictor_base::model::prepared_query::{
 };
 use lictor_base::model::service::{Service, TaggedAddress};
 use lictor_base::model::time::Now;
-use lictor_names::dns::outside::{Ask, Failure, Fetched, Lack, Outside, Told};
-use lictor_names::dns::{
+use lictor_dns::responder::outside::{Ask, Failure, Fetched, Lack, Outside, Told};
+use lictor_dns::responder::{
     CookieSecret, Incoming, Known, Outgoing, Setup, Transport, Worker, respond, text,
 };
-use lictor_names::zone::{NoFiles, Refused, StaticZone, Zones, parse, type_word, zone_name};
+use lictor_dns::zone::{NoFiles, Refused, StaticZone, Zones, parse, type_word, zone_name};
 use lictor_state::acl::{AclsDisabled, Authorizer};
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::command::{CheckState, RegisteredMachine, Registration};

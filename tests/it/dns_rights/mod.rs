@@ -12,8 +12,8 @@ use hickory_proto::rr::rdata::{CNAME, SRV};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use lictor_base::model::primary_config::{DnsKey, DnsSecret, TSIG_ALGORITHMS};
 use lictor_base::model::time::Now;
-use lictor_names::dns::primary::sign_request;
-use lictor_names::dns::{QueryOptions, query, text};
+use lictor_dns::responder::primary::sign_request;
+use lictor_dns::responder::{QueryOptions, query, text};
 use serde_json::{Value, json};
 
 use self::transports::Transport;

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use hickory_proto::rr::{DNSClass, Name, RData, Record};
-use lictor_names::dns::{QueryOptions, query, text};
+use lictor_dns::responder::{QueryOptions, query, text};
 
 use super::transports::{Transport, https_statuses};
 use super::{KEY, LOCALHOST, client_of, listening, resolves, signed_update};

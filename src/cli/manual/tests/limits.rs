@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lictor_base::model::limits as max;
-use lictor_intake::Config;
+use lictor_config::Config;
 
 use crate::cli::manual::page;
 use crate::server::OpenFiles;

@@ -21,7 +21,7 @@ fn a_page_that_nobody_finds_is_found() {
     let files = ["a", "b", "c"].map(str::to_owned).into();
     let pages = [("a", "# A\n[b](b.md)\n"), ("b", long.as_str()), ("kv", "# Kv\n")];
     assert_eq!(
-        faults(&files, &pages, "[a](src/cli/manual/a.md)"),
+        faults(&files, &pages, "[a](src/manual/a.md)"),
         [
             "manual/b.md: the first line is no `# ` with a title",
             "manual/b.md:2: 121 characters, 120 at most",
@@ -76,7 +76,7 @@ fn faults(files: &BTreeSet<String>, pages: &[(&str, &str)], readme: &str) -> Vec
             faults.push(format!("manual/{topic}.md: `{topic}` is a command too"));
         }
         let mut others = pages.iter().filter(|(other, _)| other != topic);
-        let is_linked = readme.contains(&format!("](src/cli/manual/{topic}.md"))
+        let is_linked = readme.contains(&format!("](src/manual/{topic}.md"))
             || others.any(|(_, page)| page.contains(&format!("]({topic}.md")));
         if !is_linked {
             faults.push(format!(
@@ -96,7 +96,7 @@ fn faults(files: &BTreeSet<String>, pages: &[(&str, &str)], readme: &str) -> Vec
 
 /// The names of the pages in the folder.
 fn files() -> BTreeSet<String> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/cli/manual");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/manual");
     let entries = fs_err::read_dir(folder).expect("the folder of the manual is there");
     let names = entries.map(|entry| entry.expect("it can be read").file_name());
     let names: BTreeSet<String> = names

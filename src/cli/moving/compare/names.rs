@@ -7,7 +7,7 @@ use std::{fmt, io};
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{RData, RecordType};
 use lictor_base::model::service::CONSUL_SERVICE;
-use lictor_names::dns::query::{QueryOptions, query};
+use lictor_dns::responder::query::{QueryOptions, query};
 use serde_json::Value;
 
 use crate::cli::client::{AgentClient, Request};

@@ -3,7 +3,7 @@
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::name::Tag;
 use lictor_base::model::time::GoDuration;
-use lictor_intake::probe_to_json;
+use lictor_config::probe_to_json;
 use serde_json::{Map, Value, json};
 
 /// A service with its checks.

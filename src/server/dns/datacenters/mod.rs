@@ -6,9 +6,9 @@ use std::time::Duration;
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::prepared_query::PreparedQuery;
-use lictor_consensus::remote::{FollowFault, Visit};
-use lictor_names::dns::outside::{Ask, Failure, Fetched};
-use lictor_names::forward::ServerQuery;
+use lictor_cluster::remote::{FollowFault, Visit};
+use lictor_dns::forward::ServerQuery;
+use lictor_dns::responder::outside::{Ask, Failure, Fetched};
 
 use crate::server::cluster::datacenters::KnownDatacenters;
 use crate::server::dns::caller::ForwardedCaller;

@@ -11,7 +11,7 @@ use lictor_base::model::dns_config::DnsConfig;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::tls::Tls;
-use lictor_intake::Config;
+use lictor_config::Config;
 use lictor_state::cluster::{Answered, Call, Transport};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

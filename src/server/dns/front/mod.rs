@@ -13,13 +13,13 @@ use lictor_base::model::dns_config::DnsConfig;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 use lictor_base::supervise::{Panic, catch, catch_async};
-use lictor_consensus::remote::ResolveRequest;
-use lictor_names::dns::outside::{Lack, Outside};
-use lictor_names::dns::{
+use lictor_cluster::remote::ResolveRequest;
+use lictor_dns::forward::Forwarder;
+use lictor_dns::responder::outside::{Lack, Outside};
+use lictor_dns::responder::{
     self, CookieSecret, Incoming, Known, Outgoing, Said, Setup, Transport, Worker,
 };
-use lictor_names::forward::Forwarder;
-use lictor_names::zone::Zones;
+use lictor_dns::zone::Zones;
 use lictor_state::acl::{Authorizer, Tokens};
 use lictor_state::catalog::View;
 use lictor_state::cluster::CallFault;
@@ -139,7 +139,7 @@ impl Front {
         worker: &mut Worker,
         out: &mut Vec<u8>,
     ) -> Outgoing {
-        if moment.lacks_token && !dns::primary::is_signed_update(incoming) {
+        if moment.lacks_token && !responder::primary::is_signed_update(incoming) {
             return Outgoing::Fetch(Vec::new());
         }
         let outside = self.fetcher.heard(FetchedFacts::NONE, None);
@@ -187,7 +187,7 @@ impl Front {
         let outside = self.fetcher.heard(FetchedFacts::NONE, Some(&caller));
         let incoming = Incoming { bytes: &query, transport, source };
         // No transfer comes this way: the agent could name any client.
-        if dns::primary::is_signed_update(&incoming) {
+        if responder::primary::is_signed_update(&incoming) {
             let mut replies = self.begin_with_nonce(&incoming, nonce).ok_or_else(refused)?.await;
             return replies.next().map(Bytes::from).ok_or_else(refused);
         }
@@ -221,7 +221,7 @@ impl Front {
     ) -> Outgoing {
         let known = self.known(moment, outside);
         // A bug that one query finds must not take the thread that others are answered by.
-        match catch(|| dns::respond(&known, incoming, worker, out)) {
+        match catch(|| responder::respond(&known, incoming, worker, out)) {
             Ok(outgoing) => {
                 if let Outgoing::Reply(said) = &outgoing
                     && found_nothing(said, out)

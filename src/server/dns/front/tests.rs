@@ -2,8 +2,8 @@ use std::net::UdpSocket;
 
 use lictor_base::model::forward_config::{ForwardConfig, Recursor};
 use lictor_base::model::name::Datacenter;
-use lictor_names::dns::QueryOptions;
-use lictor_names::dns::outside::{Ask, Fetched};
+use lictor_dns::responder::QueryOptions;
+use lictor_dns::responder::outside::{Ask, Fetched};
 use lictor_state::acl::AclsDisabled;
 use lictor_state::catalog::{Catalog, View};
 use lictor_state::publish::publisher;
@@ -34,7 +34,7 @@ async fn a_query_that_meets_a_bug_is_answered_with_servfail() {
     let catalog = DnsCatalog::from(&reader);
     let front = Front::new(catalog, tokens, config, Zones::default(), forwarder, &mut rng);
 
-    let bytes = dns::query("example.com", "A", &QueryOptions::default(), 7).unwrap();
+    let bytes = responder::query("example.com", "A", &QueryOptions::default(), 7).unwrap();
     let source = SocketAddr::from(([127, 0, 0, 1], 53));
     let incoming = Incoming { bytes: &bytes, transport: Transport::Udp, source };
     let (mut worker, mut reply) = (front.worker(), Vec::new());

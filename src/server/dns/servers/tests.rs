@@ -14,10 +14,10 @@ use lictor_base::model::limits::EXCERPT_INSTANCES_MAX;
 use lictor_base::model::name::{Datacenter, NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
-use lictor_consensus::remote::{Audience, HeldCatalog, HeldOptions, ServerRoute, answer_follower};
-use lictor_names::dns::{self, Incoming, Outgoing, QueryOptions, Transport, text};
-use lictor_names::forward::Forwarder;
-use lictor_names::zone::Zones;
+use lictor_cluster::remote::{Audience, HeldCatalog, HeldOptions, ServerRoute, answer_follower};
+use lictor_dns::forward::Forwarder;
+use lictor_dns::responder::{self, Incoming, Outgoing, QueryOptions, Transport, text};
+use lictor_dns::zone::Zones;
 use lictor_state::acl::AclsDisabled;
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::{Catalog, Command, ExcerptKey, Reply, View};
@@ -167,7 +167,7 @@ impl Agent {
     }
 
     async fn ask(&self, name: &str, kind: &str) -> (&'static str, Vec<u8>) {
-        let bytes = dns::query(name, kind, &QueryOptions::default(), 7).unwrap();
+        let bytes = responder::query(name, kind, &QueryOptions::default(), 7).unwrap();
         let (transport, source) = (Transport::Udp, SocketAddr::from(([127, 0, 0, 1], 5353)));
         let incoming = Incoming { bytes: &bytes, transport, source };
         let (mut worker, mut reply) = (self.front.worker(), Vec::new());

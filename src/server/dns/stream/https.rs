@@ -24,7 +24,7 @@ use lictor_base::model::limits::{
     DNS_HTTP2_HEAD_BYTES_MAX, DNS_TCP_ANSWERS_UNDER_WAY_MAX, DNS_TCP_HELD_BYTES_FEW,
     DNS_TCP_MESSAGE_TIMEOUT, DNS_TCP_WRITE_TIMEOUT,
 };
-use lictor_names::dns::Transport;
+use lictor_dns::responder::Transport;
 use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
 

@@ -37,7 +37,7 @@ use std::sync::Arc;
 use futures_util::TryFutureExt as _;
 use lictor_base::accept::{accept_all, drain};
 use lictor_base::tls::Tls;
-use lictor_names::dns::Transport;
+use lictor_dns::responder::Transport;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;

@@ -17,7 +17,7 @@ use lictor_base::model::limits::{
     DNS_TCP_WRITE_TIMEOUT, TRANSFER_TIMEOUT,
 };
 use lictor_base::tls::Tls;
-use lictor_names::dns::Transport;
+use lictor_dns::responder::Transport;
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{
     Connecting, Connection, ConnectionError, Endpoint, EndpointConfig, Incoming, RecvStream,

@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either};
 use lictor_base::model::limits::TLS_HANDSHAKE_TIMEOUT;
 use lictor_base::model::lock::lock;
-use lictor_names::dns::{Incoming, Outgoing, Transport, Worker};
+use lictor_dns::responder::{Incoming, Outgoing, Transport, Worker};
 use tokio_util::sync::CancellationToken;
 
 use crate::server::dns::front::Front;

@@ -9,7 +9,7 @@ use lictor_base::model::limits::{
     DNS_TCP_HELD_BYTES_MAX, DNS_TCP_IDLE_TIMEOUT, DNS_TCP_MESSAGE_TIMEOUT, DNS_TCP_WRITE_TIMEOUT,
     TLS_HANDSHAKE_TIMEOUT,
 };
-use lictor_names::dns::{QueryOptions, query};
+use lictor_dns::responder::{QueryOptions, query};
 use lictor_state::publish::publisher;
 use tokio::io::{DuplexStream, duplex};
 use tokio::time::{Instant, sleep};

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use lictor_base::supervise::Part;
-use lictor_names::dns::{Incoming, Outgoing, Transport};
+use lictor_dns::responder::{Incoming, Outgoing, Transport};
 use socket2::Socket;
 use tokio_util::sync::CancellationToken;
 

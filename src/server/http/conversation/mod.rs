@@ -29,13 +29,13 @@ use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::server::conn::http1::{self, Connection};
 use hyper::service::Service;
 use hyper_util::rt::TokioIo;
+use lictor_api::answer::holding::hold;
+use lictor_api::router::{Respond, Responding};
+use lictor_api::{Caller, Endless};
 use lictor_base::accept::linger;
 use lictor_base::accept::{Admission, Whose};
 use lictor_base::model::limits::HTTP_LINGER_TIMEOUT;
 use lictor_base::model::lock::lock;
-use lictor_control::api::answer::holding::hold;
-use lictor_control::api::router::{Respond, Responding};
-use lictor_control::api::{Caller, Endless};
 
 use crate::server::http::conversation::pause::{Pause, PauseReason};
 pub(in crate::server) use crate::server::http::conversation::waiting::without_wait;

@@ -8,9 +8,9 @@ use std::task::{Context, Poll};
 use axum::body::Body;
 use axum::http::{Method, Request, Response, Uri, Version, header};
 use hyper::body::Incoming;
+use lictor_api::Caller;
+use lictor_api::router::{Respond, Responding};
 use lictor_base::model::lock::lock;
-use lictor_control::api::Caller;
-use lictor_control::api::router::{Respond, Responding};
 use percent_encoding::percent_decode_str;
 
 /// The place of the one request of a connection that waits. Its connection polls it there; whoever takes it does so

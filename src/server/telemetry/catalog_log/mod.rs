@@ -9,12 +9,12 @@ mod difference;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lictor_agent::CheckWord;
 use lictor_base::model::limits::LOCKS_NAMED_MAX;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_base::model::repeats::{Repeats, Summary};
 use lictor_base::model::session::Behavior;
 use lictor_base::model::time::{GoDuration, Now};
-use lictor_control::agent::CheckWord;
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::{EndedSession, SessionEnd};
 use lictor_state::cluster::{Cluster, Propose};

@@ -12,7 +12,7 @@ mod queue;
 use std::io;
 
 use lictor_base::model::limits::LOG_LINES_QUEUED_MAX;
-use lictor_intake::{LogLevel, LogSettings};
+use lictor_config::{LogLevel, LogSettings};
 use tracing_appender::non_blocking::ErrorCounter;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::DefaultFields;

@@ -3,7 +3,7 @@
 use std::os::unix::net::UnixDatagram;
 use std::{fmt, io, process};
 
-use lictor_intake::SyslogFacility;
+use lictor_config::SyslogFacility;
 use tracing::{Event, Level};
 use tracing_subscriber::Registry;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};

@@ -29,6 +29,6 @@ fn no_format_has_credentials_or_control_characters() {
     let object: serde_json::Value = serde_json::from_str(&logged(LineForm::Json)).unwrap();
     assert!(object["plain"].as_str().unwrap().ends_with(CONTROLS), "{object}");
     for form in [LineForm::Text, LineForm::Json] {
-        logged(SyslogForm(form, lictor_intake::SyslogFacility::default()));
+        logged(SyslogForm(form, lictor_config::SyslogFacility::default()));
     }
 }

@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 use std::io::Write as _;
 
+use lictor_api::MetricsSnapshot;
 use lictor_base::model::terminal::escaped;
-use lictor_control::api::MetricsSnapshot;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use dashmap::DashMap;
 use foldhash::fast::RandomState;
+use lictor_api::{Metric, MetricsSnapshot, Sample};
 use lictor_base::model::lock::lock;
 use lictor_base::model::metric_names::MetricNames;
 use lictor_base::model::time::Now;
-use lictor_control::api::{Metric, MetricsSnapshot, Sample};
 use metrics::{
     Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
 };

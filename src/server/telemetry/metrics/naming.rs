@@ -1,7 +1,7 @@
 //! Metrics as they are counted → as an operator wants them to be called.
 
+use lictor_api::{Metric, MetricsSnapshot};
 use lictor_base::model::metric_names::MetricNames;
-use lictor_control::api::{Metric, MetricsSnapshot};
 
 pub(in crate::server) struct MetricNaming {
     /// What the operator wants.

@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use lictor_api::LogLines;
 use lictor_base::model::limits::{MONITOR_LINES_MAX, MONITORS_MAX};
 use lictor_base::model::lock::lock;
-use lictor_control::api::LogLines;
-use lictor_intake::LogLevel;
+use lictor_config::LogLevel;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tracing::level_filters::LevelFilter;

@@ -1,6 +1,6 @@
+use lictor_api::LogLines;
 use lictor_base::model::limits::{MONITOR_LINES_MAX, MONITORS_MAX};
-use lictor_control::api::LogLines;
-use lictor_intake::LogLevel;
+use lictor_config::LogLevel;
 use tracing::subscriber::with_default;
 use tracing_subscriber::Layer as _;
 use tracing_subscriber::layer::SubscriberExt as _;

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use fs_err::os::unix::fs::OpenOptionsExt as _;
 use fs_err::{self as fs, File, OpenOptions};
 use lictor_base::model::time::Now;
-use lictor_intake::{LogPath, LogRotation};
+use lictor_config::{LogPath, LogRotation};
 
 use crate::server::clock;
 

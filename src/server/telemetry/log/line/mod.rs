@@ -209,13 +209,13 @@ impl fmt::Display for Printable<'_> {
 
 /// Rooms and their parts, the closest first.
 const MODULES: [(&str, &str); 9] = [
-    ("lictor_control::api", "agent.http"),
+    ("lictor_api", "agent.http"),
     ("lictor::server::http", "agent.http"),
-    ("lictor_names::dns", "agent.dns"),
-    ("lictor_names::forward", "agent.dns"),
+    ("lictor_dns::responder", "agent.dns"),
+    ("lictor_dns::forward", "agent.dns"),
     ("lictor::server::dns", "agent.dns"),
-    ("lictor_consensus::raft", "agent.server.raft"),
-    ("lictor_consensus::leader", "agent.server"),
+    ("lictor_cluster::raft", "agent.server.raft"),
+    ("lictor_cluster::leader", "agent.server"),
     ("lictor::server::leading", "agent.server"),
     ("lictor::server::telemetry::catalog_log", "agent.server"),
 ];

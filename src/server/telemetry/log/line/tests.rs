@@ -73,11 +73,11 @@ fn a_long_text_is_cut() {
 #[test]
 fn parts_of_the_program_have_consuls_names() {
     let names = [
-        ("lictor_control::agent::task::word", "agent"),
-        ("lictor_control::api::catalog", "agent.http"),
+        ("lictor_agent::task::word", "agent"),
+        ("lictor_api::catalog", "agent.http"),
         ("lictor::server::http::conversation", "agent.http"),
         ("lictor::server::httpd", "agent"),
-        ("lictor_consensus::raft::node", "agent.server.raft"),
+        ("lictor_cluster::raft::node", "agent.server.raft"),
         ("lictorious", "lictorious"),
         ("openraft::core", "openraft.core"),
     ];

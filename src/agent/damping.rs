@@ -1,0 +1,54 @@
+//! Results of a check → whether it stays critical because it flaps (`check_flap_hold`).
+
+use std::time::Duration;
+
+use lictor_base::model::health::Status;
+use lictor_base::model::history::{FLAP_FAILURES, flaps};
+use lictor_base::model::time::Now;
+
+#[derive(Debug, Default)]
+pub(crate) struct Damping {
+    /// The last [`FLAP_FAILURES`] moments at which good results ended.
+    failures: Vec<Now>,
+    /// Since when no result was critical; nothing while the last one is.
+    good_since: Option<Now>,
+}
+
+impl Damping {
+    /// Notes a result. Returns whether it is a good one that does not count yet; a failure always counts at once.
+    pub(crate) fn holds(&mut self, status: Status, hold: Duration, now: Now) -> bool {
+        if status != Status::Critical {
+            return now.since(*self.good_since.get_or_insert(now)) < hold && flaps(&self.failures);
+        }
+        if self.good_since.take().is_some() {
+            if self.failures.len() == FLAP_FAILURES {
+                self.failures.remove(0);
+            }
+            self.failures.push(now);
+        }
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One result each five minutes: `.` is good, `x` critical, and `h` good but held.
+    fn check(expected: &str) {
+        let (mut damping, hold) = (Damping::default(), Duration::from_secs(600));
+        let found = expected.chars().zip(0..).map(|(letter, step)| {
+            let (status, letter) =
+                if letter == 'x' { (Status::Critical, 'x') } else { (Status::Passing, '.') };
+            if damping.holds(status, hold, Now(step * 300_000)) { 'h' } else { letter }
+        });
+        assert_eq!(found.collect::<String>(), expected);
+    }
+
+    #[test]
+    fn the_third_failure_in_an_hour_lasts_until_the_check_is_steady() {
+        check(".x.x.xhxhh..............x.");
+        check("xxx.xxx.xxx.");
+        check(".x......x......x.");
+    }
+}

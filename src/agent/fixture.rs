@@ -1,0 +1,367 @@
+//! What this room's tests share: short definitions, a catalog with one writer, probes without a network,
+//! and an agent amid all that.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lictor_base::model::address::Address;
+use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition, Timing};
+use lictor_base::model::health::Status;
+use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId, ServiceName};
+use lictor_base::model::number::{Revision, Weights};
+use lictor_base::model::principal::Principal;
+use lictor_base::model::session::SessionId;
+use lictor_base::model::time::Now;
+use lictor_state::catalog::command::RegisteredMachine;
+use lictor_state::catalog::{Catalog, Command, Reply, View, apply};
+use lictor_state::cluster::{
+    Cluster, Consistency, LeaderContact, PeerChange, Propose, ProposeFault, Proposed,
+};
+use lictor_state::publish::{Publisher, Reader, publisher};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::probe::{ProbeResult, ProbeRun, Prober};
+use crate::{
+    Agent, AgentFault, AgentOptions, ChecksRunning, FileDefinitions, LocalView, ScriptPolicy,
+};
+
+pub(crate) fn node(name: &str) -> NodeName {
+    NodeName::new(name).unwrap()
+}
+
+pub(crate) fn service_id(id: &str) -> ServiceId {
+    ServiceId::new(id).unwrap()
+}
+
+pub(crate) fn check_id(id: &str) -> CheckId {
+    CheckId::new(id).unwrap()
+}
+
+pub(crate) fn machine() -> RegisteredMachine {
+    RegisteredMachine {
+        id: "11111111-2222-3333-4444-555555555555".to_owned(),
+        address: Address::Ip(IpAddr::V4(Ipv4Addr::LOCALHOST)),
+        tagged_addresses: BTreeMap::new(),
+        meta: BTreeMap::new(),
+    }
+}
+
+/// A service of an id and a name that are the same.
+pub(crate) fn service(id: &str, checks: Vec<CheckDefinition>) -> ServiceDefinition {
+    let checks = checks.into_iter();
+    let own = |check| CheckDefinition { service_id: Some(service_id(id)), ..check };
+    ServiceDefinition {
+        id: service_id(id),
+        name: ServiceName::new(id).unwrap(),
+        tags: Vec::new(),
+        address: None,
+        tagged_addresses: BTreeMap::new(),
+        meta: BTreeMap::new(),
+        port: 80,
+        weights: Weights::default(),
+        enable_tag_override: false,
+        mesh: None,
+        checks: checks.map(own).collect(),
+        token: String::new(),
+    }
+}
+
+pub(crate) fn check(id: &str, probe: Probe) -> CheckDefinition {
+    CheckDefinition {
+        id: check_id(id),
+        name: id.to_owned(),
+        notes: String::new(),
+        service_id: None,
+        initial_status: None,
+        probe,
+        success_before_passing: 0,
+        failures_before_warning: 0,
+        failures_before_critical: 0,
+        output_bytes_max: None,
+        deregister_after: None,
+        token: String::new(),
+    }
+}
+
+pub(crate) fn ttl(id: &str, seconds: u64) -> CheckDefinition {
+    check(id, Probe::Ttl { ttl: Duration::from_secs(seconds) })
+}
+
+/// A check that runs by the clock; what it finds is the fake prober's business.
+pub(crate) fn timed(id: &str, interval_s: u64) -> CheckDefinition {
+    let timing =
+        Timing { interval: Duration::from_secs(interval_s), timeout: Duration::from_secs(10) };
+    check(id, Probe::Tcp { address: String::new(), tls: None, timing })
+}
+
+pub(crate) fn script(id: &str) -> CheckDefinition {
+    let second = Duration::from_secs(1);
+    let timing = Timing { interval: second, timeout: second };
+    check(id, Probe::Script { args: vec!["/bin/true".to_owned()], timing })
+}
+
+pub(crate) fn alias(id: &str, node: Option<&str>, service: Option<&str>) -> CheckDefinition {
+    let node = node.map(|name| NodeName::new(name).unwrap());
+    check(id, Probe::Alias { node, service: service.map(service_id) })
+}
+
+/// One line a service and check: what is stated, for comparison.
+pub(crate) fn show(local: &LocalView) -> String {
+    let mut lines = Vec::new();
+    for (id, service) in &local.services {
+        let port = service.definition.port;
+        lines.push(format!("service {id}:{port} {:?}", service.origin));
+    }
+    for (id, check) in &local.checks {
+        let (origin, status, output) = (check.origin, check.status, &check.output);
+        lines.push(format!("check {id} {origin:?} {status} {output:?}"));
+    }
+    lines.join("\n")
+}
+
+/// The same of a node in the catalog.
+pub(crate) fn show_catalog(view: &View, node: &str) -> String {
+    let Some(entry) = view.node(node) else { return "no node".to_owned() };
+    let mut lines = Vec::new();
+    for service in entry.services.values() {
+        lines.push(format!("service {}:{}", service.id, service.port));
+    }
+    for check in entry.checks.values() {
+        lines.push(format!("check {} {} {:?}", check.id, check.status, check.output));
+    }
+    lines.join("\n")
+}
+
+/// A catalog with one writer, in this process: commands are really applied and published.
+pub(crate) struct FakeCluster {
+    /// The state and where it is published.
+    state: Mutex<(Catalog, Publisher)>,
+    /// Whether anybody leads.
+    pub(crate) has_leader: AtomicBool,
+    /// Commands that were applied.
+    pub(crate) applied: Mutex<Vec<Command>>,
+    /// Whether the next command panics.
+    pub(crate) has_bug: AtomicBool,
+}
+
+impl FakeCluster {
+    pub(crate) fn start() -> (Arc<Self>, Reader) {
+        let (publisher, reader) = publisher();
+        publisher.replace(View::new(Catalog::default()));
+        let state = Mutex::new((Catalog::default(), publisher));
+        let has_leader = AtomicBool::new(true);
+        let (applied, has_bug) = (Mutex::default(), AtomicBool::new(false));
+        (Arc::new(Self { state, has_leader, applied, has_bug }), reader)
+    }
+
+    pub(crate) fn apply(&self, command: Command) -> Reply {
+        let mut state = self.state.lock().unwrap();
+        let (catalog, publisher) = &mut *state;
+        let revision = Revision(catalog.tables().applied.0 + 1);
+        let (reply, changes) = apply::apply(catalog, revision, Now(0), &command);
+        publisher.publish_changes(View::new(catalog.clone()), &changes);
+        self.applied.lock().unwrap().push(command);
+        reply
+    }
+
+    pub(crate) fn applied_count(&self) -> usize {
+        self.applied.lock().unwrap().len()
+    }
+}
+
+impl Propose for FakeCluster {
+    fn propose<'a>(&'a self, principal: &'a Principal, command: Command) -> Proposed<'a, Reply> {
+        let is_own = matches!(principal, Principal::Agent | Principal::Services);
+        assert!(is_own, "an agent writes in its own name");
+        Box::pin(async move {
+            assert!(!self.has_bug.swap(false, Ordering::SeqCst), "a bug of the catalog");
+            if !self.has_leader.load(Ordering::SeqCst) {
+                return Err(ProposeFault::NoLeader);
+            }
+            Ok(self.apply(command))
+        })
+    }
+
+    fn renew<'a>(&'a self, _: &'a Principal, _session: SessionId) -> Proposed<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn barrier(&self, _consistency: Consistency) -> Proposed<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn change_peers<'a>(&'a self, _: &'a Principal, change: PeerChange) -> Proposed<'a, ()> {
+        let refused = ProposeFault::Peers(format!("{change:?}"));
+        Box::pin(async move { Err(refused) })
+    }
+
+    fn cluster(&self) -> Cluster {
+        let leader = self.has_leader.load(Ordering::SeqCst).then_some(1);
+        Cluster { leader, ..Cluster::default() }
+    }
+
+    fn leader_contact(&self) -> LeaderContact {
+        let has_leader = self.has_leader.load(Ordering::SeqCst);
+        LeaderContact { has_leader, last_contact: Duration::ZERO, has_lease: has_leader }
+    }
+}
+
+/// Probes without a network: by the check's id, `hang…` never ends, `bug…` panics, `torn…` panics in its first run before
+/// that is under way, anything else finds what is stated.
+#[derive(Default)]
+pub(crate) struct FakeProber {
+    /// What checks find, by the beginning of their id; passing with an empty output unless stated.
+    pub(crate) findings: Mutex<BTreeMap<String, (Status, String)>>,
+    /// Every run, by its check, at its time.
+    pub(crate) runs: Mutex<Vec<(String, Instant)>>,
+}
+
+impl FakeProber {
+    pub(crate) fn find(&self, id: &str, status: Status, output: &str) {
+        self.findings.lock().unwrap().insert(id.to_owned(), (status, output.to_owned()));
+    }
+
+    pub(crate) fn run_count(&self, id: &str) -> usize {
+        self.runs.lock().unwrap().iter().filter(|(run, _)| run == id).count()
+    }
+}
+
+impl Prober for FakeProber {
+    fn run(&self, definition: Arc<CheckDefinition>, _output_bytes_max: usize) -> ProbeRun {
+        let id = definition.id.to_string();
+        self.runs.lock().unwrap().push((id.clone(), Instant::now()));
+        assert!(!id.starts_with("torn") || 1 < self.run_count(&id), "a bug of the schedule");
+        let found = self.findings.lock().unwrap().get(&id).cloned();
+        Box::pin(async move {
+            if id.starts_with("hang") {
+                std::future::pending::<()>().await;
+            }
+            assert!(!id.starts_with("bug"), "a bug of the probe");
+            let (status, output) = found.unwrap_or((Status::Passing, String::new()));
+            Some(ProbeResult { status, output })
+        })
+    }
+}
+
+/// An agent with all that it needs.
+pub(crate) struct Bench {
+    pub(crate) agent: Agent,
+    pub(crate) cluster: Arc<FakeCluster>,
+    /// What the cluster published.
+    pub(crate) reader: Reader,
+    pub(crate) prober: Arc<FakeProber>,
+    pub(crate) stop: CancellationToken,
+}
+
+/// What a test may state of its agent.
+#[derive(Default)]
+pub(crate) struct Setup<'a> {
+    /// Where it keeps things.
+    pub(crate) data_dir: Option<&'a Path>,
+    pub(crate) files: FileDefinitions,
+    /// Which checks may run programs; none unless stated.
+    pub(crate) scripts: Option<ScriptPolicy>,
+    /// Whether the cluster begins without a leader.
+    pub(crate) is_leaderless: bool,
+    /// Whether it runs the jobs of `exec`.
+    pub(crate) runs_remote_jobs: bool,
+    /// `discard_check_output`.
+    pub(crate) discard_check_output: bool,
+    /// `check_update_interval` in seconds; 300 unless stated.
+    pub(crate) check_update_interval_s: Option<u64>,
+}
+
+impl Bench {
+    pub(crate) fn start(setup: Setup<'_>) -> Self {
+        Self::try_start(setup).unwrap()
+    }
+
+    pub(crate) fn try_start(setup: Setup<'_>) -> Result<Self, AgentFault> {
+        let (cluster, reader) = FakeCluster::start();
+        cluster.has_leader.store(!setup.is_leaderless, Ordering::SeqCst);
+        let options = AgentOptions {
+            node: node("n1"),
+            machine: machine(),
+            datacenter: Datacenter::new("dc1").unwrap(),
+            data_dir: setup.data_dir.map(Path::to_owned),
+            scripts: setup.scripts.unwrap_or(ScriptPolicy::Never),
+            docker_host: String::new(),
+            tls: lictor_base::tls::Tls::default(),
+            check_output_bytes_max: 4096,
+            discard_check_output: setup.discard_check_output,
+            flap_hold: Duration::ZERO,
+            checks_running: ChecksRunning::MOST,
+            check_update_interval: Duration::from_secs(
+                setup.check_update_interval_s.unwrap_or(300),
+            ),
+            runs_remote_jobs: setup.runs_remote_jobs,
+            seed: 7,
+        };
+        let prober = Arc::new(FakeProber::default());
+        let stop = CancellationToken::new();
+        let agent = Agent::start_with(
+            prober.clone(),
+            options,
+            setup.files,
+            reader.clone(),
+            cluster.clone(),
+            stop.clone(),
+        )?;
+        Ok(Self { agent, cluster, reader, prober, stop })
+    }
+
+    /// What the agent states.
+    pub(crate) fn local(&self) -> String {
+        show(&self.agent.local())
+    }
+
+    /// What the catalog has on its node.
+    pub(crate) fn catalog(&self) -> String {
+        show_catalog(&self.reader.load(), "n1")
+    }
+
+    /// Waits on the virtual clock until something is true; how long that took.
+    pub(crate) async fn until(&self, what: &str, is_true: impl Fn(&Self) -> bool) -> Duration {
+        let begin = Instant::now();
+        while !is_true(self) {
+            assert!(begin.elapsed() < Duration::from_secs(3600), "never {what}: {}", self.local());
+            // Ever longer steps: exact for what is soon, cheap for what is late.
+            pass((begin.elapsed() / 50).max(Duration::from_millis(10))).await;
+        }
+        begin.elapsed()
+    }
+
+    /// Stops the agent, and waits until all of it ended.
+    pub(crate) async fn end(self) {
+        self.stop.cancel();
+        self.agent.stopped().await;
+    }
+}
+
+/// Lets the virtual clock run.
+pub(crate) async fn pass(duration: Duration) {
+    tokio::time::sleep(duration).await;
+}
+
+/// Whether a process is there and not only waiting to be collected.
+fn is_running(pid: &str) -> bool {
+    let stat = fs_err::read_to_string(format!("/proc/{}/stat", pid.trim()));
+    stat.is_ok_and(|stat| !stat.contains(") Z "))
+}
+
+/// Waits until the system has done away with killed processes; fails after a while.
+pub(crate) async fn wait_until_gone(pids: &str) {
+    let gone = async {
+        while pids.lines().any(is_running) {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(20), gone)
+        .await
+        .unwrap_or_else(|_| panic!("still there: {pids}"));
+}

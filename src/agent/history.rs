@@ -1,0 +1,29 @@
+//! LocalView × LocalView → the checks whose status changed. The catalog misses these changes while no server is reached.
+
+use imbl::ordmap::DiffItem;
+use lictor_base::model::check::headline;
+use lictor_base::model::history::{HistoryEntry, HistoryKind};
+use lictor_base::model::name::NodeName;
+use lictor_base::model::time::Now;
+
+use crate::LocalView;
+
+pub(crate) fn changes(
+    node: &NodeName,
+    before: &LocalView,
+    after: &LocalView,
+    time: Now,
+) -> impl Iterator<Item = HistoryEntry> {
+    before.checks.diff(&after.checks).filter_map(move |difference| {
+        let DiffItem::Update { old: (_, old), new: (id, new) } = difference else { return None };
+        let service = new.definition.service_id.as_ref().and_then(|id| after.services.get(id));
+        (old.status != new.status).then(|| HistoryEntry {
+            time,
+            kind: HistoryKind::Check,
+            service: service.map(|service| service.definition.name.clone()),
+            id: id.to_string(),
+            output: headline(&new.output),
+            ..HistoryEntry::of_node(node, new.status.as_str())
+        })
+    })
+}

@@ -1,0 +1,96 @@
+//! Opens the connections of HTTP, TCP, gRPC and H2PING checks, with or without TLS.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::select_ok;
+use lictor_base::model::definition::Tls;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use crate::probe::names::{self, AddressLookup};
+
+/// A connection, encrypted or not.
+pub(super) trait ProbeStream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ProbeStream for T {}
+
+/// Connects checks to their targets.
+#[derive(Debug, Default)]
+pub(super) struct Connector {
+    pub(super) names: AddressLookup,
+    /// Follows reloads of the agent's certificates.
+    pub(super) agent_tls: lictor_base::tls::Tls,
+}
+
+/// The step at which a connection failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConnectError {
+    #[error(transparent)]
+    Dial(#[from] io::Error),
+    #[error("TLS handshake failed: {0}")]
+    Handshake(String),
+}
+
+impl Connector {
+    /// Connects to `host:port`. With `tls` it completes a handshake that offers the protocols in `alpn`.
+    pub(super) async fn connect(
+        &self,
+        address: &str,
+        tls: Option<&Tls>,
+        alpn: &[&[u8]],
+    ) -> Result<Box<dyn ProbeStream>, ConnectError> {
+        let stream = dial(self.names.addresses(address).await?).await?;
+        let Some(tls) = tls else { return Ok(Box::new(stream)) };
+        let (host, _) = names::split(address)?;
+        // The zone of a link-local address is not part of a certificate.
+        let host = host.split('%').next().unwrap_or(host);
+        let name = tls.server_name.as_deref().unwrap_or(host);
+        let name = ServerName::try_from(name.to_owned())
+            .map_err(|_| ConnectError::Handshake(format!("`{name}` is not a valid server name")))?;
+        let config = self.agent_tls.check_config(tls.skip_verify).await;
+        let mut config = config.map_err(|error| ConnectError::Handshake(error.to_string()))?;
+        config.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
+        let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
+        Ok(Box::new(stream.map_err(|error| ConnectError::Handshake(error.to_string()))?))
+    }
+}
+
+impl ConnectError {
+    /// The output of a check of `address`, with Consul's prefix for a failed dial.
+    pub(super) fn output(&self, address: &str) -> String {
+        match self {
+            Self::Dial(error) => format!("dial tcp {address}: {error}"),
+            Self::Handshake(reason) => format!("TLS handshake with {address} failed: {reason}"),
+        }
+    }
+}
+
+/// Tries the addresses in order, and races the other address family if the first is slow (RFC 6555).
+async fn dial(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    let prefers_ipv4 = addresses.first().is_some_and(SocketAddr::is_ipv4);
+    let (preferred, fallback): (Vec<_>, Vec<_>) =
+        addresses.into_iter().partition(|address| address.is_ipv4() == prefers_ipv4);
+    let [mut first, second] =
+        [&preferred, &fallback].map(|family| Box::pin(TcpStream::connect(family.as_slice())));
+    let stream = if fallback.is_empty() {
+        first.await?
+    } else {
+        match timeout(FALLBACK_DELAY, &mut first).await {
+            Ok(Ok(stream)) => stream,
+            // The other family often fails only because the machine lacks it, so report the first error.
+            Ok(Err(error)) => second.await.map_err(|_| error)?,
+            Err(_) => select_ok([first, second]).await?.0,
+        }
+    };
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+/// Head start of the preferred address family.
+const FALLBACK_DELAY: Duration = Duration::from_millis(300);

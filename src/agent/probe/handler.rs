@@ -1,0 +1,94 @@
+//! Runs the handlers of watches, as checks run their programs and requests.
+
+use std::io;
+use std::process::Stdio;
+
+use lictor_base::model::definition::Tls;
+use lictor_base::model::health::Status;
+use lictor_base::model::limits::LOG_FIELD_CHARS_MAX;
+use lictor_base::model::time::GoDuration;
+use lictor_base::model::watch::{WatchDefinition, WatchHandler};
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::Command;
+
+use crate::probe::connect::Connector;
+use crate::probe::http::{self, HttpProbe};
+use crate::probe::output::Tail;
+use crate::probe::script;
+use crate::program::RunningProgram;
+
+/// What the handlers of all watches share.
+#[derive(Default)]
+pub struct WatchHandlers(Connector);
+
+impl WatchHandlers {
+    /// Hands JSON to the handler of a watch, and returns what that printed or answered.
+    ///
+    /// # Errors
+    /// A text for the log, where it failed or took too long.
+    pub async fn run(
+        &self,
+        watch: &WatchDefinition,
+        index: u64,
+        body: &str,
+    ) -> Result<String, String> {
+        let timeout = watch.timeout;
+        match &watch.handler {
+            WatchHandler::Program(args) => {
+                let ended = tokio::time::timeout(timeout, run_program(args, index, body)).await;
+                ended
+                    .map_err(|_| format!("killed after its `timeout` of {}", GoDuration(timeout)))?
+            }
+            WatchHandler::Http { url, method, header, tls_skip_verify } => {
+                let own = [
+                    ("Content-Type", "application/json".to_owned()),
+                    ("X-Consul-Index", index.to_string()),
+                ];
+                let own = own.into_iter().map(|(name, value)| (name.to_owned(), vec![value]));
+                let header = &own.chain(header.clone()).collect();
+                let request = HttpProbe {
+                    url,
+                    method,
+                    header,
+                    body,
+                    tls: Tls { skip_verify: *tls_skip_verify, server_name: None },
+                    follows_redirects: true,
+                    timeout,
+                    output_bytes_max: LOG_FIELD_CHARS_MAX,
+                };
+                let result = http::run(&request, &self.0).await;
+                // The URL of a webhook is often its secret.
+                let output = result.output.replace(&format!(" {url}"), "");
+                if result.status == Status::Passing { Ok(output) } else { Err(output) }
+            }
+        }
+    }
+}
+
+async fn run_program(args: &[String], index: u64, input: &str) -> Result<String, String> {
+    let (program, args) = args.split_first().ok_or("the watch names no program")?;
+    let failed = |fault: io::Error| format!("cannot run `{program}`: {fault}");
+    let started = RunningProgram::start_as(
+        Command::new(program)
+            .args(args)
+            .env("CONSUL_INDEX", index.to_string())
+            .stdin(Stdio::piped()),
+    );
+    let (mut running, mut tail) = (started.map_err(failed)?, Tail::new(LOG_FIELD_CHARS_MAX));
+    let stdin = running.take_stdin();
+    let feed = async {
+        if let Some(mut stdin) = stdin {
+            // It need not read all of it, or any.
+            let _ = stdin.write_all(input.as_bytes()).await;
+        }
+        std::future::pending().await
+    };
+    let status = tokio::select! {
+        // Feeding never ends; it comes first so that a talkative program cannot starve it.
+        biased;
+        never = feed => never,
+        status = script::watch(&mut running, &mut tail) => status.map_err(failed)?,
+    };
+    let output = tail.text();
+    if status.success() { Ok(output) } else { Err(format!("{status}: {}", output.trim_end())) }
+}

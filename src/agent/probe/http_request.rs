@@ -1,0 +1,145 @@
+//! Builds the request of an HTTP check, and rewrites it for redirects (RFC 9110 §15.4).
+
+use data_encoding::BASE64;
+use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
+use hyper::{Method, Request, StatusCode};
+use percent_encoding::percent_decode_str;
+use reqwest::Url;
+
+use crate::probe::http::HttpProbe;
+use crate::probe::url::{UrlTarget, written_host};
+
+/// The next request that a check sends.
+pub(super) struct HttpRequest {
+    method: Method,
+    url: Url,
+    headers: HeaderMap,
+    body: String,
+}
+
+impl HttpRequest {
+    pub(super) fn new(probe: &HttpProbe<'_>, method: &str) -> Result<Self, String> {
+        let method = Method::from_bytes(method.as_bytes()).map_err(|error| error.to_string())?;
+        let target = UrlTarget::of(probe.url);
+        let url = Url::parse(&target.url).map_err(|error| error.to_string())?;
+        let mut headers = headers(probe)?;
+        if probe.body.is_empty() && [Method::POST, Method::PUT, Method::PATCH].contains(&method) {
+            // RFC 9110 §8.6: some servers answer 411 without it.
+            headers.entry(header::CONTENT_LENGTH).or_insert(HeaderValue::from_static("0"));
+        }
+        if let Some(host) = target.host_header {
+            headers.entry(header::HOST).or_insert(header_value(&host)?);
+        }
+        if !url.username().is_empty() || url.password().is_some() {
+            let login = format!("{}:{}", url.username(), url.password().unwrap_or_default());
+            let login = BASE64.encode(&percent_decode_str(&login).collect::<Vec<_>>());
+            headers
+                .entry(header::AUTHORIZATION)
+                .or_insert(header_value(&format!("Basic {login}"))?);
+        }
+        Ok(Self { method, url, headers, body: probe.body.to_owned() })
+    }
+
+    pub(super) fn is_https(&self) -> bool {
+        self.url.scheme() == "https"
+    }
+
+    /// Returns the `host:port` to connect to.
+    pub(super) fn address(&self) -> Result<String, String> {
+        match (self.url.scheme(), self.url.host_str(), self.url.port_or_known_default()) {
+            ("http" | "https", Some(host), Some(port)) => {
+                Ok(format!("{}:{port}", written_host(host)))
+            }
+            (scheme, ..) => Err(format!("unsupported URL scheme `{scheme}`")),
+        }
+    }
+
+    pub(super) fn message(&self) -> Result<Request<String>, String> {
+        let mut message = Request::builder()
+            .method(&self.method)
+            .uri(path_and_query(&self.url))
+            .body(self.body.clone())
+            .map_err(|error| error.to_string())?;
+        let port = self.url.port().map(|port| format!(":{port}")).unwrap_or_default();
+        let host = header_value(&format!("{}{port}", self.url.host_str().unwrap_or_default()))?;
+        message.headers_mut().clone_from(&self.headers);
+        message.headers_mut().entry(header::HOST).or_insert(host);
+        Ok(message)
+    }
+
+    /// Turns this request into the one that a response redirects to. Returns false if it is not a valid redirect.
+    pub(super) fn redirect(&mut self, status: StatusCode, response: &HeaderMap) -> bool {
+        let becomes_get = match status {
+            StatusCode::MOVED_PERMANENTLY | StatusCode::FOUND => self.method == Method::POST,
+            StatusCode::SEE_OTHER => self.method != Method::HEAD,
+            StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT => false,
+            _ => return false,
+        };
+        let location = response.get(header::LOCATION).map(HeaderValue::as_bytes);
+        let next = location.and_then(|it| self.url.join(str::from_utf8(it).ok()?).ok());
+        let Some(next) = next else { return false };
+        if becomes_get {
+            (self.method, self.body) = (Method::GET, String::new());
+            self.remove(&BODY_HEADERS);
+        }
+        if next.origin() != self.url.origin() {
+            self.remove(&CREDENTIAL_HEADERS);
+        }
+        if next.host() != self.url.host() {
+            self.remove(&["host"]);
+        }
+        let previous = std::mem::replace(&mut self.url, next);
+        self.remove(&["referer"]);
+        // RFC 9110 §10.1.3: without credentials and fragment, and never from HTTPS to HTTP.
+        if (self.is_https() || previous.scheme() == "http")
+            && let Ok(referer) = header_value(
+                &(previous.origin().ascii_serialization() + &path_and_query(&previous)),
+            )
+        {
+            self.headers.insert(header::REFERER, referer);
+        }
+        true
+    }
+
+    fn remove(&mut self, names: &[&str]) {
+        for name in names {
+            self.headers.remove(*name);
+        }
+    }
+}
+
+/// The default headers, overridden by those of the check.
+fn headers(probe: &HttpProbe<'_>) -> Result<HeaderMap, String> {
+    let mut headers = HeaderMap::new();
+    headers.insert(header::USER_AGENT, HeaderValue::from_static("Consul Health Check"));
+    headers.insert(header::ACCEPT, HeaderValue::from_static("text/plain, text/*, */*"));
+    // A check has to find out whether a new connection works, so none is kept.
+    headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+    for (name, values) in probe.header {
+        let header = HeaderName::from_bytes(name.as_bytes())
+            .map_err(|_| format!("`{name}` is no name of a header"))?;
+        headers.remove(&header);
+        for value in values {
+            let value = HeaderValue::from_str(value)
+                .map_err(|_| format!("a value of the header `{name}` has illegal characters"))?;
+            headers.append(header.clone(), value);
+        }
+    }
+    Ok(headers)
+}
+
+fn path_and_query(url: &Url) -> String {
+    let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
+    format!("{}{query}", url.path())
+}
+
+fn header_value(text: &str) -> Result<HeaderValue, String> {
+    HeaderValue::from_str(text).map_err(|error| error.to_string())
+}
+
+const BODY_HEADERS: [&str; 4] =
+    ["content-type", "content-length", "content-encoding", "transfer-encoding"];
+
+/// These headers are never sent to another scheme, host or port than the check's own.
+const CREDENTIAL_HEADERS: [&str; 5] =
+    ["authorization", "proxy-authorization", "www-authenticate", "cookie", "cookie2"];

@@ -1,0 +1,47 @@
+//! UDP: critical only if the port is refused or unreachable, since silence is what most services answer.
+
+use std::time::Duration;
+
+use lictor_base::model::address::any_source_for;
+use lictor_base::model::health::Status;
+use lictor_base::model::time::GoDuration;
+use tokio::net::UdpSocket;
+use tokio::time::timeout;
+
+use crate::probe::ProbeResult;
+use crate::probe::names::AddressLookup;
+
+/// Sends a datagram to `host:port` and waits a moment for a refusal.
+pub(super) async fn run(address: &str, limit: Duration, names: &AddressLookup) -> ProbeResult {
+    match timeout(limit, send(address, limit.min(REFUSAL_WAIT_MAX), names)).await {
+        Ok(Ok(())) => ProbeResult {
+            status: Status::Passing,
+            output: format!("UDP connect {address}: Success"),
+        },
+        Ok(Err(fault)) => ProbeResult::critical(format!("dial udp {address}: {fault}")),
+        // Only finding the host's address can take so long: the rest is bounded below the limit.
+        Err(_) => {
+            let limit = GoDuration(limit);
+            ProbeResult::critical(format!("dial udp {address}: no address found within {limit}"))
+        }
+    }
+}
+
+async fn send(address: &str, wait: Duration, names: &AddressLookup) -> std::io::Result<()> {
+    let target = names.addresses(address).await?.into_iter().next();
+    let target = target.ok_or_else(|| std::io::Error::other("the host has no address"))?;
+    let socket = UdpSocket::bind(any_source_for(target)).await?;
+    socket.connect(target).await?;
+    socket.send(PAYLOAD).await?;
+    // On a connected socket, a port unreachable (RFC 1122 §4.1.3.3) comes back as an error of the next call.
+    match timeout(wait.mul_f32(0.9), socket.recv(&mut [0; 1])).await {
+        Ok(Err(fault)) => Err(fault),
+        Ok(Ok(_)) | Err(_) => Ok(()),
+    }
+}
+
+/// What is sent: short, and readable in somebody's log.
+const PAYLOAD: &[u8] = b"health check\n";
+
+/// How long a refusal may take: longer than any round trip on Earth.
+const REFUSAL_WAIT_MAX: Duration = Duration::from_secs(1);

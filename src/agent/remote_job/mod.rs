@@ -1,0 +1,106 @@
+//! Remote jobs: the event of a `lictor exec` or `consul exec` → a program on this machine, and keys that say what
+//! became of it.
+//!
+//! ```text
+//!   event ─► RemoteJobs::start ─ report.rs: acknowledges ─► program.rs: runs ─ report.rs: output, exit code ─► keys
+//! ```
+//! Invariants
+//! - Nothing runs unless the configuration allows it (`disable_remote_exec = false`).
+//! - An agent runs a job at most once, whoever repeats its event.
+//! - A program does not outlive its caller: the caller's session locks the keys, a running job writes one every few
+//!   seconds, and where that is refused, the program is killed with all that it started.
+
+mod program;
+
+mod report;
+
+use std::sync::Arc;
+
+use lictor_base::model::event::UserEvent;
+use lictor_base::model::limits::REMOTE_JOBS_RUNNING_MAX;
+use lictor_base::model::remote_job::{RemoteJob, RemoteJobCall};
+use lictor_state::cluster::Propose;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::AgentOptions;
+use crate::remote_job::report::{JobReport, ReportFault};
+
+/// Runs the jobs that are announced to this agent. Clones share their limit.
+#[derive(Clone)]
+pub(crate) struct RemoteJobs {
+    options: Arc<AgentOptions>,
+    propose: Arc<dyn Propose>,
+    /// One permit for each job that may run beside the others.
+    places: Arc<Semaphore>,
+    stop: CancellationToken,
+    tasks: TaskTracker,
+}
+
+impl RemoteJobs {
+    /// No job runs yet. All of them run on `tasks`, and end with `stop`.
+    pub(crate) fn new(
+        options: Arc<AgentOptions>,
+        propose: Arc<dyn Propose>,
+        stop: CancellationToken,
+        tasks: TaskTracker,
+    ) -> Self {
+        let places = Arc::new(Semaphore::new(REMOTE_JOBS_RUNNING_MAX));
+        Self { options, propose, places, stop, tasks }
+    }
+
+    /// Starts the job that an event announces. To be called on a Tokio runtime.
+    pub(crate) fn start(&self, event: &UserEvent) {
+        if !self.options.runs_remote_jobs {
+            tracing::info!(
+                "ignored a remote job: `disable_remote_exec = false` would allow this agent to run it"
+            );
+            return;
+        }
+        let call: RemoteJobCall = match serde_json::from_slice(&event.payload) {
+            Ok(call) => call,
+            Err(fault) => {
+                tracing::warn!(%fault, "ignored a remote job: its event cannot be read");
+                return;
+            }
+        };
+        let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
+            tracing::warn!(
+                session = %call.session, running = REMOTE_JOBS_RUNNING_MAX,
+                "ignored a remote job: too many of them run"
+            );
+            return;
+        };
+        let jobs = self.clone();
+        self.tasks.spawn(async move {
+            // The program is killed where the stop comes first.
+            jobs.stop.run_until_cancelled(jobs.run(&call)).await;
+            drop(place);
+        });
+    }
+
+    /// Runs a job to its end.
+    async fn run(&self, call: &RemoteJobCall) {
+        let mut report = JobReport::new(&*self.propose, &self.options.node, call);
+        let result = async {
+            let Some(job) = report.accept().await? else { return Ok(()) };
+            let exit_code = match serde_json::from_slice::<RemoteJob>(&job) {
+                Ok(job) => program::run(&job, call.session, &mut report).await?,
+                Err(fault) => {
+                    report.output(format!("the job cannot be read: {fault}\n").into()).await?;
+                    program::NOT_RUN
+                }
+            };
+            tracing::debug!(session = %call.session, exit_code, "a remote job ended");
+            report.exit(exit_code).await
+        };
+        let result: Result<(), ReportFault> = result.await;
+        if let Err(fault) = result {
+            tracing::warn!(session = %call.session, %fault, "gave a remote job up");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,200 @@
+//! Jobs run real programs here, so time is real too; nothing waits for it but the last test.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use expect_test::{Expect, expect};
+use lictor_base::model::event::{Audience, UserEvent};
+use lictor_base::model::kv::KvPair;
+use lictor_base::model::name::{Key, KeyPrefix};
+use lictor_base::model::number::Revision;
+use lictor_base::model::remote_job::RemoteJobCall;
+use lictor_base::model::session::{Behavior, Session, SessionId};
+use lictor_state::catalog::Command;
+use lictor_state::catalog::command::{KvLock, SessionDestroy};
+use lictor_state::catalog::reply::Topic;
+
+use crate::fixture::{Bench, Setup, node, wait_until_gone};
+use crate::remote_job::report::JobReport;
+
+/// A caller with its session, and one agent, `n1`.
+struct Caller {
+    bench: Bench,
+    session: SessionId,
+}
+
+impl Caller {
+    async fn start(runs_remote_jobs: bool) -> Self {
+        let bench = Bench::start(Setup { runs_remote_jobs, ..Setup::default() });
+        bench.agent.synchronised().await;
+        let id = SessionId::from_bits(7);
+        let session = Session {
+            id,
+            name: String::new(),
+            node: node("n1"),
+            node_checks: Vec::new(),
+            service_checks: Vec::new(),
+            checks: Vec::new(),
+            lock_delay_ns: 0,
+            behavior: Behavior::Delete,
+            ttl: String::new(),
+            create_revision: Revision(0),
+            modify_revision: Revision(0),
+        };
+        bench.cluster.apply(Command::SessionCreate(Box::new(session)));
+        Self { bench, session: id }
+    }
+
+    /// Writes a job and announces it to the agent.
+    fn call(&self, job: &str) {
+        let key = Key::new(format!("_rexec/{}/job", self.session)).unwrap();
+        let value = Bytes::copy_from_slice(job.as_bytes());
+        let lock = KvLock { key, value, flags: 0, session: self.session };
+        self.bench.cluster.apply(Command::KvAcquire(lock));
+        let payload = format!(r#"{{"Prefix":"_rexec","Session":"{}"}}"#, self.session);
+        let everybody = Audience::default();
+        let event = UserEvent::new(1, "_rexec", payload.into_bytes(), everybody).unwrap();
+        self.bench.agent.receive_event(event);
+    }
+
+    /// What the agent wrote, in the order of the keys, once one of them ends so.
+    async fn keys(&self, end: &str) -> Vec<Arc<KvPair>> {
+        let prefix = format!("_rexec/{}/n1/", self.session);
+        let mut changed = self.bench.reader.waiter(vec![Topic::KeyPrefix(KeyPrefix::new(&prefix))]);
+        loop {
+            let view = self.bench.reader.load_full();
+            let found: Vec<_> = view.keys_with_prefix(&prefix).cloned().collect();
+            if found.iter().any(|pair| pair.key.as_bytes().ends_with(end.as_bytes())) {
+                return found;
+            }
+            changed.changed().await;
+        }
+    }
+}
+
+/// Runs a job and shows what its caller reads.
+async fn check(job: &str, expected: &Expect) {
+    let caller = Caller::start(true).await;
+    caller.call(job);
+    let mut shown = String::new();
+    for pair in caller.keys("/exit").await {
+        let key = pair.key.to_string();
+        let (_, key) = key.split_once("/n1/").unwrap();
+        writeln!(shown, "{key} {:?}", String::from_utf8_lossy(&pair.value)).unwrap();
+    }
+    expected.assert_eq(&shown);
+    caller.bench.end().await;
+}
+
+#[tokio::test]
+async fn a_caller_reads_output_and_exit_code() {
+    check(
+        r#"{"Command":"echo out; echo err >&2; exit 3","Wait":2000000000}"#,
+        &expect![[r#"
+            ack ""
+            exit "3"
+            out/00000 "out\nerr\n"
+        "#]],
+    )
+    .await;
+    check(
+        r#"{"Args":["echo","$HOME","a b"],"Wait":2000000000}"#,
+        &expect![[r#"
+            ack ""
+            exit "0"
+            out/00000 "$HOME a b\n"
+        "#]],
+    )
+    .await;
+    let script = STANDARD.encode("#!/bin/sh\necho a script; kill -9 $$\n");
+    check(
+        &format!(r#"{{"Script":"{script}","Wait":2000000000}}"#),
+        &expect![[r#"
+            ack ""
+            exit "-1"
+            out/00000 "a script\n"
+        "#]],
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_job_that_cannot_be_run_says_why() {
+    check(
+        r#"{"Args":["/bin/nonesuch"]}"#,
+        &expect![[r#"
+            ack ""
+            exit "255"
+            out/00000 "cannot run `/bin/nonesuch`: No such file or directory (os error 2)\n"
+        "#]],
+    )
+    .await;
+    check(
+        r#"{"Script":"?"}"#,
+        &expect![[r#"
+            ack ""
+            exit "255"
+            out/00000 "the script cannot be read: Invalid symbol 63, offset 0.\n"
+        "#]],
+    )
+    .await;
+    check(
+        "no JSON",
+        &expect![[r#"
+            ack ""
+            exit "255"
+            out/00000 "the job cannot be read: expected ident at line 1 column 2\n"
+        "#]],
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_long_output_comes_in_pieces_and_is_cut() {
+    let caller = Caller::start(true).await;
+    caller.call(r#"{"Command":"head -c 5000000 /dev/zero","Wait":2000000000}"#);
+    let keys = caller.keys("/exit").await;
+    let pieces = keys.iter().filter(|pair| pair.key.to_string().contains("/out/"));
+    let lengths: Vec<usize> = pieces.map(|pair| pair.value.len()).collect();
+    let note = "\n(the rest of the output was dropped)\n";
+    assert!(lengths.iter().all(|length| *length <= 2 * 4096 + note.len()), "{lengths:?}");
+    assert_eq!(lengths.iter().sum::<usize>(), 4 * 1024 * 1024 + note.len());
+    assert!(keys.last().unwrap().value.ends_with(note.as_bytes()));
+    caller.bench.end().await;
+}
+
+#[tokio::test]
+async fn nothing_runs_unless_it_is_allowed_and_nothing_twice() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("runs");
+    let job = format!(r#"{{"Command":"echo run >>{}"}}"#, file.display());
+    let caller = Caller::start(false).await;
+    caller.call(&job);
+    caller.bench.end().await;
+    assert!(!file.exists());
+    let caller = Caller::start(true).await;
+    caller.call(&job);
+    caller.keys("/exit").await;
+    let call = RemoteJobCall { prefix: "_rexec".to_owned(), session: caller.session };
+    let (cluster, node) = (&*caller.bench.cluster, node("n1"));
+    let repeated = JobReport::new(cluster, &node, &call).accept().await;
+    assert!(matches!(repeated, Ok(None)), "{repeated:?}");
+    caller.bench.end().await;
+    assert_eq!(fs_err::read_to_string(&file).unwrap(), "run\n");
+}
+
+#[tokio::test]
+async fn a_program_ends_with_the_session_of_its_caller() {
+    let caller = Caller::start(true).await;
+    caller.call(r#"{"Command":"sleep 300 & echo $!; echo $$; wait","Wait":1}"#);
+    let keys = caller.keys("/out/00000").await;
+    let pids = String::from_utf8_lossy(&keys[1].value).into_owned();
+    assert_eq!(pids.lines().count(), 2, "{pids}");
+    let end = SessionDestroy { id: caller.session, is_expired: false };
+    caller.bench.cluster.apply(Command::SessionDestroy(end));
+    wait_until_gone(&pids).await;
+    caller.bench.end().await;
+}

@@ -1,0 +1,105 @@
+//! Commands that the catalog took → lines of the log, in Consul's words.
+
+use lictor_base::model::name::{CheckId, ServiceId};
+use lictor_base::model::principal::Principal;
+use lictor_base::model::repeats::Repeats;
+use lictor_base::model::time::Now;
+use lictor_state::catalog::Command;
+use lictor_state::catalog::command::DeregistrationTarget;
+
+use crate::LocalView;
+
+/// What a synchronised Command was about, for the log.
+pub(super) enum SyncedItem {
+    /// What the machine is.
+    Node,
+    Service(ServiceId),
+    Checks(Vec<CheckId>),
+    /// That a service is gone.
+    NoService(ServiceId),
+    /// That a check is gone.
+    NoCheck(CheckId),
+}
+
+/// Logs what was synchronised, and sums up what repeats.
+#[derive(Debug, Default)]
+pub(crate) struct SyncLog {
+    /// Services that change again and again; the agent itself sums them up.
+    services: Repeats<ServiceId>,
+    /// What was stated before the last comparison: what the catalog had beyond that is nobody's any more.
+    stated: LocalView,
+}
+
+impl SyncedItem {
+    /// What a command is about, before it is handed over.
+    pub(super) fn of(command: &Command) -> Option<Self> {
+        if let Command::Register(registration) = command {
+            let checks = || registration.checks.iter().map(|check| check.id.clone()).collect();
+            return Some(match (&registration.machine, &registration.service) {
+                (_, Some(service)) => Self::Service(service.id.clone()),
+                (Some(_), None) => Self::Node,
+                (None, None) => Self::Checks(checks()),
+            });
+        }
+        let Command::Deregister(deregistration) = command else { return None };
+        match &deregistration.target {
+            DeregistrationTarget::Service(id) => Some(Self::NoService(id.clone())),
+            DeregistrationTarget::Check(id) => Some(Self::NoCheck(id.clone())),
+            DeregistrationTarget::Node => None,
+        }
+    }
+}
+
+impl SyncLog {
+    /// Learns what was stated at the comparison before this one.
+    pub(super) fn note_stated(&mut self, before: &LocalView) {
+        self.stated = before.clone();
+    }
+
+    /// Tells that the catalog took it.
+    pub(super) fn note(&mut self, told: &SyncedItem, now: Now) {
+        // What is summed up is told by the agent's own lines.
+        let _ = self.services.poll(now);
+        match told {
+            SyncedItem::Node => tracing::info!("Synced node info"),
+            SyncedItem::Service(id) if self.services.note(id, now) => {
+                tracing::info!(service = id.as_str(), "Synced service");
+            }
+            SyncedItem::NoService(id) if self.services.note(id, now) => {
+                let by = (!self.stated.services.contains_key(id)).then_some(SURPLUS);
+                tracing::info!(service = id.as_str(), by, "Deregistered service");
+            }
+            SyncedItem::Service(id) => tracing::debug!(service = id.as_str(), "Synced service"),
+            SyncedItem::NoService(id) => {
+                tracing::debug!(service = id.as_str(), "Deregistered service");
+            }
+            SyncedItem::Checks(ids) => {
+                for id in ids {
+                    tracing::debug!(check = id.as_str(), "Synced check");
+                }
+            }
+            SyncedItem::NoCheck(id) if self.stated.checks.contains_key(id) => {
+                tracing::debug!(check = id.as_str(), "Deregistered check");
+            }
+            SyncedItem::NoCheck(id) => {
+                tracing::info!(check = id.as_str(), by = SURPLUS, "Deregistered check");
+            }
+        }
+    }
+}
+
+/// What to say of a refusal: which permission and which setting are missing.
+pub(crate) fn refusal(principal: &Principal) -> &'static str {
+    match principal {
+        Principal::Agent => {
+            "ACLs keep this out of the catalog: the token `acl.tokens.agent` lacks `node:write` for this node"
+        }
+        _ => {
+            "ACLs keep this out of the catalog: no token with `service:write` for it was found. State one as `token` of the \
+             service, as `acl.tokens.config_file_service_registration` or as `acl.tokens.default`"
+        }
+    }
+}
+
+/// Who takes away what the catalog has and this agent does not state.
+const SURPLUS: &str = "synchronisation";

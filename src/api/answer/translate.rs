@@ -1,0 +1,69 @@
+//! Nodes and instances → the same with the addresses by which other datacenters reach them.
+//!
+//! With `translate_wan_addrs`, clients are told of nodes and instances of another datacenter with their `wan` addresses.
+//! The agent that a client asks says so to that datacenter's servers, which answer accordingly.
+
+use std::sync::Arc;
+
+use axum::http::{HeaderName, HeaderValue};
+use axum::response::Response;
+use lictor_base::model::address::Address;
+use lictor_base::model::node::Node;
+use lictor_base::model::service::{Service, TaggedAddress};
+use lictor_state::catalog::Instance;
+
+use crate::Api;
+use crate::request::call::Call;
+
+/// Says in an answer, whatever its status, that `translate_wan_addrs` is on.
+pub(crate) fn mark(api: &Api, response: &mut Response) {
+    if api.options.translate_wan_addrs {
+        response.headers_mut().insert(TRANSLATES, HeaderValue::from_static("true"));
+    }
+}
+
+/// Instances as the client is told of them; `room` holds those that are other than in the catalog.
+pub(crate) fn instances<'a>(
+    call: &Call,
+    found: Vec<&'a Arc<Instance>>,
+    room: &'a mut Vec<Arc<Instance>>,
+) -> Vec<&'a Arc<Instance>> {
+    if !call.wants_wan() {
+        return found;
+    }
+    room.extend(found.into_iter().map(|instance| {
+        let (node, service) = (wide_node(&instance.node), wide_service(&instance.service));
+        Arc::new(Instance { node, service, ..(**instance).clone() })
+    }));
+    room.iter().collect()
+}
+
+/// A node as the client is told of it.
+pub(crate) fn node(call: &Call, node: &Arc<Node>) -> Arc<Node> {
+    if call.wants_wan() { wide_node(node) } else { Arc::clone(node) }
+}
+
+fn wide_node(node: &Arc<Node>) -> Arc<Node> {
+    let tagged =
+        |key: &&str| node.tagged_addresses.get(*key).and_then(|text| Address::new(text).ok());
+    match WIDE.iter().find_map(tagged) {
+        Some(address) => Arc::new(Node { address, ..(**node).clone() }),
+        None => Arc::clone(node),
+    }
+}
+
+fn wide_service(service: &Arc<Service>) -> Arc<Service> {
+    let tagged = WIDE.iter().find_map(|key| service.tagged_addresses.get(*key));
+    match tagged.and_then(|tagged| Some((Address::new(&tagged.address).ok()?, tagged))) {
+        Some((address, TaggedAddress { port, .. })) => {
+            let port = if *port == 0 { service.port } else { *port };
+            Arc::new(Service { address: Some(address), port, ..(**service).clone() })
+        }
+        None => Arc::clone(service),
+    }
+}
+
+/// The tags of what other datacenters connect to.
+const WIDE: [&str; 3] = ["wan", "wan_ipv4", "wan_ipv6"];
+
+const TRANSLATES: HeaderName = HeaderName::from_static("x-consul-translate-addresses");

@@ -1,0 +1,37 @@
+//! Who answers where: a file for each family of paths. Its function `routes` lists them.
+
+pub(crate) mod status;
+
+pub(crate) mod dns;
+
+mod drain;
+
+pub(crate) mod catalog;
+
+pub(crate) mod health;
+
+pub(crate) mod kv;
+
+pub(crate) mod session;
+
+pub(crate) mod coordinate;
+
+pub(crate) mod event;
+
+pub(crate) mod txn;
+
+pub(crate) mod query;
+
+pub(crate) mod agent;
+
+pub(crate) mod acl;
+
+pub(crate) mod ui;
+
+pub(crate) mod mesh;
+
+pub(crate) mod snapshot;
+
+pub(crate) mod operator;
+
+pub(crate) mod metrics;

@@ -1,0 +1,69 @@
+//! A snapshot of Consul's × this cluster → a refusal, where its restore looks like a mistake in a move.
+//!
+//! lictor's own snapshots are not looked at: whoever restores a backup means to go back to it.
+
+use lictor_base::model::copies::COPIER_KEY;
+use lictor_base::model::name::Datacenter;
+use lictor_state::acl::replication::replicated_revision;
+use lictor_state::catalog::archive::Archive;
+use lictor_state::catalog::{Catalog, View};
+
+use crate::fault::Fault;
+
+pub(super) fn vet(
+    Archive { provenance: snapshot, catalog, .. }: &Archive,
+    datacenter: &Datacenter,
+    view: &View,
+) -> Result<(), Fault> {
+    let other =
+        snapshot.datacenter.as_ref().filter(|name| name.to_lowercase() != datacenter.folded());
+    let text = if snapshot.is_enterprise {
+        "this snapshot is of Consul Enterprise, and lictor has neither namespaces nor partitions: `lictor snapshot \
+         inspect` shows what would be left out"
+            .to_owned()
+    } else if let Some(other) = other {
+        format!(
+            "this snapshot is of the datacenter {other:?}, and this cluster is {:?}: set `datacenter` of the servers",
+            datacenter.as_str()
+        )
+    } else if let Some(written) = would_be_lost(view, catalog) {
+        format!(
+            "this cluster is in use: {written} was written here, and would be lost. Keep it with `lictor snapshot save`"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(Fault::Refused(format!(
+        "{text}. Nothing was changed; `-force` (`?force`) restores it all the same"
+    )))
+}
+
+/// Something that a client has written since the last restore, or ever. Agents register their services again.
+fn would_be_lost(view: &View, incoming: &Catalog) -> Option<String> {
+    let restored = view.tables().restored;
+    let mut pairs = view.keys_with_prefix(b"").filter(|pair| restored < pair.modify_revision);
+    let key = pairs.find(|pair| {
+        // Nobody renews the sessions of a rehearsal, and their end touches the keys that they locked.
+        let is_kept = incoming
+            .key(pair.key.as_bytes())
+            .is_some_and(|it| it.value == pair.value && it.flags == pair.flags);
+        pair.key.as_bytes() != COPIER_KEY.as_bytes() && (!is_kept || pair.session.is_some())
+    });
+    let query = view.prepared_queries().find(|it| restored < it.modify_revision);
+    // Before the first restore, rights were only given to get the new cluster going.
+    let is_new = |revision| 0 < restored.0 && restored < revision;
+    // Replicas come back from the primary datacenter.
+    let is_own = |description: &str| replicated_revision(description).is_none();
+    let policy = view
+        .acl_policies()
+        .into_iter()
+        .find(|it| is_new(it.modify_revision) && is_own(&it.description));
+    let role = view.acl_roles().find(|it| is_new(it.modify_revision) && is_own(&it.description));
+    let token =
+        view.acl_tokens().into_iter().find(|it| is_new(it.modify_revision) && !it.is_initial());
+    key.map(|pair| format!("the key {:?}", pair.key.to_string()))
+        .or(query.map(|query| format!("the prepared query {}", query.id.as_str())))
+        .or(policy.map(|policy| format!("the policy {:?}", policy.name)))
+        .or(role.map(|role| format!("the role {:?}", role.name)))
+        .or(token.map(|token| format!("the token {}", token.accessor)))
+}

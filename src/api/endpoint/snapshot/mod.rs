@@ -1,0 +1,40 @@
+//! `/v1/snapshot`: the whole state as a file, and a file as the whole state.
+//!
+//! Packing and unpacking happen on threads that may block; pieces go through channels that hold a few of them. So
+//! a save takes the memory of some pieces and of the View that it shows, a restore that of the backup and of the
+//! catalog that is in it, once while it is looked at and once while it takes its place.
+
+mod save;
+
+mod restore;
+
+mod mistakes;
+
+use std::sync::Arc;
+
+use lictor_base::model::limits::SNAPSHOTS_MADE_MAX;
+use tokio::sync::Semaphore;
+
+use crate::router::{Routes, get};
+
+use self::restore::restore;
+use self::save::save;
+
+pub(crate) fn routes() -> Routes {
+    Routes::default().route("/v1/snapshot", get(save).put(restore))
+}
+
+/// How many snapshots may be under way.
+#[derive(Clone)]
+pub(crate) struct Gate {
+    saves: Arc<Semaphore>,
+    /// Restores: one. Two would only take each other's place.
+    restores: Arc<Semaphore>,
+}
+
+impl Default for Gate {
+    fn default() -> Self {
+        let saves = Arc::new(Semaphore::new(SNAPSHOTS_MADE_MAX));
+        Self { saves, restores: Arc::new(Semaphore::new(1)) }
+    }
+}

@@ -1,0 +1,338 @@
+//! Tokens, policies and roles as they are shown. What clients state is read in [`stated`].
+
+pub(crate) mod login;
+
+pub(crate) mod stated;
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use lictor_base::model::number::Revision;
+use lictor_base::model::time::Now;
+use lictor_base::model::uuid_text::UuidText;
+use lictor_state::acl::replication::public_description;
+use lictor_state::acl::stored::{AclPolicy, AclRole, AclToken, GLOBAL_MANAGEMENT, Identities};
+use lictor_state::acl::{AclRule, PolicyTemplate};
+use lictor_state::catalog::View;
+use serde::Serialize;
+use sha2::{Digest as _, Sha256};
+
+use crate::json::listed;
+
+/// A policy or role that something has.
+#[derive(Serialize)]
+pub(crate) struct LinkJson {
+    #[serde(rename = "ID")]
+    id: UuidText,
+    #[serde(rename = "Name")]
+    name: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ServiceIdentityJson<'a> {
+    service_name: &'a str,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    datacenters: &'a [String],
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct NodeIdentityJson<'a> {
+    node_name: &'a str,
+    datacenter: &'a str,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct IdentitiesJson<'a> {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    service_identities: Vec<ServiceIdentityJson<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    node_identities: Vec<NodeIdentityJson<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    templated_policies: Vec<TemplatedPolicyJson<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct TemplatedPolicyJson<'a> {
+    #[serde(rename = "TemplateID")]
+    template_id: &'static str,
+    template_name: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    template_variables: Option<VariablesJson<'a>>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    datacenters: &'a [String],
+}
+
+#[derive(Serialize)]
+struct VariablesJson<'a> {
+    name: &'a str,
+}
+
+impl<'a> IdentitiesJson<'a> {
+    fn new(identities: &'a Identities) -> Self {
+        let services = identities.services.iter().map(|identity| ServiceIdentityJson {
+            service_name: &identity.service,
+            datacenters: &identity.datacenters,
+        });
+        let nodes = identities.nodes.iter().map(|identity| NodeIdentityJson {
+            node_name: &identity.node,
+            datacenter: &identity.datacenter,
+        });
+        let templated = identities.templated.iter().map(|policy| TemplatedPolicyJson {
+            template_id: PolicyTemplate::of(&policy.template).map_or("", PolicyTemplate::id),
+            template_name: &policy.template,
+            template_variables: (!policy.name.is_empty())
+                .then_some(VariablesJson { name: &policy.name }),
+            datacenters: &policy.datacenters,
+        });
+        Self {
+            service_identities: services.collect(),
+            node_identities: nodes.collect(),
+            templated_policies: templated.collect(),
+        }
+    }
+}
+
+/// How much of a token is shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Secrecy {
+    /// All, with the secret under the old name too, as after a bootstrap.
+    Bootstrap,
+    Shown,
+    /// All, with something in the secret's place.
+    Hidden,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct TokenJson<'a> {
+    #[serde(rename = "ID", skip_serializing_if = "Option::is_none")]
+    id: Option<&'a str>,
+    #[serde(rename = "AccessorID")]
+    accessor_id: &'a str,
+    #[serde(rename = "SecretID")]
+    secret_id: &'a str,
+    description: &'a str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    policies: Vec<LinkJson>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    roles: Vec<LinkJson>,
+    #[serde(flatten)]
+    identities: IdentitiesJson<'a>,
+    local: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    auth_method: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expiration_time: Option<String>,
+    create_time: String,
+    hash: String,
+    create_index: Revision,
+    modify_index: Revision,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    legacy: bool,
+}
+
+impl<'a> TokenJson<'a> {
+    pub(crate) fn new(view: &View, token: &'a AclToken, secrecy: Secrecy) -> Self {
+        let secret = token.secret.as_str();
+        let parts = (&token.description, &token.policies, &token.roles, &token.identities);
+        Self {
+            id: (secrecy == Secrecy::Bootstrap).then_some(secret),
+            accessor_id: token.accessor.as_str(),
+            secret_id: match secrecy {
+                Secrecy::Bootstrap | Secrecy::Shown => secret,
+                Secrecy::Hidden => HIDDEN,
+            },
+            description: &token.description,
+            policies: policy_links(view, &token.policies),
+            roles: token
+                .roles
+                .iter()
+                .filter_map(|id| view.acl_role(id))
+                .map(|role| LinkJson { id: role.id.clone(), name: role.name.clone() })
+                .collect(),
+            identities: IdentitiesJson::new(&token.identities),
+            local: token.is_local,
+            auth_method: token.method.as_deref(),
+            expiration_time: token.expires.map(time),
+            create_time: time(token.created),
+            hash: hash(&parts),
+            create_index: token.create_revision,
+            modify_index: token.modify_revision,
+            legacy: token.legacy.is_some(),
+        }
+    }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct PolicyJson<'a> {
+    #[serde(rename = "ID")]
+    id: &'a str,
+    name: &'a str,
+    description: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rules: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    datacenters: Option<DatacentersJson<'a>>,
+    hash: String,
+    create_index: Revision,
+    modify_index: Revision,
+}
+
+/// Where a policy applies. Lists have `null` where it does everywhere, and other answers no field.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum DatacentersJson<'a> {
+    Everywhere(()),
+    Listed(&'a [String]),
+}
+
+impl<'a> PolicyJson<'a> {
+    pub(crate) fn new(policy: &'a AclPolicy) -> Self {
+        let datacenters = listed(&policy.datacenters);
+        Self {
+            rules: Some(&policy.text),
+            datacenters: datacenters.map(DatacentersJson::Listed),
+            ..Self::of_list(policy)
+        }
+    }
+
+    /// The same in a list, which leaves the rules out.
+    pub(crate) fn of_list(policy: &'a AclPolicy) -> Self {
+        let description = public_description(&policy.description);
+        let parts = (&policy.name, description, &policy.text, &policy.datacenters);
+        Self {
+            id: policy.id.as_str(),
+            name: &policy.name,
+            description,
+            rules: None,
+            datacenters: Some(match listed(&policy.datacenters) {
+                Some(listed) => DatacentersJson::Listed(listed),
+                None => DatacentersJson::Everywhere(()),
+            }),
+            hash: hash(&parts),
+            create_index: policy.create_revision,
+            modify_index: policy.modify_revision,
+        }
+    }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct RoleJson<'a> {
+    #[serde(rename = "ID")]
+    id: &'a str,
+    name: &'a str,
+    description: &'a str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    policies: Vec<LinkJson>,
+    #[serde(flatten)]
+    identities: IdentitiesJson<'a>,
+    hash: String,
+    create_index: Revision,
+    modify_index: Revision,
+}
+
+impl<'a> RoleJson<'a> {
+    pub(crate) fn new(view: &View, role: &'a AclRole) -> Self {
+        let description = public_description(&role.description);
+        Self {
+            id: role.id.as_str(),
+            name: &role.name,
+            description,
+            policies: policy_links(view, &role.policies),
+            identities: IdentitiesJson::new(&role.identities),
+            hash: hash(&(&role.name, description, &role.policies, &role.identities)),
+            create_index: role.create_revision,
+            modify_index: role.modify_revision,
+        }
+    }
+}
+
+/// A template of policies.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct TemplateJson {
+    template_name: &'static str,
+    /// Which variables it takes, as JSON Schema.
+    schema: &'static str,
+    /// Its rules, with `{{.Name}}` where a name is put in.
+    template: String,
+}
+
+impl TemplateJson {
+    pub(crate) fn new(template: PolicyTemplate) -> Self {
+        Self {
+            template_name: template.name(),
+            schema: if template.needs_name() { SCHEMA_OF_NAME } else { "" },
+            template: rules_text(&template.rules("{{.Name}}")),
+        }
+    }
+}
+
+/// Rules as people write them.
+pub(crate) fn rules_text(rules: &[AclRule]) -> String {
+    rules.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+}
+
+const SCHEMA_OF_NAME: &str = r#"{"type":"object","properties":{"name":{"type":"string","minLength":1}},"required":["name"]}"#;
+
+/// A token as Consul showed it before 1.4, under its secret.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct LegacyTokenJson<'a> {
+    #[serde(rename = "ID")]
+    id: &'a str,
+    name: &'a str,
+    r#type: &'static str,
+    rules: &'a str,
+    create_index: Revision,
+    modify_index: Revision,
+}
+
+impl<'a> LegacyTokenJson<'a> {
+    /// Nothing for a token that the old form cannot show.
+    pub(crate) fn new(token: &'a AclToken) -> Option<Self> {
+        let manages = token.policies.iter().any(|id| id.as_str() == GLOBAL_MANAGEMENT);
+        let legacy = token.legacy.as_ref();
+        let is_management = manages || legacy.is_some_and(|legacy| legacy.is_management);
+        (is_management || legacy.is_some()).then(|| Self {
+            id: token.secret.as_str(),
+            name: &token.description,
+            r#type: if is_management { "management" } else { "client" },
+            rules: legacy.map_or("", |legacy| legacy.text.as_str()),
+            create_index: token.create_revision,
+            modify_index: token.modify_revision,
+        })
+    }
+}
+
+fn policy_links(view: &View, ids: &[UuidText]) -> Vec<LinkJson> {
+    let policies = ids.iter().filter_map(|id| view.acl_policy(id));
+    let link =
+        |policy: Arc<AclPolicy>| LinkJson { id: policy.id.clone(), name: policy.name.clone() };
+    policies.map(link).collect()
+}
+
+/// A moment as Go writes it.
+fn time(moment: Now) -> String {
+    if moment == Now::default() {
+        return "0001-01-01T00:00:00Z".to_owned();
+    }
+    let (date, time) = moment.date_and_time();
+    format!("{date}T{time}.{:03}Z", moment.0 % 1_000)
+}
+
+/// Another text for another content: all that clients use it for.
+fn hash<T: Serialize>(content: &T) -> String {
+    let bytes = serde_json::to_vec(content).unwrap_or_default();
+    BASE64_STANDARD.encode(Sha256::digest(bytes))
+}
+
+/// What stands in the place of a secret; Consul's.
+pub(super) const HIDDEN: &str = "<hidden>";

@@ -1,0 +1,85 @@
+//! Nodes: `/v1/catalog/nodes`, `/v1/catalog/node`, and the `Node` of health answers.
+
+use std::collections::BTreeMap;
+
+use lictor_base::model::address::Address;
+use lictor_base::model::node::{Meta, Node};
+use lictor_base::model::number::Revision;
+use serde::{Serialize, Serializer};
+
+use crate::json::service::ServiceJson;
+use crate::json::{Shown, stated};
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct NodeJson<'a> {
+    /// Its UUID.
+    #[serde(rename = "ID")]
+    id: &'a str,
+    node: &'a str,
+    /// Where it is reached.
+    address: Shown<'a, Address>,
+    /// Ours.
+    datacenter: &'a str,
+    tagged_addresses: Option<&'a BTreeMap<String, String>>,
+    meta: Option<&'a Meta>,
+    /// When it was first registered.
+    create_index: Revision,
+    /// When it last changed.
+    modify_index: Revision,
+}
+
+impl<'a> NodeJson<'a> {
+    pub(crate) fn new(node: &'a Node, datacenter: &'a str) -> Self {
+        Self {
+            id: &node.id,
+            node: node.name.as_str(),
+            address: Shown(&node.address),
+            datacenter,
+            tagged_addresses: stated(&node.tagged_addresses),
+            meta: stated(&node.meta),
+            create_index: node.create_revision,
+            modify_index: node.modify_revision,
+        }
+    }
+}
+
+/// A machine and its services by id: `/v1/catalog/node/:n`.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct NodeServicesJson<'a> {
+    node: NodeJson<'a>,
+    services: ServicesById<'a>,
+}
+
+impl<'a> NodeServicesJson<'a> {
+    /// Shows a machine and some of its services.
+    pub(crate) fn new(node: &'a Node, services: Vec<ServiceJson<'a>>, datacenter: &'a str) -> Self {
+        Self { node: NodeJson::new(node, datacenter), services: ServicesById(services) }
+    }
+}
+
+/// Services of a machine by id.
+struct ServicesById<'a>(Vec<ServiceJson<'a>>);
+
+impl Serialize for ServicesById<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter().map(|service| (service.id, service)))
+    }
+}
+
+/// A machine and its services in a list: `/v1/catalog/node-services/:n`; both `null` for an unknown one.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct NodeServiceListJson<'a> {
+    node: Option<NodeJson<'a>>,
+    services: Option<Vec<ServiceJson<'a>>>,
+}
+
+impl<'a> NodeServiceListJson<'a> {
+    /// Shows a machine and some of its services.
+    pub(crate) fn new(node: Option<(&'a Node, Vec<ServiceJson<'a>>)>, datacenter: &'a str) -> Self {
+        let (node, services) = node.unzip();
+        Self { node: node.map(|node| NodeJson::new(node, datacenter)), services }
+    }
+}

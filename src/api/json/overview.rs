@@ -1,0 +1,124 @@
+//! `/v1/internal/ui/overview`: nodes and services → how many fail, and the most urgent of them.
+
+use std::sync::Arc;
+
+use lictor_base::model::check::{Check, headline};
+use lictor_base::model::health::Urgency;
+use lictor_base::model::name::ServiceName;
+use lictor_base::model::time::Now;
+use lictor_state::catalog::Instance;
+use lictor_state::catalog::state::NodeEntry;
+use serde::Serialize;
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct OverviewJson<'a> {
+    nodes: FailingShare,
+    services: FailingShare,
+    instances: FailingShare,
+    /// The latest `Since`, of those too that the list has no room for.
+    last_failure: Option<String>,
+    urgent: Vec<FailureJson<'a>>,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct FailingShare {
+    total: usize,
+    failing: usize,
+}
+
+/// A node that fails, or a service by its worst instance. For a node, the fields of the service are empty.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct FailureJson<'a> {
+    service: &'a str,
+    instances: usize,
+    passing: usize,
+    node: &'a str,
+    #[serde(rename = "ServiceID")]
+    service_id: &'a str,
+    check: &'a str,
+    status: Urgency,
+    /// Nothing for a check that came with a snapshot of Consul's.
+    since: Option<String>,
+    /// The first line of the output, or of the reason for maintenance.
+    output: String,
+}
+
+impl<'a> OverviewJson<'a> {
+    pub(crate) fn add_node(&mut self, entry: &'a NodeEntry) {
+        self.nodes.total += 1;
+        if let Some(check) = most_urgent(entry.node_checks.iter()) {
+            self.nodes.failing += 1;
+            self.urgent.push(FailureJson::new(check));
+        }
+    }
+
+    pub(crate) fn add_service(
+        &mut self,
+        name: &'a ServiceName,
+        instances: impl Iterator<Item = &'a Instance>,
+    ) {
+        let (mut total, mut failing) = (0, Vec::new());
+        for instance in instances {
+            total += 1;
+            // Its own checks say more than its node's.
+            let checks = instance.service_checks.iter().chain(instance.node_checks.iter());
+            failing.extend(most_urgent(checks).map(|check| (instance, check)));
+        }
+        self.services.total += total.min(1);
+        self.instances.total += total;
+        self.instances.failing += failing.len();
+        if let Some((instance, check)) = failing.iter().min_by_key(|(_, check)| urgency(check)) {
+            self.services.failing += 1;
+            self.urgent.push(FailureJson {
+                service: name.as_str(),
+                instances: total,
+                passing: total - failing.len(),
+                service_id: instance.service.id.as_str(),
+                ..FailureJson::new(check)
+            });
+        }
+    }
+
+    /// Keeps the most urgent; equal ones stay in the order in which they were added.
+    pub(crate) fn finish(mut self) -> Self {
+        self.last_failure = self.urgent.iter().filter_map(|it| it.since.as_ref()).max().cloned();
+        self.urgent.sort_by_key(|failure| failure.status);
+        self.urgent.truncate(URGENT_MAX);
+        self
+    }
+}
+
+impl<'a> FailureJson<'a> {
+    fn new(check: &'a Check) -> Self {
+        let status = urgency(check);
+        Self {
+            service: "",
+            instances: 0,
+            passing: 0,
+            node: check.node.as_str(),
+            service_id: "",
+            check: check.id.as_str(),
+            status,
+            since: (check.status_since != Now(0)).then(|| check.status_since.to_string()),
+            output: headline(if status == Urgency::Maintenance {
+                &check.notes
+            } else {
+                &check.output
+            }),
+        }
+    }
+}
+
+/// Nothing where all pass.
+fn most_urgent<'a>(checks: impl Iterator<Item = &'a Arc<Check>>) -> Option<&'a Arc<Check>> {
+    checks.min_by_key(|check| urgency(check)).filter(|check| urgency(check) != Urgency::Passing)
+}
+
+fn urgency(check: &Check) -> Urgency {
+    Urgency::from(check.status).of_check(check.id.as_str())
+}
+
+const URGENT_MAX: usize = 100;

@@ -1,0 +1,107 @@
+//! Call × what is asked for → whether it may be done, and whether it is shown.
+//!
+//! Writes and reads of one thing are refused (`permit`, 403); lists are shown without what the caller may not
+//! see (`shows…`), and a header reports that to callers with a token. What is left out looks as if it were not there.
+
+use std::sync::atomic::Ordering;
+
+use lictor_base::model::check::Check;
+use lictor_base::model::name::{NodeName, ServiceName};
+use lictor_base::model::prepared_query::PreparedQuery;
+use lictor_state::acl::stored::ANONYMOUS_SECRET;
+use lictor_state::catalog::Instance;
+
+use crate::fault::Fault;
+use crate::request::call::Call;
+
+/// Whether the caller may do something.
+pub(crate) trait Permission {
+    /// Refuses it, and says what is missing: `call.acl.key_write(&key).or_lack("key:write", &key)?`. The name has to be one
+    /// that the caller stated, or may know anyway; empty where there is none.
+    ///
+    /// # Errors
+    /// [`Fault::Lacks`].
+    fn or_lack(self, permission: &'static str, name: impl AsRef<[u8]>) -> Result<(), Fault>;
+}
+
+impl Permission for bool {
+    fn or_lack(self, permission: &'static str, name: impl AsRef<[u8]>) -> Result<(), Fault> {
+        if self {
+            return Ok(());
+        }
+        let name = String::from_utf8_lossy(name.as_ref());
+        let on = if name.is_empty() { String::new() } else { format!(" on {name:?}") };
+        Err(Fault::Lacks { permission, on })
+    }
+}
+
+/// Refuses what the caller may not do, without a word about what it is.
+///
+/// # Errors
+/// [`Fault::Denied`].
+pub(crate) fn permit(is_allowed: bool) -> Result<(), Fault> {
+    if is_allowed { Ok(()) } else { Err(Fault::Denied) }
+}
+
+impl Call {
+    /// Whether something stays in an answer; if not, the answer will say that something was left out.
+    pub(crate) fn shows(&self, is_allowed: bool) -> bool {
+        if !is_allowed {
+            self.is_filtered.store(true, Ordering::Relaxed);
+        }
+        is_allowed
+    }
+
+    /// Whether the response reports that results were filtered. A caller without a token of its own must not learn that
+    /// something hidden exists.
+    pub(crate) fn is_filtered(&self) -> bool {
+        self.is_filtered.load(Ordering::Relaxed)
+            && self.own_secret().is_some_and(|secret| secret != ANONYMOUS_SECRET)
+    }
+
+    /// Whether a node stays.
+    pub(crate) fn shows_node(&self, name: &NodeName) -> bool {
+        self.shows(self.acl.node_read(name))
+    }
+
+    /// Whether a service stays.
+    pub(crate) fn shows_service(&self, name: &ServiceName) -> bool {
+        self.shows(self.acl.service_read(name))
+    }
+
+    /// Whether a key stays.
+    pub(crate) fn shows_key(&self, key: impl AsRef<[u8]>) -> bool {
+        self.shows(self.acl.key_read(key))
+    }
+
+    /// Whether an instance stays: its node and its service may be seen.
+    pub(crate) fn shows_instance(&self, instance: &Instance) -> bool {
+        self.shows(self.acl.instance_read(&instance.node.name, &instance.service.name))
+    }
+
+    /// Whether a prepared query stays. One without a name that rules could speak of is seen by those who may
+    /// change all.
+    pub(crate) fn shows_query(&self, query: &PreparedQuery) -> bool {
+        let is_allowed = match query.ruled_name() {
+            Some(name) => self.acl.acl_write() || self.acl.query_read(name),
+            None => self.acl.acl_write(),
+        };
+        self.shows(is_allowed)
+    }
+
+    /// Refuses a change of a prepared query that the caller may not make.
+    ///
+    /// # Errors
+    /// [`Fault::Denied`].
+    pub(crate) fn permit_query(&self, query: &PreparedQuery) -> Result<(), Fault> {
+        // As in Consul, who knows the id of a query without a name may change it.
+        permit(query.ruled_name().is_none_or(|name| self.acl.query_write(name)))
+    }
+
+    /// Whether a check stays: its node, and its service if it is about one, may be seen.
+    pub(crate) fn shows_check(&self, check: &Check) -> bool {
+        let has_service =
+            check.service.as_ref().is_none_or(|service| self.acl.service_read(&service.name));
+        self.shows(has_service && self.acl.node_read(&check.node))
+    }
+}

@@ -1,0 +1,55 @@
+//! Request head → who makes the request, by the secret that it shows.
+
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderName, header};
+use lictor_base::model::principal::Principal;
+
+use crate::request::params::Params;
+
+/// Whether a request shows a secret.
+pub(crate) fn shows_secret(head: &Parts) -> bool {
+    principal_of(head) != Principal::Anonymous
+}
+
+/// Who makes a request.
+pub(crate) fn principal_of(head: &Parts) -> Principal {
+    let params = Params::parse(head.uri.query().unwrap_or_default()).unwrap_or_default();
+    principal_in(&params, &head.headers)
+}
+
+pub(crate) fn principal_in(params: &Params, headers: &HeaderMap) -> Principal {
+    Principal::client(secret(params, headers))
+}
+
+/// The secret that a request shows: a parameter, else a header of Consul's, else a bearer's (RFC 6750 §2.1).
+fn secret<'a>(params: &'a Params, headers: &'a HeaderMap) -> Option<&'a str> {
+    let header = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
+    let bearer = || {
+        let (scheme, secret) = header(header::AUTHORIZATION)?.split_once(' ')?;
+        scheme.eq_ignore_ascii_case("bearer").then(|| secret.trim())
+    };
+    let is_stated = |secret: &&str| !secret.is_empty();
+    let shown = params.stated("token").or_else(|| header(TOKEN).filter(is_stated));
+    shown.or_else(|| bearer().filter(is_stated))
+}
+
+/// Whether an endpoint answers whatever token is shown.
+pub(crate) fn needs_no_token(path: &str) -> bool {
+    ASK_FOR_NO_TOKEN.contains(&path)
+}
+
+/// Where clients of Consul put a secret.
+pub(crate) const TOKEN: HeaderName = HeaderName::from_static("x-consul-token");
+
+/// Endpoints that Consul answers whatever token is shown. Programs ask some of them whether an agent works.
+const ASK_FOR_NO_TOKEN: [&str; 7] = [
+    // Who has lost the first token may show one that is gone.
+    "/v1/acl/bootstrap",
+    // Nor does a new login need what an old one gave.
+    "/v1/acl/login",
+    "/v1/status/leader",
+    "/v1/status/peers",
+    "/v1/catalog/datacenters",
+    "/v1/coordinate/datacenters",
+    "/v1/acl/replication",
+];

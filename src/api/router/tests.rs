@@ -1,0 +1,66 @@
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::fixture::server;
+use crate::router::{RouteMatch, Router};
+
+/// Which endpoint answers at a path.
+fn check(path: &str, expected: &str) {
+    let server = server(false, Some(1));
+    let found = match server.router.find(path) {
+        Some(RouteMatch::Route(route)) => route.path,
+        Some(RouteMatch::LacksSlash) => "lacks its slash",
+        None => "nobody",
+    };
+    assert_eq!(found, expected, "{path}");
+}
+
+#[tokio::test]
+async fn the_closest_path_above_answers() {
+    check("/", "nobody");
+    check("/v1/kv/", "/v1/kv/");
+    check("/v1/kv/a//b/", "/v1/kv/");
+    check("/v1/agent/service/x", "/v1/agent/service/");
+    check("/v1/agent/service/register", "/v1/agent/service/register");
+    check("/v1/agent/service/register/x", "/v1/agent/service/");
+    check("/v1/agent/service/deregister", "lacks its slash");
+    check("/v1/kv", "lacks its slash");
+    check("/v1/catalog/nodes/", "nobody");
+    check("/v1", "nobody");
+    check("", "nobody");
+    check("*", "nobody");
+}
+
+#[test]
+fn a_path_of_any_text_is_cut_where_others_are() {
+    for (path, expected) in [
+        ("/v1", "/v1"),
+        ("/v1/", "/v1/"),
+        ("/v1/kv/a/b/c", "/v1/kv"),
+        ("/\u{e4}\u{e4}\u{e4}\u{e4}////", "/\u{e4}\u{e4}"),
+        ("\u{1f980}\u{1f980}////", "\u{1f980}"),
+    ] {
+        assert_eq!(cut(path, 6), expected, "{path}");
+    }
+}
+
+impl Router {
+    /// The path of each route with each of its methods.
+    pub(crate) fn endpoints(&self) -> BTreeSet<(&str, &str)> {
+        let mut all = BTreeSet::new();
+        for found in self.routes.0.values() {
+            if let RouteMatch::Route(route) = found {
+                all.extend(route.methods.0.iter().map(|(method, _)| (route.path, method.as_str())));
+            }
+        }
+        all
+    }
+
+    /// The path of the route that answers at a path.
+    pub(crate) fn route_of(&self, path: &str) -> Option<&str> {
+        match self.find(path)? {
+            RouteMatch::Route(route) => Some(route.path),
+            RouteMatch::LacksSlash => None,
+        }
+    }
+}

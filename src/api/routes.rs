@@ -1,0 +1,40 @@
+//! Joins the routes of all families of endpoints.
+
+use std::sync::Arc;
+
+use crate::endpoint::acl::Verifiers;
+use crate::endpoint::{
+    acl, agent, catalog, coordinate, dns, event, health, kv, mesh, metrics, operator, query,
+    session, snapshot, status, txn, ui,
+};
+use crate::router::{Router, Routes};
+use crate::{Api, ApiOptions, ApiParts, Services};
+
+#[must_use]
+pub fn router(options: ApiOptions, services: Services) -> Router {
+    let api = Api(Arc::new(ApiParts {
+        options,
+        services,
+        gate: snapshot::Gate::default(),
+        verifiers: Verifiers::default(),
+    }));
+    let routes = Routes::default()
+        .merge(status::routes())
+        .merge(dns::routes())
+        .merge(catalog::routes())
+        .merge(health::routes())
+        .merge(coordinate::routes())
+        .merge(event::routes())
+        .merge(kv::routes())
+        .merge(session::routes())
+        .merge(txn::routes())
+        .merge(query::routes())
+        .merge(agent::routes())
+        .merge(metrics::routes())
+        .merge(acl::routes())
+        .merge(ui::routes())
+        .merge(mesh::routes())
+        .merge(snapshot::routes())
+        .merge(operator::routes());
+    Router::new(api, routes)
+}

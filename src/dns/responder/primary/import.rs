@@ -1,0 +1,148 @@
+//! Builds the command that seeds a dynamic zone from its zone file.
+//!
+//! The command is an ordinary [`ZoneUpdate`], so every released server applies it the same way. It takes effect only if
+//! the zone is still missing or reset, so any number of servers may propose it at any time.
+
+use hickory_proto::rr::{Name, RData};
+use hickory_proto::serialize::binary::{BinEncodable as _, BinEncoder, NameEncoding};
+use lictor_base::model::limits::{
+    DYNAMIC_NAME_BYTES_MAX, DYNAMIC_NAME_RECORDS_MAX, IMPORT_BYTES_MAX,
+    IMPORT_RECORD_OVERHEAD_BYTES,
+};
+use lictor_base::model::zone_update::{Prerequisite, Receipt, ZoneChange, ZoneRecord, ZoneUpdate};
+use lictor_state::catalog::apply::is_newer;
+use lictor_state::catalog::zones::DynamicZone;
+
+use crate::responder::primary::update::UNSUPPORTED;
+use crate::zone::{Set, StaticZone, fold_rdata, folded_name, type_word};
+
+/// The records of a zone file that fits into a dynamic zone.
+#[derive(Debug)]
+pub struct ZoneImport {
+    apex: String,
+    /// Sorted by owner.
+    records: Vec<(String, ZoneRecord)>,
+}
+
+/// Why a zone file cannot seed a dynamic zone.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ImportError {
+    #[error("`{owner}` has a record of type {}, which dynamic zones do not support", type_word(*kind))]
+    UnsupportedType { owner: String, kind: u16 },
+    #[error(
+        "`{0}` has more than {DYNAMIC_NAME_RECORDS_MAX} records or {DYNAMIC_NAME_BYTES_MAX} bytes"
+    )]
+    NameTooLarge(String),
+    #[error("its records exceed the import limit of {IMPORT_BYTES_MAX} bytes")]
+    ZoneTooLarge,
+}
+
+impl ZoneImport {
+    /// Converts the records of a zone file.
+    ///
+    /// # Errors
+    /// [`ImportError`] if a dynamic zone cannot hold all of them.
+    pub fn new(zone: &StaticZone) -> Result<Self, ImportError> {
+        let (mut records, mut bytes) = (Vec::new(), 0);
+        for (owner, set) in zone.sets().chain(zone.denials()) {
+            for data in set.data() {
+                let (owner, record) = convert(&owner, set, data)?;
+                let spelling_bytes = record.spelling.as_deref().map_or(0, <[u8]>::len);
+                bytes +=
+                    owner.len() + record.data.len() + spelling_bytes + IMPORT_RECORD_OVERHEAD_BYTES;
+                if IMPORT_BYTES_MAX < bytes {
+                    return Err(ImportError::ZoneTooLarge);
+                }
+                records.push((owner, record));
+            }
+        }
+        // The zone's iteration order is random, and the reported error should not be.
+        records.sort_by(|(one, _), (other, _)| one.cmp(other));
+        records.chunk_by(|(one, _), (other, _)| one == other).try_for_each(check_name)?;
+        Ok(Self { apex: zone.folded_apex(), records })
+    }
+
+    /// Builds the command for a zone that the catalog lacks, or for one that is [reset](DynamicZone::is_reset). Its
+    /// outcome is `Done`, or `SetAbsent` if another command changed the zone first.
+    #[must_use]
+    pub fn into_update(self, reset: Option<&DynamicZone>, receipt: Receipt) -> ZoneUpdate {
+        match reset {
+            Some(zone) => self.refill(zone, receipt),
+            None => self.create(receipt),
+        }
+    }
+
+    /// Replaces the SOA and NS records that a reset zone retains, on condition that its serial is unchanged.
+    fn refill(self, reset: &DynamicZone, receipt: Receipt) -> ZoneUpdate {
+        let Self { apex, mut records } = self;
+        let (mut prerequisites, mut deletions) = (Vec::new(), Vec::new());
+        for old in reset.at(&apex) {
+            let is_same = |(owner, new): &(String, ZoneRecord)| {
+                *owner == apex && new.kind == old.kind && new.data == old.data
+            };
+            if let Some(serial) = old.serial() {
+                prerequisites
+                    .push((apex.clone(), Prerequisite::Equal(old.kind, vec![old.data.clone()])));
+                // RFC 2136 §3.4.2.2: an SOA record with an older serial would be ignored.
+                for (_, new) in &mut records {
+                    if new.serial().is_some_and(|own| !is_newer(own, serial)) {
+                        new.set_serial(serial.wrapping_add(1));
+                    }
+                }
+            } else if !records.iter().any(is_same) {
+                deletions
+                    .push((apex.clone(), ZoneChange::DeleteRecord(old.kind, old.data.clone())));
+            }
+        }
+        // Deletions come last, because the last NS record of an apex cannot be deleted.
+        let additions = records.into_iter().map(|(owner, record)| (owner, ZoneChange::Add(record)));
+        let changes = additions.chain(deletions).collect();
+        ZoneUpdate { zone: apex, seed: Vec::new(), prerequisites, changes, receipt }
+    }
+
+    fn create(self, receipt: Receipt) -> ZoneUpdate {
+        let Self { apex, records } = self;
+        let (at_apex, below): (Vec<_>, Vec<_>) =
+            records.into_iter().partition(|(owner, _)| *owner == apex);
+        // The catalog uses the seed only for a new zone, so only then does the prerequisite find this marker.
+        let marker =
+            ZoneRecord { kind: MARKER_TYPE, ttl: 0, data: Vec::new().into(), spelling: None };
+        let remove_marker = (apex.clone(), ZoneChange::DeleteSets(Some(MARKER_TYPE)));
+        let additions = below.into_iter().map(|(owner, record)| (owner, ZoneChange::Add(record)));
+        ZoneUpdate {
+            seed: at_apex.into_iter().map(|(_, record)| record).chain([marker]).collect(),
+            prerequisites: vec![(apex.clone(), Prerequisite::Present(Some(MARKER_TYPE)))],
+            changes: std::iter::once(remove_marker).chain(additions).collect(),
+            zone: apex,
+            receipt,
+        }
+    }
+}
+
+fn convert(owner: &Name, set: &Set, data: &RData) -> Result<(String, ZoneRecord), ImportError> {
+    let (owner, kind) = (folded_name(owner), u16::from(set.kind()));
+    let mut wire = Vec::new();
+    let mut encoder = BinEncoder::new(&mut wire);
+    encoder.set_name_encoding(NameEncoding::Uncompressed);
+    // Encoding fails only beyond the size of a message.
+    data.emit(&mut encoder).map_err(|_| ImportError::NameTooLarge(owner.clone()))?;
+    Ok((owner, ZoneRecord::new(kind, set.ttl().0, fold_rdata(kind, &wire).into(), &wire)))
+}
+
+/// Checks the records of one owner.
+fn check_name(records: &[(String, ZoneRecord)]) -> Result<(), ImportError> {
+    let mut bytes = 0;
+    for (owner, ZoneRecord { kind, data, .. }) in records {
+        bytes += data.len();
+        if UNSUPPORTED.contains(kind) {
+            return Err(ImportError::UnsupportedType { owner: owner.clone(), kind: *kind });
+        }
+        if DYNAMIC_NAME_RECORDS_MAX < records.len() || DYNAMIC_NAME_BYTES_MAX < bytes {
+            return Err(ImportError::NameTooLarge(owner.clone()));
+        }
+    }
+    Ok(())
+}
+
+/// The qtype ANY, which no stored record can have.
+const MARKER_TYPE: u16 = 255;

@@ -1,0 +1,89 @@
+//! Codes, answers and records → the signed messages that a request gets back.
+
+use hickory_proto::op::ResponseCode;
+use lictor_base::model::limits::UDP_SIZE_OFFERED;
+use lictor_base::model::time::Now;
+
+use crate::responder::fit::{AnswerEnvelope, Budget, FLAG_AA, FLAG_QR, FLAG_RD, FLAG_TC};
+use crate::responder::primary::tsig::Signer;
+use crate::responder::question::{AnswerHead, Question};
+use crate::responder::{Incoming, Known, Transport, opt};
+
+/// What the replies to one request need of it.
+pub struct Replier {
+    head: AnswerHead,
+    /// The question, or the zone of an update, as it was sent.
+    question: Vec<u8>,
+    has_edns: bool,
+    wants_padding: bool,
+    bytes_max: usize,
+    pub(super) signer: Option<Signer>,
+}
+
+impl Replier {
+    pub(super) fn new(
+        Question { head, asked, edns, .. }: &Question<'_>,
+        incoming: &Incoming<'_>,
+        known: &Known<'_>,
+    ) -> Self {
+        let envelope =
+            AnswerEnvelope { head: *head, asked: None, edns: edns.as_ref(), incoming, known };
+        Self {
+            head: *head,
+            question: [
+                asked.name.spelled(),
+                &u16::from(asked.kind).to_be_bytes(),
+                &asked.class.to_be_bytes(),
+            ]
+            .concat(),
+            has_edns: edns.is_some(),
+            wants_padding: opt::wants_padding(&envelope),
+            bytes_max: match incoming.transport {
+                Transport::Udp => Budget::new(&envelope, None).bytes,
+                Transport::Tcp | Transport::Tls | Transport::Https | Transport::Quic => {
+                    u16::MAX.into()
+                }
+            },
+            signer: None,
+        }
+    }
+
+    /// A reply that has nothing but a code.
+    pub fn code(&mut self, rcode: ResponseCode, now: Now) -> Vec<u8> {
+        self.sign(self.message(rcode.into(), 0, &[]), now)
+    }
+
+    /// Signs an answer. Where the signature has no room, the client is sent to TCP (RFC 8945 §5.3).
+    pub fn answer(&mut self, answer: Vec<u8>, now: Now) -> Vec<u8> {
+        let fits = answer.len() + self.signer.as_ref().map_or(0, Signer::length) <= self.bytes_max;
+        self.sign(if fits { answer } else { self.message(FLAG_TC, 0, &[]) }, now)
+    }
+
+    /// One message of a transfer. Each repeats the question, which its names point at.
+    pub(super) fn records(&mut self, count: u16, records: &[u8], now: Now) -> Vec<u8> {
+        self.answer(self.message(FLAG_AA, count, records), now)
+    }
+
+    fn message(&self, flags: u16, count: u16, records: &[u8]) -> Vec<u8> {
+        let AnswerHead { id, opcode, recursion_desired, .. } = self.head;
+        let flags = flags
+            | FLAG_QR
+            | u16::from(u8::from(opcode)) << 11
+            | if recursion_desired { FLAG_RD } else { 0 };
+        let header = [id, flags, 1, count, 0, self.has_edns.into()].map(u16::to_be_bytes);
+        let [high, low] = UDP_SIZE_OFFERED.to_be_bytes();
+        let opt: &[u8] = if self.has_edns { &[0, 0, 41, high, low, 0, 0, 0, 0, 0, 0] } else { &[] };
+        let mut message = [header.as_flattened(), &self.question, records, opt].concat();
+        if self.wants_padding {
+            opt::pad(&mut message, opt.len());
+        }
+        message
+    }
+
+    fn sign(&mut self, mut message: Vec<u8>, now: Now) -> Vec<u8> {
+        if let Some(signer) = &mut self.signer {
+            signer.sign(&mut message, now);
+        }
+        message
+    }
+}

@@ -1,0 +1,176 @@
+//! Other programs check the signatures and zones, in `tests/compat`. Here messages are damaged at every byte.
+
+use std::sync::Arc;
+
+use hickory_proto::op::{Message, Query};
+use hickory_proto::rr::{DNSClass, Record, RecordType};
+use lictor_base::model::number::Revision;
+use lictor_base::model::primary_config::{DnsKey, DnsSecret, TSIG_ALGORITHMS, UpdateRight};
+use lictor_base::model::time::Now;
+use lictor_base::model::zone_update::UpdateOutcome;
+use lictor_state::catalog::apply::apply;
+use lictor_state::catalog::reply::Reply;
+use lictor_state::catalog::{Catalog, Command, View};
+
+use super::*;
+use crate::responder::tests::{config, known, source};
+use crate::responder::{Setup, Transport};
+use crate::zone::{NoFiles, StaticZone, fixture, parse, zone_name};
+
+mod cost;
+
+mod import;
+
+mod spelling;
+
+/// Zone `z`: if `x.z` is not in use, add an MX record to `a.b.z`, and delete all of `c.z`.
+const UPDATE: &[u8] = b"\0\x07\x28\0\0\x01\0\x01\0\x02\0\0\x01z\0\0\x06\0\x01\
+    \x01x\xc0\x0c\0\xff\0\xfe\0\0\0\0\0\0\
+    \x01a\x01b\xc0\x0c\0\x0f\0\x01\0\0\0\x3c\0\x04\0\x0a\xc0\x0c\
+    \x01c\xc0\x0c\0\xff\0\xff\0\0\0\0\0\0";
+
+struct TestPrimary {
+    config: Arc<Setup>,
+    catalog: Catalog,
+    served: ServedZones,
+    last_id: u16,
+}
+
+impl TestPrimary {
+    fn new() -> Self {
+        let mut config = config();
+        let update = [("z.".to_owned(), UpdateRight { names: None, types: None })].into();
+        let key = DnsKey {
+            algorithm: TSIG_ALGORITHMS[1],
+            secret: DnsSecret(vec![7; 32]),
+            transfer: [].into(),
+            notify: Vec::new(),
+            update,
+        };
+        config.primary.keys.insert("k.".to_owned(), key);
+        config.primary.zones.insert("z.".to_owned());
+        Self {
+            config: Arc::new(Setup::new(config)),
+            catalog: Catalog::default(),
+            served: ServedZones::default(),
+            last_id: 0,
+        }
+    }
+
+    /// Empty, where the bytes are too few for an id.
+    fn sign(&self, bytes: Vec<u8>) -> Vec<u8> {
+        sign_request(bytes, "k", &self.config.primary.keys["k."], Now(1_000)).unwrap_or_default()
+    }
+
+    /// Applies the update, if the message is admitted as one.
+    fn take(&mut self, bytes: &[u8]) -> Option<Box<ZoneUpdate>> {
+        let view = View::new(self.catalog.clone());
+        self.served.follow(&view, &self.config);
+        let zones = Arc::new(self.served.zones().clone());
+        let known = Known { zones: &zones, ..known(&view, &self.config) };
+        let (mut replier, task) =
+            admit(&known, &Incoming { bytes, transport: Transport::Udp, source: source(53) })?;
+        assert_eq!(replier.code(ResponseCode::NoError, known.now)[..2], bytes[..2]);
+        let Ok(PrimaryTask::Update(_, update)) = task else { return None };
+        let _ =
+            apply(&mut self.catalog, Revision(1), known.now, &Command::ZoneUpdate(update.clone()));
+        Some(update)
+    }
+
+    /// Sends an update of `z.`, and returns its command and outcome.
+    fn update(
+        &mut self,
+        prerequisites: Vec<Record>,
+        changes: Vec<Record>,
+    ) -> (ZoneUpdate, UpdateOutcome) {
+        // Equal messages would count as retransmissions.
+        self.last_id += 1;
+        let mut message = Message::query();
+        (message.metadata.id, message.metadata.op_code) = (self.last_id, OpCode::Update);
+        message.add_query(Query::query(zone_name("z").unwrap(), RecordType::SOA));
+        (message.answers, message.authorities) = (prerequisites, changes);
+        let update =
+            self.take(&self.sign(message.to_vec().unwrap())).expect("the update is admitted");
+        let outcome = self.catalog.update_outcome(update.receipt).unwrap();
+        (*update, outcome)
+    }
+
+    /// Applies a command that did not come from a message.
+    fn apply(&mut self, update: ZoneUpdate) -> Reply {
+        apply(&mut self.catalog, Revision(1), Now(1_000), &Command::ZoneUpdate(Box::new(update))).0
+    }
+
+    /// The records that are served for `z.`.
+    fn listing(&mut self) -> String {
+        self.served.follow(&View::new(self.catalog.clone()), &self.config);
+        fixture::listing(self.served.zones().find(&zone_name("z").unwrap()).unwrap())
+    }
+}
+
+/// Parses a zone file of `z.` with these lines.
+fn zone_file(lines: &str) -> StaticZone {
+    let text = format!("$TTL 60\n@ SOA Ns Host 7 1 1 1 1\n@ NS Ns\n{lines}\n");
+    parse("z.zone", text.as_bytes(), zone_name("z").as_ref(), &mut NoFiles).unwrap().zone
+}
+
+/// A record of `x.z.` from its type and data, for the update section.
+fn addition(text: &str) -> Record {
+    let zone = zone_file(&format!("x {text}"));
+    let (owner, set) = zone.sets().find(|(owner, _)| owner != zone.apex()).unwrap();
+    Record::from_rdata(owner, 60, set.data()[0].clone())
+}
+
+fn prerequisite(text: &str) -> Record {
+    let mut record = addition(text);
+    record.ttl = 0;
+    record
+}
+
+fn deletion(text: &str) -> Record {
+    let mut record = prerequisite(text);
+    record.dns_class = DNSClass::NONE;
+    record
+}
+
+fn damaged(
+    bytes: &[u8],
+    values: impl Iterator<Item = u8> + Clone,
+) -> impl Iterator<Item = Vec<u8>> {
+    (0..bytes.len()).flat_map(move |at| {
+        let changed = values
+            .clone()
+            .map(move |value| [&bytes[..at], &[bytes[at] ^ value], &bytes[at + 1..]].concat());
+        changed.chain([bytes[..at].to_vec()])
+    })
+}
+
+#[test]
+fn no_change_of_a_signed_message_makes_another_update() {
+    let mut primary = TestPrimary::new();
+    let signed = primary.sign(UPDATE.to_vec());
+    let original = primary.take(&signed).unwrap();
+    for bytes in damaged(&signed, (0..8).map(|bit| 1 << bit)) {
+        assert!(primary.take(&bytes).is_none_or(|update| update == original), "{bytes:02x?}");
+    }
+}
+
+#[test]
+fn whatever_a_key_signs_the_served_zone_is_that_of_the_catalog() {
+    let mut primary = TestPrimary::new();
+    for bytes in damaged(UPDATE, 1..=u8::MAX) {
+        primary.take(&primary.sign(bytes));
+    }
+    let stored = primary.catalog.dynamic_zone("z.").unwrap().names.iter();
+    let stored: Vec<_> = stored
+        .flat_map(|(name, records)| records.iter().map(|it| (name.clone(), it.kind)))
+        .collect();
+    let sets = primary.served.zones().iter().flat_map(|zone| zone.sets());
+    let mut served: Vec<_> = sets
+        .flat_map(|(name, set)| {
+            vec![(crate::zone::folded_name(&name), u16::from(set.kind())); set.data().len()]
+        })
+        .collect();
+    served.sort();
+    assert!(500 < stored.len());
+    assert_eq!(served, stored);
+}

@@ -1,0 +1,264 @@
+//! A signed UPDATE message → the command for the catalog, and its outcome → a code (RFC 2136 §3).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hickory_proto::op::ResponseCode;
+use hickory_proto::rr::{Name, RecordType};
+use lictor_base::model::limits::{
+    DYNAMIC_NAME_BYTES_MAX, DYNAMIC_NAME_RECORDS_MAX, DYNAMIC_ZONE_BYTES_MAX,
+    DYNAMIC_ZONE_RECORDS_MAX,
+};
+use lictor_base::model::primary_config::UpdateRight;
+use lictor_base::model::zone_update::{
+    Prerequisite, UpdateOutcome, ZoneChange, ZoneRecord, ZoneUpdate,
+};
+use lictor_state::catalog::zones::DynamicZone;
+
+use crate::responder::Known;
+use crate::responder::cursor::Cursor;
+use crate::responder::primary::served::seed;
+use crate::responder::primary::transfer::ZoneSource;
+use crate::responder::primary::tsig::Signed;
+use crate::responder::primary::{PrimaryTask, Refusal, pattern};
+use crate::responder::question::{Asked, CLASS_ANY, CLASS_IN};
+use crate::zone::{decompress_rdata, fold_rdata, folded_name, is_sound, read_data, type_word};
+
+/// A record of the message, whose class says what it stands for.
+struct Stated {
+    name: String,
+    class: u16,
+    record: ZoneRecord,
+}
+
+/// Rights are checked before prerequisites, unlike in §3.3: a client without them must not cost a write.
+pub(super) fn admit(
+    asked: &Asked<'_>,
+    signed: Option<Signed<'_>>,
+    known: &Known<'_>,
+) -> Result<PrimaryTask, Refusal> {
+    if asked.kind != RecordType::SOA || asked.class != CLASS_IN {
+        return Err(malformed("the zone of an update needs the type SOA and the class IN"));
+    }
+    ZoneSource::at(&asked.name, known)?;
+    let (apex, zone) = (asked.name.to_name(), folded_name(&asked.name.to_name()));
+    if !known.config.primary.zones.contains(&zone) {
+        return Err(refused(format!(
+            "`{zone}` takes no updates; only the zones of `dns_zones` do"
+        )));
+    }
+    let Signed { key_name, key, message, receipt } =
+        signed.ok_or_else(|| refused(format!("an update of `{zone}` needs a key")))?;
+    let right = key
+        .update
+        .get(&zone)
+        .ok_or_else(|| refused(format!("key `{key_name}` may not update `{zone}`")))?;
+    let stored = known.view.dynamic_zone(&zone);
+    let [required, stated] =
+        sections(&message, &apex)?.map(|section| match_unfolded(section, stored));
+    let (prerequisites, mut changes) = (prerequisites(required)?, Vec::new());
+    for stated in stated {
+        let Stated { name, record, .. } = &stated;
+        let allowed = within(right, change(&stated)?).filter(|_| covers(right, &zone, name));
+        let allowed = allowed.ok_or_else(|| {
+            refused(format!(
+                "key `{key_name}` may not change {} of `{name}`",
+                type_word(record.kind)
+            ))
+        })?;
+        changes.extend(allowed.into_iter().map(|change| (name.clone(), change)));
+    }
+    Ok(PrimaryTask::Update(
+        key_name,
+        Box::new(ZoneUpdate { zone, seed: seed(known.config), prerequisites, changes, receipt }),
+    ))
+}
+
+/// The code of a reply.
+///
+/// # Errors
+/// [`Refusal`], where the log should say something too. Unmet prerequisites are the daily life of DHCP servers.
+pub fn judge_outcome(update: &ZoneUpdate, outcome: UpdateOutcome) -> Result<ResponseCode, Refusal> {
+    let full = |what, records, bytes| {
+        Err(refused(format!(
+            "{what} `{}` would have more than {records} records or {bytes} bytes",
+            update.zone
+        )))
+    };
+    match outcome {
+        UpdateOutcome::Done => Ok(ResponseCode::NoError),
+        UpdateOutcome::NameAbsent => Ok(ResponseCode::NXDomain),
+        UpdateOutcome::NamePresent => Ok(ResponseCode::YXDomain),
+        UpdateOutcome::SetAbsent => Ok(ResponseCode::NXRRSet),
+        UpdateOutcome::SetPresent => Ok(ResponseCode::YXRRSet),
+        // §3.4.2.2: ignored, without an error.
+        UpdateOutcome::DoneWithout(number) => {
+            let name = update.changes.get(number).map_or("", |(name, _)| name);
+            Err(Refusal::new(
+                ResponseCode::NoError,
+                format!("a record of `{name}` is ignored: a CNAME cannot stand beside other types"),
+            ))
+        }
+        UpdateOutcome::NameFull => {
+            full("a name of", DYNAMIC_NAME_RECORDS_MAX, DYNAMIC_NAME_BYTES_MAX)
+        }
+        UpdateOutcome::ZoneFull => {
+            full("the zone", DYNAMIC_ZONE_RECORDS_MAX, DYNAMIC_ZONE_BYTES_MAX)
+        }
+    }
+}
+
+/// The records of the prerequisite section, and those of the update section.
+fn sections(bytes: &[u8], apex: &Name) -> Result<[Vec<Stated>; 2], Refusal> {
+    let unreadable = || malformed("a record of the update cannot be read");
+    let mut cursor = Cursor { bytes, at: 6 };
+    let mut head =
+        || Some((cursor.u16()?, cursor.u16()?, (cursor.u16()?, cursor.name()?, cursor.u32()?)));
+    let (required, stated, _additionals_and_zone) = head().ok_or_else(unreadable)?;
+    let mut next = |_| {
+        let (owner, class, record) = read_record(&mut cursor).ok_or_else(unreadable)?;
+        let name = folded_name(&owner);
+        if !apex.zone_of(&owner) {
+            return Err(Refusal::new(
+                ResponseCode::NotZone,
+                format!("`{name}` is not in `{}`", folded_name(apex)),
+            ));
+        }
+        Ok(Stated { name, class, record })
+    };
+    Ok([
+        (0..required).map(&mut next).collect::<Result<_, _>>()?,
+        (0..stated).map(next).collect::<Result<_, _>>()?,
+    ])
+}
+
+fn read_record(cursor: &mut Cursor<'_>) -> Option<(Name, u16, ZoneRecord)> {
+    let (owner, kind, class, ttl) = (cursor.name()?, cursor.u16()?, cursor.u16()?, cursor.u32()?);
+    let length = cursor.counted()?.len();
+    let wire = decompress_rdata(kind, cursor.bytes, cursor.at - length..cursor.at)?;
+    Some((owner, class, ZoneRecord::new(kind, ttl, fold_rdata(kind, &wire).into(), &wire)))
+}
+
+/// Rewrites records to the exact bytes of the stored records that they equal.
+///
+/// The catalog compares bytes, and so do older servers. Those fold names only in NS, CNAME, PTR, SOA, MX and SRV data,
+/// so they may have stored a NAPTR record, for example, with upper-case names, even in several spellings.
+fn match_unfolded(section: Vec<Stated>, zone: Option<&DynamicZone>) -> Vec<Stated> {
+    let Some(zone) = zone else { return section };
+    let mut unfolded_by_name = BTreeMap::new();
+    let mut matched = Vec::with_capacity(section.len());
+    for Stated { name, class, record } in section {
+        let unfolded = unfolded_by_name.entry(name.clone()).or_insert_with(|| {
+            let folded =
+                zone.at(&name).iter().map(|stored| (stored, fold_rdata(stored.kind, &stored.data)));
+            folded.filter(|(stored, folded)| stored.data != *folded).collect::<Vec<_>>()
+        });
+        let is_equal =
+            |stored: &ZoneRecord| stored.kind == record.kind && stored.data == record.data;
+        let equal = unfolded
+            .iter()
+            .filter(|(stored, folded)| stored.kind == record.kind && record.data == *folded);
+        let mut forms: Vec<_> = equal.map(|(stored, _)| stored.data.clone()).collect();
+        if forms.is_empty() || zone.at(&name).iter().any(is_equal) {
+            forms.push(record.data.clone());
+        }
+        matched.extend(forms.into_iter().map(|data| {
+            let record = ZoneRecord::new(record.kind, record.ttl, data, record.spelled_data());
+            Stated { name: name.clone(), class, record }
+        }));
+    }
+    matched
+}
+
+/// Reads what has to hold. Records with data are gathered, since they state whole sets (§3.2).
+fn prerequisites(section: Vec<Stated>) -> Result<Vec<(String, Prerequisite)>, Refusal> {
+    let (mut all, mut sets) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
+    for Stated { name, class, record: ZoneRecord { kind, ttl, data, .. } } in section {
+        match (class, ttl, data.is_empty()) {
+            (CLASS_ANY, 0, true) => all.push((name, Prerequisite::Present(unless_any(kind)))),
+            (CLASS_NONE, 0, true) => all.push((name, Prerequisite::Absent(unless_any(kind)))),
+            (CLASS_IN, 0, _) => sets.entry((name, kind)).or_default().extend([data]),
+            _ => {
+                return Err(malformed(format!(
+                    "the prerequisite about `{name}` has a wrong class, a TTL or data"
+                )));
+            }
+        }
+    }
+    all.extend(
+        sets.into_iter().map(|((name, kind), data)| {
+            (name, Prerequisite::Equal(kind, data.into_iter().collect()))
+        }),
+    );
+    Ok(all)
+}
+
+/// Reads a record of the update section, whose class says whether it adds or deletes (§3.4.1).
+fn change(Stated { name, class, record }: &Stated) -> Result<ZoneChange, Refusal> {
+    let ZoneRecord { kind, ttl, data, spelling } = record.clone();
+    let is_data = read_data(kind, record.spelled_data()).is_some();
+    // RFC 4592 §4.2: a delegation at a wildcard has no defined meaning.
+    let is_wild_cut = RecordType::from(kind) == RecordType::NS && name.starts_with("*.");
+    match (*class, ttl) {
+        (CLASS_IN, _) if UNSUPPORTED.contains(&kind) => {
+            Err(refused(format!("an update cannot add {} records", type_word(kind))))
+        }
+        (CLASS_IN, _) if is_data && (is_wild_cut || !is_sound(kind, &data)) => {
+            Err(refused(format!(
+                "this {} record of `{name}` would have secondaries refuse the zone",
+                type_word(kind)
+            )))
+        }
+        // RFC 2181 §8: a TTL with the top bit set counts as 0.
+        (CLASS_IN, _) if is_data => Ok(ZoneChange::Add(ZoneRecord {
+            kind,
+            ttl: if ttl.cast_signed() < 0 { 0 } else { ttl },
+            data,
+            spelling,
+        })),
+        (CLASS_ANY, 0) if data.is_empty() && !(128..255).contains(&kind) => {
+            Ok(ZoneChange::DeleteSets(unless_any(kind)))
+        }
+        (CLASS_NONE, 0) if is_data => Ok(ZoneChange::DeleteRecord(kind, data)),
+        _ => Err(malformed(format!(
+            "{} of `{name}` has a wrong class, TTL or data",
+            type_word(kind)
+        ))),
+    }
+}
+
+/// Whether the key may change `name`.
+fn covers(right: &UpdateRight, zone: &str, name: &str) -> bool {
+    let patterns = right.names.as_ref();
+    patterns.is_none_or(|patterns| patterns.iter().any(|it| pattern::is_match(it, zone, name)))
+}
+
+/// A change as far as the key's types go. DHCP servers end a lease by deleting all sets, which then means all of theirs.
+fn within(right: &UpdateRight, change: ZoneChange) -> Option<Vec<ZoneChange>> {
+    let Some(types) = &right.types else { return Some(vec![change]) };
+    match change {
+        ZoneChange::DeleteSets(None) => {
+            Some(types.iter().map(|kind| ZoneChange::DeleteSets(Some(*kind))).collect())
+        }
+        ZoneChange::Add(ZoneRecord { kind, .. })
+        | ZoneChange::DeleteSets(Some(kind))
+        | ZoneChange::DeleteRecord(kind, _) => types.contains(&kind).then(|| vec![change]),
+    }
+}
+
+fn unless_any(kind: u16) -> Option<u16> {
+    Some(kind).filter(|kind| RecordType::from(*kind) != RecordType::ANY)
+}
+
+fn refused(cause: String) -> Refusal {
+    Refusal::new(ResponseCode::Refused, cause)
+}
+
+fn malformed(cause: impl Into<String>) -> Refusal {
+    Refusal::new(ResponseCode::FormErr, cause)
+}
+
+const CLASS_NONE: u16 = 254;
+
+/// The mail types that RFC 1035 compresses and nobody uses; DNAME, below which secondaries take no names; and RRSIG, NSEC,
+/// NSEC3 and NSEC3PARAM, which the next update would make wrong.
+pub(super) const UNSUPPORTED: [u16; 11] = [3, 4, 7, 8, 9, 14, 39, 46, 47, 50, 51];
