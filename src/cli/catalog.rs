@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use serde::{Deserialize, Serialize};
 
+use crate::cli::api::catalog::{CatalogNode, NodeServices};
 use crate::cli::client::{AgentClient, Request, endpoint};
 use crate::cli::fault::Fault;
 use crate::cli::listing::{FoundList, ListingFlags};
@@ -75,40 +75,6 @@ pub(super) struct ServiceFlags {
     listing: ListingFlags,
 }
 
-/// A node, as `/v1/catalog/nodes` and `/v1/catalog/service` state it.
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct NodeJson {
-    #[serde(rename = "ID")]
-    id: String,
-    #[serde(rename = "Node")]
-    name: String,
-    address: String,
-    datacenter: String,
-    #[serde(default)]
-    tagged_addresses: Option<BTreeMap<String, String>>,
-    #[serde(default, alias = "NodeMeta")]
-    meta: Option<BTreeMap<String, String>>,
-}
-
-/// A node with its services, as `/v1/catalog/node` states it.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct ListedNodeServices {
-    /// By service id.
-    #[serde(default)]
-    services: Option<BTreeMap<String, NodeServiceJson>>,
-}
-
-/// The part of a service that is shown.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct NodeServiceJson {
-    service: String,
-    #[serde(default)]
-    tags: Option<Vec<String>>,
-}
-
 pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
     match verb {
         Verb::Datacenters(flags) => datacenters(flags, output),
@@ -139,7 +105,7 @@ fn nodes(flags: &NodeFlags, output: &mut Output) -> Result<(), Fault> {
     if flags.filter.is_some() {
         request = request.with("filter", flags.filter.clone());
     }
-    let mut nodes: Vec<NodeJson> = client.ask_json(&request)?;
+    let mut nodes: Vec<CatalogNode> = client.ask_json(&request)?;
     // A node runs several instances of a service: it is still one node.
     let mut seen = std::collections::BTreeSet::new();
     nodes.retain(|node| seen.insert(node.name.clone()));
@@ -183,7 +149,7 @@ fn services_of(
 ) -> Result<BTreeMap<String, Vec<String>>, Fault> {
     let path = format!("/v1/catalog/node/{}", endpoint::encode(node));
     let request = with_meta(Request::get("Error listing services for node", path), node_meta);
-    let found: Option<ListedNodeServices> = client.ask_json(&request)?;
+    let found: Option<NodeServices> = client.ask_json(&request)?;
     let services = found.and_then(|found| found.services).unwrap_or_default();
     let mut names: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for service in services.into_values() {
@@ -195,7 +161,7 @@ fn services_of(
     Ok(names)
 }
 
-fn standard(nodes: &[NodeJson]) -> String {
+fn standard(nodes: &[CatalogNode]) -> String {
     let rows = nodes.iter().map(|node| {
         let id: String = node.id.chars().take(8).collect();
         row(&[&node.name, &id, &node.address, &node.datacenter])
@@ -203,7 +169,7 @@ fn standard(nodes: &[NodeJson]) -> String {
     show_under(&["Node", "ID", "Address", "DC"], rows)
 }
 
-fn detailed(nodes: &[NodeJson]) -> String {
+fn detailed(nodes: &[CatalogNode]) -> String {
     let rows = nodes.iter().map(|node| {
         let addresses = pairs(node.tagged_addresses.as_ref());
         let meta = pairs(node.meta.as_ref());

@@ -1,8 +1,8 @@
 //! Name, conditions and payload → a user event, fired through an agent.
 
 use clap::Args;
-use serde::Deserialize;
 
+use crate::cli::api::IdResponse;
 use crate::cli::client::{AgentClient, ClientFlags, Request, endpoint};
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;
@@ -29,14 +29,6 @@ pub(super) struct Flags {
     client: ClientFlags,
 }
 
-/// The part of the answer that is shown.
-#[derive(Deserialize)]
-struct EventJson {
-    /// The event's UUID.
-    #[serde(rename = "ID")]
-    id: String,
-}
-
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     let Some(name) = flags.name.as_deref().filter(|name| !name.is_empty()) else {
         let text = "Event name must be specified".to_owned();
@@ -59,6 +51,6 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
             request = request.with(key, value.clone());
         }
     }
-    let event: EventJson = client.ask_json(&request)?;
+    let event: IdResponse = client.ask_json(&request)?;
     output.line(&format!("Event ID: {}", event.id))
 }

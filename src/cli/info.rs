@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use clap::Args;
-use serde::Deserialize;
 
+use crate::cli::api::agent::AgentSelf;
 use crate::cli::client::Request;
 use crate::cli::fault::Fault;
 use crate::cli::listing::ListingFlags;
@@ -19,17 +19,9 @@ pub(super) struct Flags {
     listing: ListingFlags,
 }
 
-/// The part of the answer that is shown.
-#[derive(Deserialize)]
-struct SelfJson {
-    /// Section → key → value.
-    #[serde(rename = "Stats", default)]
-    stats: BTreeMap<String, BTreeMap<String, String>>,
-}
-
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     let client = flags.listing.open(output)?;
-    let agent: SelfJson =
+    let agent: AgentSelf =
         client.ask_json(&Request::get("Error querying agent", "/v1/agent/self"))?;
     flags.listing.print(&agent.stats, output, sections)
 }

@@ -1,13 +1,12 @@
 //! The keys of the gossip: listed and changed on all agents, in the words of Consul's command.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use clap::Args;
 use reqwest::Method;
-use serde::Deserialize;
 use serde_json::json;
 
+use crate::cli::api::operator::KeyringResponse;
 use crate::cli::arguments::pass_over;
 use crate::cli::client::{AgentClient, ClientFlags, Request};
 use crate::cli::fault::Fault;
@@ -42,18 +41,6 @@ pub(super) struct Flags {
     /// Nothing is taken.
     #[arg(hide = true)]
     others: Vec<String>,
-}
-
-/// The keys of a pool.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Keyring {
-    #[serde(rename = "WAN")]
-    wan: bool,
-    datacenter: String,
-    keys: BTreeMap<String, usize>,
-    primary_keys: BTreeMap<String, usize>,
-    num_nodes: usize,
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
@@ -94,7 +81,7 @@ fn list(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     let request = Request::get("error", PATH)
         .with("relay-factor", Some(flags.relay_factor.to_string()))
         .with("local-only", Some(flags.local_only.to_string()));
-    let pools: Vec<Keyring> =
+    let pools: Vec<KeyringResponse> =
         AgentClient::open_patient(&flags.client, output)?.ask_json(&request)?;
     let mut text = String::new();
     for pool in &pools {

@@ -1,11 +1,9 @@
 //! `/v1/agent/members` → a table of who is in the cluster.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
 use regex::Regex;
-use serde::{Deserialize, Serialize};
 
+use crate::cli::api::agent::AgentMember;
 use crate::cli::client::Request;
 use crate::cli::fault::Fault;
 use crate::cli::listing::ListingFlags;
@@ -32,25 +30,6 @@ pub(super) struct Flags {
     listing: ListingFlags,
 }
 
-/// A member, as the API states it.
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct ListedMember {
-    name: String,
-    /// Address of its gossip.
-    addr: String,
-    /// Port of its gossip.
-    port: u16,
-    /// What it says about itself.
-    #[serde(default)]
-    tags: BTreeMap<String, String>,
-    /// 1 alive, 2 leaving, 3 left, 4 failed.
-    status: u8,
-    /// What else is said, for programs.
-    #[serde(flatten)]
-    rest: BTreeMap<String, serde_json::Value>,
-}
-
 /// Does it. Consul's scripts know exit code 2 as "nobody matched".
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     let status = Regex::new(&flags.status)
@@ -62,7 +41,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     if flags.wan {
         request = request.with("wan", Some("1".to_owned()));
     }
-    let mut members: Vec<ListedMember> = client.ask_json(&request)?;
+    let mut members: Vec<AgentMember> = client.ask_json(&request)?;
     client.note_filtered(output);
     members.retain(|member| status.is_match(member.status()));
     members.sort_by(|one, other| one.name.cmp(&other.name));
@@ -73,33 +52,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     flags.listing.print(&members, output, |members| pretty(members))
 }
 
-impl ListedMember {
-    /// The word for its status.
-    fn status(&self) -> &'static str {
-        match self.status {
-            1 => "alive",
-            2 => "leaving",
-            3 => "left",
-            4 => "failed",
-            _ => "none",
-        }
-    }
-
-    /// Where its gossip is; an IPv6 address in brackets.
-    fn address(&self) -> String {
-        if self.addr.contains(':') {
-            return format!("[{}]:{}", self.addr, self.port);
-        }
-        format!("{}:{}", self.addr, self.port)
-    }
-
-    /// A tag, empty without one.
-    fn tag(&self, name: &str) -> &str {
-        self.tags.get(name).map(String::as_str).unwrap_or_default()
-    }
-}
-
-fn standard(members: &[ListedMember]) -> String {
+fn standard(members: &[AgentMember]) -> String {
     let heading =
         ["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Segment", "Lictor"];
     let rows = members.iter().map(|member| {
@@ -130,7 +83,7 @@ fn standard(members: &[ListedMember]) -> String {
     show_under(&heading, rows)
 }
 
-fn detailed(members: &[ListedMember]) -> String {
+fn detailed(members: &[AgentMember]) -> String {
     let rows = members.iter().map(|member| {
         let mut tags = member.tags.clone();
         if member.tag("role") == "consul" {

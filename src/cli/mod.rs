@@ -39,6 +39,8 @@ mod listing;
 
 mod client;
 
+mod api;
+
 mod agent;
 
 mod dev;

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use lictor_base::model::coordinate::{COORDINATE_DIMENSIONS, Coordinate, CoordinateNumbers};
-use serde::Deserialize;
+use lictor_base::model::coordinate::{Coordinate, CoordinateNumbers};
 
+use crate::cli::api::agent::{AgentConfig, AgentSelf};
+use crate::cli::api::coordinate::{CoordinateDatacenterMap, CoordinateEntry, NetworkCoordinate};
 use crate::cli::client::{AgentClient, ClientFlags, Request};
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;
@@ -22,57 +23,6 @@ pub(super) struct Flags {
     /// Whom to ask.
     #[command(flatten)]
     client: ClientFlags,
-}
-
-/// A node's coordinate, as the API states it.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct MeasuredNode {
-    node: String,
-    /// The network segment that it measured in.
-    #[serde(default)]
-    segment: String,
-    coord: MeasuredCoordinate,
-}
-
-/// A coordinate, as the API states it.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct MeasuredCoordinate {
-    vec: [f64; COORDINATE_DIMENSIONS],
-    /// How unsure it is.
-    error: f64,
-    adjustment: f64,
-    /// Distance to the network.
-    height: f64,
-}
-
-/// The servers of a datacenter, as the API states them.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct MeasuredArea {
-    datacenter: String,
-    /// Which gossip measured it.
-    #[serde(rename = "AreaID")]
-    area_id: String,
-    #[serde(default)]
-    coordinates: Option<Vec<MeasuredNode>>,
-}
-
-/// The part of `/v1/agent/self` that says who the agent is.
-#[derive(Deserialize)]
-struct SelfJson {
-    /// What clients look at.
-    #[serde(rename = "Config")]
-    config: ConfigJson,
-}
-
-/// Who the agent is.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct ConfigJson {
-    datacenter: String,
-    node_name: String,
 }
 
 /// Coordinates by network segment.
@@ -111,23 +61,27 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
 
 /// What the agent is called.
 fn own_name(client: &AgentClient, is_wan: bool) -> Result<String, Fault> {
-    let own: SelfJson =
-        client.ask_json(&Request::get("Unable to look up agent info", "/v1/agent/self"))?;
-    let ConfigJson { datacenter, node_name } = own.config;
+    let doing = "Unable to look up agent info";
+    let own: AgentSelf = client.ask_json(&Request::get(doing, "/v1/agent/self"))?;
+    let AgentConfig { datacenter, node_name } = own.config;
+    if node_name.is_empty() || datacenter.is_empty() {
+        let reason = "missing field `Config.NodeName` or `Config.Datacenter`".to_owned();
+        return Err(Fault::Garbled { doing: doing.to_owned(), reason });
+    }
     Ok(if is_wan { format!("{node_name}.{datacenter}") } else { node_name })
 }
 
 /// The nodes of the datacenter, by name.
 fn local(client: &AgentClient) -> Result<BTreeMap<String, Segments>, Fault> {
     let request = Request::get("Error getting coordinates", "/v1/coordinate/nodes");
-    let nodes: Vec<MeasuredNode> = client.ask_json(&request)?;
+    let nodes: Vec<CoordinateEntry> = client.ask_json(&request)?;
     collect(nodes.into_iter().map(|node| (node.node.to_lowercase(), node)))
 }
 
 /// The servers of all datacenters, by `NODE.DATACENTER`.
 fn wide(client: &AgentClient) -> Result<BTreeMap<String, Segments>, Fault> {
     let request = Request::get("Error getting coordinates", "/v1/coordinate/datacenters");
-    let areas: Vec<MeasuredArea> = client.ask_json(&request)?;
+    let areas: Vec<CoordinateDatacenterMap> = client.ask_json(&request)?;
     let areas = areas.into_iter().filter(|area| area.area_id == "wan");
     collect(areas.flat_map(|area| {
         let datacenter = area.datacenter;
@@ -137,11 +91,11 @@ fn wide(client: &AgentClient) -> Result<BTreeMap<String, Segments>, Fault> {
 }
 
 fn collect(
-    nodes: impl Iterator<Item = (String, MeasuredNode)>,
+    nodes: impl Iterator<Item = (String, CoordinateEntry)>,
 ) -> Result<BTreeMap<String, Segments>, Fault> {
     let mut known: BTreeMap<String, Segments> = BTreeMap::new();
     for (name, node) in nodes {
-        let MeasuredCoordinate { vec, error, adjustment, height } = node.coord;
+        let NetworkCoordinate { vec, error, adjustment, height } = node.coord;
         let numbers = CoordinateNumbers { vec, error, adjustment, height };
         let coordinate = Coordinate::new(&numbers).map_err(|fault| Fault::Garbled {
             doing: "Error getting coordinates".to_owned(),

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use lictor_base::model::session::Behavior;
-use serde::Deserialize;
 use serde_json::json;
 
+use crate::cli::api::IdResponse;
 use crate::cli::client::{AgentClient, Request, decode};
 use crate::cli::fault::Fault;
 
@@ -13,13 +13,6 @@ use crate::cli::fault::Fault;
 pub(super) struct OwnSession<'a> {
     client: &'a AgentClient,
     pub(super) id: String,
-}
-
-/// The answer to its creation.
-#[derive(Deserialize)]
-struct CreatedJson {
-    #[serde(rename = "ID")]
-    id: String,
 }
 
 impl<'a> OwnSession<'a> {
@@ -34,7 +27,7 @@ impl<'a> OwnSession<'a> {
         let body = json!({ "Name": name, "TTL": ttl, "Behavior": behavior }).to_string();
         let request = Request::put(doing, "/v1/session/create", body.into_bytes());
         let answer = client.exchange(&request).await?.whole(doing)?;
-        let created: CreatedJson = decode(doing, &answer)?;
+        let created: IdResponse = decode(doing, &answer)?;
         Ok(Self { client, id: created.id })
     }
 

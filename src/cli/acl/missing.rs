@@ -1,9 +1,9 @@
 //! `lictor acl missing`: whom a default of `deny` would refuse, as rules that a policy takes as they are.
 
 use clap::Args;
-use serde::{Deserialize, Serialize};
 
 use crate::cli::acl::token::ANONYMOUS_ACCESSOR;
+use crate::cli::api::acl::{AclMissingRules, CountedRule, TokenMissingRules};
 use crate::cli::client::Request;
 use crate::cli::fault::Fault;
 use crate::cli::listing::ListingFlags;
@@ -18,34 +18,9 @@ pub(in crate::cli) struct Flags {
     listing: ListingFlags,
 }
 
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct MissingJson {
-    enabled: bool,
-    truncated: bool,
-    unanswered: Vec<String>,
-    tokens: Vec<LackingToken>,
-}
-
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct LackingToken {
-    #[serde(rename = "AccessorID")]
-    accessor: String,
-    description: String,
-    rules: Vec<CountedRule>,
-}
-
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct CountedRule {
-    rule: String,
-    count: u64,
-}
-
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     let client = flags.listing.open_strictly(output)?;
-    let mut missing: MissingJson =
+    let mut missing: AclMissingRules =
         client.ask_json(&Request::get("Error listing missing rules", "/v1/acl/missing"))?;
     if !missing.enabled {
         return Err(Fault::Advised {
@@ -76,7 +51,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     })
 }
 
-fn show(LackingToken { accessor, description, rules }: &LackingToken) -> String {
+fn show(TokenMissingRules { accessor, description, rules }: &TokenMissingRules) -> String {
     let mut lines = vec![format!("# Token {accessor} {description:?}")];
     lines.extend(rules.iter().map(|CountedRule { rule, count }| {
         // Agents without a token register as anonymous. With these rules, anybody could point names elsewhere.

@@ -1,8 +1,8 @@
 //! `lictor acl why`: the rule that decides whether a token may do something.
 
 use clap::Args;
-use serde::{Deserialize, Serialize};
 
+use crate::cli::api::acl::AclExplanation;
 use crate::cli::arguments::too_many;
 use crate::cli::client::{AgentClient, ClientFlags, Request};
 use crate::cli::fault::Fault;
@@ -19,14 +19,6 @@ pub(in crate::cli) struct Flags {
     format: Layout,
     #[command(flatten)]
     client: ClientFlags,
-}
-
-/// The answer of the API.
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct ShownRuling {
-    allow: bool,
-    reason: String,
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
@@ -46,7 +38,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
         .with("resource", Some(resource.to_owned()))
         .with("access", Some(access.to_owned()))
         .with("segment", Some(name.to_owned()));
-    let ruling: ShownRuling = client.ask_json(&request)?;
+    let ruling: AclExplanation = client.ask_json(&request)?;
     match flags.format {
         Layout::Json => output.json(&serde_json::json!(ruling)),
         Layout::Pretty => output.people(&ruling, |ruling| {

@@ -2,27 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 
-use serde::Deserialize;
-
+use crate::cli::api::agent::AgentSelf;
 use crate::cli::client::{AgentClient, Request};
 use crate::cli::dig::Flags;
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;
-
-/// The part of `/v1/agent/self` that says where the agent's DNS is.
-#[derive(Deserialize)]
-struct SelfJson {
-    #[serde(rename = "DebugConfig")]
-    config: DnsSettingsJson,
-}
-
-/// The part of the configuration.
-#[derive(Deserialize)]
-struct DnsSettingsJson {
-    /// `udp://127.0.0.1:8600`, and the same for TCP.
-    #[serde(rename = "DNSAddrs")]
-    dns: Option<Vec<String>>,
-}
 
 pub(super) fn find(flags: &Flags, output: &mut Output) -> Result<SocketAddr, Fault> {
     match (stated(flags.dns_addr.as_deref()), flags.p) {
@@ -41,8 +25,8 @@ pub(in crate::cli) fn stated(flag: Option<&str>) -> Option<String> {
 /// Where the agent's DNS is. One that does not say so, since it has no HTTP or wants a token, is asked at the usual port.
 pub(in crate::cli) fn of_agent(client: &AgentClient) -> Result<SocketAddr, Fault> {
     let host = client.host().unwrap_or("127.0.0.1");
-    let found = client.ask_json::<SelfJson>(&Request::get("", "/v1/agent/self"));
-    let Some(addresses) = found.ok().and_then(|agent| agent.config.dns) else {
+    let found = client.ask_json::<AgentSelf>(&Request::get("", "/v1/agent/self"));
+    let Some(addresses) = found.ok().and_then(|agent| agent.debug_config.dns_addrs) else {
         return resolve(host, DNS_PORT);
     };
     let udp: Option<SocketAddr> =

@@ -13,8 +13,9 @@ use lictor_base::model::event::Audience;
 use lictor_base::model::remote_job::{REMOTE_JOB_EVENT, RemoteJob, RemoteJobCall, RemoteJobKeys};
 use lictor_base::model::session::{Behavior, SessionId};
 use lictor_base::model::time::parse_duration;
-use serde::Deserialize;
 
+use crate::cli::api::IdResponse;
+use crate::cli::api::agent::AgentSelf;
 use crate::cli::child::StartFlags;
 use crate::cli::client::{AgentClient, ClientFlags, Request, decode};
 use crate::cli::exec::follow::Follower;
@@ -59,14 +60,6 @@ pub(super) struct Flags {
     /// Whom to ask.
     #[command(flatten)]
     client: ClientFlags,
-}
-
-/// The part of the answer to an event that is shown.
-#[derive(Deserialize)]
-struct EventJson {
-    /// The event's UUID.
-    #[serde(rename = "ID")]
-    id: String,
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
@@ -118,9 +111,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
 /// Refuses a datacenter whose agents the event would not reach.
 fn refuse_another(datacenter: &str, client: &AgentClient) -> Result<(), Fault> {
     let request = Request::get("Error querying Consul agent", "/v1/agent/self");
-    let agent: serde_json::Value = client.ask_json(&request)?;
-    let own =
-        agent.pointer("/Config/Datacenter").and_then(|name| name.as_str()).unwrap_or_default();
+    let own = client.ask_json::<AgentSelf>(&request)?.config.datacenter;
     if own.eq_ignore_ascii_case(datacenter) {
         return Ok(());
     }
@@ -189,7 +180,7 @@ async fn carry_out(
             request = request.with(key, Some(value.clone()));
         }
     }
-    let event: EventJson = decode(doing, &client.exchange(&request).await?.whole(doing)?)?;
+    let event: IdResponse = decode(doing, &client.exchange(&request).await?.whole(doing)?)?;
     tell(output, &format!("Fired remote execution event: {}", event.id))?;
     Follower::new(client, keys, flags.wait, flags.verbose).follow(output).await
 }

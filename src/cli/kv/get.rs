@@ -4,9 +4,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 
+use crate::cli::api::kv::KvPair;
 use crate::cli::client::{AgentClient, ClientFlags, Request, decode};
 use crate::cli::fault::Fault;
-use crate::cli::kv::{PairJson, key_or_prefix, missing_key, path_of};
+use crate::cli::kv::{key_or_prefix, missing_key, path_of};
 use crate::cli::output::Output;
 use crate::cli::table::Layout;
 
@@ -61,7 +62,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     }
     let request = if flags.recurse { request.with("recurse", None) } else { request };
     let body = client.ask_maybe(&request)?;
-    let entries: Vec<PairJson> = match &body {
+    let entries: Vec<KvPair> = match &body {
         Some(body) => decode(DOING, body)?,
         None if flags.recurse => Vec::new(),
         None => return Err(Fault::Refused(format!("Error! No key exists at: {key}"))),
@@ -78,7 +79,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     Ok(())
 }
 
-fn show(entry: &PairJson, flags: &Flags, output: &mut Output) -> Result<(), Fault> {
+fn show(entry: &KvPair, flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     let mut value = entry.value(DOING)?;
     if flags.base64 {
         value = STANDARD.encode(&value).into_bytes();

@@ -1,9 +1,6 @@
 //! The key/value store: reading, writing, and moving trees as JSON.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
-use serde::{Deserialize, Serialize};
 
 use crate::cli::arguments::too_many;
 use crate::cli::client::endpoint;
@@ -38,26 +35,6 @@ pub(super) enum Verb {
     Import(transfer::ImportFlags),
 }
 
-/// An entry, as the API states it.
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct PairJson {
-    /// How often it was locked.
-    lock_index: u64,
-    pub(super) key: String,
-    /// A number for its owner.
-    pub(super) flags: u64,
-    /// Its value in base64; `None` for an empty one.
-    value: Option<String>,
-    /// The session that holds it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) session: Option<String>,
-    /// When it was created.
-    create_index: u64,
-    /// When it was last changed.
-    pub(super) modify_index: u64,
-}
-
 pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
     match verb {
         Verb::Get(flags) => get::run(flags, output),
@@ -65,16 +42,6 @@ pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
         Verb::Delete(flags) => delete::run(flags, output),
         Verb::Export(flags) => transfer::export(flags, output),
         Verb::Import(flags) => transfer::import(flags, output),
-    }
-}
-
-impl PairJson {
-    /// The value's bytes.
-    pub(super) fn value(&self, doing: &str) -> Result<Vec<u8>, Fault> {
-        let text = self.value.as_deref().unwrap_or_default();
-        STANDARD
-            .decode(text)
-            .map_err(|error| Fault::Garbled { doing: doing.to_owned(), reason: error.to_string() })
     }
 }
 

@@ -5,13 +5,15 @@ use std::ffi::OsStr;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
+use crate::cli::api::kv::KvPair;
+use crate::cli::api::null_is_default;
 use crate::cli::arguments::too_many;
 use crate::cli::client::{AgentClient, ClientFlags, Request, decode};
 use crate::cli::fault::Fault;
 use crate::cli::file;
-use crate::cli::kv::{PairJson, key_or_prefix, path_of};
+use crate::cli::kv::{key_or_prefix, path_of};
 use crate::cli::output::Output;
 
 /// `lictor kv export`
@@ -52,22 +54,13 @@ struct Exported {
     value: String,
 }
 
-/// `null` stands for nothing, as for Consul.
-fn null_is_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
-where
-    D: Deserializer<'de>,
-    T: Deserialize<'de> + Default,
-{
-    Option::deserialize(deserializer).map(Option::unwrap_or_default)
-}
-
 /// Writes a tree to stdout.
 pub(super) fn export(flags: &ExportFlags, output: &mut Output) -> Result<(), Fault> {
     let prefix = key_or_prefix(&flags.others)?;
     let client = AgentClient::open(&flags.client, output)?;
     let doing = "Error querying agent";
     let request = Request::get(doing, path_of(prefix)?).with("recurse", None);
-    let entries: Vec<PairJson> = match client.ask_maybe(&request)? {
+    let entries: Vec<KvPair> = match client.ask_maybe(&request)? {
         Some(body) => decode(doing, &body)?,
         None => Vec::new(),
     };

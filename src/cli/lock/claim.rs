@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use reqwest::Method;
 
+use crate::cli::api::kv::KvPair;
 use crate::cli::client::{AgentClient, Request, decode};
 use crate::cli::fault::Fault;
-use crate::cli::kv::{PairJson, path_of};
+use crate::cli::kv::path_of;
 use crate::cli::lock::{mutex, semaphore};
 
 /// A lock that we want, hold or held.
@@ -30,7 +31,7 @@ pub(super) struct Entries {
     /// To wait for the next change with.
     pub(super) index: u64,
     /// In the order of their keys.
-    pub(super) entries: Vec<PairJson>,
+    pub(super) entries: Vec<KvPair>,
 }
 
 impl Claim<'_> {

@@ -2,8 +2,8 @@
 
 use reqwest::Method;
 
+use crate::cli::api::kv::KvPair;
 use crate::cli::fault::Fault;
-use crate::cli::kv::PairJson;
 use crate::cli::lock::claim::{Claim, LOCK, Unused, WAIT};
 
 /// Waits until nobody holds it, and takes it.
@@ -32,7 +32,7 @@ pub(super) async fn take(claim: &Claim<'_>) -> Result<(), Fault> {
 }
 
 /// Whether we hold it.
-pub(super) fn is_held(claim: &Claim<'_>, entries: &[PairJson]) -> bool {
+pub(super) fn is_held(claim: &Claim<'_>, entries: &[KvPair]) -> bool {
     let session = entries.first().and_then(|entry| entry.session.as_deref());
     session == Some(claim.session)
 }
@@ -45,7 +45,7 @@ pub(super) async fn give_back(claim: &Claim<'_>) -> Result<(), Fault> {
 }
 
 /// Whether its key can go.
-pub(super) fn unused(entries: &[PairJson]) -> Unused {
+pub(super) fn unused(entries: &[KvPair]) -> Unused {
     match entries.first() {
         None => Unused::Gone,
         Some(entry) if entry.flags != FLAGS || entry.session.is_some() => Unused::No,

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
+use crate::cli::api::kv::KvPair;
 use crate::cli::client::decode;
 use crate::cli::fault::Fault;
-use crate::cli::kv::PairJson;
 use crate::cli::lock::claim::{Claim, LOCK, Unused, WAIT};
 
 /// The list, as Consul's clients write it.
@@ -58,7 +58,7 @@ pub(super) async fn take(claim: &Claim<'_>) -> Result<(), Fault> {
 }
 
 /// Whether we are in the list.
-pub(super) fn is_held(claim: &Claim<'_>, entries: &[PairJson]) -> bool {
+pub(super) fn is_held(claim: &Claim<'_>, entries: &[KvPair]) -> bool {
     list(claim, entries).is_ok_and(|list| list.json.holders.contains_key(claim.session))
 }
 
@@ -74,7 +74,7 @@ pub(super) async fn give_back(claim: &Claim<'_>) -> Result<(), Fault> {
 }
 
 /// Whether the list can go.
-pub(super) fn unused(claim: &Claim<'_>, entries: &[PairJson]) -> Result<Unused, Fault> {
+pub(super) fn unused(claim: &Claim<'_>, entries: &[KvPair]) -> Result<Unused, Fault> {
     let List { json, modify_index } = list(claim, entries)?;
     Ok(match (json.holders.is_empty(), modify_index) {
         (false, _) => Unused::No,
@@ -84,7 +84,7 @@ pub(super) fn unused(claim: &Claim<'_>, entries: &[PairJson]) -> Result<Unused, 
 }
 
 /// The list without those who hold nothing any more.
-fn list(claim: &Claim<'_>, entries: &[PairJson]) -> Result<List, Fault> {
+fn list(claim: &Claim<'_>, entries: &[KvPair]) -> Result<List, Fault> {
     let key = claim.key(LOCK);
     let Some(entry) = entries.iter().find(|entry| entry.key == key) else {
         let json = ListJson { limit: claim.limit, holders: BTreeMap::new() };

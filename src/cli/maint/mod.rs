@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
-use serde::{Deserialize, Serialize};
 
+use crate::cli::api::catalog::HealthCheck;
 use crate::cli::arguments::pass_over;
 use crate::cli::client::{AgentClient, ClientFlags, Request, endpoint};
 use crate::cli::fault::Fault;
@@ -36,19 +36,6 @@ pub(super) struct Flags {
     /// Whom to ask.
     #[command(flatten)]
     client: ClientFlags,
-}
-
-/// The part of a check that is shown.
-#[derive(Deserialize, Serialize)]
-struct CheckJson {
-    /// The node that it is about.
-    #[serde(rename = "Node")]
-    node: String,
-    /// Whose it is; empty for the node.
-    #[serde(rename = "ServiceID", default)]
-    service_id: String,
-    #[serde(rename = "Notes", default)]
-    notes: String,
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
@@ -107,13 +94,13 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
 /// What is out, the node before its services; nothing where nothing is.
 fn show(client: &AgentClient, output: &mut Output) -> Result<(), Fault> {
     let request = Request::get("Error querying Consul agent", "/v1/agent/checks");
-    let mut checks: BTreeMap<String, CheckJson> = client.ask_json(&request)?;
+    let mut checks: BTreeMap<String, HealthCheck<Option<String>>> = client.ask_json(&request)?;
     checks.retain(|id, _| id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX));
     if checks.is_empty() {
         return Ok(());
     }
     output.people(&checks, |checks| {
-        let shown = checks.iter().map(|(id, CheckJson { node, service_id, notes })| {
+        let shown = checks.iter().map(|(id, HealthCheck { node, service_id, notes, .. })| {
             if id == NODE_MAINTENANCE {
                 format!("Node:\n  Name:   {node}\n  Reason: {notes}\n")
             } else {

@@ -1,13 +1,12 @@
 //! `/v1/operator/autopilot/*` → the settings, line by line, changes of them, and how the servers are.
 
-use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 
 use clap::{Args, Subcommand};
 use lictor_base::model::time::parse_duration;
-use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::cli::api::operator::AutopilotState;
 use crate::cli::arguments::pass_over;
 use crate::cli::client::{AgentClient, ClientFlags, Request, decode};
 use crate::cli::fault::Fault;
@@ -141,58 +140,14 @@ fn set(flags: &SetFlags, output: &mut Output) -> Result<(), Fault> {
     output.text("Configuration updated!")
 }
 
-/// How the servers are, as the API states it.
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct ServersHealth {
-    /// Whether all are well.
-    healthy: bool,
-    /// How many may fail.
-    failure_tolerance: u64,
-    /// How many may fail if all are well.
-    optimistic_failure_tolerance: u64,
-    leader: String,
-    /// The ids of those that vote.
-    voters: Vec<String>,
-    /// By id.
-    servers: BTreeMap<String, ServerJson>,
-}
-
-/// How a server is, as the API states it.
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct ServerJson {
-    name: String,
-    /// Where it is reached.
-    address: String,
-    version: String,
-    /// Leads, votes, or neither.
-    status: String,
-    /// What it is meant to be.
-    node_type: String,
-    /// What the gossip says of it.
-    node_status: String,
-    /// Whether it is well.
-    healthy: bool,
-    /// When it last heard the leader.
-    last_contact: String,
-    /// The last election that it knows of.
-    last_term: u64,
-    /// Its last log entry.
-    last_index: u64,
-    /// What else is said, for programs.
-    #[serde(flatten)]
-    rest: BTreeMap<String, Value>,
-}
-
 fn state(flags: &StateFlags, output: &mut Output) -> Result<(), Fault> {
     let client = flags.listing.open(output)?;
     let request = Request::get("Error getting Autopilot state", "/v1/operator/autopilot/state");
-    let found: ServersHealth = client.ask_json(&request)?;
+    let found: AutopilotState = client.ask_json(&request)?;
     flags.listing.print(&found, output, pretty)
 }
 
-fn pretty(state: &ServersHealth) -> String {
+fn pretty(state: &AutopilotState) -> String {
     let mut text = String::new();
     let head: [(&str, &dyn Display); 4] = [
         ("Healthy", &state.healthy),

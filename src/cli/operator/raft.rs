@@ -1,8 +1,8 @@
 //! `/v1/operator/raft/*` → a table of the servers, and orders about them.
 
 use clap::{Args, Subcommand};
-use serde::{Deserialize, Serialize};
 
+use crate::cli::api::operator::RaftConfiguration;
 use crate::cli::arguments::pass_over;
 use crate::cli::client::{AgentClient, ClientFlags, Request};
 use crate::cli::fault::Fault;
@@ -69,33 +69,6 @@ pub(in crate::cli) struct TransferLeaderFlags {
     client: ClientFlags,
 }
 
-/// The servers, as the API states them.
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct RaftServers {
-    servers: Vec<ServerJson>,
-    /// When they last changed.
-    index: u64,
-}
-
-/// A server, as the API states it.
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct ServerJson {
-    #[serde(rename = "ID")]
-    id: String,
-    node: String,
-    /// Where it is reached.
-    address: String,
-    /// Whether it leads.
-    leader: bool,
-    /// The version of the protocol among servers.
-    #[serde(default)]
-    protocol_version: String,
-    /// Whether it votes.
-    voter: bool,
-}
-
 pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
     match verb {
         Verb::ListPeers(flags) => list(flags, output),
@@ -107,7 +80,7 @@ pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
 fn list(flags: &ListFlags, output: &mut Output) -> Result<(), Fault> {
     let client = flags.listing.open(output)?;
     let request = Request::get("Error getting peers", "/v1/operator/raft/configuration");
-    let found: RaftServers = client.ask_json(&request)?;
+    let found: RaftConfiguration = client.ask_json(&request)?;
     flags.listing.print(&found, output, |found| {
         let rows = found.servers.iter().map(|server| {
             let state = if server.leader { "leader" } else { "follower" };

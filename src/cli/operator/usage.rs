@@ -1,10 +1,8 @@
 //! `/v1/operator/usage` → a table of how much there is.
 
-use std::collections::BTreeMap;
-
 use clap::{Args, Subcommand};
-use serde::{Deserialize, Serialize};
 
+use crate::cli::api::operator::OperatorUsage;
 use crate::cli::client::Request;
 use crate::cli::fault::Fault;
 use crate::cli::listing::ListingFlags;
@@ -29,37 +27,11 @@ pub(in crate::cli) struct Flags {
     listing: ListingFlags,
 }
 
-/// How much there is, as the API states it.
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct UsageAnswer {
-    /// By datacenter.
-    usage: BTreeMap<String, DatacenterCounts>,
-    /// What else is said, for programs.
-    #[serde(flatten)]
-    rest: BTreeMap<String, serde_json::Value>,
-}
-
-/// How much there is in one datacenter.
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct DatacenterCounts {
-    nodes: u64,
-    services: u64,
-    /// Instances of all of them.
-    service_instances: u64,
-    /// Those that are not the servers themselves.
-    billable_service_instances: u64,
-    /// What else is said, for programs.
-    #[serde(flatten)]
-    rest: BTreeMap<String, serde_json::Value>,
-}
-
 pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
     let Verb::Instances(flags) = verb;
     let client = flags.listing.open(output)?;
     let request = Request::get("Error fetching usage information", "/v1/operator/usage");
-    let found: UsageAnswer = client.ask_json(&request)?;
+    let found: OperatorUsage = client.ask_json(&request)?;
     flags.listing.print(&found, output, |found| {
         let rows = found.usage.iter().map(|(datacenter, counts)| {
             let numbers = [

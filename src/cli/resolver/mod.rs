@@ -20,8 +20,8 @@ mod lookup;
 use std::net::SocketAddr;
 
 use clap::{Args, Subcommand};
-use serde_json::Value;
 
+use crate::cli::api::agent::AgentSelf;
 use crate::cli::client::{AgentClient, ClientFlags, Request};
 use crate::cli::dig::server;
 use crate::cli::fault::Fault;
@@ -98,10 +98,11 @@ impl AgentDns {
         }
         let client = AgentClient::open(&flags.http, output)?;
         let address = stated.map_or_else(|| server::of_agent(&client), Ok)?;
-        let settings = client.ask_json::<Value>(&Request::get("", "/v1/agent/self"));
-        let configured = settings.as_ref().ok().and_then(|settings| {
-            host_name(settings.pointer("/DebugConfig/DNSDomain")?.as_str()?).ok()
-        });
+        let settings = client.ask_json::<AgentSelf>(&Request::get("", "/v1/agent/self"));
+        let configured = settings
+            .as_ref()
+            .ok()
+            .and_then(|settings| host_name(settings.debug_config.dns_domain.as_deref()?).ok());
         let domain = flags.domain.clone().or(configured).unwrap_or_else(|| "consul".to_owned());
         if let Err(fault) = settings {
             let reason = if matches!(fault, Fault::Answered { code: 403, .. }) {

@@ -4,21 +4,13 @@ use std::time::Duration;
 
 use lictor_base::model::history::HistoryLine;
 use lictor_base::model::time::GoDuration;
-use serde::{Deserialize, Serialize};
 
+use crate::cli::api::agent::AgentHistory;
 use crate::cli::client::{AgentClient, Request};
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;
 use crate::cli::status::{DOING, Flags};
 use crate::cli::table::{self, Layout};
-
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct HistoryJson {
-    known_since: Option<String>,
-    unanswered: Vec<String>,
-    summary: Vec<HistoryLine>,
-}
 
 pub(super) fn run(
     client: &AgentClient,
@@ -31,7 +23,7 @@ pub(super) fn run(
     if flags.format == Layout::Json {
         return output.json(&client.ask_json(&request)?);
     }
-    let history: HistoryJson = client.ask_json(&request)?;
+    let history: AgentHistory = client.ask_json(&request)?;
     client.note_filtered(output);
     if !history.unanswered.is_empty() {
         output.note(&format!("note: no answer from {}", history.unanswered.join(", ")));
@@ -40,7 +32,7 @@ pub(super) fn run(
     output.people(&history, |history| show(history, lines_max))
 }
 
-fn show(history: &HistoryJson, lines_max: usize) -> String {
+fn show(history: &AgentHistory, lines_max: usize) -> String {
     let mut lines: Vec<_> = history.summary.iter().enumerate().collect();
     lines.sort_by_key(|(_, line)| (!line.flaps, line.kind));
     lines.truncate(lines_max);

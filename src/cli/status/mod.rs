@@ -8,12 +8,14 @@ use clap::Args;
 use lictor_base::model::time::parse_duration;
 use serde::de::DeserializeOwned;
 
+use crate::cli::api::agent::AgentSelf;
+use crate::cli::api::operator::{OperatorHealth, OperatorServerHealth};
 use crate::cli::arguments::none_of;
 use crate::cli::client::{AgentClient, ClientFlags, Request, decode};
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;
 use crate::cli::screen;
-use crate::cli::status::report::{AgentAnswers, AgentStatsJson, Report, ServerJson, ServersJson};
+use crate::cli::status::report::{AgentAnswers, Report};
 use crate::cli::table::Layout;
 
 mod report;
@@ -81,18 +83,18 @@ async fn gather(client: &AgentClient, notices: Vec<String>) -> Result<AgentAnswe
 async fn fetch_notices(client: &AgentClient) -> Result<Vec<String>, Fault> {
     let answer = client.exchange(&Request::get(DOING, "/v1/agent/self")).await?;
     match answer.code {
-        200 => Ok(decode::<AgentStatsJson>(DOING, &answer.body)?.into_notices()),
+        200 => Ok(decode::<AgentSelf>(DOING, &answer.body)?.into_notices()),
         _ => Ok(Vec::new()),
     }
 }
 
 /// How the servers are; nothing where the token does not allow to ask.
-async fn ask_servers(client: &AgentClient) -> Result<Vec<ServerJson>, Fault> {
+async fn ask_servers(client: &AgentClient) -> Result<Vec<OperatorServerHealth>, Fault> {
     let asked = Request::get(DOING, "/v1/operator/autopilot/health");
     let answer = client.exchange(&asked).await?;
     // 429 says that one of them is not well.
     match answer.code {
-        200 | 429 => Ok(decode::<ServersJson>(DOING, &answer.body)?.servers),
+        200 | 429 => Ok(decode::<OperatorHealth>(DOING, &answer.body)?.servers),
         _ => Ok(Vec::new()),
     }
 }

@@ -1,95 +1,21 @@
 //! What an agent answered → nodes and services with what is wrong with them, most urgent first.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use lictor_base::model::health::Urgency;
 use serde::{Deserialize, Serialize};
+
+use crate::cli::api::catalog::{AgentService, HealthCheck, NodeInfo};
+use crate::cli::api::operator::OperatorServerHealth;
 
 /// What an agent answered.
 pub(super) struct AgentAnswers {
     /// `ip:port`; empty without one.
     pub(super) leader: String,
     /// All servers; empty where the agent does not say how they are.
-    pub(super) servers: Vec<ServerJson>,
-    pub(super) nodes: Vec<NodeJson>,
+    pub(super) servers: Vec<OperatorServerHealth>,
+    pub(super) nodes: Vec<NodeInfo>,
     pub(super) notices: Vec<String>,
-}
-
-/// The statistics of `/v1/agent/self`: section → key → value.
-#[derive(Deserialize)]
-pub(super) struct AgentStatsJson {
-    #[serde(rename = "Stats", default)]
-    stats: BTreeMap<String, BTreeMap<String, String>>,
-}
-
-impl AgentStatsJson {
-    pub(super) fn into_notices(mut self) -> Vec<String> {
-        self.stats.remove("notices").unwrap_or_default().into_values().collect()
-    }
-}
-
-/// The servers, as `/v1/operator/autopilot/health` states them.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct ServersJson {
-    pub(super) servers: Vec<ServerJson>,
-}
-
-/// A server, as far as it matters here.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct ServerJson {
-    name: String,
-    #[serde(default)]
-    leader: bool,
-    /// Whether it accepts no writes for want of room on its disk.
-    #[serde(default)]
-    disk_full: bool,
-}
-
-/// A node, as `/v1/internal/ui/nodes` states it. Consul writes `null` for an empty list.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct NodeJson {
-    node: String,
-    #[serde(default)]
-    address: String,
-    services: Option<Vec<ReportedInstance>>,
-    checks: Option<Vec<CheckJson>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct ReportedInstance {
-    #[serde(rename = "ID")]
-    id: String,
-    service: String,
-    /// Empty where it is the node's.
-    #[serde(default)]
-    address: String,
-    #[serde(default)]
-    port: u16,
-}
-
-/// A check, as the API states it.
-#[derive(Clone, Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct CheckJson {
-    node: String,
-    #[serde(rename = "CheckID")]
-    id: String,
-    #[serde(default)]
-    pub(super) name: String,
-    status: Urgency,
-    /// The reason of a maintenance; anything else of other checks.
-    #[serde(default)]
-    notes: String,
-    /// What the check found.
-    #[serde(default)]
-    output: String,
-    /// The instance that it is about; empty for the node.
-    #[serde(rename = "ServiceID", default)]
-    pub(super) service_id: String,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -117,7 +43,7 @@ pub(super) struct NodeReport {
     pub(super) address: String,
     pub(super) status: Urgency,
     /// Its own checks that do not pass.
-    pub(super) checks: Vec<CheckJson>,
+    pub(super) checks: Vec<HealthCheck>,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -142,7 +68,7 @@ pub(super) struct InstanceLine {
     /// How it is, its node included.
     pub(super) status: Urgency,
     /// Its checks and its node's that do not pass, the most urgent first.
-    pub(super) checks: Vec<CheckJson>,
+    pub(super) checks: Vec<HealthCheck>,
 }
 
 impl AgentAnswers {
@@ -152,7 +78,7 @@ impl AgentAnswers {
         if let Some(server) = self.servers.iter().find(|server| server.leader) {
             return Some(&server.name);
         }
-        let serves = |it: &ReportedInstance| it.service == "consul" && port.parse() == Ok(it.port);
+        let serves = |it: &AgentService| it.service == "consul" && port.parse() == Ok(it.port);
         let mut nodes: Vec<_> =
             self.nodes.iter().filter(|it| it.address == host.trim_matches(['[', ']'])).collect();
         if 1 < nodes.len() {
@@ -168,10 +94,10 @@ impl Report {
         let mut nodes = Vec::new();
         // By the name in small letters, as in the catalog.
         let mut by_name: HashMap<String, (String, Vec<InstanceLine>)> = HashMap::new();
-        for NodeJson { node, address: node_address, services, checks } in found.nodes {
+        for NodeInfo { node, address: node_address, services, checks } in found.nodes {
             let mut failing = failing_by_instance(checks.unwrap_or_default());
             let (node_checks, status) = sorted(failing.remove("").unwrap_or_default());
-            for ReportedInstance { id, service, address, port } in services.unwrap_or_default() {
+            for AgentService { id, service, address, port, .. } in services.unwrap_or_default() {
                 let own = failing.remove(&id).unwrap_or_default();
                 let (checks, status) = sorted([own, node_checks.clone()].concat());
                 let address = if address.is_empty() { node_address.clone() } else { address };
@@ -210,17 +136,8 @@ impl Report {
     }
 }
 
-impl CheckJson {
-    /// What it says in a line: why the maintenance is, or what was found, or at least what was looked at.
-    pub(super) fn summary(&self) -> &str {
-        let text = if self.status == Urgency::Maintenance { &self.notes } else { &self.output };
-        let line = text.lines().map(str::trim).find(|line| !line.is_empty());
-        line.unwrap_or(&self.name)
-    }
-}
-
 /// The checks of a node that do not pass. Its own stand under the empty id.
-fn failing_by_instance(checks: Vec<CheckJson>) -> HashMap<String, Vec<CheckJson>> {
+fn failing_by_instance(checks: Vec<HealthCheck>) -> HashMap<String, Vec<HealthCheck>> {
     let mut failing: HashMap<_, Vec<_>> = HashMap::new();
     for mut check in checks.into_iter().filter(|check| check.status != Urgency::Passing) {
         check.status = check.status.of_check(&check.id);
@@ -230,7 +147,7 @@ fn failing_by_instance(checks: Vec<CheckJson>) -> HashMap<String, Vec<CheckJson>
 }
 
 /// The most urgent first, with how urgent that is. Those about the instance itself say more than its node's.
-fn sorted(mut checks: Vec<CheckJson>) -> (Vec<CheckJson>, Urgency) {
+fn sorted(mut checks: Vec<HealthCheck>) -> (Vec<HealthCheck>, Urgency) {
     checks.sort_by_key(|check| (check.status, check.service_id.is_empty()));
     let status = checks.first().map_or(Urgency::Passing, |check| check.status);
     (checks, status)

@@ -4,7 +4,8 @@ use std::fmt::Write;
 
 use lictor_base::model::health::Urgency;
 
-use crate::cli::status::report::{CheckJson, InstanceLine, NodeReport, Report, ServiceReport};
+use crate::cli::api::catalog::HealthCheck;
+use crate::cli::status::report::{InstanceLine, NodeReport, Report, ServiceReport};
 use crate::cli::table::show_under;
 
 /// The text. `width` is that of the terminal; with `all` nothing is left out.
@@ -81,7 +82,7 @@ fn counts(states: impl Iterator<Item = Urgency>) -> String {
 }
 
 fn node_row(node: &NodeReport) -> Vec<String> {
-    let reason = node.checks.first().map(CheckJson::summary).unwrap_or_default();
+    let reason = node.checks.first().map(HealthCheck::summary).unwrap_or_default();
     vec![node.node.clone(), node.status.as_str().to_owned(), reason.to_owned()]
 }
 

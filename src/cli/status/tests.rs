@@ -3,7 +3,8 @@
 use expect_test::{Expect, expect};
 use serde_json::{Value, json};
 
-use crate::cli::status::report::{AgentAnswers, AgentStatsJson, Report};
+use crate::cli::api::agent::AgentSelf;
+use crate::cli::status::report::{AgentAnswers, Report};
 use crate::cli::status::show::show;
 
 #[test]
@@ -99,7 +100,7 @@ fn notices_of_the_agent_are_printed() {
         leader: "10.0.0.1:8300".to_owned(),
         servers: vec![],
         nodes: vec![],
-        notices: serde_json::from_value::<AgentStatsJson>(stats).unwrap().into_notices(),
+        notices: serde_json::from_value::<AgentSelf>(stats).unwrap().into_notices(),
     };
     expect![[r#"
         Leader     10.0.0.1:8300

@@ -8,8 +8,9 @@ use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{RData, RecordType};
 use lictor_base::model::service::CONSUL_SERVICE;
 use lictor_dns::responder::query::{QueryOptions, query};
-use serde_json::Value;
+use serde_json::{Number, Value};
 
+use crate::cli::api::agent::AgentSelf;
 use crate::cli::client::{AgentClient, Request};
 use crate::cli::dig::{self, server};
 use crate::cli::fault::Fault;
@@ -87,10 +88,10 @@ impl NameServer {
             None => server::of_agent(client)?,
         };
         // A token that may not read the agent gets the defaults.
-        let agent: Value = client.ask_json(&Request::get("", "/v1/agent/self")).unwrap_or_default();
-        let domain =
-            agent.pointer("/DebugConfig/DNSDomain").and_then(Value::as_str).unwrap_or("consul");
-        let limit = agent.pointer("/DebugConfig/DNSARecordLimit").and_then(Value::as_u64);
+        let agent: AgentSelf =
+            client.ask_json(&Request::get("", "/v1/agent/self")).unwrap_or_default();
+        let domain = agent.debug_config.dns_domain.as_deref().unwrap_or("consul");
+        let limit = agent.debug_config.a_record_limit.as_ref().and_then(Number::as_u64);
         let limit = limit.and_then(|limit| usize::try_from(limit).ok()).filter(|limit| 0 < *limit);
         let domain = domain.trim_matches('.').to_owned();
         Ok(Self { address, domain, addresses_max: limit.unwrap_or(RECORDS_MAX), stream: None })

@@ -1,0 +1,91 @@
+//! Defines the responses of `/v1/agent/self`, `/v1/agent/members` and `/v1/agent/history`.
+
+use std::collections::BTreeMap;
+
+use lictor_base::model::history::HistoryLine;
+use serde::{Deserialize, Serialize};
+use serde_json::{Number, Value};
+
+use crate::cli::api::null_is_default;
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(in crate::cli) struct AgentSelf {
+    #[serde(deserialize_with = "null_is_default")]
+    pub(in crate::cli) config: AgentConfig,
+    #[serde(deserialize_with = "null_is_default")]
+    pub(in crate::cli) debug_config: DebugConfig,
+    /// Statistics by section and key.
+    #[serde(deserialize_with = "null_is_default")]
+    pub(in crate::cli) stats: BTreeMap<String, BTreeMap<String, String>>,
+}
+
+impl AgentSelf {
+    pub(in crate::cli) fn into_notices(mut self) -> Vec<String> {
+        self.stats.remove("notices").unwrap_or_default().into_values().collect()
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(in crate::cli) struct AgentConfig {
+    pub(in crate::cli) datacenter: String,
+    pub(in crate::cli) node_name: String,
+}
+
+#[derive(Default, Deserialize)]
+pub(in crate::cli) struct DebugConfig {
+    /// Listen addresses, such as `udp://127.0.0.1:8600`.
+    #[serde(rename = "DNSAddrs")]
+    pub(in crate::cli) dns_addrs: Option<Vec<String>>,
+    #[serde(rename = "DNSDomain")]
+    pub(in crate::cli) dns_domain: Option<String>,
+    #[serde(rename = "DNSARecordLimit")]
+    pub(in crate::cli) a_record_limit: Option<Number>,
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(in crate::cli) struct AgentMember {
+    pub(in crate::cli) name: String,
+    addr: String,
+    port: u16,
+    #[serde(default)]
+    pub(in crate::cli) tags: BTreeMap<String, String>,
+    status: u8,
+    #[serde(flatten)]
+    rest: BTreeMap<String, Value>,
+}
+
+impl AgentMember {
+    pub(in crate::cli) fn status(&self) -> &'static str {
+        match self.status {
+            1 => "alive",
+            2 => "leaving",
+            3 => "left",
+            4 => "failed",
+            _ => "none",
+        }
+    }
+
+    /// The gossip address and port; an IPv6 address is in brackets.
+    pub(in crate::cli) fn address(&self) -> String {
+        if self.addr.contains(':') {
+            return format!("[{}]:{}", self.addr, self.port);
+        }
+        format!("{}:{}", self.addr, self.port)
+    }
+
+    /// The value of a tag; empty if the tag is missing.
+    pub(in crate::cli) fn tag(&self, name: &str) -> &str {
+        self.tags.get(name).map(String::as_str).unwrap_or_default()
+    }
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(in crate::cli) struct AgentHistory {
+    pub(in crate::cli) known_since: Option<String>,
+    pub(in crate::cli) unanswered: Vec<String>,
+    pub(in crate::cli) summary: Vec<HistoryLine>,
+}

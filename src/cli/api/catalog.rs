@@ -1,0 +1,83 @@
+//! Defines the nodes, services and health checks of the catalog.
+
+use std::collections::BTreeMap;
+
+use lictor_base::model::health::Urgency;
+use serde::{Deserialize, Serialize};
+
+/// An element of `/v1/catalog/nodes` or `/v1/catalog/service/NAME`.
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(in crate::cli) struct CatalogNode {
+    #[serde(rename = "ID")]
+    pub(in crate::cli) id: String,
+    #[serde(rename = "Node")]
+    pub(in crate::cli) name: String,
+    pub(in crate::cli) address: String,
+    pub(in crate::cli) datacenter: String,
+    pub(in crate::cli) tagged_addresses: Option<BTreeMap<String, String>>,
+    #[serde(alias = "NodeMeta")]
+    pub(in crate::cli) meta: Option<BTreeMap<String, String>>,
+}
+
+/// The response of `/v1/catalog/node/NAME`.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(in crate::cli) struct NodeServices {
+    /// Keyed by service ID.
+    pub(in crate::cli) services: Option<BTreeMap<String, AgentService>>,
+}
+
+/// An element of `/v1/internal/ui/nodes`.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(in crate::cli) struct NodeInfo {
+    pub(in crate::cli) node: String,
+    #[serde(default)]
+    pub(in crate::cli) address: String,
+    pub(in crate::cli) services: Option<Vec<AgentService>>,
+    pub(in crate::cli) checks: Option<Vec<HealthCheck>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(in crate::cli) struct AgentService {
+    #[serde(rename = "ID", default)]
+    pub(in crate::cli) id: String,
+    pub(in crate::cli) service: String,
+    pub(in crate::cli) tags: Option<Vec<String>>,
+    /// Empty if the service uses the node's address.
+    #[serde(default)]
+    pub(in crate::cli) address: String,
+    #[serde(default)]
+    pub(in crate::cli) port: u16,
+}
+
+/// A health check. With `S = Option<String>`, an unknown or missing status is not an error.
+#[derive(Clone, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(in crate::cli) struct HealthCheck<S = Urgency> {
+    pub(in crate::cli) node: String,
+    #[serde(rename = "CheckID", default)]
+    pub(in crate::cli) id: String,
+    #[serde(default)]
+    name: String,
+    pub(in crate::cli) status: S,
+    /// For a maintenance check, the reason.
+    #[serde(default)]
+    pub(in crate::cli) notes: String,
+    #[serde(default)]
+    pub(in crate::cli) output: String,
+    /// Empty for a node check.
+    #[serde(rename = "ServiceID", default)]
+    pub(in crate::cli) service_id: String,
+}
+
+impl HealthCheck {
+    /// The first line of the maintenance reason or of the output; the check's name if that is empty.
+    pub(in crate::cli) fn summary(&self) -> &str {
+        let text = if self.status == Urgency::Maintenance { &self.notes } else { &self.output };
+        let line = text.lines().map(str::trim).find(|line| !line.is_empty());
+        line.unwrap_or(&self.name)
+    }
+}

@@ -1,0 +1,30 @@
+//! Defines the response types of the HTTP API, one per API object, for all commands.
+//!
+//! The types also decode responses of Consul and of older agents: unknown fields are ignored, and Consul writes `null`
+//! for an empty list or map. `-format json` prints most types that implement `Serialize`, so their fields and the order
+//! of those fields are part of the CLI's output.
+
+use serde::{Deserialize, Deserializer};
+
+pub(super) mod acl;
+pub(super) mod agent;
+pub(super) mod catalog;
+pub(super) mod coordinate;
+pub(super) mod kv;
+pub(super) mod operator;
+
+/// The response to creating a session or firing an event.
+#[derive(Deserialize)]
+pub(super) struct IdResponse {
+    #[serde(rename = "ID")]
+    pub(super) id: String,
+}
+
+/// Decodes `null` as the default value, as Consul does.
+pub(super) fn null_is_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
+where
+    D: Deserializer<'de>,
+    T: Deserialize<'de> + Default,
+{
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
+}
