@@ -7,7 +7,7 @@ use crate::cli::client::{AgentClient, ClientFlags, Request, endpoint};
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;
 
-/// `lictor leave`
+/// `lictor leave` and `lictor operator start-over`
 #[derive(Args)]
 pub(super) struct Flags {
     /// Nothing more is taken.
@@ -16,6 +16,14 @@ pub(super) struct Flags {
     /// Whom to ask.
     #[command(flatten)]
     client: ClientFlags,
+}
+
+impl Flags {
+    /// Rejects positional arguments, then creates the client.
+    pub(super) fn open(&self, output: &mut Output) -> Result<AgentClient, Fault> {
+        none_of(&self.others)?;
+        AgentClient::open(&self.client, output)
+    }
 }
 
 /// `lictor force-leave`
@@ -33,9 +41,7 @@ pub(super) struct ForceFlags {
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    none_of(&flags.others)?;
-    let client = AgentClient::open(&flags.client, output)?;
-    client.ask(&Request::put("Error leaving", "/v1/agent/leave", vec![]))?;
+    flags.open(output)?.ask(&Request::put("Error leaving", "/v1/agent/leave", vec![]))?;
     output.text("Graceful leave complete")
 }
 

@@ -14,6 +14,7 @@ use clap::Subcommand;
 
 pub(super) use self::autopilot::duration;
 use crate::cli::fault::Fault;
+use crate::cli::leave;
 use crate::cli::output::Output;
 
 /// About what.
@@ -37,7 +38,7 @@ pub(super) enum Verb {
     #[command(
         after_help = "lictor operator start-over\nlictor operator start-over -http-addr 10.0.0.4:8500"
     )]
-    StartOver(start_over::Flags),
+    StartOver(leave::Flags),
 }
 
 pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
