@@ -3,13 +3,15 @@
 //! Every wait of a connection is bounded: for a request, for the rest of its head and for the client to take its answer
 //! ([`mod@patience`]), for its body (the API), for a blocking query (the API).
 //!
-//! Suggested reading: [`mod@conversation`] (requests and answers), then [`mod@patience`].
+//! Suggested reading: [`mod@connection`] (requests and answers), then [`mod@patience`].
 
 mod patience;
 
 mod first_line;
 
-mod conversation;
+mod blocking;
+
+mod connection;
 
 mod secure;
 
@@ -29,8 +31,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::server::dns::StreamService;
-use crate::server::http::conversation::converse;
-pub(in crate::server) use crate::server::http::conversation::without_wait;
+pub(in crate::server) use crate::server::http::blocking::without_wait;
+use crate::server::http::connection::serve_connection;
 use crate::server::sockets::SocketListener;
 
 /// What all listeners serve.
@@ -170,7 +172,7 @@ where
             }
             return;
         };
-        connections.spawn(converse(stream, whose, admission, hall.clone()));
+        connections.spawn(serve_connection(stream, whose, admission, hall.clone()));
     })
     .await;
     drop(listener);

@@ -30,6 +30,8 @@ pub(super) struct Phase {
     is_settled: AtomicBool,
     /// Whether the client sends nothing more.
     is_over: AtomicBool,
+    /// Whether the latest request may be a blocking query.
+    may_block: AtomicBool,
 }
 
 /// An answer that is made piece by piece, until its last one is written.
@@ -64,7 +66,8 @@ pub(super) struct Patient<S> {
 
 impl Phase {
     /// A head is whole, its request is served.
-    pub(super) fn serve(&self) {
+    pub(super) fn serve(&self, may_block: bool) {
+        self.may_block.store(may_block, Ordering::Relaxed);
         self.step.store(self.request() * KINDS + SERVING, Ordering::Relaxed);
     }
 
@@ -87,6 +90,11 @@ impl Phase {
     /// Whether the client sends nothing more, which was kept from whoever answers.
     pub(super) fn is_over(&self) -> bool {
         self.is_over.load(Ordering::Relaxed)
+    }
+
+    /// Whether the client has closed its side, and no request other than a blocking query is in progress.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.is_over() && (self.is_waiting() || self.may_block.load(Ordering::Relaxed))
     }
 
     /// Nothing arrives any more. Whether that is to be kept from whoever answers, who would give up; not where nobody
@@ -150,7 +158,7 @@ impl<S> Patient<S> {
     }
 
     /// Has bytes read before all others.
-    pub(super) fn put_back(&mut self, mut bytes: Vec<u8>) {
+    fn put_back(&mut self, mut bytes: Vec<u8>) {
         if bytes.is_empty() {
             return;
         }

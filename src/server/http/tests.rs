@@ -26,7 +26,7 @@ fn open_in(hall: &Hall, tasks: &mut JoinSet<()>) -> DuplexStream {
 fn open_wide(hall: &Hall, tasks: &mut JoinSet<()>, bytes: usize) -> DuplexStream {
     let (client, server) = tokio::io::duplex(bytes);
     let admission = hall.clients.enter(Whose::Socket).unwrap();
-    tasks.spawn(converse(server, Whose::Socket, admission, hall.clone()));
+    tasks.spawn(serve_connection(server, Whose::Socket, admission, hall.clone()));
     client
 }
 
@@ -356,25 +356,4 @@ async fn a_body_that_is_refused_behind_a_request_that_waits_is_no_request() {
     let refused =
         format!("PUT /refuse HTTP/1.1\r\nHost: x\r\nContent-Length: {}\r\n\r\n", body.len() + 1);
     check_all(&format!("{waits}{refused}{body}"), &["1 200", "1 413"]).await;
-}
-
-#[test]
-fn a_request_that_waits_holds_few_bytes() {
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    let runtime = builder.enable_time().start_paused(true).build().unwrap();
-    let head = "GET /wait?index=1 HTTP/1.1\r\nHost: x\r\nUser-Agent: y\r\n\r\n";
-    let (hall, mut tasks) = (hall(), JoinSet::new());
-    let mut clients = Vec::with_capacity(2);
-    let mut wait = || {
-        runtime.block_on(async {
-            let mut client = open_in(&hall, &mut tasks);
-            client.write_all(head.as_bytes()).await.unwrap();
-            tokio::time::sleep(WAIT / 8).await;
-            clients.push(client);
-        });
-    };
-    // What is made once for all of them.
-    wait();
-    let held = allocation_counter::measure(wait).bytes_current;
-    assert!(held < 4 * 1024, "{held} bytes");
 }

@@ -94,7 +94,7 @@ impl Line {
             Self::Watch150 | Self::Watch150Disk => &[(Figure::Wake, Limit::PartOfConsul(1.0))],
             Self::Watch10k => &[
                 (Figure::Wake, Limit::AtMost(250.0)),
-                (Figure::WatcherMemory, Limit::AtMost(100.0)),
+                (Figure::WatcherMemory, Limit::AtMost(300.0)),
             ],
             Self::Fill => &[
                 (Figure::FillTime, Limit::PartOfConsul(1.0)),

@@ -75,7 +75,7 @@ fn parts_of_the_program_have_consuls_names() {
     let names = [
         ("lictor_agent::task::word", "agent"),
         ("lictor_api::catalog", "agent.http"),
-        ("lictor::server::http::conversation", "agent.http"),
+        ("lictor::server::http::connection", "agent.http"),
         ("lictor::server::httpd", "agent"),
         ("lictor_cluster::raft::node", "agent.server.raft"),
         ("lictorious", "lictorious"),

@@ -1,11 +1,12 @@
-//! What clients receive whose connections are taken apart while their queries wait.
+//! What the clients of blocking queries receive on their connections.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::routing::get;
 use axum::{Extension, Router};
-use lictor_base::accept::Clients;
+use lictor_base::accept::{Clients, Whose};
 use lictor_base::model::limits::HTTP_HEAD_BYTES_MAX;
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::View;
@@ -15,9 +16,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::*;
-use crate::server::http::CLIENT_METRICS;
+use crate::server::http::connection::serve_connection;
 use crate::server::http::tests::TestApi;
+use crate::server::http::{CLIENT_METRICS, Hall};
 
 /// A server with a number that clients wait for at `/watch`, as they do for a key.
 struct Watched {
@@ -57,7 +58,7 @@ impl Watched {
     async fn ask(&mut self, header: &str, bytes: usize) -> DuplexStream {
         let (mut client, server) = tokio::io::duplex(bytes);
         let admission = self.hall.clients.enter(Whose::Socket).unwrap();
-        self.tasks.spawn(converse(server, Whose::Socket, admission, self.hall.clone()));
+        self.tasks.spawn(serve_connection(server, Whose::Socket, admission, self.hall.clone()));
         send(&mut client, header).await;
         client
     }
