@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use serde_json::Value;
 
-use crate::harness::{Connection, exchange};
+use crate::harness::{Connection, SetOnDrop, exchange, wait_until};
 
 /// A cluster of `lictor dev`, which ends with the test.
 pub(crate) struct Cluster {
@@ -86,9 +86,7 @@ fn a_killed_leader_costs_no_acknowledged_write() {
     let (count, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
     let wait_for_writes = |more: usize| {
         let enough = count.load(Ordering::Acquire) + more;
-        while count.load(Ordering::Acquire) < enough {
-            std::thread::yield_now();
-        }
+        wait_until("more writes are acknowledged", || enough <= count.load(Ordering::Acquire));
     };
     let acknowledged = std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
@@ -108,6 +106,7 @@ fn a_killed_leader_costs_no_acknowledged_write() {
             }
             acknowledged
         });
+        let _stop_writer = SetOnDrop(&is_over);
         wait_for_writes(50);
         cluster.dev(&["stop", "-kill", &leader.name]);
         wait_for_writes(50);
@@ -118,9 +117,9 @@ fn a_killed_leader_costs_no_acknowledged_write() {
     });
     for server in &servers {
         // The one that was killed copies what it missed.
-        while !acknowledged.is_subset(&keys(server)) {
-            std::thread::yield_now();
-        }
+        wait_until(&format!("{} has every acknowledged key", server.name), || {
+            acknowledged.is_subset(&keys(server))
+        });
     }
 }
 
@@ -166,9 +165,9 @@ fn an_agent_that_starts_without_its_servers_tells_what_it_knew() {
         let bytes = fs_err::read(folder.join(file)).unwrap_or_default();
         String::from_utf8_lossy(&bytes).contains("10.0.0.9")
     };
-    while !is_kept("held") && !is_kept("held.log") {
-        std::thread::yield_now();
-    }
+    wait_until("the client agent has persisted the service", || {
+        is_kept("held") || is_kept("held.log")
+    });
     cluster.dev(&["stop", "-kill", &server.name]);
     cluster.dev(&["stop", "-kill", &client.name]);
     cluster.dev(&["start", &client.name]);
@@ -178,7 +177,9 @@ fn an_agent_that_starts_without_its_servers_tells_what_it_knew() {
     assert!(unknown.contains("SERVFAIL") && unknown.contains("no server says it"), "{unknown}");
     cluster.dev(&["start", &server.name]);
     register("db");
-    while !dig(client, "db.service.consul").contains(found) {}
+    wait_until("the client agent resolves the new service", || {
+        dig(client, "db.service.consul").contains(found)
+    });
     let (status, head, _) = exchange(client.http, "PUT", "/v1/kv/after", b"x");
     assert_eq!(status, 200, "{head}");
 }
@@ -209,17 +210,17 @@ fn every_agent_answers_for_every_datacenter() {
         String::from_utf8(body).unwrap()
     };
     // They find each other within moments.
-    while must(first, "GET", "/v1/catalog/datacenters", "") != r#"["dc1","dc2"]"# {
-        std::thread::yield_now();
-    }
+    wait_until("both datacenters are known", || {
+        must(first, "GET", "/v1/catalog/datacenters", "") == r#"["dc1","dc2"]"#
+    });
     must(other, "PUT", "/v1/catalog/register", web);
     must(first, "POST", "/v1/query", query);
     for agent in [first, client] {
         must(agent, "PUT", &format!("/v1/event/fire/of-{}?dc=dc2", agent.name), "");
         let event = format!("of-{}", agent.name);
-        while !must(other, "GET", "/v1/event/list", "").contains(&event) {
-            std::thread::yield_now();
-        }
+        wait_until("the event arrives in dc2", || {
+            must(other, "GET", "/v1/event/list", "").contains(&event)
+        });
         must(agent, "PUT", "/v1/kv/from?dc=dc2", &agent.name);
         assert_eq!(must(other, "GET", "/v1/kv/from?raw", ""), agent.name);
         for name in ["web.service.dc2.consul", "web.query.consul"] {
@@ -261,9 +262,9 @@ fn a_token_of_the_primary_datacenter_counts_in_all() {
         let (status, _, body) = exchange(server.http, method, &path, body.as_bytes());
         (status, String::from_utf8(body).unwrap())
     };
-    while ask(other, "GET", "/v1/kv/?keys&dc=dc1", management, "").0 == 500 {
-        std::thread::yield_now();
-    }
+    wait_until("dc2 reaches dc1", || {
+        ask(other, "GET", "/v1/kv/?keys&dc=dc1", management, "").0 != 500
+    });
     let rules = r#"key "b" { policy = "deny" }"#;
     let policy = &serde_json::json!({ "Name": "keys", "Rules": rules }).to_string();
     assert_eq!(ask(first, "PUT", "/v1/acl/policy", management, policy).0, 200);
@@ -284,9 +285,9 @@ fn a_token_of_the_primary_datacenter_counts_in_all() {
         assert_eq!(ask(agent, "GET", "/v1/agent/self", &global, "").0, 200, "{}", agent.name);
         let web = format!(r#"{{"Name": "web", "ID": "{}"}}"#, agent.name);
         assert_eq!(ask(agent, "PUT", "/v1/agent/service/register", &global, &web).0, 200);
-        while !ask(agent, "GET", "/v1/catalog/service/web", &global, "").1.contains(&agent.name) {
-            std::thread::yield_now();
-        }
+        wait_until("the service is in the catalog", || {
+            ask(agent, "GET", "/v1/catalog/service/web", &global, "").1.contains(&agent.name)
+        });
         let (status, own) = ask(agent, "GET", "/v1/acl/token/self", &global, "");
         assert!(status == 200 && own.contains(&accessor), "{own}");
         for strange in [&*local, "22222222-2222-2222-2222-222222222222"] {
@@ -300,9 +301,9 @@ fn a_token_of_the_primary_datacenter_counts_in_all() {
     assert_eq!(ask(first, "DELETE", &path, management, "").0, 200);
     for agent in [other, client] {
         for path in ["/v1/kv/a", "/v1/agent/self"] {
-            while ask(agent, "GET", path, &global, "").0 != 403 {
-                std::thread::yield_now();
-            }
+            wait_until("the deleted token is refused", || {
+                ask(agent, "GET", path, &global, "").0 == 403
+            });
         }
     }
 }
@@ -327,9 +328,9 @@ fn a_service_with_a_token_is_told_by_an_agent_that_has_none() {
         String::from_utf8(body).unwrap()
     };
     ask("PUT", "/v1/agent/service/register", r#"{"Name": "web"}"#);
-    while !ask("GET", "/v1/catalog/service/web", "").contains(&client.name) {
-        std::thread::yield_now();
-    }
+    wait_until("the service is in the catalog", || {
+        ask("GET", "/v1/catalog/service/web", "").contains(&client.name)
+    });
 }
 
 /// The answer of an agent to a question for addresses.

@@ -1,6 +1,5 @@
 //! Clients that wait, vanish, dawdle or never end, seen from outside: they cost themselves, and nobody else.
 
-use std::fmt::Debug;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -8,7 +7,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::harness::{Agent, Connection};
+use crate::harness::{Agent, Connection, wait_until};
 
 /// How many wait for the catalog: blocking queries, and the agent itself.
 fn waiting(agent: &Agent) -> usize {
@@ -18,19 +17,7 @@ fn waiting(agent: &Agent) -> usize {
 
 /// Asks until so many wait.
 fn wait_for(agent: &Agent, count: usize) {
-    wait_until(count, || waiting(agent));
-}
-
-/// Asks until the answer is what it should be.
-fn wait_until<T: Copy + PartialEq + Debug>(expected: T, ask: impl Fn() -> T) {
-    let mut last = ask();
-    for _ in 0..TRIES_MAX {
-        if last == expected {
-            return;
-        }
-        last = ask();
-    }
-    panic!("{last:?}, not {expected:?}");
+    wait_until(&format!("{count} queries are blocked"), || waiting(agent) == count);
 }
 
 /// Sends a request and leaves the answer for later.
@@ -145,9 +132,11 @@ fn many_who_wait_for_the_same_hear_the_same() {
     }
     // Those who were told still wait for a moment, and count when they do not.
     let both = || (waiting(&agent), counted(&agent));
-    wait_until((200 + AGENT_WAITS, 1 + 300), both);
+    wait_until("200 queries are blocked and 301 counted", || {
+        both() == (200 + AGENT_WAITS, 1 + 300)
+    });
     drop(crowd);
-    wait_until((AGENT_WAITS, 1 + 300 + 200), both);
+    wait_until("the closed queries are counted", || both() == (AGENT_WAITS, 1 + 300 + 200));
 }
 
 #[test]
@@ -174,7 +163,9 @@ fn a_body_without_end_is_refused_at_the_limit() {
         send(&agent, "PUT /v1/kv/big HTTP/1.1\nHost: x\nTransfer-Encoding: chunked\n\n");
     let chunk = [b"10000\r\n".as_slice(), &vec![b'x'; 0x1_0000], b"\r\n"].concat();
     // The server hangs up while this goes on; how far it came does not matter.
-    while stream.write_all(&chunk).is_ok() {}
+    wait_until("the server closes the connection", || {
+        (0..1_000).any(|_| stream.write_all(&chunk).is_err())
+    });
     agent.must("PUT", "/v1/kv/big", "small");
 }
 
@@ -243,9 +234,6 @@ fn expect_100_continue_is_answered() {
 
 /// How long an answer may take. No test depends on it but a hanging one.
 const HANG: Duration = Duration::from_secs(30);
-
-/// Questions before `wait_for` gives up: some ten seconds of them.
-const TRIES_MAX: u32 = 5_000;
 
 /// The agent's own tasks wait five times for the catalog too, soon after its start: what a leader does about nodes and
 /// about sessions, who tells where this node is, who states its services anew after a restore, and who shows zones.

@@ -16,7 +16,7 @@ use fs_err as fs;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::harness::{Agent, Connection};
+use crate::harness::{Agent, Connection, wait_until};
 
 /// What a writer knows of a key: its value, and the ModifyIndex if it was told.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -340,11 +340,12 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
         (status, String::from_utf8(body).unwrap())
     };
     // The room is counted four times a second.
-    let (_, text) = (0..100_000).map(|_| write()).find(|(status, _)| *status == 500).unwrap();
+    wait_until("writes are refused", || write().0 == 500);
+    let (_, text) = write();
     assert!(text.starts_with("this server does not accept writes: disk is full: "), "{text}");
     assert_reads_go_on(&agent);
     fs::remove_file(&inside).unwrap();
-    (0..100_000).map(|_| write()).find(|(status, _)| *status == 200).unwrap();
+    wait_until("writes are accepted again", || write().0 == 200);
     assert_reads_go_on(&agent);
 }
 

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::harness::Agent;
+use crate::harness::{Agent, wait_until};
 
 const ALLOWED: [&str; 2] = ["-hcl", "disable_remote_exec = false"];
 
@@ -49,8 +49,5 @@ fn programs_run_on_agents_that_allow_it_and_end_with_the_command() {
     assert_eq!(kill(program, None), Ok(()), "it runs");
     kill(Pid::from_raw(i32::try_from(long.id()).unwrap()), Signal::SIGTERM).unwrap();
     assert_eq!(long.wait().unwrap().code(), Some(1));
-    // The test hangs where the program goes on.
-    while kill(program, None).is_ok() {
-        std::thread::yield_now();
-    }
+    wait_until("the remote program has exited", || kill(program, None).is_err());
 }

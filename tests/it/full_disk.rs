@@ -7,7 +7,7 @@ use std::thread;
 
 use fs_err as fs;
 
-use crate::harness::{Agent, Connection};
+use crate::harness::{Agent, Connection, wait_until};
 
 /// Takes all the room of a disk but so many bytes.
 fn fill(filler: &Path, left: u64) {
@@ -50,15 +50,14 @@ fn a_disk_that_fills_up_under_writes_is_used_again_once_there_is_room() {
                     }
                 });
             }
-            while acknowledged.lock().unwrap().len() < 100 {
-                thread::yield_now();
-            }
+            wait_until("100 writes are acknowledged", || 100 <= acknowledged.lock().unwrap().len());
             fill(&filler, left);
         });
         assert!(is_full(), "{left}");
         fs::remove_file(&filler).unwrap();
-        let write = || agent.http("PUT", "/v1/kv/after", b"x").0;
-        (0..100_000).map(|_| write()).find(|status| *status == 200).unwrap();
+        wait_until("writes are accepted again", || {
+            agent.http("PUT", "/v1/kv/after", b"x").0 == 200
+        });
         assert!(!is_full(), "{left}");
         for key in acknowledged.into_inner().unwrap() {
             assert_eq!(agent.must("GET", &format!("{key}?raw"), "").len(), value.len(), "{key}");

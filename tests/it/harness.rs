@@ -11,8 +11,9 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
@@ -428,11 +429,55 @@ fn unchunk(mut chunks: &[u8]) -> Vec<u8> {
     body
 }
 
+/// Polls `condition` until it holds. After [`WAIT_TIMEOUT`] it panics with `what`, which completes "waiting until …".
+#[track_caller]
+pub(crate) fn wait_until(what: &str, condition: impl FnMut() -> bool) {
+    wait_at_most(WAIT_TIMEOUT, what, condition);
+}
+
+#[track_caller]
+fn wait_at_most(timeout: Duration, what: &str, mut condition: impl FnMut() -> bool) {
+    #[expect(clippy::disallowed_methods, reason = "the agents under test run in real time")]
+    let start = Instant::now();
+    while !condition() {
+        assert!(start.elapsed() < timeout, "timed out after {timeout:?} waiting until {what}");
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Sets a flag when it is dropped, so that a failing test stops the threads that its scope would wait for.
+pub(crate) struct SetOnDrop<'a>(pub(crate) &'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Release);
+    }
+}
+
 /// What the line begins with that names every bound address.
 const READY: &str = "==> ready:";
 
 /// How long an agent may say nothing before the test is given up. No test depends on it but a hanging one.
 const HANG: Duration = Duration::from_secs(60);
+
+/// Deadline of [`wait_until`]. Only a failing test reaches it, even on a busy machine.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+#[test]
+fn expired_wait_names_its_condition() {
+    let mut polls = 0;
+    wait_until("the third poll", || {
+        polls += 1;
+        polls == 3
+    });
+    assert_eq!(polls, 3);
+    let wait = || wait_at_most(Duration::from_millis(30), "a leader is elected", || false);
+    let payload = std::panic::catch_unwind(wait).unwrap_err();
+    let message = payload.downcast_ref::<String>().unwrap();
+    assert_eq!(message, "timed out after 30ms waiting until a leader is elected");
+}
 
 #[test]
 fn an_agent_that_refuses_to_start_is_told_from_one_that_starts() {

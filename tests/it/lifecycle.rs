@@ -11,7 +11,7 @@ use fs_err as fs;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::harness::{Agent, http};
+use crate::harness::{Agent, http, wait_until};
 
 /// What `/v1/kv/KEY?raw` answers.
 fn value(agent: &Agent, key: &str) -> Option<String> {
@@ -58,7 +58,7 @@ fn a_killed_server_comes_back_with_everything_that_it_acknowledged() {
         })
         .collect();
     agent.must("PUT", "/v1/agent/service/register", r#"{"Name":"kept","Port":1}"#);
-    while value(&agent, "w0/50").is_none() {}
+    wait_until("the first writer has stored 50 keys", || value(&agent, "w0/50").is_some());
     agent.kill();
     let counts: Vec<u32> = writers.into_iter().map(|writer| writer.join().unwrap()).collect();
     let agent = Agent::server(dir.path()).start();

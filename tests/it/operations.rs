@@ -8,7 +8,7 @@ use fs_err as fs;
 use fs_err::os::unix::fs::OpenOptionsExt as _;
 
 use crate::cluster::{Cluster, Server};
-use crate::harness::exchange;
+use crate::harness::{SetOnDrop, exchange};
 use crate::transcript::repository;
 
 #[test]
@@ -52,7 +52,7 @@ fn the_steps_of_the_manual_keep_a_cluster_running() {
                 asked.fetch_add(1, Ordering::Relaxed);
             }
         });
-        let _over = Over(&is_over);
+        let _over = SetOnDrop(&is_over);
         for server in &agents {
             run(server, restart);
         }
@@ -66,15 +66,6 @@ fn the_steps_of_the_manual_keep_a_cluster_running() {
         dns.join().unwrap();
     });
     assert!(0 < asked.into_inner());
-}
-
-/// Has who asks DNS stop too where a step fails.
-struct Over<'a>(&'a AtomicBool);
-
-impl Drop for Over<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 /// A `systemctl` that starts and stops the server whose machine this is.

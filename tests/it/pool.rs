@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::harness::{Agent, Connection};
+use crate::harness::{Agent, Connection, wait_until};
 
 #[test]
 fn an_event_arrives_at_the_other_servers() {
@@ -36,15 +36,16 @@ fn the_catalog_learns_how_far_servers_are_from_each_other() {
     for node in ["n1", "n2"] {
         let mut index = 1;
         // Who has measured is surer of its place than at first.
-        loop {
+        wait_until(&format!("`{node}` has measured a distance"), || {
             let path = format!("/v1/coordinate/node/{node}?index={index}&wait=60s");
             let answer = connection.exchange("GET", &path, "").unwrap();
             let known: Value = serde_json::from_slice(&answer.body).unwrap();
             if known[0]["Coord"]["Error"].as_f64().unwrap() < 1.5 {
-                break;
+                return true;
             }
             assert_ne!(answer.index, Some(index), "`{node}` has not measured anything: {known}");
             index = answer.index.unwrap();
-        }
+            false
+        });
     }
 }

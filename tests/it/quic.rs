@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lictor_base::tls::{Trusted, client_config};
 use lictor_dns::responder::{QueryOptions, query, text};
@@ -94,7 +95,8 @@ async fn stall(endpoint: &Endpoint, server: SocketAddr) -> UdpSocket {
     let _connecting = endpoint.connect(relay.local_addr().unwrap(), "localhost").unwrap();
     let (client, mut packet, mut has_retried) = (endpoint.local_addr().unwrap(), [0; 2_000], false);
     loop {
-        let (length, from) = relay.recv_from(&mut packet).await.unwrap();
+        let received = tokio::time::timeout(Duration::from_secs(60), relay.recv_from(&mut packet));
+        let (length, from) = received.await.expect("the handshake continues").unwrap();
         // RFC 9000 §17.2.5; the second bit may be greased.
         let is_retry = packet[0] & 0xB0 == 0xB0;
         if from == server && !is_retry {

@@ -10,7 +10,7 @@ use std::process::Command;
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
-use crate::harness::{Agent, exchange, http};
+use crate::harness::{Agent, exchange, http, wait_until};
 
 /// An agent with a configuration file, and the folder of that.
 fn agent(settings: &str) -> (TempDir, Agent) {
@@ -143,8 +143,11 @@ fn a_socket_of_the_file_system_is_served_and_goes_with_the_agent() {
     drop(hold(open));
     for arguments in [&["kv", "put", "greeting", "salve"][..], &["kv", "get", "greeting"]] {
         // The connection before may still count.
-        let mut said = (0..TRIES_MAX).map(|_| command_line(&path, arguments));
-        let said = said.find(|said| !said.contains("429")).unwrap();
+        let mut said = String::new();
+        wait_until("the command is not refused with 429", || {
+            said = command_line(&path, arguments);
+            !said.contains("429")
+        });
         assert!(said.contains("greeting") || said.contains("salve"), "{said}");
     }
     agent.signal(Signal::SIGTERM);
@@ -154,15 +157,17 @@ fn a_socket_of_the_file_system_is_served_and_goes_with_the_agent() {
 
 /// A connection that was answered and stays open. One that was closed before may still count, so this tries again.
 fn hold(open: impl Fn() -> UnixStream) -> UnixStream {
-    for _ in 0..TRIES_MAX {
+    let mut accepted = None;
+    wait_until("a connection is accepted", || {
         let mut stream = open();
         let _ = stream.write_all(b"GET /v1/status/leader HTTP/1.1\r\nHost: x\r\n\r\n");
         let mut begin = [0; 12];
         if stream.read_exact(&mut begin).is_ok() && begin == *b"HTTP/1.1 200" {
-            return stream;
+            accepted = Some(stream);
         }
-    }
-    panic!("no connection is taken");
+        accepted.is_some()
+    });
+    accepted.unwrap()
 }
 
 /// What the command line says, told by its environment where the agent is.
@@ -184,6 +189,3 @@ fn a_socket_that_somebody_listens_on_is_not_taken() {
     assert_eq!(status.code(), Some(1), "{output}");
     assert!(output.contains("cannot listen on unix://") && output.contains("hint:"), "{output}");
 }
-
-/// How often something is tried that another connection may still be in the way of.
-const TRIES_MAX: u32 = 1_000;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::harness::{Agent, Connection};
+use crate::harness::{Agent, Connection, wait_until};
 
 fn create(agent: &Agent, body: &str) -> String {
     let created: Value =
@@ -55,11 +55,12 @@ fn a_session_that_is_renewed_outlives_one_that_is_not() {
     let is_there = |id: &str| agent.must("GET", &format!("/v1/session/info/{id}"), "").contains(id);
     let path = format!("/v1/session/info/{forgotten}");
     let mut index = waiting.exchange("GET", &path, "").unwrap().index.unwrap();
-    while is_there(&forgotten) {
+    wait_until("the session that is not renewed expires", || {
         agent.must("PUT", &format!("/v1/session/renew/{renewed}"), "");
         let path = format!("{path}?index={index}&wait=300ms");
         index = waiting.exchange("GET", &path, "").unwrap().index.unwrap();
-    }
+        !is_there(&forgotten)
+    });
     assert!(is_there(&renewed));
 }
 
@@ -100,12 +101,9 @@ fn a_program_waits_for_a_lock_that_another_client_holds() {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut watching = Connection::open(agent.http).unwrap();
-    let mut sessions = watching.exchange("GET", "/v1/session/list", "").unwrap();
-    while !String::from_utf8_lossy(&sessions.body).contains("\"ours\"") {
-        let path = format!("/v1/session/list?index={}", sessions.index.unwrap());
-        sessions = watching.exchange("GET", &path, "").unwrap();
-    }
+    wait_until("the program has created its session", || {
+        agent.must("GET", "/v1/session/list", "").contains("\"ours\"")
+    });
     // What the program prints is there before the lock is free, and not before the program waits.
     agent.must("PUT", "/v1/kv/version", "v7");
     assert_eq!(agent.must("PUT", &path("release"), "").trim(), "true");

@@ -7,7 +7,7 @@ use std::thread;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::harness::{Agent, Connection, exchange};
+use crate::harness::{Agent, Connection, exchange, wait_until};
 
 /// What people read, with the catalog's own numbers in it.
 const READS: [&str; 8] = [
@@ -132,14 +132,13 @@ fn a_restore_brings_everything_back_under_higher_indexes() {
 fn agent_service(agent: &Agent, name: &str) -> u64 {
     let mut connection = Connection::open(agent.http).unwrap();
     let mut index = 0;
-    loop {
+    wait_until(&format!("the catalog has {name}"), || {
         let path = format!("/v1/catalog/service/{name}?index={index}&wait=10s");
         let answer = connection.exchange("GET", &path, "").unwrap();
         index = answer.index.unwrap();
-        if answer.body.starts_with(b"[{") {
-            return index;
-        }
-    }
+        answer.body.starts_with(b"[{")
+    });
+    index
 }
 
 /// A cluster of its own, with a shorter log, takes a snapshot over: its indexes go on from those in it.

@@ -4,8 +4,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::dns_rights::wait_until;
-use crate::harness::Agent;
+use crate::harness::{Agent, wait_until};
 
 /// Runs a command at an agent. Returns whether it succeeded, and all its output.
 fn run(agent: &Agent, words: &[&str]) -> (bool, String) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use fs_err as fs;
 
-use crate::harness::Agent;
+use crate::harness::{Agent, wait_until};
 
 /// A client that watches an agent's log.
 struct Monitor {
@@ -31,9 +31,13 @@ impl Monitor {
             }
         });
         // Whatever it shows first, it has begun.
-        while lines.try_recv().is_err() {
-            agent.must("PUT", "/v1/agent/reload", "");
-        }
+        wait_until("the monitor prints a line", || {
+            let has_line = lines.try_recv().is_ok();
+            if !has_line {
+                agent.must("PUT", "/v1/agent/reload", "");
+            }
+            has_line
+        });
         Self { child, lines }
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use fs_err as fs;
 
 use crate::cluster::{Cluster, Server, keys};
-use crate::harness::{Agent, Connection};
+use crate::harness::{Agent, Connection, wait_until};
 
 /// Runs a command in a folder.
 fn lictor(folder: &Path, words: &[&str]) -> Output {
@@ -144,15 +144,10 @@ fn a_cluster_is_switched_to_tls_and_to_another_authority_without_an_outage() {
     });
     assert!(100 < written.len() && 100 < asked.load(Ordering::Relaxed), "clients were at work");
     for server in &servers {
-        let missing = || written.difference(&keys(server)).cloned().collect::<Vec<_>>();
         // A server that was away copies what it missed.
-        for _ in 0..1_000 {
-            if missing().is_empty() {
-                break;
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        assert_eq!(missing(), Vec::<String>::new(), "{}", server.name);
+        wait_until(&format!("{} has every written key", server.name), || {
+            written.is_subset(&keys(server))
+        });
     }
 }
 

@@ -2,8 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::dns_rights::wait_until;
-use crate::harness::{Agent, Builder};
+use crate::harness::{Agent, Builder, wait_until};
 
 #[test]
 fn secondary_forwards_global_writes_and_links_to_replicas() {

@@ -1,6 +1,6 @@
 //! Checks, maintenance and synchronisation of the real program, seen with the eyes of DNS.
 //!
-//! Nothing here sleeps: a blocking query waits for a check's word, and DNS is asked once it has changed.
+//! A blocking query waits for a check's word, and DNS is asked once it has changed.
 //! No check runs more often than once a second, so each word takes up to one.
 
 mod target;
@@ -24,25 +24,27 @@ use serde_json::{Value, json};
 
 use self::target::Target;
 use crate::dns::ask_udp;
-use crate::harness::{Agent, exchange};
+use crate::harness::{Agent, exchange, wait_until};
 
 /// Waits with blocking queries until a path's answer fits; that answer.
 fn until(agent: &Agent, path: &str, fits: impl Fn(&Value) -> bool) -> Value {
-    let mut index = 0u64;
-    loop {
+    let (mut index, mut answer) = (0u64, Value::Null);
+    wait_until(&format!("{path} returns the expected result"), || {
         let (status, head, body) =
             exchange(agent.http, "GET", &format!("{path}?index={index}&wait=60s"), b"");
         assert_eq!(status, 200, "{path}: {}", String::from_utf8_lossy(&body));
-        let answer: Value = serde_json::from_slice(&body).unwrap();
+        answer = serde_json::from_slice(&body).unwrap();
         if fits(&answer) {
-            return answer;
+            return true;
         }
         let head = head.to_ascii_lowercase();
         let next = head.lines().find_map(|line| line.strip_prefix("x-consul-index: "));
         let next = next.unwrap().trim().parse().unwrap();
         assert!(index < next, "{path} goes on saying {answer}");
         index = next;
-    }
+        false
+    });
+    answer
 }
 
 /// Waits for the first check of a service to say a word; what it printed.

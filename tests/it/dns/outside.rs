@@ -21,7 +21,7 @@ use tokio::runtime::Runtime;
 use super::live::ask_udp_patiently;
 use super::recursor::{Recursor, reply};
 use super::robust::{HANG, is_good, question};
-use crate::harness::Agent;
+use crate::harness::{Agent, wait_until};
 use crate::ports::free_address;
 
 fn ask(agent: &Agent, name: &str) -> String {
@@ -31,17 +31,10 @@ fn ask(agent: &Agent, name: &str) -> String {
 
 /// Asks until the answer holds a text.
 fn ask_until(agent: &Agent, name: &str, wanted: &str) {
-    for _ in 0..ASKS_MAX {
-        if ask(agent, name).contains(wanted) {
-            return;
-        }
-        std::thread::yield_now();
-    }
-    panic!("{name}: {}", ask(agent, name));
+    wait_until(&format!("the answer for {name} contains {wanted:?}"), || {
+        ask(agent, name).contains(wanted)
+    });
 }
-
-/// Questions after which only a test that fails is still asking.
-const ASKS_MAX: usize = 100_000;
 
 fn write_zone(folder: &Path, records: &str) {
     let head = "$TTL 60\n@ SOA ns host 1 1h 10m 1w 1m\n@ NS ns\nns A 192.0.2.53\n";

@@ -13,7 +13,7 @@ use socket2::{Domain, Socket, Type};
 use super::robust::{
     HANG, assert_answers, connect, framed, is_good, question, read_message, start_with_many,
 };
-use crate::harness::{Agent, Builder};
+use crate::harness::{Agent, Builder, wait_until};
 
 /// Asks on a connection that stays open.
 fn is_answered(stream: &mut TcpStream) -> bool {
@@ -106,11 +106,12 @@ fn client_that_does_not_read_delays_nobody() {
         stream.set_write_timeout(Some(Duration::from_millis(100))).unwrap();
         let questions = framed(&question).repeat(100);
         // Both sides' buffers are full when it waits.
-        let fault = loop {
-            if let Err(fault) = stream.write_all(&questions) {
-                break fault;
-            }
-        };
+        let mut fault = None;
+        wait_until("the server stops reading", || {
+            fault = (0..1_000).find_map(|_| stream.write_all(&questions).err());
+            fault.is_some()
+        });
+        let fault = fault.unwrap();
         assert_eq!(fault.kind(), ErrorKind::WouldBlock, "{fault}");
         stream
     };

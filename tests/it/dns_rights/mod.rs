@@ -5,7 +5,7 @@ mod transports;
 mod updates;
 
 use std::net::IpAddr;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use hickory_proto::op::{Message, OpCode, Query};
 use hickory_proto::rr::rdata::{CNAME, SRV};
@@ -17,7 +17,7 @@ use lictor_dns::responder::{QueryOptions, query, text};
 use serde_json::{Value, json};
 
 use self::transports::Transport;
-use crate::harness::{Agent, Builder};
+use crate::harness::{Agent, Builder, wait_until};
 
 /// Each kind of name that reveals the catalog, and a part of the answer that does.
 const NAMES: [(&str, &str, &str); 10] = [
@@ -293,16 +293,6 @@ async fn resolves(agent: &Agent, name: &str) -> bool {
 /// Whether a reply is a result and no failure.
 fn is_answer(reply: &str) -> bool {
     reply.starts_with("status NOERROR") || reply.starts_with("status NXDOMAIN")
-}
-
-pub(crate) fn wait_until(what: &str, is_so: impl Fn() -> bool) {
-    let has_happened = (0..6_000).any(|_| {
-        is_so() || {
-            std::thread::sleep(Duration::from_millis(10));
-            false
-        }
-    });
-    assert!(has_happened, "it took more than a minute until {what}");
 }
 
 const KEY: &str = r#"dns_keys "key" { secret = "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=" update "dyn.test" {} }"#;

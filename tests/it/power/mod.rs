@@ -10,7 +10,7 @@ use std::thread;
 
 use fs_err as fs;
 
-use crate::harness::{Agent, Connection};
+use crate::harness::{Agent, Connection, wait_until};
 
 /// A server on a disk whose power fails.
 struct Disk {
@@ -114,9 +114,9 @@ fn ten_thousand_acknowledged_writes_survive_a_power_loss() {
     // The watermark names the last entry that was forgotten: before that it has nil there.
     let forgets =
         |bytes: &[u8]| bytes.windows(7).any(|word| word[..6] == *b"purged" && word[6] != NIL);
-    while !forgets(&fs::read(disk.path("disk").join("watermark")).unwrap()) {
-        thread::yield_now();
-    }
+    wait_until("the log is purged", || {
+        forgets(&fs::read(disk.path("disk").join("watermark")).unwrap())
+    });
     agent.must("PUT", "/v1/kv/w/last", "x");
     agent.kill();
     let agent = Agent::server(&disk.lose_power("after")).start();
@@ -133,9 +133,7 @@ fn a_write_that_a_power_loss_tore_is_no_damage() {
     fs::write(disk.path("kept").join("hold"), "").unwrap();
     let mut connection = Connection::open(agent.http).unwrap();
     connection.ask("PUT", "/v1/kv/torn", &"x".repeat(20 * PAGE)).unwrap();
-    while !disk.path("kept").join("held").exists() {
-        thread::yield_now();
-    }
+    wait_until("the sync of the write is blocked", || disk.path("kept").join("held").exists());
     agent.kill();
     for first in [0, 1] {
         let after = disk.lose_power(&format!("after{first}"));
