@@ -28,6 +28,9 @@
 //! `cluster` runs the programs of `tests/cluster`, `page` has a browser use the web page, and
 //! `prometheus` has the alerts of the manual fire.
 //!
+//! `disk`, `power`, `open_files`, `operations` and `tests/compat/files` test the agent alone. They are here because they
+//! need a mount namespace, or programs other than `sh` and coreutils.
+//!
 //! A program that is not there fails its test: `.ci/run` installs them all. `UPDATE_EXPECT=1` rewrites transcripts.
 
 #![allow(
@@ -47,6 +50,12 @@ mod ports;
 
 #[path = "../it/transcript.rs"]
 mod transcript;
+
+#[path = "../it/dev_cluster.rs"]
+mod dev_cluster;
+
+#[path = "../it/sample_data.rs"]
+mod sample_data;
 
 mod program;
 
@@ -69,6 +78,14 @@ mod operating;
 mod page;
 
 mod prometheus;
+
+mod disk;
+
+mod power;
+
+mod open_files;
+
+mod operations;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -110,6 +127,12 @@ fn dig_and_drill_understand_the_agent() {
         let agent = agent(case, NOBODY).start();
         run(case, &agent, &[("server", &words_for_dig(agent.dns))])
     });
+}
+
+#[test]
+fn tar_and_curl_exchange_files_with_the_agent() {
+    require("tar", "tar");
+    hold("files", |case| run(case, &agent(case, NOBODY).start(), &[]));
 }
 
 #[test]

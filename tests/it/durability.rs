@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::mpsc::{self, Sender};
@@ -16,7 +16,8 @@ use fs_err as fs;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::harness::{Agent, Connection, wait_until};
+use crate::harness::{Agent, Connection};
+use crate::sample_data::{answers, assert_reads_go_on, prepare};
 
 /// What a writer knows of a key: its value, and the ModifyIndex if it was told.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -246,72 +247,6 @@ fn ten_thousand_acknowledged_writes_survive_a_kill() {
     }
 }
 
-/// Whether DNS says that a service is there: the reply's count of answers.
-fn answers(agent: &Agent) -> u8 {
-    let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-    let query = b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x03web\x07service\x06consul\0\0\x01\0\x01";
-    socket.send_to(query, agent.dns).unwrap();
-    let mut reply = [0; 1500];
-    let length = socket.recv(&mut reply).expect("DNS answers");
-    assert!(12 < length);
-    reply[7]
-}
-
-/// Refused writes are said to be so, and everything else goes on.
-fn assert_reads_go_on(agent: &Agent) {
-    assert_eq!(answers(agent), 1);
-    for mode in ["", "&stale", "&consistent"] {
-        assert_eq!(agent.must("GET", &format!("/v1/kv/kept?raw{mode}"), ""), "before");
-    }
-    assert!(agent.must("GET", "/v1/catalog/services", "").contains("web"));
-}
-
-/// Gives it something to keep and to answer.
-fn prepare(agent: &Agent) {
-    agent.must("PUT", "/v1/kv/kept", "before");
-    agent.must("PUT", "/v1/agent/service/register", r#"{"Name":"web","Port":1}"#);
-    assert_eq!(answers(agent), 1);
-}
-
-/// Limits how long a file of a process may get: writes beyond fail as those to a broken disk do.
-fn limit_files(agent: &Agent, bytes: &str) {
-    let (pid, limit) = (agent.pid().to_string(), format!("--fsize={bytes}:"));
-    let status = Command::new("prlimit").args(["--pid", &pid, &limit]).status();
-    assert!(status.expect("prlimit of util-linux is there").success());
-}
-
-#[test]
-fn a_disk_that_refuses_a_write_ends_writing_and_nothing_else() {
-    let dir = tempfile::tempdir().unwrap();
-    let agent = Agent::server(dir.path()).start();
-    prepare(&agent);
-    limit_files(&agent, "1024");
-    let refused = "this server does not accept writes: a write to the log failed: \
-                   File too large (os error 27); reads go on, writes only after a restart";
-    let unconfirmed =
-        format!("this write may have been made or not, read before you repeat it: {refused}");
-    let (status, body) = agent.http("PUT", "/v1/kv/lost", b"x");
-    // The agent itself may have met the disk first.
-    let body = String::from_utf8_lossy(&body);
-    assert!(status == 500 && (body == unconfirmed || body == refused), "{status} {body}");
-    for room in ["1024", "unlimited"] {
-        // A disk that has come back is not trusted: nobody knows what is on it.
-        limit_files(&agent, room);
-        for _ in 0..3 {
-            let (status, body) = agent.http("PUT", "/v1/kv/lost", b"x");
-            assert_eq!((status, &*String::from_utf8_lossy(&body)), (500, refused));
-        }
-        assert_reads_go_on(&agent);
-    }
-    agent.signal(Signal::SIGTERM);
-    let (status, output) = agent.wait();
-    assert_eq!(status.code(), Some(0), "{output}");
-    let agent = Agent::server(dir.path()).start();
-    assert_reads_go_on(&agent);
-    agent.must("PUT", "/v1/kv/kept", "after");
-}
-
 #[test]
 fn a_start_that_cannot_write_says_what_it_could_not_write() {
     let dir = tempfile::tempdir().unwrap();
@@ -320,33 +255,6 @@ fn a_start_that_cannot_write_says_what_it_could_not_write() {
     assert_eq!(status.code(), Some(1), "{output}");
     let is_named = output.contains(&dir.path().display().to_string());
     assert!(is_named && output.contains("File too large"), "{output}");
-}
-
-#[test]
-fn a_full_disk_refuses_writes_until_there_is_room() {
-    let dir = tempfile::tempdir().unwrap();
-    let root = if nix::unistd::geteuid().is_root() { "-m" } else { "-rm" };
-    let mount = "mount -t tmpfs -o size=400m none \"$0\" && exec \"$@\"";
-    let disk = dir.path().to_str().unwrap();
-    let agent = Agent::server(&dir.path().join("data"))
-        .under(["unshare", root, "sh", "-c", mount, disk])
-        .start();
-    prepare(&agent);
-    // Only the agent sees the disk; its root leads there.
-    let inside = format!("/proc/{}/root{disk}/filler", agent.pid());
-    fs::write(&inside, vec![1; 180 * 1024 * 1024]).unwrap();
-    let write = || {
-        let (status, body) = agent.http("PUT", "/v1/kv/more", b"x");
-        (status, String::from_utf8(body).unwrap())
-    };
-    // The room is counted four times a second.
-    wait_until("writes are refused", || write().0 == 500);
-    let (_, text) = write();
-    assert!(text.starts_with("this server does not accept writes: disk is full: "), "{text}");
-    assert_reads_go_on(&agent);
-    fs::remove_file(&inside).unwrap();
-    wait_until("writes are accepted again", || write().0 == 200);
-    assert_reads_go_on(&agent);
 }
 
 /// What a start on a damaged data dir comes to.

@@ -19,6 +19,10 @@ mod harness;
 
 mod ports;
 
+mod dev_cluster;
+
+mod sample_data;
+
 mod dns;
 
 mod http;
@@ -41,18 +45,12 @@ mod story;
 
 mod durability;
 
-mod power;
-
-mod full_disk;
-
 mod snapshot;
 
 mod connections;
 
 mod moving;
 mod open_files;
-
-mod operations;
 
 mod sessions;
 

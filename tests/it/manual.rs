@@ -80,7 +80,8 @@ fn links_lead_to_files() {
 
 #[test]
 fn a_terminal_gets_a_page_through_the_pager() {
-    let shown = on_terminal("sed 's/^/@ /'", "xterm");
+    let shown =
+        on_terminal(r#"while IFS= read -r line; do printf '@ %s\n' "$line"; done"#, "xterm");
     assert!(shown.starts_with("@ Which agent a command asks, and as whom\r\n@ ====="), "{shown}");
     let plain = shown.replace("@ ", "");
     for (pager, terminal) in [("", "xterm"), ("cat", "xterm"), ("false", "dumb")] {

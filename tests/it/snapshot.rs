@@ -1,11 +1,14 @@
 //! The state saved and put back, with the real program: what comes back, what readers are told, what a crash leaves.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::thread;
 
+use data_encoding::HEXLOWER;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use nix::sys::signal::Signal;
 use serde_json::Value;
+use sha2::{Digest as _, Sha256};
 
 use crate::harness::{Agent, Connection, exchange, wait_until};
 
@@ -276,18 +279,19 @@ fn snapshots_that_nobody_takes_hold_nothing_up() {
 /// Gzip, tar and sums are right, and the state is nobody's.
 #[test]
 fn a_file_of_another_make_is_called_so() {
-    let dir = tempfile::tempdir().unwrap();
-    let script = r#"printf '{"Version":1,"ID":"2-12-1","Index":12,"Term":2,"Size":9}' > meta.json
-        printf 'not-lictor' > state.bin
-        sha256sum meta.json state.bin > SHA256SUMS
-        tar czf x.snap meta.json state.bin SHA256SUMS"#;
-    let status = std::process::Command::new("sh")
-        .args(["-c", script])
-        .current_dir(dir.path())
-        .status()
-        .unwrap();
-    assert!(status.success());
-    let bytes = fs_err::read(Path::new(dir.path()).join("x.snap")).unwrap();
+    let meta = r#"{"Version":1,"ID":"2-12-1","Index":12,"Term":2,"Size":9}"#;
+    let state = "not-lictor";
+    let hash = |text: &str| HEXLOWER.encode(&Sha256::digest(text));
+    let sums = format!("{}  meta.json\n{}  state.bin\n", hash(meta), hash(state));
+    let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
+    for (name, content) in
+        [("meta.json", meta), ("state.bin", state), ("SHA256SUMS", sums.as_str())]
+    {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(content.len() as u64);
+        archive.append_data(&mut header, name, content.as_bytes()).unwrap();
+    }
+    let bytes = archive.into_inner().unwrap().finish().unwrap();
     let agent = Agent::dev().start();
     let (status, text) = agent.http("PUT", "/v1/snapshot", &bytes);
     let text = String::from_utf8_lossy(&text).into_owned();

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use fs_err as fs;
 
-use crate::cluster::{Cluster, Server, keys};
+use crate::cluster::keys;
+use crate::dev_cluster::{Cluster, Server};
 use crate::harness::{Agent, Connection, wait_until};
 
 /// Runs a command in a folder.

@@ -8,7 +8,8 @@
 //! ? 1                         its exit code, when that is not 0
 //! ```
 //! Blank lines between a step and the next one do not matter. Every step runs in a folder that its caller says,
-//! with `lictor` in the PATH and nothing of ours in the environment but what the caller adds.
+//! with `lictor` in the PATH and nothing of ours in the environment but what the caller adds. The transcripts of
+//! `cargo test` use only `sh`, coreutils and the scripts in `tests/cli/tools`, which is in the PATH too.
 //!
 //! What differs from run to run is written as a placeholder, and blanks after it, which pad a column, match any
 //! number of blanks:
@@ -117,6 +118,7 @@ impl Step {
         let binary = PathBuf::from(env!("CARGO_BIN_EXE_lictor"));
         let binaries = binary.parent().expect("a binary is in a folder").display();
         let path = std::env::var("PATH").unwrap_or_default();
+        let tools = repository().join("tests/cli/tools");
         let script = format!("exec 2>&1\n{}", self.command.join("\n"));
         let mut command = Command::new("sh");
         command.args(["-c", &script]).current_dir(folder);
@@ -126,7 +128,9 @@ impl Step {
                 command.env_remove(name.as_ref());
             }
         }
-        command.env("PATH", format!("{binaries}:{path}")).envs(env.iter().copied());
+        command
+            .env("PATH", format!("{binaries}:{}:{path}", tools.display()))
+            .envs(env.iter().copied());
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).process_group(0);
         let mut child = command.spawn().expect("sh starts");
         let group = Pid::from_raw(i32::try_from(child.id()).expect("a process id"));

@@ -2,7 +2,6 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
-use std::process::Command;
 use std::time::Duration;
 
 use lictor_dns::responder::{QueryOptions, query};
@@ -116,27 +115,6 @@ fn client_that_does_not_read_delays_nobody() {
         stream
     };
     let _slow: Vec<TcpStream> = (0..3).map(ask_until_full).collect();
-    assert_answers(&agent);
-}
-
-#[test]
-fn without_file_descriptors_others_are_served_and_who_comes_waits() {
-    let agent = Agent::dev().start();
-    // The files that are open stay so; none is added to them.
-    let limit_files = |count: &str| {
-        let (pid, limit) = (agent.pid().to_string(), format!("--nofile={count}:"));
-        let status = Command::new("prlimit").args(["--pid", &pid, &limit]).status();
-        assert!(status.expect("prlimit of util-linux is there").success());
-    };
-    let mut early = connect(agent.dns);
-    assert!(is_answered(&mut early));
-    limit_files("1");
-    let mut late = connect(agent.dns);
-    late.write_all(&framed(&question())).unwrap();
-    agent.wait_for_line("DNS connections cannot be accepted");
-    assert!(is_answered(&mut early));
-    limit_files("256");
-    assert!(is_good(&read_message(&mut late)));
     assert_answers(&agent);
 }
 

@@ -20,7 +20,7 @@ struct Disk {
 impl Disk {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/power/keep.c");
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat/power/keep.c");
         let library = folder.path().join("keep.so");
         let mut compiler = Command::new("cc");
         compiler.args(["-shared", "-fPIC", "-O1", "-o"]).args([&library, &source]);

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use fs_err as fs;
 use fs_err::os::unix::fs::OpenOptionsExt as _;
 
-use crate::cluster::{Cluster, Server};
+use crate::dev_cluster::{Cluster, Server};
 use crate::harness::{SetOnDrop, exchange};
 use crate::transcript::repository;
 

@@ -1,0 +1,59 @@
+//! DNS over TCP at an agent that has run out of file descriptors. The test needs `prlimit`.
+
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::process::Command;
+use std::time::Duration;
+
+use lictor_dns::responder::{QueryOptions, query, text};
+
+use crate::harness::Agent;
+use crate::sample_data::{answers, prepare};
+
+#[test]
+fn without_file_descriptors_others_are_served_and_who_comes_waits() {
+    let agent = Agent::dev().start();
+    prepare(&agent);
+    // The files that are open stay so; none is added to them.
+    let limit_files = |count: &str| {
+        let (pid, limit) = (agent.pid().to_string(), format!("--nofile={count}:"));
+        let status = Command::new("prlimit").args(["--pid", &pid, &limit]).status();
+        assert!(status.expect("prlimit of util-linux is there").success());
+    };
+    let mut early = connect(agent.dns);
+    send_query(&mut early);
+    assert_answer(&mut early);
+    limit_files("1");
+    let mut late = connect(agent.dns);
+    send_query(&mut late);
+    agent.wait_for_line("DNS connections cannot be accepted");
+    send_query(&mut early);
+    assert_answer(&mut early);
+    limit_files("256");
+    assert_answer(&mut late);
+    let mut fresh = connect(agent.dns);
+    send_query(&mut fresh);
+    assert_answer(&mut fresh);
+    assert_eq!(answers(&agent), 1, "over UDP");
+}
+
+fn connect(address: SocketAddr) -> TcpStream {
+    let stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    stream
+}
+
+fn send_query(stream: &mut TcpStream) {
+    let message = query("n1.node.consul", "A", &QueryOptions::default(), 1).unwrap();
+    let length = u16::try_from(message.len()).unwrap().to_be_bytes();
+    stream.write_all(&[&length[..], &message[..]].concat()).unwrap();
+}
+
+fn assert_answer(stream: &mut TcpStream) {
+    let mut length = [0; 2];
+    stream.read_exact(&mut length).unwrap();
+    let mut message = vec![0; usize::from(u16::from_be_bytes(length))];
+    stream.read_exact(&mut message).unwrap();
+    let answer = text::show(&message);
+    assert!(answer.contains("\nanswer n1.node.consul. 0 IN A 127.0.0.1\n"), "{answer}");
+}
