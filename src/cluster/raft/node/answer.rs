@@ -4,7 +4,6 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lictor_base::model::lock::lock;
 use lictor_state::cluster::{Answered, CallFault, CallHandler, Method};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
@@ -13,17 +12,16 @@ use openraft::{Snapshot, SnapshotMeta};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use crate::raft::machine::state::SavedDecoder;
 use crate::raft::network::message::{
     AppendMessage, Ballot, Envelope, StateMessage, decode, encode,
 };
 use crate::raft::node::RaftNode;
+use crate::raft::node::monitor::LogProgress;
+use crate::raft::node::order::{Barrier, Renewal};
 use crate::raft::node::peers::Change;
-use crate::raft::node::read::{Barrier, Renewal};
-use crate::raft::node::status::LogProgress;
 use crate::raft::node::write::Write;
 use crate::raft::stall::hang_reason;
-use crate::raft::types::{LogId, Raft, TypeConfig, Vote};
+use crate::raft::types::{Raft, TypeConfig};
 
 type RaftFailure = openraft::errors::RaftError<TypeConfig>;
 
@@ -66,7 +64,8 @@ impl CallHandler for RaftNode {
                 }
                 Method::Found => {
                     let Envelope { from, body, .. } = self.check(&body)?;
-                    Ok(encode(&self.answer_founder(from, body).await?))
+                    let (formation, current) = (&self.inner.formation, &self.inner.consensus);
+                    Ok(encode(&formation.answer_founder(current, from, body).await?))
                 }
                 Method::Propose => self.obey::<Write>(&body).await,
                 Method::Renew => self.obey::<Renewal>(&body).await,
@@ -106,28 +105,8 @@ impl RaftNode {
         let envelope = self.check(body)?;
         // A server that lost the file with its cluster learns it again from the leader.
         let Some(theirs) = envelope.cluster else { return Ok(envelope.body) };
-        let own = self.join(theirs).await?;
-        if own != theirs {
-            let name = &self.inner.own.name;
-            if self.is_first_of(theirs) {
-                tracing::warn!(
-                    own,
-                    theirs,
-                    server = envelope.from,
-                    "refused a server of another cluster; it can join this one with an empty data dir"
-                );
-            }
-            return Err(refuse(format!(
-                "{name} belongs to cluster {own}, not to cluster {theirs}"
-            )));
-        }
+        self.inner.formation.admit(theirs, envelope.from).await?;
         Ok(envelope.body)
-    }
-
-    /// Whether the log says that a server of this other cluster called. It does so once, and only of the first few.
-    fn is_first_of(&self, cluster: u64) -> bool {
-        let mut strangers = lock(&self.inner.strangers);
-        strangers.len() < STRANGERS_MAX && strangers.insert(cluster)
     }
 
     /// Answers a candidate, which may not know yet that it was removed: it would ask for votes for ever.
@@ -175,24 +154,10 @@ impl RaftNode {
             return Ok(SnapshotResponse::new(own));
         }
         self.inner.contact.hear(Instant::now(), &message.vote, None);
-        let (vote, last, is_last) = (message.vote, message.last, message.is_last);
+        let (vote, last) = (message.vote, message.last);
         let membership = message.membership.clone();
-        let arrived = {
-            let mut arriving = lock(&self.inner.arriving);
-            let mut state = arriving.take();
-            if message.number == 0 {
-                state = Some(Arriving { vote, last, next: 0, decoder: SavedDecoder::new() });
-            }
-            let due = state.filter(|state| state.is_due(&message));
-            let mut state = due.ok_or_else(|| refuse("the parts before this one are missing"))?;
-            state.decoder.push(&message.bytes).map_err(refuse)?;
-            state.next += 1;
-            if is_last {
-                state.decoder.finish().map_err(refuse)?
-            } else {
-                *arriving = Some(state);
-                return Ok(SnapshotResponse::new(own));
-            }
+        let Some(arrived) = self.inner.snapshots.receive(&message)? else {
+            return Ok(SnapshotResponse::new(own));
         };
         // openraft mishandles a snapshot that ends inside the log: it stalls, or acknowledges entries that are not durable
         // yet. Committing the entries instead has the same result.
@@ -235,27 +200,9 @@ async fn answer_heartbeat(
     }
 }
 
-/// A state of which some parts have arrived. There is one at a time: a server has one leader.
-pub(super) struct Arriving {
-    vote: Vote,
-    last: Option<LogId>,
-    /// The number of the part that comes next.
-    next: u64,
-    decoder: SavedDecoder,
-}
-
-impl Arriving {
-    fn is_due(&self, part: &StateMessage) -> bool {
-        (self.vote, self.last, self.next) == (part.vote, part.last, part.number)
-    }
-}
-
 pub(super) fn refuse(reason: impl Display) -> CallFault {
     CallFault::Refused(reason.to_string())
 }
-
-/// Other clusters that the log speaks of.
-const STRANGERS_MAX: usize = 16;
 
 /// How long a heartbeat waits for the disk.
 const DISK_IS_SLOW: Duration = Duration::from_millis(30);

@@ -1,4 +1,4 @@
-//! Background tasks of a Raft node, and a new run of the consensus after the last one ended by itself.
+//! Background tasks of a Raft node, and a new run of the consensus after the last one ended or when the pace changes.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind::StorageFull;
@@ -9,20 +9,20 @@ use lictor_base::model::lock::lock;
 use lictor_base::supervise::{Part, in_process};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::{Instant, MissedTickBehavior, sleep};
 use tokio_util::sync::CancellationToken;
 
+use crate::raft::config::Pace;
 use crate::raft::data_dir::DataDir;
 use crate::raft::fault::RaftFault;
 use crate::raft::health::Cure;
 use crate::raft::machine::keeper::Keeper;
 use crate::raft::meter::count_states;
 use crate::raft::node::consensus::Consensus;
-use crate::raft::node::failover::replace_lost_leaders;
+use crate::raft::node::failover::{election_delay, replace_lost_leaders, stand_for_election};
 use crate::raft::node::offers::{Offered, hand_on};
 use crate::raft::node::shedding::shed_while_impaired;
 use crate::raft::node::start::{open_in_background, take_part};
-use crate::raft::node::status::gather_reports;
 use crate::raft::node::{Inner, RaftNode};
 use crate::raft::types::Raft;
 
@@ -66,6 +66,87 @@ impl RaftNode {
         let consensus = Consensus::start(parts, network, publisher, pace).await?;
         inner.consensus.store(Arc::new(consensus));
         take_part(self).await
+    }
+
+    /// Changes the pace where the servers need a slower one, or did without it for a while: `calm_since`.
+    async fn follow_pace(&self, calm_since: &mut Option<Instant>) {
+        let now = self.consensus().pace;
+        let needed = self.inner.monitor.common_pace(&self.consensus());
+        let members = self.metrics().membership_config;
+        let is_alone = members.voter_ids().all(|voter| voter == self.inner.id);
+        if is_alone || now == needed {
+            *calm_since = None;
+            return;
+        }
+        // Where nobody leads, a slow pace only delays the election.
+        let has_leader = self.inner.leader_contact().has_leader;
+        let calm = calm_since.get_or_insert_with(Instant::now).elapsed();
+        if needed < now && has_leader && calm < CALM_MIN {
+            return;
+        }
+        *calm_since = None;
+        self.change_pace(needed).await;
+    }
+
+    async fn change_pace(&self, pace: Pace) {
+        let inner = &self.inner;
+        if self.consensus().leader().0 && inner.leader_contact().has_leader {
+            // The others go first, so that one of them can take over. Where none can, there is an election.
+            sleep(FOLLOWERS_FIRST).await;
+            let _ = self.hand_over(None).await;
+        }
+        let _turn = inner.restarting.lock().await;
+        let running = self.consensus();
+        if inner.is_stopping() || inner.health.is_impaired() || running.ended.is_cancelled() {
+            return;
+        }
+        tracing::info!(
+            factor = pace.factor(),
+            "heartbeats and elections take another time from now on, as round trips between servers and their disks do"
+        );
+        let (network, publisher) = (inner.network.clone(), Arc::clone(&inner.publisher));
+        match running.run_again(inner.id, network, publisher, pace).await {
+            Ok(next) => {
+                inner.consensus.store(Arc::new(next));
+                let shown = *running.shown.borrow();
+                self.resume(shown).await;
+            }
+            // Whoever waits for the end of a run starts the next one from the disk.
+            Err(fault) => tracing::error!(%fault, "the consensus does not start at another pace"),
+        }
+    }
+
+    /// Takes part again. `shown` is the last entry that the published catalog contains.
+    async fn resume(&self, shown: u64) {
+        let running = self.consensus();
+        // An error says that the consensus has ended; the next run opens the machine.
+        if shown == 0 || running.open().await.is_err() {
+            self.inner.contact.open_when_current(&self.consensus());
+        }
+        running.take_part(&self.inner.changing);
+        let node = self.clone();
+        lock(&self.inner.tasks).spawn(in_process(async move {
+            let (vote, heard) = (node.metrics().vote, node.inner.contact.heard());
+            // Time for the others to be back, and for a leader to be heard.
+            let delay = election_delay(&node.consensus(), node.inner.id);
+            sleep(running.pace.heartbeat() * 2 + delay).await;
+            stand_for_election(&node.consensus(), &node.inner.contact, vote, heard).await;
+        }));
+    }
+}
+
+/// Asks all other servers how they are, so that each server can answer for all of them.
+async fn gather_reports(inner: Weak<Inner>) {
+    let mut calm_since = None;
+    loop {
+        let Some(inner) = inner.upgrade() else { return };
+        let node = RaftNode { inner };
+        node.inner.monitor.poll(&node.inner.consensus).await;
+        node.follow_pace(&mut calm_since).await;
+        let has_leader = node.inner.leader_contact().has_leader;
+        drop(node);
+        // The servers may need another pace to find a leader.
+        sleep(if has_leader { REPORT_INTERVAL } else { REPORT_INTERVAL / 4 }).await;
     }
 }
 
@@ -209,3 +290,12 @@ const BUGS_MAX: usize = 5;
 
 /// How long a bug counts.
 const BUGS_FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
+
+/// How much later than the others a leader changes its pace.
+const FOLLOWERS_FIRST: Duration = Duration::from_secs(2);
+
+/// How long the servers have to do without a slow pace before they leave it.
+const CALM_MIN: Duration = Duration::from_secs(30);
+
+/// How often a server asks the others.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);

@@ -12,13 +12,11 @@ use crate::raft::RaftNode;
 use crate::raft::node::tests::{set, start_failing, start_guarded, start_in, write};
 use crate::raft::store::plain;
 
-impl RaftNode {
-    /// Gives the task that applies entries something that panics there.
-    async fn panic_in_machine(&self) {
-        let raft = self.consensus().raft.clone();
-        let given = raft.with_state_machine(|_| Box::pin(async { panic!("a bug of the machine") }));
-        assert!(given.await.is_err());
-    }
+/// Gives the task that applies entries something that panics there.
+async fn panic_in_machine(node: &RaftNode) {
+    let raft = node.consensus().raft.clone();
+    let given = raft.with_state_machine(|_| Box::pin(async { panic!("a bug of the machine") }));
+    assert!(given.await.is_err());
 }
 
 #[tokio::test]
@@ -36,7 +34,7 @@ async fn a_core_that_panics_is_noticed() {
 #[tokio::test]
 async fn a_machine_that_panics_is_noticed_without_another_write() {
     let (node, _reader) = start_in(None).await;
-    node.panic_in_machine().await;
+    panic_in_machine(&node).await;
     assert_eq!(node.ended().await, "the task that applies entries is gone");
     node.shutdown().await.unwrap();
 }
@@ -107,7 +105,7 @@ async fn a_consensus_on_disk_starts_again_after_a_bug() {
     for round in 0..3 {
         let begun = tokio::time::Instant::now();
         if round == 1 {
-            node.panic_in_machine().await;
+            panic_in_machine(&node).await;
         } else {
             node.inside().panic_in_core().await;
         }

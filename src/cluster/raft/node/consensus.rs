@@ -25,7 +25,7 @@ use crate::raft::node::peers::finish_changes;
 use crate::raft::node::retention::forget_entries;
 use crate::raft::node::start::{Parts, consensus};
 use crate::raft::stall::STALL_MIN;
-use crate::raft::types::{Raft, TypeConfig};
+use crate::raft::types::{PeerNode, Raft, TypeConfig};
 
 /// What the consensus says of itself.
 pub(super) type Watched = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
@@ -123,6 +123,19 @@ impl Consensus {
     pub(super) fn leader(&self) -> (bool, Option<u64>) {
         let metrics = self.watched.borrow_watched();
         (metrics.state == ServerState::Leader, metrics.current_leader)
+    }
+
+    /// The ID and node of the leader, unless it is the server `own`.
+    pub(super) fn other_leader(&self, own: u64) -> Option<(u64, PeerNode)> {
+        let metrics = self.watched.borrow_watched();
+        let leader = metrics.current_leader.filter(|leader| *leader != own)?;
+        let node = metrics.membership_config.get_node(&leader)?;
+        Some((leader, node.clone()))
+    }
+
+    pub(super) fn metrics(&self) -> RaftMetrics<TypeConfig> {
+        // Cloned at once: a held reference blocks openraft's core.
+        self.watched.borrow_watched().clone()
     }
 
     /// Stops in order: everything acknowledged is on disk afterwards.

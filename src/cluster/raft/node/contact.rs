@@ -10,7 +10,6 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::raft::node::RaftNode;
 use crate::raft::node::consensus::Consensus;
 use crate::raft::types::{LogId, Vote};
 
@@ -80,26 +79,22 @@ impl Contact {
     pub(super) fn forget_committed(&self) {
         self.committed.send_replace(None);
     }
-}
 
-impl RaftNode {
     /// Publishes the catalog as soon as it contains all that the cluster had agreed on when its leader was first heard.
     /// Before that, readers could see less than they saw before a restart. Without a leader, what is stored is published
     /// after a while; a new server has nothing to publish.
-    pub(super) fn open_later(&self, has_state: bool) {
-        *lock(&self.inner.contact.open_deadline) =
-            has_state.then(|| Instant::now() + OPEN_WITHOUT_LEADER);
-        self.open_when_current();
+    pub(super) fn open_later(&self, consensus: &Consensus, has_state: bool) {
+        *lock(&self.open_deadline) = has_state.then(|| Instant::now() + OPEN_WITHOUT_LEADER);
+        self.open_when_current(consensus);
     }
 
-    /// Continues [`RaftNode::open_later`] in the current run of the consensus. The deadline stays, because DNS queries
+    /// Continues [`Contact::open_later`] in the current run of the consensus. The deadline stays, because DNS queries
     /// wait for it.
-    pub(super) fn open_when_current(&self) {
-        let consensus = self.consensus();
+    pub(super) fn open_when_current(&self, consensus: &Consensus) {
         // Owned by the consensus, which therefore must not be kept alive by it.
         let (raft, watched) = (consensus.raft.clone(), consensus.watched.clone());
-        let mut committed = self.inner.contact.committed.subscribe();
-        let deadline = *lock(&self.inner.contact.open_deadline);
+        let mut committed = self.committed.subscribe();
+        let deadline = *lock(&self.open_deadline);
         consensus.spawn(async move {
             let mut ticks = tokio::time::interval(OPEN_INTERVAL);
             loop {

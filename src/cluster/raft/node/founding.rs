@@ -5,22 +5,35 @@
 //! a cluster. Where two sets of servers overlap, the founder with the lower number wins: a server that promised to the
 //! other one asks it to yield, and a founder yields until it has all promises.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Mutex;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use futures_util::future::try_join_all;
 use lictor_base::model::lock::lock;
 use lictor_state::cluster::{CallFault, Method, ProposeFault, RaftPeer};
 use openraft::errors::{InitializeError, RaftError};
 use serde::{Deserialize, Serialize};
 
-use crate::raft::node::RaftNode;
+use crate::raft::network::Network;
 use crate::raft::node::answer::refuse;
+use crate::raft::node::consensus::Consensus;
 use crate::raft::types::PeerNode;
+
+/// Decides which cluster this server belongs to: it founds one, or joins that of the first server that calls.
+pub(super) struct ClusterFormation {
+    own: PeerNode,
+    network: Network,
+    state: Mutex<Founding>,
+    /// Other clusters whose servers have called this one. Each is logged once.
+    foreign_clusters: Mutex<BTreeSet<u64>>,
+}
 
 /// What this server does towards a first cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) enum Founding {
+enum Founding {
     #[default]
     Free,
     /// It waits for another server to found the cluster.
@@ -45,53 +58,58 @@ pub(super) enum FoundingMessage {
     Yield,
 }
 
-impl RaftNode {
-    /// Begins a cluster of these servers, which are all that the gossip knows, this one among them. Those that know for
-    /// how many to wait call this, and again whenever the gossip changes or it failed. The first in the list founds the
-    /// cluster, the others are then part of it. Does nothing on a server that belongs to a cluster.
-    ///
-    /// # Errors
-    /// [`ProposeFault::Peers`], where another server does not take part, for instance because it belongs to a cluster; that
-    /// cluster's leader has to add this server.
-    pub async fn found(&self, servers: Vec<RaftPeer>) -> Result<(), ProposeFault> {
-        let inner = &self.inner;
+impl ClusterFormation {
+    pub(super) fn new(own: PeerNode, network: Network) -> Self {
+        Self { own, network, state: Mutex::default(), foreign_clusters: Mutex::default() }
+    }
+
+    /// Implements [`RaftNode::found`](super::RaftNode::found).
+    pub(super) async fn found(
+        &self,
+        consensus: &ArcSwap<Consensus>,
+        servers: Vec<RaftPeer>,
+    ) -> Result<(), ProposeFault> {
         let fault = |text: String| ProposeFault::Peers(format!("cannot found a cluster: {text}"));
         {
-            let mut founding = lock(&inner.founding);
+            let mut founding = lock(&self.state);
             if let Founding::Promised { founder, .. } = &*founding
                 && !servers.iter().any(|server| server.id == *founder)
             {
                 // The founder is gone.
                 *founding = Founding::Free;
             }
-            let is_founder = servers.first().is_some_and(|server| server.id == inner.id);
-            if !is_founder || *founding != Founding::Free || self.is_member() {
+            let is_founder = servers.first().is_some_and(|server| server.id == self.network.own);
+            if !is_founder || *founding != Founding::Free || self.is_member(consensus) {
                 return Ok(());
             }
             *founding = Founding::Asking;
         }
-        let others = servers.iter().filter(|server| server.id != inner.id);
+        let others = servers.iter().filter(|server| server.id != self.network.own);
         let asked = others.map(|server| async move {
-            let message = FoundingMessage::Promise { founder: inner.own.address };
+            let message = FoundingMessage::Promise { founder: self.own.address };
             let call = (Method::Found, PROMISE_MAX);
-            inner.network.ask::<_, ()>((server.id, server.address), call, message).await
+            self.network.ask::<_, ()>((server.id, server.address), call, message).await
         });
         let promised = try_join_all(asked).await;
         {
-            let mut founding = lock(&inner.founding);
+            let mut founding = lock(&self.state);
             if *founding != Founding::Asking {
                 return Err(fault("another server founds one".to_owned()));
             }
             *founding = if promised.is_ok() { Founding::Founded } else { Founding::Free };
         }
         promised.map_err(|refused| fault(refused.to_string()))?;
-        inner.network.cluster.adopt(inner.id).await.map_err(|broken| fault(broken.to_string()))?;
+        self.network
+            .cluster
+            .adopt(self.network.own)
+            .await
+            .map_err(|broken| fault(broken.to_string()))?;
         let servers = servers.into_iter().map(|server| {
             let RaftPeer { id, node, address, is_voter: _ } = server;
             (id, PeerNode { name: node, address })
         });
-        let members: std::collections::BTreeMap<_, _> = servers.collect();
-        let raft = inner.consensus.load().raft.clone();
+        let members: BTreeMap<_, _> = servers.collect();
+        let raft = consensus.load().raft.clone();
         match raft.initialize(members).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(broken) => Err(fault(broken.to_string())),
@@ -99,23 +117,23 @@ impl RaftNode {
     }
 
     /// Whether this server belongs to a cluster.
-    fn is_member(&self) -> bool {
-        let inner = &self.inner;
-        inner.network.cluster.known().is_some() || inner.consensus.load().log.last().is_some()
+    fn is_member(&self, consensus: &ArcSwap<Consensus>) -> bool {
+        self.network.cluster.known().is_some() || consensus.load().log.last().is_some()
     }
 
     /// Answers another server that is about to found a cluster.
     pub(super) async fn answer_founder(
         &self,
+        consensus: &ArcSwap<Consensus>,
         founder: u64,
         message: FoundingMessage,
     ) -> Result<(), CallFault> {
-        let name = &self.inner.own.name;
+        let name = &self.own.name;
         match message {
             FoundingMessage::Yield => {
-                let mut founding = lock(&self.inner.founding);
-                let cluster = self.inner.network.cluster.known();
-                if *founding == Founding::Founded || cluster == Some(self.inner.id) {
+                let mut founding = lock(&self.state);
+                let cluster = self.network.cluster.known();
+                if *founding == Founding::Founded || cluster == Some(self.network.own) {
                     return Err(refuse(format!("{name} has founded a cluster")));
                 }
                 if *founding == Founding::Asking {
@@ -123,7 +141,7 @@ impl RaftNode {
                 }
                 Ok(())
             }
-            FoundingMessage::Promise { .. } if self.is_member() => {
+            FoundingMessage::Promise { .. } if self.is_member(consensus) => {
                 Err(refuse(format!("{name} belongs to a cluster already")))
             }
             FoundingMessage::Promise { founder: address } => {
@@ -132,9 +150,35 @@ impl RaftNode {
         }
     }
 
+    /// Accepts a call from the server `from` of the cluster `theirs`, and joins that cluster if this server has none.
+    pub(super) async fn admit(&self, theirs: u64, from: u64) -> Result<(), CallFault> {
+        let own = self.join(theirs).await?;
+        if own != theirs {
+            let name = &self.own.name;
+            if self.record_foreign_cluster(theirs) {
+                tracing::warn!(
+                    own,
+                    theirs,
+                    server = from,
+                    "refused a server of another cluster; it can join this one with an empty data dir"
+                );
+            }
+            return Err(refuse(format!(
+                "{name} belongs to cluster {own}, not to cluster {theirs}"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns whether to log the call: once for each cluster, and only for the first few clusters.
+    fn record_foreign_cluster(&self, cluster: u64) -> bool {
+        let mut clusters = lock(&self.foreign_clusters);
+        clusters.len() < FOREIGN_CLUSTERS_MAX && clusters.insert(cluster)
+    }
+
     /// Has this server belong to an existing cluster, durably, and returns the cluster that it belongs to.
-    pub(super) async fn join(&self, cluster: u64) -> Result<u64, CallFault> {
-        let own = &self.inner.network.cluster;
+    async fn join(&self, cluster: u64) -> Result<u64, CallFault> {
+        let own = &self.network.cluster;
         if let Some(own) = own.known() {
             return Ok(own);
         }
@@ -146,10 +190,10 @@ impl RaftNode {
     /// lower
     /// `rank` wins.
     async fn follow(&self, cluster: u64, rank: u64, next: Founding) -> Result<(), CallFault> {
-        let name = &self.inner.own.name;
+        let name = &self.own.name;
         loop {
             let (other, address) = {
-                let mut founding = lock(&self.inner.founding);
+                let mut founding = lock(&self.state);
                 let (other, address) = match &*founding {
                     Founding::Promised { founder, address } if *founder != cluster => {
                         (*founder, *address)
@@ -160,7 +204,7 @@ impl RaftNode {
                     Founding::Founded => {
                         return Err(refuse(format!("{name} has founded a cluster")));
                     }
-                    Founding::Asking if self.inner.id < rank => {
+                    Founding::Asking if self.network.own < rank => {
                         return Err(refuse(format!("{name} founds a cluster itself")));
                     }
                     Founding::Free
@@ -178,12 +222,12 @@ impl RaftNode {
                 (other, address)
             };
             let (call, message) = ((Method::Found, YIELD_MAX), FoundingMessage::Yield);
-            let yielded = self.inner.network.ask::<_, ()>((other, address), call, message).await;
+            let yielded = self.network.ask::<_, ()>((other, address), call, message).await;
             yielded.map_err(|fault| {
                 let text = "has promised to found a cluster with server";
                 refuse(format!("{name} {text} {other}, which does not yield: {fault}"))
             })?;
-            let mut founding = lock(&self.inner.founding);
+            let mut founding = lock(&self.state);
             if *founding == (Founding::Promised { founder: other, address }) {
                 *founding = Founding::Free;
             }
@@ -196,3 +240,6 @@ const PROMISE_MAX: Duration = Duration::from_secs(8);
 
 /// How long a founder may take to yield.
 const YIELD_MAX: Duration = Duration::from_secs(4);
+
+/// Limit on the number of other clusters that are logged.
+const FOREIGN_CLUSTERS_MAX: usize = 16;

@@ -7,17 +7,10 @@ use lictor_base::model::lock::lock;
 use lictor_state::cluster::Propose as _;
 
 use crate::raft::node::RaftNode;
+use crate::raft::node::failover::election_delay;
 
 /// The private state of a server.
-pub struct NodeInside<'a>(&'a RaftNode);
-
-impl RaftNode {
-    /// Opens the server's private state to a test.
-    #[must_use]
-    pub fn inside(&self) -> NodeInside<'_> {
-        NodeInside(self)
-    }
-}
+pub struct NodeInside<'a>(pub(super) &'a RaftNode);
 
 impl NodeInside<'_> {
     /// The index of the last entry that the log has forgotten.
@@ -35,7 +28,7 @@ impl NodeInside<'_> {
     /// How long the server lets others ask for votes first.
     #[must_use]
     pub fn turn(&self) -> Duration {
-        self.0.turn()
+        election_delay(&self.0.consensus(), self.0.id())
     }
 
     /// Whether the server answers reads without asking the others.

@@ -74,7 +74,7 @@ impl Inner {
             return last_contact;
         }
         let age = last_contact.min(self.contact.unconfirmed_for());
-        if *self.is_shedding.borrow() {
+        if self.shedding.is_active() {
             // Heartbeats still arrive, but the other servers commit entries that this one cannot store.
             return age.max(self.health.stalls.longest().unwrap_or_default());
         }

@@ -4,71 +4,57 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Mutex;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
 use lictor_state::catalog::CommandLevel;
-use lictor_state::cluster::{CallFault, Method, PeerReport, ProposeFault};
+use lictor_state::cluster::{CallFault, Method, ProposeFault};
 
-use crate::raft::node::RaftNode;
-use crate::raft::types::Proposal;
+use crate::raft::network::Network;
+use crate::raft::types::{PeerNode, Proposal, StoredMembership};
 
 /// The level that each other server last reported, by its Raft ID; `None` if it was asked and has never answered.
-pub(super) type PeerLevels = BTreeMap<u64, Option<CommandLevel>>;
+#[derive(Default)]
+pub(super) struct PeerLevels(Mutex<BTreeMap<u64, Option<CommandLevel>>>);
 
-impl RaftNode {
-    /// The proposal in a form that every server supports.
-    ///
-    /// # Errors
-    /// [`ProposeFault::Peers`] with the name of the oldest server, if there is no such form.
-    pub(super) async fn fit_to_servers(
-        &self,
-        proposal: Proposal,
-    ) -> Result<Proposal, ProposeFault> {
-        if !proposal.is_supported() {
-            return Err(too_old(&self.inner.own.name));
-        }
-        if proposal.command().level() == CommandLevel::BASE {
-            return Ok(proposal);
-        }
-        let members = self.metrics().membership_config;
-        let others = || members.nodes().filter(|(id, _)| **id != self.inner.id);
-        // The periodic reports have not covered a server that has just been added, or any server of a new cluster.
-        let unasked = others().filter(|(id, _)| !lock(&self.inner.levels).contains_key(id));
-        let unasked: Vec<_> = unasked.map(|(id, peer)| (*id, peer.address)).collect();
-        join_all(unasked.into_iter().map(|(id, address)| self.measure(id, address))).await;
-        let levels = lock(&self.inner.levels);
-        fit(proposal, others().map(|(id, peer)| (&peer.name, levels.get(id).copied().flatten())))
+impl PeerLevels {
+    /// Whether the server was asked for its level, with or without success.
+    pub(super) fn has_asked(&self, id: u64) -> bool {
+        lock(&self.0).contains_key(&id)
     }
 
-    /// Records the level of a server after a request for its report.
-    pub(super) async fn record_level(
-        &self,
-        server: (u64, SocketAddr),
-        report: Option<&PeerReport>,
-    ) {
-        let level = match report {
-            Some(PeerReport { level: None, .. }) => self.probe_level(server).await,
-            report => report.and_then(|report| report.level),
-        };
-        let members = self.metrics().membership_config;
-        let mut levels = lock(&self.inner.levels);
+    /// Records the result of a request for a server's level, and drops the levels of servers that are not in `members`.
+    pub(super) fn record(&self, id: u64, level: Option<CommandLevel>, members: &StoredMembership) {
+        let mut levels = lock(&self.0);
         levels.retain(|id, _| members.get_node(id).is_some());
-        let known = levels.entry(server.0).or_default();
+        let known = levels.entry(id).or_default();
         *known = level.or(*known);
     }
 
-    /// The builds of version 0.1.0 differ in one RPC method, which was released together with dynamic zones.
-    async fn probe_level(&self, server: (u64, SocketAddr)) -> Option<CommandLevel> {
-        match self.inner.network.ask(server, (Method::Recall, PROBE_TIMEOUT), ()).await {
-            Err(CallFault::Refused(reason)) if reason.contains("knows no method") => {
-                Some(CommandLevel::BASE)
-            }
-            Ok(()) | Err(CallFault::Refused(_)) => Some(CommandLevel::ZONES),
-            Err(CallFault::Unsent { .. } | CallFault::Unanswered { .. }) => None,
+    /// Downgrades the proposal to the lowest level among `servers`, if necessary.
+    pub(super) fn fit<'a>(
+        &self,
+        proposal: Proposal,
+        servers: impl Iterator<Item = (&'a u64, &'a PeerNode)>,
+    ) -> Result<Proposal, ProposeFault> {
+        let levels = lock(&self.0);
+        fit(proposal, servers.map(|(id, peer)| (&peer.name, levels.get(id).copied().flatten())))
+    }
+}
+
+/// The builds of version 0.1.0 differ in one RPC method, which was released together with dynamic zones.
+pub(super) async fn probe_level(
+    network: &Network,
+    server: (u64, SocketAddr),
+) -> Option<CommandLevel> {
+    match network.ask(server, (Method::Recall, PROBE_TIMEOUT), ()).await {
+        Err(CallFault::Refused(reason)) if reason.contains("knows no method") => {
+            Some(CommandLevel::BASE)
         }
+        Ok(()) | Err(CallFault::Refused(_)) => Some(CommandLevel::ZONES),
+        Err(CallFault::Unsent { .. } | CallFault::Unanswered { .. }) => None,
     }
 }
 
@@ -87,7 +73,7 @@ fn fit<'a>(
 }
 
 /// Uses an existing variant, so that older agents can decode the error.
-fn too_old(server: &NodeName) -> ProposeFault {
+pub(super) fn too_old(server: &NodeName) -> ProposeFault {
     ProposeFault::Peers(format!(
         "server `{server}` does not support this write: upgrade it, or remove it from the cluster"
     ))

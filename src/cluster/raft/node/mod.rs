@@ -17,8 +17,6 @@ mod levels;
 
 mod offers;
 
-mod read;
-
 mod lease;
 
 mod answer;
@@ -35,11 +33,12 @@ mod founding;
 
 mod peers;
 
-mod status;
+mod monitor;
+
+mod snapshot;
 
 pub(in crate::raft) mod inside;
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -59,32 +58,31 @@ use lictor_state::cluster::{
 };
 use lictor_state::publish::Publisher;
 use openraft::RaftMetrics;
-use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::raft::config::Pace;
 use crate::raft::data_dir::DataDir;
 use crate::raft::fault::RaftFault;
 use crate::raft::health::{Cure, Health};
 use crate::raft::meter::time_confirmation;
 use crate::raft::network::Network;
-use crate::raft::node::answer::Arriving;
 use crate::raft::node::consensus::Consensus;
 use crate::raft::node::contact::Contact;
-use crate::raft::node::founding::Founding;
-use crate::raft::node::levels::PeerLevels;
-use crate::raft::node::pace::RoundTrips;
+use crate::raft::node::founding::ClusterFormation;
+use crate::raft::node::inside::NodeInside;
+use crate::raft::node::monitor::PeerMonitor;
+use crate::raft::node::order::Renewal;
 use crate::raft::node::peers::Change;
-use crate::raft::node::read::Renewal;
+use crate::raft::node::shedding::LoadShedding;
+use crate::raft::node::snapshot::SnapshotReceiver;
 #[cfg(test)]
 pub(in crate::raft) use crate::raft::node::start::serve;
 pub use crate::raft::node::start::start;
 pub(in crate::raft) use crate::raft::node::start::{Parts, on_disk, run};
 use crate::raft::stall::time_limited;
-use crate::raft::types::{PeerNode, TypeConfig};
+use crate::raft::types::{LogId, PeerNode, TypeConfig};
 
 /// What a server needs to take part.
 pub struct RaftOptions {
@@ -129,26 +127,17 @@ struct Inner {
     contact: Contact,
     /// Wakes whoever looks for a leader whose connection broke.
     lost_leader: Arc<Notify>,
-    founding: Mutex<Founding>,
+    formation: ClusterFormation,
     /// Held while the servers are changed.
     changing: Arc<tokio::sync::Mutex<()>>,
     /// The last term in which this server gave up the leadership.
     handing_over: AtomicU64,
-    /// A state that another server is sending.
-    arriving: Mutex<Option<Arriving>>,
-    /// Other clusters whose servers called this one.
-    strangers: Mutex<BTreeSet<u64>>,
-    /// What the other servers said last, by their numbers.
-    reports: Mutex<Vec<(PeerReport, Instant)>>,
-    levels: Mutex<PeerLevels>,
-    round_trips: RoundTrips,
-    /// The fastest pace that the operator allows.
-    pace_min: Pace,
+    snapshots: SnapshotReceiver,
+    monitor: PeerMonitor,
     publisher: Arc<Publisher>,
     /// Whether the disk can be written to.
     health: Arc<Health>,
-    /// See [`RaftNode::shedding`].
-    is_shedding: watch::Sender<bool>,
+    shedding: LoadShedding,
     /// The data dir, until it is unlocked.
     home: Mutex<Option<DataDir>>,
     /// Whether there is one, from which the consensus can start again.
@@ -209,6 +198,33 @@ impl RaftNode {
         });
     }
 
+    /// Begins a cluster of these servers, which are all that the gossip knows, this one among them. Those that know for
+    /// how many to wait call this, and again whenever the gossip changes or it failed. The first in the list founds the
+    /// cluster, the others are then part of it. Does nothing on a server that belongs to a cluster.
+    ///
+    /// # Errors
+    /// [`ProposeFault::Peers`], where another server does not take part, for instance because it belongs to a cluster; that
+    /// cluster's leader has to add this server.
+    pub async fn found(&self, servers: Vec<RaftPeer>) -> Result<(), ProposeFault> {
+        self.inner.formation.found(&self.inner.consensus, servers).await
+    }
+
+    /// Says that the connection to a server broke. If that server led and cannot be reached again, this one asks for an
+    /// election when the leader's lease is over, without waiting for the silence that starts one otherwise.
+    pub fn lost_contact(&self, id: u64) {
+        let leader = self.inner.consensus.load().other_leader(self.inner.id);
+        if leader.is_some_and(|(leader, _)| leader == id) {
+            self.inner.lost_leader.notify_one();
+        }
+    }
+
+    /// Whether client agents should use another server: the disk of this one is stalled or has failed, and that of another
+    /// voter works.
+    #[must_use]
+    pub fn shedding(&self) -> watch::Receiver<bool> {
+        self.inner.shedding.subscribe()
+    }
+
     /// Sessions that are renewed while this server leads, for its timers.
     #[must_use]
     pub fn renewals(&self) -> Renewals {
@@ -236,13 +252,61 @@ impl RaftNode {
         closed.map_err(|source| RaftFault::Unwritten { path, source })
     }
 
+    /// Opens the server's private state to a test.
+    #[must_use]
+    pub fn inside(&self) -> NodeInside<'_> {
+        NodeInside(self)
+    }
+
+    fn describe(&self) -> Cluster {
+        let inner = &self.inner;
+        let consensus = inner.consensus.load_full();
+        let metrics = self.metrics();
+        let is_running = inner.is_running(&metrics);
+        let contact = inner.leader_contact();
+        let leader = metrics.current_leader.filter(|_| contact.has_leader);
+        let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
+        let peers = metrics.membership_config.nodes();
+        let peers = peers.map(|(id, node)| to_peer(*id, node, voters.contains(id)));
+        let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
+        let term = |id: Option<LogId>| id.map_or(0, |id| id.leader_id.term);
+        let last_log = consensus.log.last();
+        let is_leader = leader == Some(inner.id);
+        Cluster {
+            peers: peers.collect(),
+            leader,
+            is_leader,
+            last_contact: if is_leader { Duration::ZERO } else { contact.last_contact },
+            term: metrics.current_term,
+            last_log: index(last_log),
+            last_log_term: term(last_log),
+            committed: index(metrics.local_committed),
+            applied: index(metrics.last_applied),
+            saved: index(metrics.snapshot),
+            saved_term: term(metrics.snapshot),
+            configured: index(*metrics.membership_config.log_id()),
+            is_sound: is_running,
+            unchanged_for: inner.health.failed_since().unwrap_or_else(|| inner.contact.uptime()),
+            heartbeat: consensus.pace.heartbeat(),
+            is_disk_full: inner.health.is_full(),
+            reports: inner.monitor.reports(),
+        }
+    }
+
+    /// What this server says of itself when another asks.
+    fn report(&self) -> PeerReport {
+        let pace = self.inner.monitor.own_pace(&self.consensus()).factor();
+        let report = self.describe().own_report(self.inner.id);
+        let is_sound = report.is_sound && !self.inner.health.is_impaired();
+        PeerReport { is_sound, pace, ..report }
+    }
+
     fn consensus(&self) -> Arc<Consensus> {
         self.inner.consensus.load_full()
     }
 
     pub(in crate::raft) fn metrics(&self) -> RaftMetrics<TypeConfig> {
-        // Cloned at once: a held reference blocks openraft's core.
-        self.inner.consensus.load().watched.borrow_watched().clone()
+        self.inner.consensus.load().metrics()
     }
 }
 
@@ -304,6 +368,10 @@ impl Propose for RaftNode {
     fn leader_contact(&self) -> LeaderContact {
         self.inner.leader_contact()
     }
+}
+
+fn to_peer(id: u64, node: &PeerNode, is_voter: bool) -> RaftPeer {
+    RaftPeer { id, node: node.name.clone(), address: node.address, is_voter }
 }
 
 /// The budget of bytes that may be proposed at one time.

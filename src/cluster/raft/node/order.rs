@@ -2,18 +2,25 @@
 //!
 //! An [`LeaderOrder`] is repeated while it certainly was not taken ([`Attempt`]): no leader was known, the leader could not be
 //! reached, or the server that was asked did not lead. Its caller waits for an election as long as `leader_hold`.
+//!
+//! Read barriers and session renewals are defined here; writes are in `write.rs`, and membership changes in `peers.rs`.
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use lictor_base::model::session::SessionId;
 use lictor_state::cluster::{Attempt, CallFault, Method, ProposeFault, repeat};
+use openraft::LinearizerOption;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::errors::{LinearizableReadError, RaftError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::raft::config::LEASE;
 use crate::raft::network::message::encode;
 use crate::raft::node::RaftNode;
+use crate::raft::node::lease::Voters;
 use crate::raft::types::PeerNode;
 
 /// Something that only the leader can do.
@@ -43,15 +50,72 @@ pub(super) enum Performed<T> {
     NotLeader,
 }
 
+/// A question for the last log entry that a fresh read must show.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Barrier {
+    /// Whether a majority has to confirm the leader first; its lease is enough otherwise.
+    is_linearizable: bool,
+}
+
+impl LeaderOrder for Barrier {
+    const METHOD: Method = Method::Barrier;
+    const IS_REPEATABLE: bool = true;
+    type Result = ();
+
+    async fn perform(&self, node: &RaftNode) -> Result<Performed<()>, ProposeFault> {
+        let consensus = node.inner.consensus.load_full();
+        if node.inner.is_between_runs() {
+            return Ok(Performed::NotLeader);
+        }
+        let voters = Voters::of(&consensus.watched.borrow_watched(), node.inner.id);
+        // The lease of a leader that was removed binds nobody: the last voter elects itself at once.
+        let has_lease = !self.is_linearizable && voters != Voters::Others;
+        // On a slow network a lease is over before it is known: then a quorum is asked, as without one.
+        let age_max = if has_lease { LEASE } else { Duration::ZERO };
+        let confirmed = LinearizerOption::new(Some(age_max), true);
+        match consensus.raft.get_read_linearizer(confirmed).await {
+            Ok(read) => Ok(Performed::Done { index: read.read_log_id().index(), result: () }),
+            Err(RaftError::APIError(
+                LinearizableReadError::ForwardToLeader(_)
+                | LinearizableReadError::QuorumNotEnough(_),
+            )) => Ok(Performed::NotLeader),
+            Err(RaftError::Fatal(_)) if node.inner.is_between_runs() => Ok(Performed::NotLeader),
+            Err(RaftError::Fatal(fatal)) => Err(node.explain(&fatal)),
+        }
+    }
+}
+
+/// A session that a client renewed. Its timer is in the leader's memory.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Renewal {
+    pub(super) session: SessionId,
+}
+
+impl LeaderOrder for Renewal {
+    const METHOD: Method = Method::Renew;
+    const IS_REPEATABLE: bool = true;
+    type Result = ();
+
+    async fn perform(&self, node: &RaftNode) -> Result<Performed<()>, ProposeFault> {
+        // A server that only believes that it leads must not say that the session lives on.
+        let outcome = Barrier { is_linearizable: false }.perform(node).await?;
+        if let Performed::Done { .. } = outcome {
+            node.inner.renewals.note(self.session);
+        }
+        Ok(outcome)
+    }
+}
+
 impl RaftNode {
     /// Has the leader do something. The local View shows it when this returns.
     pub(super) async fn order<O: LeaderOrder>(&self, order: &O) -> Result<O::Result, ProposeFault> {
         let give_up = Instant::now() + self.inner.leader_hold;
         let attempt = || self.attempt(order);
+        let (shedding, health) = (&self.inner.shedding, &self.inner.health);
         let (index, result) = tokio::select! {
             biased;
             done = repeat(attempt, |_| self.wait_for_leader(give_up)) => done?,
-            fault = self.wait_for_disk_timeout() => return Err(unconfirmed::<O>(fault)),
+            fault = shedding.wait_for_disk_timeout(health) => return Err(unconfirmed::<O>(fault)),
         };
         if self.shows(index).await {
             return Ok(result);
@@ -62,12 +126,41 @@ impl RaftNode {
         if O::IS_REPEATABLE { Err(ProposeFault::NoLeader) } else { Ok(result) }
     }
 
+    /// Waits until the published View is fresh enough for a lease read or a linearizable read.
+    pub(super) async fn confirm(&self, is_linearizable: bool) -> Result<(), ProposeFault> {
+        let inner = &self.inner;
+        if inner.is_stopping() {
+            return Err(ProposeFault::Stopping);
+        }
+        // A sole voter is its own majority: without it nothing can have been agreed on, so what it published
+        // is the newest there is, even when its disk failed.
+        if self.is_stopped_sole_voter() || (!is_linearizable && inner.holds_lease()) {
+            return Ok(());
+        }
+        match self.order(&Barrier { is_linearizable }).await {
+            // The disk may have failed meanwhile.
+            Err(_) if self.is_stopped_sole_voter() => Ok(()),
+            confirmed => confirmed,
+        }
+    }
+
+    fn is_stopped_sole_voter(&self) -> bool {
+        let inner = &self.inner;
+        let is_sole = || {
+            let consensus = inner.consensus.load();
+            let metrics = consensus.watched.borrow_watched();
+            Voters::of(&metrics, inner.id) == Voters::Own
+        };
+        inner.health.check().is_err() && is_sole()
+    }
+
     /// Has the server do it that leads now. Returns the last log entry that a View must contain to show it, and the result.
     async fn attempt<O: LeaderOrder>(&self, order: &O) -> Attempt<(u64, O::Result)> {
         if self.inner.is_stopping() {
             return Attempt::Settled(Err(ProposeFault::Stopping));
         }
-        let attempt = match self.other_leader() {
+        let leader = self.inner.consensus.load().other_leader(self.inner.id);
+        let attempt = match leader {
             Some(leader) => self.forward(&leader, order).await,
             None => Attempt::done(order.perform(self).await),
         };
@@ -90,15 +183,6 @@ impl RaftNode {
             return Ok(encode(&nothing_done));
         }
         Ok(encode(&order.perform(self).await))
-    }
-
-    /// The server that leads, if it is another one.
-    pub(super) fn other_leader(&self) -> Option<(u64, PeerNode)> {
-        let consensus = self.inner.consensus.load();
-        let metrics = consensus.watched.borrow_watched();
-        let leader = metrics.current_leader.filter(|leader| *leader != self.inner.id)?;
-        let node = metrics.membership_config.get_node(&leader)?;
-        Some((leader, node.clone()))
     }
 
     /// Has another server do something.

@@ -15,7 +15,9 @@ use tokio::time::{MissedTickBehavior, timeout};
 
 use crate::raft::health::refusal;
 use crate::raft::node::RaftNode;
+use crate::raft::node::monitor::request_report;
 use crate::raft::node::order::{LeaderOrder, Performed};
+use crate::raft::node::shedding::successor;
 use crate::raft::types::{PeerNode, Raft, TypeConfig};
 
 /// A change of the servers.
@@ -51,7 +53,7 @@ impl RaftNode {
     /// # Errors
     /// Why it cannot, for people: it belongs to another cluster, or has another number now.
     pub async fn invite(&self, peer: &RaftPeer) -> Result<(), String> {
-        match self.ask_report((peer.id, peer.address), INVITE_MAX).await {
+        match request_report(&self.inner.network, (peer.id, peer.address), INVITE_MAX).await {
             Err(CallFault::Refused(reason)) if peer.id != self.inner.id => Err(reason),
             _ => Ok(()),
         }
@@ -117,6 +119,15 @@ impl RaftNode {
             }
             Err(fault) => Err(ProposeFault::Peers(fault.to_string())),
         }
+    }
+
+    /// Transfers the leadership, if this server has it and the others can do without it. Returns whether it tried.
+    pub(super) async fn shed_leadership(&self, time_max: Duration) -> bool {
+        let Some(successor) = successor(&self.describe()) else { return false };
+        tracing::warn!(successor, "transferring the leadership, because the disk is stalled");
+        // openraft may be blocked on the disk. Then its heartbeats stop, and the others hold an election.
+        let _ = timeout(time_max, self.hand_over(Some(successor))).await;
+        true
     }
 
     pub(super) async fn hand_over(&self, to: Option<u64>) -> Result<Performed<()>, ProposeFault> {

@@ -5,22 +5,36 @@ use std::time::Duration;
 
 use lictor_state::cluster::{Cluster, PeerReport, ProposeFault};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
+use crate::raft::health::Health;
 use crate::raft::node::{Inner, RaftNode};
 
-impl RaftNode {
-    /// Whether client agents should use another server: the disk of this one is stalled or has failed, and that of another
-    /// voter works.
-    #[must_use]
-    pub fn shedding(&self) -> watch::Receiver<bool> {
-        self.inner.is_shedding.subscribe()
+/// Whether client agents should use another server; see [`RaftNode::shedding`].
+pub(super) struct LoadShedding {
+    is_active: watch::Sender<bool>,
+}
+
+impl LoadShedding {
+    pub(super) fn new() -> Self {
+        Self { is_active: watch::Sender::new(false) }
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        *self.is_active.borrow()
+    }
+
+    pub(super) fn subscribe(&self) -> watch::Receiver<bool> {
+        self.is_active.subscribe()
+    }
+
+    fn set_active(&self, is_active: bool) {
+        self.is_active.send_if_modified(|old| std::mem::replace(old, is_active) != is_active);
     }
 
     /// Waits until a request should stop waiting for openraft, which may be blocked on the disk: the disk hangs, or it is
     /// stalled and the client can use another server. A request that needs no disk has [`REQUEST_POLL`] to finish first.
-    pub(super) async fn wait_for_disk_timeout(&self) -> ProposeFault {
-        let Inner { health, is_shedding, .. } = &*self.inner;
+    pub(super) async fn wait_for_disk_timeout(&self, health: &Health) -> ProposeFault {
         loop {
             sleep(REQUEST_POLL).await;
             if health.stalls.longest().is_none() {
@@ -29,20 +43,11 @@ impl RaftNode {
             if let Some(refusal) = health.refusal() {
                 return refusal;
             }
-            if *is_shedding.borrow() {
+            if self.is_active() {
                 let reason = "its disk is not responding; use another server";
                 return ProposeFault::Storage(reason.to_owned());
             }
         }
-    }
-
-    /// Transfers the leadership, if this server has it and the others can do without it. Returns whether it tried.
-    async fn shed_leadership(&self) -> bool {
-        let Some(successor) = successor(&self.describe()) else { return false };
-        tracing::warn!(successor, "transferring the leadership, because the disk is stalled");
-        // openraft may be blocked on the disk. Then its heartbeats stop, and the others hold an election.
-        let _ = timeout(TRANSFER_AFTER, self.hand_over(Some(successor))).await;
-        true
     }
 }
 
@@ -60,12 +65,11 @@ pub(super) async fn shed_while_impaired(inner: Weak<Inner>) {
             let Some(node) = inner.upgrade().map(|inner| RaftNode { inner }) else { return };
             let is_impaired = health.is_impaired();
             let is_shedding = is_impaired && working_voters(&node.describe()).next().is_some();
-            let update = |old: &mut bool| std::mem::replace(old, is_shedding) != is_shedding;
-            node.inner.is_shedding.send_if_modified(update);
+            node.inner.shedding.set_active(is_shedding);
             if !is_impaired {
                 break;
             }
-            if transfer_at <= Instant::now() && node.shed_leadership().await {
+            if transfer_at <= Instant::now() && node.shed_leadership(TRANSFER_AFTER).await {
                 transfer_at = Instant::now() + TRANSFER_AFTER;
             }
             drop(node);
@@ -81,7 +85,7 @@ fn working_voters(cluster: &Cluster) -> impl Iterator<Item = &PeerReport> {
 }
 
 /// The voter that should take over, if this server leads and the others can elect a leader without it.
-fn successor(cluster: &Cluster) -> Option<u64> {
+pub(super) fn successor(cluster: &Cluster) -> Option<u64> {
     let voters = cluster.peers.iter().filter(|peer| peer.is_voter).count();
     let has_quorum = voters / 2 < working_voters(cluster).count();
     let best = working_voters(cluster).max_by_key(|report| report.last_log)?;

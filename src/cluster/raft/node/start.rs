@@ -13,7 +13,6 @@ use lictor_state::publish::Publisher;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
-use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -29,7 +28,10 @@ use crate::raft::machine::state::Replica;
 use crate::raft::network::Network;
 use crate::raft::node::consensus::Consensus;
 use crate::raft::node::contact::Contact;
-use crate::raft::node::pace::RoundTrips;
+use crate::raft::node::founding::ClusterFormation;
+use crate::raft::node::monitor::PeerMonitor;
+use crate::raft::node::shedding::LoadShedding;
+use crate::raft::node::snapshot::SnapshotReceiver;
 use crate::raft::node::{Inner, RaftNode, RaftOptions, proposing_room};
 use crate::raft::recovery::obey_peers_file;
 use crate::raft::types::PeerNode;
@@ -140,6 +142,8 @@ pub(in crate::raft) async fn run(
     let running =
         Consensus::start(parts, network.clone(), Arc::clone(&publisher), pace_min).await?;
     let own = PeerNode { name: options.node, address: options.address };
+    let formation = ClusterFormation::new(own.clone(), network.clone());
+    let monitor = PeerMonitor::new(own.name.clone(), network.clone(), pace_min);
     let node = RaftNode {
         inner: Arc::new(Inner {
             id,
@@ -150,18 +154,14 @@ pub(in crate::raft) async fn run(
             restarting: tokio::sync::Mutex::default(),
             contact: Contact::new(Instant::now()),
             lost_leader: Arc::default(),
-            founding: Mutex::default(),
+            formation,
             changing: Arc::default(),
             handing_over: AtomicU64::new(0),
-            arriving: Mutex::default(),
-            strangers: Mutex::default(),
-            reports: Mutex::default(),
-            levels: Mutex::default(),
-            round_trips: RoundTrips::default(),
-            pace_min,
+            snapshots: SnapshotReceiver::default(),
+            monitor,
             publisher,
             health,
-            is_shedding: watch::Sender::new(false),
+            shedding: LoadShedding::new(),
             is_on_disk: home.is_some(),
             home: Mutex::new(home),
             room: proposing_room(),
@@ -196,7 +196,7 @@ async fn take_part_in(node: &RaftNode, running: &Consensus) -> Result<(), RaftFa
     let (raft, voters) = (&running.raft, &running.voters);
     let is_new = voters.is_empty();
     if (is_new && !bootstrap) || voters.iter().any(|voter| voter != id) {
-        node.open_later(!is_new);
+        node.inner.contact.open_later(running, !is_new);
         return Ok(());
     }
     // Whoever founds a cluster gives it its name. Data dirs of the first versions do not have it yet.

@@ -37,7 +37,8 @@ impl LeaderOrder for Write {
     type Result = Reply;
 
     async fn perform(&self, node: &RaftNode) -> Result<Performed<Reply>, ProposeFault> {
-        node.admit(&node.fit_to_servers(self.proposal.clone()).await?).await
+        let (monitor, consensus) = (&node.inner.monitor, &node.inner.consensus);
+        node.admit(&monitor.fit_to_servers(consensus, self.proposal.clone()).await?).await
     }
 }
 
@@ -66,7 +67,8 @@ impl RaftNode {
         }
         // Without its disk this server could not show what it has written.
         self.inner.health.check()?;
-        let proposal = self.fit_to_servers(Proposal::new(command, (self.inner.clock)())?).await?;
+        let proposal = Proposal::new(command, (self.inner.clock)())?;
+        let proposal = self.inner.monitor.fit_to_servers(&self.inner.consensus, proposal).await?;
         self.order(&Write { principal: principal.clone(), proposal }).await
     }
 
