@@ -1,9 +1,9 @@
-//! States of other agents × what is known here → one state.
+//! Starts, answers and merges state exchanges over streams: periodic syncs, liveness checks, rejoins and reconnects.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use foca::State;
+use foca::{Message, State};
 use lictor_base::model::member::MemberStatus;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
@@ -11,6 +11,8 @@ use lictor_base::model::time::Now;
 use crate::gossip::identity::MemberIdentity;
 use crate::gossip::membership::outbox::Due;
 use crate::gossip::membership::own::Standing;
+use crate::gossip::membership::reconnect::{choose_target, is_disputed};
+use crate::gossip::membership::rejoin::{Acquaintance, PreviousMembers};
 use crate::gossip::membership::roster::Fingerprint;
 use crate::gossip::membership::{Action, Membership};
 use crate::gossip::wire::{DatagramFault, News, Record, Wanted};
@@ -93,6 +95,27 @@ impl Membership {
         Ok(self.records(wanted))
     }
 
+    /// Raises this agent's incarnation if an exchange is a liveness check that lists it as alive.
+    ///
+    /// Versions without the fallback omit their suspicion from the check, and declare the member dead although it
+    /// responded. A higher incarnation in the response refutes the suspicion.
+    fn refute_unstated_suspicion(&mut self, wanted: &Wanted, records: &[Record]) {
+        let own = self.swim.identity().clone();
+        let is_check = matches!(wanted, Wanted::One(name) if *name == own.name);
+        // A record without tags is a request for them.
+        let is_listed_alive = |record: &Record| {
+            record.identity == own && record.state == State::Alive && record.tags.is_some()
+        };
+        if is_check
+            && records.iter().any(is_listed_alive)
+            && matches!(self.own.standing, Standing::Member)
+        {
+            let suspicion = foca::Member::new(own, self.own_incarnation(), State::Suspect);
+            // It fails only if this agent's identity cannot be encoded.
+            let _ = self.swim.apply_many([suspicion].into_iter(), false, &mut self.outbox);
+        }
+    }
+
     /// Takes over what another agent knows.
     pub(in crate::gossip) fn merge(
         &mut self,
@@ -141,7 +164,7 @@ impl Membership {
         let mut gone = Vec::new();
         let mut disputed = Vec::new();
         for record in records {
-            if self.is_disputed(&record) {
+            if is_disputed(&self.roster, &record) {
                 disputed.push(record.identity.clone());
             } else if self.is_update(&record) {
                 updates.push(record.to_member());
@@ -191,7 +214,9 @@ impl Membership {
         self.outbox.now = now;
         match purpose {
             Purpose::Sync => {}
-            Purpose::Check(identity) => self.note_check(identity, contact),
+            Purpose::Check(identity) => {
+                self.detector.note_check(identity, contact, &mut self.swim, &mut self.outbox);
+            }
             Purpose::Return => self.end_return(),
             Purpose::Rival(_) => self.hear_of_rival(true, contact),
             Purpose::Witness => self.hear_of_rival(false, contact),
@@ -219,6 +244,84 @@ impl Membership {
             let (wanted, purpose) = (Wanted::Changes(self.checksum()), Purpose::Sync);
             let records = self.own_record().into_iter().collect();
             self.outbox.actions.push(Action::Exchange { to, wanted, records, purpose });
+        }
+    }
+
+    /// Starts looking for the members of an earlier run.
+    pub(in crate::gossip) fn look_for(&mut self, members: Vec<Acquaintance>, now: Now) {
+        self.outbox.now = now;
+        let given_up_at = now.after(self.timing.failed_kept);
+        self.previous = PreviousMembers::new(members, &self.swim.identity().name, given_up_at);
+        self.outbox.remind(Due::Rejoin, Duration::ZERO);
+    }
+
+    /// Contacts a few members of an earlier run while this agent is alone. Later, `reconnect` contacts one now and then:
+    /// the pool may have split when all of its agents restarted at once.
+    pub(super) fn rejoin(&mut self) {
+        if 0 < self.swim.num_members() || self.timing.reconnect_period < self.previous.pause() {
+            return;
+        }
+        for address in self.previous.choose(&self.roster, self.outbox.now, &mut self.rng) {
+            self.exchange(address, Wanted::All, Purpose::Sync);
+        }
+        self.previous.schedule_retry(&mut self.outbox);
+    }
+
+    /// Tries a member again that failed, or was not found since this agent started. The state
+    /// that it is sent says that it counts as dead.
+    pub(super) fn reconnect(&mut self) {
+        self.outbox.remind(Due::Reconnect, self.timing.reconnect_period);
+        let mut failed = self.addresses(MemberStatus::Failed);
+        failed.extend(self.previous.addresses(&self.roster, self.outbox.now));
+        let agents = self.swim.num_members() + 1;
+        if let Some(address) = choose_target(failed, agents, &mut self.rng) {
+            self.exchange(address, Wanted::All, Purpose::Sync);
+        }
+    }
+
+    /// Asks a member at once whether it is alive: a connection to it broke.
+    pub(in crate::gossip) fn probe(&mut self, name: &NodeName, now: Now) {
+        self.outbox.now = now;
+        let entry = self.roster.get(name).filter(|entry| entry.is_active());
+        if let Some(identity) = entry.and_then(|entry| Some(entry.swim.as_ref()?.id().clone())) {
+            self.check(&identity);
+        }
+    }
+
+    /// Starts a liveness check, unless one is running.
+    pub(super) fn check(&mut self, identity: &MemberIdentity) {
+        if self.detector.start_check(identity) {
+            self.ask(identity);
+        }
+    }
+
+    pub(super) fn recheck(&mut self, name: &NodeName) {
+        if let Some(identity) = self.detector.recheck(name, &self.swim) {
+            self.ask(&identity);
+        }
+    }
+
+    fn ask(&mut self, identity: &MemberIdentity) {
+        // foca does not notify of suspicions, and the member can only refute one that the check includes.
+        self.roster.refresh(
+            self.swim.iter_membership_state().filter(|it| it.id() == identity),
+            self.outbox.now,
+        );
+        let purpose = Purpose::Check(identity.clone());
+        self.exchange(identity.address, Wanted::One(identity.name.clone()), purpose);
+    }
+
+    pub(super) fn end_suspicion(&mut self, suspected: &foca::Member<MemberIdentity>) {
+        if self.detector.end_suspicion(suspected, &mut self.swim, &mut self.outbox) {
+            // A member that is alive refutes this.
+            self.tell_accused(std::slice::from_ref(suspected.id()));
+        }
+    }
+
+    /// Tells members that they count as dead. Who is not there does not answer, and SWIM finds that out.
+    fn tell_accused(&mut self, accused: &[MemberIdentity]) {
+        if matches!(self.own.standing, Standing::Member) {
+            self.write_to(accused, &Message::TurnUndead, MemberIdentity::clone, None);
         }
     }
 

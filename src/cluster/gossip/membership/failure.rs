@@ -12,13 +12,17 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 
 use crate::gossip::identity::MemberIdentity;
-use crate::gossip::membership::outbox::Due;
-use crate::gossip::membership::{Contact, Membership, Purpose};
-use crate::gossip::wire::Wanted;
+use crate::gossip::membership::outbox::{Due, Outbox};
+use crate::gossip::membership::{Contact, Swim};
 
-/// Members that are being asked over a stream.
-#[derive(Default)]
-pub(super) struct LivenessChecks(BTreeMap<NodeName, LivenessCheck>);
+/// Tracks liveness checks over TCP, and marks members as suspect or down in SWIM. The caller sends the checks.
+pub(super) struct FailureDetector {
+    /// The running checks.
+    checks: BTreeMap<NodeName, LivenessCheck>,
+    hearing: Hearing,
+    /// How long a member has to refute a suspicion.
+    suspicion: Duration,
+}
 
 struct LivenessCheck {
     identity: MemberIdentity,
@@ -27,19 +31,19 @@ struct LivenessCheck {
 }
 
 /// Whether this agent hears others at all.
-pub(super) struct Hearing {
+struct Hearing {
     /// Without a long silence.
     since: Now,
     last: Now,
 }
 
 impl Hearing {
-    pub(super) fn new(now: Now) -> Self {
+    fn new(now: Now) -> Self {
         Self { since: now, last: now }
     }
 
     /// Notes that a datagram came: after a long silence, hearing begins anew.
-    pub(super) fn note(&mut self, now: Now, patience: Duration) {
+    fn note(&mut self, now: Now, patience: Duration) {
         if self.is_over(now, patience) {
             self.since = now;
         }
@@ -52,61 +56,58 @@ impl Hearing {
     }
 }
 
-impl Membership {
-    /// Asks a member at once whether it is alive: a connection to it broke.
-    pub(in crate::gossip) fn probe(&mut self, name: &NodeName, now: Now) {
-        self.outbox.now = now;
-        let entry = self.roster.get(name).filter(|entry| entry.is_active());
-        if let Some(identity) = entry.and_then(|entry| Some(entry.swim.as_ref()?.id().clone())) {
-            self.check(&identity);
-        }
+impl FailureDetector {
+    pub(super) fn new(suspicion: Duration, now: Now) -> Self {
+        Self { checks: BTreeMap::new(), hearing: Hearing::new(now), suspicion }
     }
 
-    /// Starts to ask a member, unless that is under way.
-    pub(super) fn check(&mut self, identity: &MemberIdentity) {
-        let known = self.checks.0.get(&identity.name);
+    /// Records that a datagram arrived from any member.
+    pub(super) fn record_datagram(&mut self, now: Now) {
+        self.hearing.note(now, self.suspicion);
+    }
+
+    /// Registers a liveness check. Returns `false` if one is already running for this identity.
+    pub(super) fn start_check(&mut self, identity: &MemberIdentity) -> bool {
+        let known = self.checks.get(&identity.name);
         if known.is_some_and(|check| check.identity == *identity) {
-            return;
+            return false;
         }
         let check = LivenessCheck { identity: identity.clone(), refused_since: None };
-        self.checks.0.insert(identity.name.clone(), check);
-        self.ask(identity);
+        self.checks.insert(identity.name.clone(), check);
+        true
     }
 
-    fn ask(&mut self, identity: &MemberIdentity) {
-        // foca does not notify of suspicions, and the member can only refute one that the check includes.
-        self.roster.refresh(
-            self.swim.iter_membership_state().filter(|it| it.id() == identity),
-            self.outbox.now,
-        );
-        let purpose = Purpose::Check(identity.clone());
-        self.exchange(identity.address, Wanted::One(identity.name.clone()), purpose);
-    }
-
-    pub(super) fn recheck(&mut self, name: &NodeName) {
-        let Some(identity) = self.checks.0.get(name).map(|check| check.identity.clone()) else {
-            return;
-        };
-        match self.swim_member(&identity) {
-            Some(member) if member.state() != State::Down => self.ask(&identity),
-            _ => drop(self.checks.0.remove(name)),
+    /// Returns the identity to check again. Ends the check if the member is down or has a new identity.
+    pub(super) fn recheck(&mut self, name: &NodeName, swim: &Swim) -> Option<MemberIdentity> {
+        let identity = self.checks.get(name)?.identity.clone();
+        if find_member(swim, &identity).is_some_and(|member| member.state() != State::Down) {
+            return Some(identity);
         }
+        self.checks.remove(name);
+        None
     }
 
-    pub(super) fn note_check(&mut self, identity: &MemberIdentity, contact: Contact) {
-        let now = self.outbox.now;
-        let Some(check) = self.checks.0.get_mut(&identity.name) else { return };
+    /// Applies the result of one attempt, and schedules the next one unless the check has ended.
+    pub(super) fn note_check(
+        &mut self,
+        identity: &MemberIdentity,
+        contact: Contact,
+        swim: &mut Swim,
+        outbox: &mut Outbox,
+    ) {
+        let now = outbox.now;
+        let Some(check) = self.checks.get_mut(&identity.name) else { return };
         if check.identity != *identity {
             return;
         }
         match contact {
             Contact::Answered => {
-                self.checks.0.remove(&identity.name);
+                self.checks.remove(&identity.name);
                 return;
             }
             Contact::Replaced => {
-                self.checks.0.remove(&identity.name);
-                self.declare(identity, State::Down);
+                self.checks.remove(&identity.name);
+                self.declare(identity, State::Down, swim, outbox);
                 return;
             }
             Contact::Refused | Contact::HalfClosed => {
@@ -115,63 +116,78 @@ impl Membership {
                 }
                 let gone_for = check.refused_since.map(|since| now.since(since));
                 if gone_for.is_some_and(|time| GONE_AFTER <= time) {
-                    self.checks.0.remove(&identity.name);
-                    self.declare(identity, State::Down);
+                    self.checks.remove(&identity.name);
+                    self.declare(identity, State::Down, swim, outbox);
                     return;
                 }
                 if gone_for.is_none() {
-                    self.suspect(identity);
+                    self.suspect(identity, swim, outbox);
                 }
             }
             Contact::Silent => {
                 check.refused_since = None;
-                self.suspect(identity);
+                self.suspect(identity, swim, outbox);
             }
         }
-        self.outbox.remind(Due::Recheck(identity.name.clone()), RECHECK_PERIOD);
+        outbox.remind(Due::Recheck(identity.name.clone()), RECHECK_PERIOD);
     }
 
     /// Suspects a member that SWIM did not find silent yet.
-    fn suspect(&mut self, identity: &MemberIdentity) {
-        if self.swim_member(identity).is_some_and(|member| member.state() == State::Alive) {
-            self.declare(identity, State::Suspect);
-            let suspected = self.swim_member(identity).cloned();
+    fn suspect(&self, identity: &MemberIdentity, swim: &mut Swim, outbox: &mut Outbox) {
+        if find_member(swim, identity).is_some_and(|member| member.state() == State::Alive) {
+            self.declare(identity, State::Suspect, swim, outbox);
+            let suspected = find_member(swim, identity).cloned();
             if let Some(member) = suspected {
-                self.outbox.remind(Due::Suspicion(member), self.timing.suspicion);
+                outbox.remind(Due::Suspicion(member), self.suspicion);
             }
         }
     }
 
-    /// Declares a member dead that did not refute a suspicion: that would have changed its incarnation.
-    pub(super) fn end_suspicion(&mut self, suspected: &foca::Member<MemberIdentity>) {
-        if self.swim_member(suspected.id()) != Some(suspected) {
-            return;
+    /// Declares a member dead that did not refute a suspicion: that would have changed its incarnation. Returns
+    /// whether the member was declared dead.
+    pub(super) fn end_suspicion(
+        &self,
+        suspected: &foca::Member<MemberIdentity>,
+        swim: &mut Swim,
+        outbox: &mut Outbox,
+    ) -> bool {
+        if find_member(swim, suspected.id()) != Some(suspected) {
+            return false;
         }
-        let (now, patience) = (self.outbox.now, self.timing.suspicion);
+        let (now, patience) = (outbox.now, self.suspicion);
         let heard_for = now.since(self.hearing.since);
         if !self.hearing.is_over(now, patience) && heard_for < patience {
             // It gets all of its time, from the moment on when it can be heard.
             let rest = patience.saturating_sub(heard_for);
-            return self.outbox.remind(Due::Suspicion(suspected.clone()), rest);
+            outbox.remind(Due::Suspicion(suspected.clone()), rest);
+            return false;
         }
-        self.declare(suspected.id(), State::Down);
-        // If it hears that, it refutes it.
-        self.tell_accused(std::slice::from_ref(suspected.id()));
+        self.declare(suspected.id(), State::Down, swim, outbox);
+        true
     }
 
     /// Has SWIM note a state of a member, and spread it. What an agent believes that hears nobody must not be news to the
     /// others once they hear it again: it was cut off itself, as far as it can know.
-    fn declare(&mut self, identity: &MemberIdentity, state: State) {
-        let Some(member) = self.swim_member(identity) else { return };
+    fn declare(
+        &self,
+        identity: &MemberIdentity,
+        state: State,
+        swim: &mut Swim,
+        outbox: &mut Outbox,
+    ) {
+        let Some(member) = find_member(swim, identity) else { return };
         let member = foca::Member::new(identity.clone(), member.incarnation(), state);
-        let is_news = !self.hearing.is_over(self.outbox.now, self.timing.suspicion);
+        let is_news = !self.hearing.is_over(outbox.now, self.suspicion);
         // It fails only where the member cannot be encoded, and it was before.
-        let _ = self.swim.apply_many([member].into_iter(), is_news, &mut self.outbox);
+        let _ = swim.apply_many([member].into_iter(), is_news, outbox);
     }
+}
 
-    fn swim_member(&self, identity: &MemberIdentity) -> Option<&foca::Member<MemberIdentity>> {
-        self.swim.iter_membership_state().find(|member| member.id() == identity)
-    }
+fn find_member<'a>(
+    swim: &'a Swim,
+    identity: &MemberIdentity,
+) -> Option<&'a foca::Member<MemberIdentity>> {
+    swim.iter_membership_state().find(|member| member.id() == identity)
 }
 
 /// How long the ports of a member are closed before it counts as dead.

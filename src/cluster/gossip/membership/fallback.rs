@@ -11,19 +11,18 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use foca::{Message, ProbeNumber, State};
+use foca::ProbeNumber;
 use lictor_base::model::limits::{
-    GOSSIP_FALLBACK_REPLIES_MAX, GOSSIP_FALLBACK_STREAMS_MAX,
-    GOSSIP_FALLBACK_STREAMS_PER_MEMBER_MAX,
+    GOSSIP_FALLBACK_STREAMS_MAX, GOSSIP_FALLBACK_STREAMS_PER_MEMBER_MAX,
 };
 use lictor_base::model::member::MemberStatus;
 use lictor_base::model::time::Now;
 
 use crate::gossip::identity::MemberIdentity;
-use crate::gossip::membership::outbox::Due;
-use crate::gossip::membership::own::Standing;
-use crate::gossip::membership::{Action, Membership};
-use crate::gossip::wire::{DatagramFault, ProbeStep, Record, Wanted};
+use crate::gossip::membership::Action;
+use crate::gossip::membership::outbox::{Due, Outbox};
+use crate::gossip::membership::roster::Roster;
+use crate::gossip::wire::ProbeStep;
 
 /// The state of the TCP fallback.
 #[derive(Default)]
@@ -70,87 +69,46 @@ pub(in crate::gossip) enum FallbackReply {
     Failed,
 }
 
-impl Membership {
-    /// Processes a datagram that arrived over TCP, and returns the replies for the same connection.
-    pub(in crate::gossip) fn receive_over_tcp(
-        &mut self,
-        sender: SocketAddr,
-        datagram: &[u8],
-        now: Now,
-    ) -> Result<Vec<Vec<u8>>, DatagramFault> {
-        self.receive_over(GossipTransport::Tcp, datagram, now)?;
-        let mut replies = Vec::new();
-        for action in std::mem::take(&mut self.outbox.actions) {
-            match action {
-                Action::Send { to, datagram }
-                    if to == sender && replies.len() < GOSSIP_FALLBACK_REPLIES_MAX =>
-                {
-                    replies.push(datagram);
-                }
-                other => self.outbox.actions.push(other),
-            }
-        }
-        Ok(replies)
-    }
-
-    /// Must be called exactly once for each [`Action::SendOverTcp`].
-    pub(in crate::gossip) fn finish_tcp_send(
-        &mut self,
-        to: SocketAddr,
-        reply: FallbackReply,
-        now: Now,
-    ) {
-        self.outbox.now = now;
-        self.fallback.close_stream(to);
-        let is_legacy = match reply {
-            FallbackReply::Datagrams(datagrams) => {
-                for datagram in datagrams {
-                    // A rejected reply is equivalent to a lost one.
-                    let _ = self.receive_over(GossipTransport::Tcp, &datagram, now);
-                }
-                false
-            }
-            FallbackReply::Unsupported => {
-                self.note_ack(GossipTransport::Tcp, to);
-                true
-            }
-            FallbackReply::Failed => return,
-        };
-        if let Some(path) = self.fallback.paths.get_mut(&to) {
-            path.is_legacy = is_legacy;
-        }
-    }
-
+impl Fallback {
     /// Returns the pending actions, with a TCP copy of each datagram that needs one.
-    pub(in crate::gossip) fn take_actions(&mut self) -> Vec<Action> {
-        let mut actions = std::mem::take(&mut self.outbox.actions);
-        let silence_min = self.timing.probe_period * SILENT_PROBES_MIN;
-        let is_recent = |ack: Now| self.outbox.now.since(ack) < silence_min;
-        let is_isolated =
-            self.fallback.is_active && !self.fallback.last_udp_ack.is_some_and(is_recent);
-        let needs_tcp_for_all = is_isolated || self.is_leave_overdue();
+    pub(super) fn take_actions(
+        &mut self,
+        outbox: &mut Outbox,
+        probe_period: Duration,
+        is_leave_overdue: bool,
+    ) -> Vec<Action> {
+        let mut actions = std::mem::take(&mut outbox.actions);
+        let silence_min = probe_period * SILENT_PROBES_MIN;
+        let is_recent = |ack: Now| outbox.now.since(ack) < silence_min;
+        let is_isolated = self.is_active && !self.last_udp_ack.is_some_and(is_recent);
+        let needs_tcp_for_all = is_isolated || is_leave_overdue;
         for action in &actions {
             if let Action::Send { to, datagram } = action {
-                self.fallback.route(*to, datagram, needs_tcp_for_all);
+                self.route(*to, datagram, needs_tcp_for_all);
             }
         }
-        actions.append(&mut self.fallback.actions);
+        actions.append(&mut self.actions);
         actions
     }
 
     /// Records a member's reply to a direct probe.
-    pub(super) fn note_ack(&mut self, transport: GossipTransport, member: SocketAddr) {
+    pub(super) fn note_ack(
+        &mut self,
+        transport: GossipTransport,
+        member: SocketAddr,
+        outbox: &mut Outbox,
+    ) {
         match transport {
             GossipTransport::Udp => {
-                self.fallback.last_udp_ack = Some(self.outbox.now);
-                self.fallback.paths.remove(&member);
+                self.last_udp_ack = Some(outbox.now);
+                self.paths.remove(&member);
             }
             GossipTransport::Tcp => {
                 // Without an entry, the UDP reply was faster.
-                let Some(path) = self.fallback.paths.get_mut(&member) else { return };
+                let Some(path) = self.paths.get_mut(&member) else { return };
                 path.tcp_acks = path.tcp_acks.saturating_add(1);
-                if !std::mem::replace(&mut self.fallback.is_active, true) {
-                    self.outbox.remind(Due::TestUdp, TEST_PERIOD);
+                if !std::mem::replace(&mut self.is_active, true) {
+                    outbox.remind(Due::TestUdp, TEST_PERIOD);
                 }
             }
         }
@@ -158,94 +116,77 @@ impl Membership {
 
     /// Repeats the current probe over TCP, unless the member has replied over UDP.
     pub(super) fn retry_probe_over_tcp(&mut self) {
-        if let Some((to, datagram)) = self.fallback.probe.take()
-            && self.fallback.paths.contains_key(&to)
+        if let Some((to, datagram)) = self.probe.take()
+            && self.paths.contains_key(&to)
         {
-            self.fallback.send_over_tcp(to, datagram);
+            self.send_over_tcp(to, datagram);
         }
     }
 
-    /// Probes the members that need TCP, in rotation. SWIM alone probes each member too rarely in a large pool to
-    /// distinguish a blocked port from packet loss, or to notice that the port is open again.
-    pub(super) fn test_udp(&mut self) {
-        let mut members = self.prune_paths();
-        self.report_blocked();
-        let tested_at = |member: &MemberIdentity| {
-            self.fallback.paths.get(&member.address).and_then(|path| path.tested_at)
-        };
-        members.sort_by_key(tested_at);
-        self.fallback.is_active = !members.is_empty();
-        if self.fallback.is_active {
-            self.outbox.remind(Due::TestUdp, TEST_PERIOD);
+    /// Schedules the next round of test probes if any of `members` needs one, and returns the members to probe now, least
+    /// recently tested first.
+    pub(super) fn schedule_tests(
+        &mut self,
+        mut members: Vec<MemberIdentity>,
+        outbox: &mut Outbox,
+    ) -> Vec<MemberIdentity> {
+        members
+            .sort_by_key(|member| self.paths.get(&member.address).and_then(|path| path.tested_at));
+        self.is_active = !members.is_empty();
+        if self.is_active {
+            outbox.remind(Due::TestUdp, TEST_PERIOD);
         }
-        if !matches!(self.own.standing, Standing::Member) {
-            return;
+        members.truncate(TESTS_PER_PERIOD_MAX);
+        members
+    }
+
+    /// Sends a test probe over UDP, and also over TCP until the path is known to be blocked.
+    pub(super) fn send_test(&mut self, to: SocketAddr, datagram: Vec<u8>, now: Now) {
+        let Some(path) = self.paths.get_mut(&to) else { return };
+        path.tested_at = Some(now);
+        if !path.is_blocked() {
+            self.send_over_tcp(to, datagram.clone());
         }
-        for member in members.into_iter().take(TESTS_PER_PERIOD_MAX) {
-            let to = member.address;
-            let Some(datagram) = self.encode_header_only(member, Message::Ping(TEST_PROBE)) else {
-                continue;
-            };
-            let Some(path) = self.fallback.paths.get_mut(&to) else { continue };
-            path.tested_at = Some(self.outbox.now);
-            if !path.is_blocked() {
-                self.fallback.send_over_tcp(to, datagram.clone());
-            }
-            self.fallback.actions.push(Action::Send { to, datagram });
-        }
+        self.actions.push(Action::Send { to, datagram });
     }
 
     /// Removes the paths of members that are down, and returns the members that need TCP.
-    pub(super) fn prune_paths(&mut self) -> Vec<MemberIdentity> {
-        let mut before = std::mem::take(&mut self.fallback.paths);
+    pub(super) fn prune_paths(&mut self, roster: &Roster) -> Vec<MemberIdentity> {
+        let mut before = std::mem::take(&mut self.paths);
         let mut members = Vec::new();
-        for member in self.roster.with_status(MemberStatus::Alive) {
+        for member in roster.with_status(MemberStatus::Alive) {
             let Some(path) = before.remove(&member.address) else { continue };
             if path.needs_tcp() {
                 members.push(member.clone());
             }
-            self.fallback.paths.insert(member.address, path);
+            self.paths.insert(member.address, path);
         }
         members
     }
 
-    fn report_blocked(&mut self) {
-        let blocked = self.fallback.paths.iter().filter(|(_, path)| path.is_blocked());
+    /// Whether the last [`Action::UdpBlocked`] listed any member.
+    pub(super) fn has_reported_blocked(&self) -> bool {
+        !self.reported.is_empty()
+    }
+
+    /// Returns the members that reply only over TCP, if they have changed since the last call.
+    pub(super) fn take_blocked(&mut self) -> Option<Vec<SocketAddr>> {
+        let blocked = self.paths.iter().filter(|(_, path)| path.is_blocked());
         let blocked: Vec<SocketAddr> = blocked.map(|(address, _)| *address).collect();
-        if blocked == self.fallback.reported {
-            return;
+        if blocked == self.reported {
+            return None;
         }
-        if self.fallback.reported.is_empty() {
-            // Updates may have been lost before the fallback started.
-            self.compare_with_any();
-        }
-        self.fallback.reported.clone_from(&blocked);
-        self.outbox.actions.push(Action::UdpBlocked(blocked));
+        self.reported.clone_from(&blocked);
+        Some(blocked)
     }
 
-    /// Raises this agent's incarnation if an exchange is a liveness check that lists it as alive.
-    ///
-    /// Versions without the fallback omit their suspicion from the check, and declare the member dead although it
-    /// responded. A higher incarnation in the response refutes the suspicion.
-    pub(super) fn refute_unstated_suspicion(&mut self, wanted: &Wanted, records: &[Record]) {
-        let own = self.swim.identity().clone();
-        let is_check = matches!(wanted, Wanted::One(name) if *name == own.name);
-        // A record without tags is a request for them.
-        let is_listed_alive = |record: &Record| {
-            record.identity == own && record.state == State::Alive && record.tags.is_some()
-        };
-        if is_check
-            && records.iter().any(is_listed_alive)
-            && matches!(self.own.standing, Standing::Member)
-        {
-            let suspicion = foca::Member::new(own, self.own_incarnation(), State::Suspect);
-            // It fails only if this agent's identity cannot be encoded.
-            let _ = self.swim.apply_many([suspicion].into_iter(), false, &mut self.outbox);
+    /// Records whether a member runs a version without the fallback.
+    pub(super) fn set_legacy(&mut self, member: SocketAddr, is_legacy: bool) {
+        if let Some(path) = self.paths.get_mut(&member) {
+            path.is_legacy = is_legacy;
         }
     }
-}
 
-impl Fallback {
     /// Inspects a datagram that is sent over UDP, and sends a copy over TCP if necessary.
     fn route(&mut self, to: SocketAddr, datagram: &[u8], needs_tcp_for_all: bool) {
         let path = self.paths.get(&to);
@@ -276,7 +217,7 @@ impl Fallback {
         }
     }
 
-    fn close_stream(&mut self, to: SocketAddr) {
+    pub(super) fn close_stream(&mut self, to: SocketAddr) {
         if let Some(open) = self.streams.remove(&to).filter(|open| 1 < *open) {
             self.streams.insert(to, open - 1);
         }
@@ -307,4 +248,4 @@ const TEST_PERIOD: Duration = Duration::from_millis(500);
 const TESTS_PER_PERIOD_MAX: usize = 16;
 
 /// The number of test probes. It is odd, because replies to even probes are used for network coordinates.
-const TEST_PROBE: ProbeNumber = 1;
+pub(super) const TEST_PROBE: ProbeNumber = 1;

@@ -11,7 +11,7 @@
 //! - Members that count as failed are tried again, and hear of it, so that they can refute it (`reconnect.rs`).
 //! - An agent that starts again looks for those that it knew (`rejoin.rs`).
 //! - User events reach everybody once (`user_events.rs`).
-//! - An agent that leaves says so to each member (`leave.rs`).
+//! - An agent that leaves says so to each member (`own.rs`).
 //! - Tags spread as news, and members that are down are kept for a while (`roster.rs`).
 //!
 //! Call [`Membership::tick`] at [`Membership::next`], and carry out [`Membership::take_actions`] after every call.
@@ -30,8 +30,6 @@ mod own;
 
 mod conflict;
 
-mod leave;
-
 mod reconnect;
 
 mod rejoin;
@@ -42,8 +40,8 @@ use std::net::SocketAddr;
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
 
-use foca::{Foca, PeriodicParams, State, Timer};
-use lictor_base::model::limits::MEMBERS_MAX;
+use foca::{Foca, Message, PeriodicParams, State, Timer};
+use lictor_base::model::limits::{GOSSIP_FALLBACK_REPLIES_MAX, MEMBERS_MAX};
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
@@ -52,11 +50,11 @@ use rand::rngs::SmallRng;
 
 use crate::gossip::PoolOptions;
 use crate::gossip::identity::MemberIdentity;
-use crate::gossip::membership::failure::{Hearing, LivenessChecks};
-use crate::gossip::membership::fallback::{Fallback, GossipTransport};
+use crate::gossip::membership::failure::FailureDetector;
+use crate::gossip::membership::fallback::{Fallback, GossipTransport, TEST_PROBE};
 use crate::gossip::membership::outbox::{Due, Outbox};
-use crate::gossip::membership::own::OwnMember;
-use crate::gossip::membership::rejoin::{Missed, Remembering};
+use crate::gossip::membership::own::{OwnMember, Standing};
+use crate::gossip::membership::rejoin::{PreviousMembers, SaveThrottle};
 use crate::gossip::membership::roster::Roster;
 use crate::gossip::membership::user_events::EventHistory;
 use crate::gossip::timing::Timing;
@@ -74,14 +72,14 @@ pub(in crate::gossip) use crate::gossip::membership::rejoin::Acquaintance;
 
 /// The pool as one agent sees it.
 pub(in crate::gossip) struct Membership {
-    swim: Foca<MemberIdentity, SwimCodec, SmallRng, NewsKeys>,
+    swim: Swim,
     outbox: Outbox,
     roster: Roster,
     own: OwnMember,
-    checks: LivenessChecks,
+    detector: FailureDetector,
     fallback: Fallback,
-    missed: Missed,
-    remembering: Remembering,
+    previous: PreviousMembers,
+    save_throttle: SaveThrottle,
     user_events: EventHistory,
     timing: Timing,
     rng: fastrand::Rng,
@@ -89,10 +87,12 @@ pub(in crate::gossip) struct Membership {
     is_list_old: bool,
     /// It knows no other member.
     is_alone: bool,
-    hearing: Hearing,
     /// It is going to ask for tags that do not come by themselves.
     expects_tags: bool,
 }
+
+/// The SWIM state machine.
+type Swim = Foca<MemberIdentity, SwimCodec, SmallRng, NewsKeys>;
 
 /// What the shell is to do.
 #[derive(Debug)]
@@ -147,16 +147,15 @@ impl Membership {
             outbox,
             roster: Roster::new(timing.failed_kept, timing.left_kept),
             own: OwnMember::new(&own.tags, *generation),
-            checks: LivenessChecks::default(),
+            detector: FailureDetector::new(timing.suspicion, now),
             fallback: Fallback::default(),
-            missed: Missed::default(),
-            remembering: Remembering::default(),
+            previous: PreviousMembers::default(),
+            save_throttle: SaveThrottle::default(),
             user_events: EventHistory::default(),
             timing: timing.clone(),
             rng,
             is_list_old: true,
             is_alone: true,
-            hearing: Hearing::new(now),
             expects_tags: false,
         }
     }
@@ -173,6 +172,54 @@ impl Membership {
         now: Now,
     ) -> Result<(), DatagramFault> {
         self.receive_over(GossipTransport::Udp, bytes, now)
+    }
+
+    /// Processes a datagram that arrived over TCP, and returns the replies for the same connection.
+    pub(in crate::gossip) fn receive_over_tcp(
+        &mut self,
+        sender: SocketAddr,
+        datagram: &[u8],
+        now: Now,
+    ) -> Result<Vec<Vec<u8>>, DatagramFault> {
+        self.receive_over(GossipTransport::Tcp, datagram, now)?;
+        let mut replies = Vec::new();
+        for action in std::mem::take(&mut self.outbox.actions) {
+            match action {
+                Action::Send { to, datagram }
+                    if to == sender && replies.len() < GOSSIP_FALLBACK_REPLIES_MAX =>
+                {
+                    replies.push(datagram);
+                }
+                other => self.outbox.actions.push(other),
+            }
+        }
+        Ok(replies)
+    }
+
+    /// Must be called exactly once for each [`Action::SendOverTcp`].
+    pub(in crate::gossip) fn finish_tcp_send(
+        &mut self,
+        to: SocketAddr,
+        reply: FallbackReply,
+        now: Now,
+    ) {
+        self.outbox.now = now;
+        self.fallback.close_stream(to);
+        let is_legacy = match reply {
+            FallbackReply::Datagrams(datagrams) => {
+                for datagram in datagrams {
+                    // A rejected reply is equivalent to a lost one.
+                    let _ = self.receive_over(GossipTransport::Tcp, &datagram, now);
+                }
+                false
+            }
+            FallbackReply::Unsupported => {
+                self.fallback.note_ack(GossipTransport::Tcp, to, &mut self.outbox);
+                true
+            }
+            FallbackReply::Failed => return,
+        };
+        self.fallback.set_legacy(to, is_legacy);
     }
 
     fn receive_over(
@@ -192,19 +239,19 @@ impl Membership {
         self.hear_of_own_name(&datagram.source, State::Alive, None);
         self.hear_goodbye(&datagram);
         if datagram.is_ack {
-            self.note_ack(transport, datagram.source.address);
+            self.fallback.note_ack(transport, datagram.source.address, &mut self.outbox);
         }
         if self.rival().is_some() || self.own.is_leaving() {
             // foca would answer accusations.
             return Ok(());
         }
-        self.hearing.note(now, self.timing.suspicion);
+        self.detector.record_datagram(now);
         let handled = self.swim.handle_data(datagram.message, &mut self.outbox);
         for news in datagram.news {
             self.take_news(news);
         }
         for event in datagram.events {
-            self.hear_event(event);
+            self.user_events.receive(event, &mut self.swim, &mut self.outbox);
         }
         self.settle(Some(datagram.source.address));
         Ok(handled?)
@@ -233,6 +280,17 @@ impl Membership {
         Some([self.own_member()].into_iter().chain(others).collect())
     }
 
+    /// Returns the pending actions, with a TCP copy of each datagram that needs one.
+    pub(in crate::gossip) fn take_actions(&mut self) -> Vec<Action> {
+        let is_leave_overdue = self.is_leave_overdue();
+        self.fallback.take_actions(&mut self.outbox, self.timing.probe_period, is_leave_overdue)
+    }
+
+    /// The members to look for after a restart.
+    pub(in crate::gossip) fn acquaintances(&self) -> Vec<Acquaintance> {
+        self.previous.acquaintances(&self.roster)
+    }
+
     fn attend_to(&mut self, due: Due) {
         match due {
             Due::Swim(timer) if self.is_over(&timer) => {}
@@ -242,7 +300,7 @@ impl Membership {
             }
             Due::Swim(timer) => {
                 if matches!(timer, Timer::SendIndirectProbe { .. }) {
-                    self.retry_probe_over_tcp();
+                    self.fallback.retry_probe_over_tcp();
                 }
                 // foca complains of probes that a pause cut short, and repairs them itself.
                 let _ = self.swim.handle_timer(timer, &mut self.outbox);
@@ -305,7 +363,7 @@ impl Membership {
                 self.expect_tags(TAGS_WAIT);
             }
         }
-        self.remember_soon();
+        self.save_throttle.schedule(self.swim.num_members(), &mut self.outbox);
         // What depends on the size of the pool. foca refuses only changes of the rhythm.
         let _ = self.swim.set_config(config(&self.timing, self.swim.num_members() + 1));
     }
@@ -317,9 +375,39 @@ impl Membership {
         if is_full { Err(DatagramFault::TooManyMembers) } else { Ok(()) }
     }
 
+    /// Probes the members that need TCP, in rotation. SWIM alone probes each member too rarely in a large pool to
+    /// distinguish a blocked port from packet loss, or to notice that the port is open again.
+    fn test_udp(&mut self) {
+        let members = self.fallback.prune_paths(&self.roster);
+        let was_blocked = self.fallback.has_reported_blocked();
+        if let Some(blocked) = self.fallback.take_blocked() {
+            if !was_blocked {
+                // Updates may have been lost before the fallback started.
+                self.compare_with_any();
+            }
+            self.outbox.actions.push(Action::UdpBlocked(blocked));
+        }
+        let members = self.fallback.schedule_tests(members, &mut self.outbox);
+        if !matches!(self.own.standing, Standing::Member) {
+            return;
+        }
+        for member in members {
+            let to = member.address;
+            if let Some(datagram) = self.encode_header_only(member, Message::Ping(TEST_PROBE)) {
+                self.fallback.send_test(to, datagram, self.outbox.now);
+            }
+        }
+    }
+
+    fn remember(&mut self) {
+        self.save_throttle.record_save(self.outbox.now);
+        let acquaintances = self.acquaintances();
+        self.outbox.actions.push(Action::Remember(acquaintances));
+    }
+
     fn forget(&mut self) {
         self.outbox.remind(Due::Forget, FORGET_PERIOD);
-        self.prune_paths();
+        self.fallback.prune_paths(&self.roster);
         for identity in self.roster.forget(self.outbox.now) {
             self.is_list_old = true;
             let _ = self.swim.handle_timer(Timer::RemoveDown(identity), &mut self.outbox);

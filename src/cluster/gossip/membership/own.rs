@@ -1,19 +1,23 @@
 //! This agent's tags, and its place in the pool: what others are told of it.
+//!
+//! An agent that leaves notifies each member directly, and repeats that until the member confirms.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BufMut as _;
 use foca::{Codec as _, Header, Message, Notification, Runtime, State, Timer};
 use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 
+use crate::gossip::GossipFault;
 use crate::gossip::identity::MemberIdentity;
 use crate::gossip::membership::Membership;
 use crate::gossip::membership::conflict::{Contest, Party, SharedIdentity};
-use crate::gossip::membership::leave::Farewell;
-use crate::gossip::wire::{News, Record, SwimCodec, Tags};
+use crate::gossip::membership::outbox::Due;
+use crate::gossip::wire::{Datagram, EventItem, News, Record, SwimCodec, Tags};
 
 /// This agent, as it wants to be seen.
 pub(super) struct OwnMember {
@@ -43,6 +47,9 @@ pub(super) enum Standing {
     Leaving(Farewell),
     Left,
 }
+
+/// Members that have not confirmed yet that this agent left.
+pub(super) struct Farewell(BTreeSet<NodeName>);
 
 impl OwnMember {
     pub(super) fn new(tags: &BTreeMap<String, String>, generation: u64) -> Self {
@@ -162,6 +169,108 @@ impl Membership {
         }
     }
 
+    /// Fires an event, and returns the Lamport time that it got.
+    pub(in crate::gossip) fn fire(
+        &mut self,
+        event: EventItem,
+        now: Now,
+    ) -> Result<u64, GossipFault> {
+        self.outbox.now = now;
+        if !matches!(self.own.standing, Standing::Member | Standing::Asking) {
+            return Err(GossipFault::Left);
+        }
+        Ok(self.user_events.fire(event, &mut self.swim))
+    }
+
+    /// Tells the others that this agent leaves. Once [`has_said_goodbye`](Self::has_said_goodbye), call
+    /// [`depart`](Self::depart).
+    pub(in crate::gossip) fn leave(&mut self, now: Now) {
+        self.outbox.now = now;
+        if self.rival().is_some() {
+            // The others count on another agent of its name.
+            return self.depart(now);
+        }
+        let alive = self.roster.with_status(MemberStatus::Alive).map(|member| member.name.clone());
+        self.own.standing = Standing::Leaving(Farewell(alive.collect()));
+        self.own.leaving_since = Some(now);
+        self.is_list_old = true;
+        self.say_goodbye();
+    }
+
+    pub(super) fn say_goodbye(&mut self) {
+        let Standing::Leaving(Farewell(untold)) = &self.own.standing else { return };
+        let entries = untold.iter().take(TOLD_AT_ONCE_MAX).filter_map(|name| self.roster.get(name));
+        let members: Vec<MemberIdentity> =
+            entries.filter_map(|entry| Some(entry.swim.as_ref()?.id().clone())).collect();
+        let own = self.swim.identity().clone();
+        let news = News::of_leave(&own.name, own.generation, false);
+        self.write_to(&members, &Message::Gossip, |_| own.clone(), Some(&news));
+        self.outbox.remind(Due::Goodbye, GOODBYE_PERIOD);
+    }
+
+    /// Notes who answers that this agent does not count any more. Nothing else matters now.
+    pub(super) fn hear_goodbye(&mut self, datagram: &Datagram<'_>) {
+        if let Standing::Leaving(Farewell(untold)) = &mut self.own.standing
+            && datagram.is_refusal
+        {
+            untold.remove(&datagram.source.name);
+        }
+    }
+
+    /// Whether the leave takes longer than a UDP round trip may. A leaving agent sends no probes, so this is its only sign
+    /// of a blocked port.
+    pub(super) fn is_leave_overdue(&self) -> bool {
+        let is_overdue = |since| self.timing.probe_timeout <= self.outbox.now.since(since);
+        self.own.leaving_since.is_some_and(is_overdue)
+    }
+
+    /// Whether a timer of foca counts while this agent leaves: user events still have to spread.
+    pub(super) fn is_over(&self, timer: &Timer<MemberIdentity>) -> bool {
+        self.own.is_leaving() && !matches!(timer, Timer::PeriodicGossip(_))
+    }
+
+    pub(in crate::gossip) fn has_said_goodbye(&self) -> bool {
+        let is_spread = self.swim.num_members() == 0 || self.swim.custom_broadcast_backlog() == 0;
+        let is_told = |Farewell(untold): &Farewell| untold.is_empty();
+        !matches!(&self.own.standing, Standing::Leaving(farewell) if !is_told(farewell) || !is_spread)
+    }
+
+    pub(in crate::gossip) fn has_left(&self) -> bool {
+        matches!(self.own.standing, Standing::Left)
+    }
+
+    /// Is silent from now on.
+    pub(in crate::gossip) fn depart(&mut self, now: Now) {
+        self.outbox.now = now;
+        self.own.standing = Standing::Left;
+        self.is_list_old = true;
+        let _ = self.swim.leave_cluster(&mut Overheard(0));
+        self.outbox.timers.clear();
+    }
+
+    /// Has a failed member count as one that left, or vanish.
+    pub(in crate::gossip) fn force_leave(
+        &mut self,
+        name: &NodeName,
+        is_pruned: bool,
+        now: Now,
+    ) -> Result<(), GossipFault> {
+        self.outbox.now = now;
+        let entry = self.roster.get(name);
+        let member = entry.and_then(|entry| Some((entry.swim.as_ref()?, entry.status()?)));
+        match member {
+            None => Err(GossipFault::UnknownMember(name.clone())),
+            Some((_, MemberStatus::Alive | MemberStatus::Leaving)) => {
+                Err(GossipFault::Alive(name.clone()))
+            }
+            Some((swim, MemberStatus::Failed | MemberStatus::Left)) => {
+                let news = News::of_leave(name, swim.id().generation, is_pruned);
+                self.take_news(news);
+                Ok(())
+            }
+        }
+    }
+
     /// Encodes a datagram without updates, bypassing foca.
     pub(super) fn encode_header_only(
         &mut self,
@@ -222,3 +331,9 @@ impl Runtime<MemberIdentity> for Overheard {
 
 /// The longest news, in bytes: a name, tags, and what stands around them.
 const NEWS_BYTES_MAX: usize = 1_024;
+
+/// Time between two letters to a member that did not confirm. The answer comes to the second one at the earliest.
+const GOODBYE_PERIOD: Duration = Duration::from_millis(50);
+
+/// Members that are told at one time.
+const TOLD_AT_ONCE_MAX: usize = 256;

@@ -10,9 +10,8 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 use serde::{Deserialize, Serialize};
 
-use crate::gossip::membership::outbox::Due;
-use crate::gossip::membership::{Action, Membership, Purpose};
-use crate::gossip::wire::Wanted;
+use crate::gossip::membership::outbox::{Due, Outbox};
+use crate::gossip::membership::roster::Roster;
 
 /// A member whom another run of this agent is to find.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +22,7 @@ pub(in crate::gossip) struct Acquaintance {
 
 /// Members of an earlier run that this one has not met yet.
 #[derive(Default)]
-pub(super) struct Missed {
+pub(super) struct PreviousMembers {
     members: BTreeMap<NodeName, SocketAddr>,
     /// From the next try to the one after it.
     pause: Duration,
@@ -31,77 +30,79 @@ pub(super) struct Missed {
     given_up_at: Now,
 }
 
-/// When the members are written down next.
-#[derive(Default)]
-pub(super) struct Remembering {
-    is_due: bool,
-    last: Option<Now>,
-}
-
-impl Membership {
-    /// Has this agent look for the members of an earlier run.
-    pub(in crate::gossip) fn look_for(&mut self, members: Vec<Acquaintance>, now: Now) {
-        self.outbox.now = now;
-        let own = &self.swim.identity().name;
+impl PreviousMembers {
+    /// `own` is the name of this agent, which is skipped.
+    pub(super) fn new(members: Vec<Acquaintance>, own: &NodeName, given_up_at: Now) -> Self {
         let others = members.into_iter().filter(|member| member.name != *own);
         let members = others.map(|member| (member.name, member.address)).collect();
-        let given_up_at = now.after(self.timing.failed_kept);
-        self.missed = Missed { members, pause: PAUSE_MIN, given_up_at };
-        self.outbox.remind(Due::Rejoin, Duration::ZERO);
+        Self { members, pause: PAUSE_MIN, given_up_at }
     }
 
-    /// Tries a few of them, as long as nobody was found. Later, `reconnect` tries one now and then: the pool may have
-    /// been divided when all of its agents started again at one time.
-    pub(super) fn rejoin(&mut self) {
-        if 0 < self.swim.num_members() || self.timing.reconnect_period < self.missed.pause {
-            return;
-        }
-        let missed = self.missed_addresses();
-        for address in self.rng.choose_multiple(missed, TRIED_AT_ONCE) {
-            self.exchange(address, Wanted::All, Purpose::Sync);
-        }
-        self.outbox.remind(Due::Rejoin, self.missed.pause);
-        self.missed.pause *= 2;
+    pub(super) fn pause(&self) -> Duration {
+        self.pause
     }
 
-    /// Where those are that were not met yet.
-    pub(super) fn missed_addresses(&mut self) -> Vec<SocketAddr> {
-        let is_over = self.missed.given_up_at <= self.outbox.now;
-        self.missed.members.retain(|name, _| !is_over && self.roster.get(name).is_none());
-        self.missed.members.values().copied().collect()
+    /// Chooses the addresses for one attempt to rejoin.
+    pub(super) fn choose(
+        &mut self,
+        roster: &Roster,
+        now: Now,
+        rng: &mut fastrand::Rng,
+    ) -> Vec<SocketAddr> {
+        rng.choose_multiple(self.addresses(roster, now), TRIED_AT_ONCE)
     }
 
-    /// Has the members written down soon, but not whenever one comes or goes.
-    pub(super) fn remember_soon(&mut self) {
-        if !self.remembering.is_due {
-            self.remembering.is_due = true;
-            let now = self.outbox.now;
-            let count = u32::try_from(self.swim.num_members()).unwrap_or(u32::MAX);
-            let period = REMEMBER_PERIOD_EACH.saturating_mul(count).min(REMEMBER_PERIOD_MAX);
-            let next = self.remembering.last.map(|last| last.after(period));
-            let pause = next.map_or(Duration::ZERO, |next| next.since(now));
-            self.outbox.remind(Due::Remember, pause.max(REMEMBER_DELAY));
-        }
+    /// Schedules the next attempt, with exponential backoff.
+    pub(super) fn schedule_retry(&mut self, outbox: &mut Outbox) {
+        outbox.remind(Due::Rejoin, self.pause);
+        self.pause *= 2;
     }
 
-    pub(super) fn remember(&mut self) {
-        self.remembering = Remembering { is_due: false, last: Some(self.outbox.now) };
-        let acquaintances = self.acquaintances();
-        self.outbox.actions.push(Action::Remember(acquaintances));
+    /// Drops the members that have been found or have expired, and returns the addresses of the rest.
+    pub(super) fn addresses(&mut self, roster: &Roster, now: Now) -> Vec<SocketAddr> {
+        let is_over = self.given_up_at <= now;
+        self.members.retain(|name, _| !is_over && roster.get(name).is_none());
+        self.members.values().copied().collect()
     }
 
     /// Whom to look for after a restart. Where there are too many, those that are alive.
-    pub(in crate::gossip) fn acquaintances(&self) -> Vec<Acquaintance> {
-        let of_status = |status| self.roster.with_status(status);
+    pub(super) fn acquaintances(&self, roster: &Roster) -> Vec<Acquaintance> {
+        let of_status = |status| roster.with_status(status);
         let known = of_status(MemberStatus::Alive).chain(of_status(MemberStatus::Failed));
         let known = known.map(|identity| (&identity.name, &identity.address));
-        let missed = self.missed.members.iter().filter(|(name, _)| self.roster.get(name).is_none());
+        let missed = self.members.iter().filter(|(name, _)| roster.get(name).is_none());
         let all = known.chain(missed).take(MEMBERS_REMEMBERED_MAX);
         let mut acquaintances: Vec<_> = all
             .map(|(name, address)| Acquaintance { name: name.clone(), address: *address })
             .collect();
         acquaintances.sort_by(|a, b| a.name.cmp(&b.name));
         acquaintances
+    }
+}
+
+/// Limits how often the member list is persisted.
+#[derive(Default)]
+pub(super) struct SaveThrottle {
+    is_due: bool,
+    last: Option<Now>,
+}
+
+impl SaveThrottle {
+    /// Schedules a save for a pool with `members` other members, unless one is scheduled.
+    pub(super) fn schedule(&mut self, members: usize, outbox: &mut Outbox) {
+        if !self.is_due {
+            self.is_due = true;
+            let now = outbox.now;
+            let count = u32::try_from(members).unwrap_or(u32::MAX);
+            let period = REMEMBER_PERIOD_EACH.saturating_mul(count).min(REMEMBER_PERIOD_MAX);
+            let next = self.last.map(|last| last.after(period));
+            let pause = next.map_or(Duration::ZERO, |next| next.since(now));
+            outbox.remind(Due::Remember, pause.max(REMEMBER_DELAY));
+        }
+    }
+
+    pub(super) fn record_save(&mut self, now: Now) {
+        *self = Self { is_due: false, last: Some(now) };
     }
 }
 

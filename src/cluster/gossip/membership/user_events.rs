@@ -9,9 +9,8 @@ use std::time::Duration;
 use lictor_base::model::limits::{EVENT_BYTES_MAX, EVENTS_SEEN_MAX};
 use lictor_base::model::time::Now;
 
-use crate::gossip::GossipFault;
-use crate::gossip::membership::own::Standing;
-use crate::gossip::membership::{Action, Membership};
+use crate::gossip::membership::outbox::Outbox;
+use crate::gossip::membership::{Action, Swim};
 use crate::gossip::wire::EventItem;
 
 /// The user events that went through this agent.
@@ -50,6 +49,22 @@ impl EventHistory {
         }
     }
 
+    /// Broadcasts an event of this agent, and returns the Lamport time assigned to it.
+    pub(super) fn fire(&mut self, mut event: EventItem, swim: &mut Swim) -> u64 {
+        event.lamport_time = self.time();
+        self.remember(event.lamport_time, event.id);
+        broadcast(&event, swim);
+        event.lamport_time
+    }
+
+    /// Delivers and rebroadcasts an event from another agent, unless it is a duplicate.
+    pub(super) fn receive(&mut self, event: EventItem, swim: &mut Swim, outbox: &mut Outbox) {
+        if self.note(event.lamport_time, event.id) {
+            broadcast(&event, swim);
+            outbox.actions.push(Action::Deliver(event));
+        }
+    }
+
     /// Notes an event of another agent; whether it is a new one.
     fn note(&mut self, time: u64, id: u128) -> bool {
         self.joined_at.is_some()
@@ -75,38 +90,12 @@ impl EventHistory {
     }
 }
 
-impl Membership {
-    /// Fires an event, and returns the Lamport time that it got.
-    pub(in crate::gossip) fn fire(
-        &mut self,
-        mut event: EventItem,
-        now: Now,
-    ) -> Result<u64, GossipFault> {
-        self.outbox.now = now;
-        if !matches!(self.own.standing, Standing::Member | Standing::Asking) {
-            return Err(GossipFault::Left);
-        }
-        event.lamport_time = self.user_events.time();
-        self.user_events.remember(event.lamport_time, event.id);
-        self.spread_event(&event);
-        Ok(event.lamport_time)
-    }
-
-    /// Takes an event from another agent. One that is new is delivered, and passed on.
-    pub(super) fn hear_event(&mut self, event: EventItem) {
-        if self.user_events.note(event.lamport_time, event.id) {
-            self.spread_event(&event);
-            self.outbox.actions.push(Action::Deliver(event));
-        }
-    }
-
-    fn spread_event(&mut self, event: &EventItem) {
-        let bytes = event.encode();
-        // One that is fired for nobody must not wait for agents that join later.
-        if bytes.len() <= EVENT_BYTES_MAX && 0 < self.swim.num_members() {
-            // It fails only for items that are too long for any datagram.
-            let _ = self.swim.add_broadcast(&bytes);
-        }
+fn broadcast(event: &EventItem, swim: &mut Swim) {
+    let bytes = event.encode();
+    // An event that is fired in an empty pool must not reach agents that join later.
+    if bytes.len() <= EVENT_BYTES_MAX && 0 < swim.num_members() {
+        // It fails only for items that are too long for any datagram.
+        let _ = swim.add_broadcast(&bytes);
     }
 }
 
