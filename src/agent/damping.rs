@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use lictor_base::model::health::Status;
-use lictor_base::model::history::{FLAP_FAILURES, flaps};
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::history::{FLAP_FAILURES, is_flapping};
 use lictor_base::model::time::Now;
 
 #[derive(Debug, Default)]
@@ -16,9 +16,10 @@ pub(crate) struct Damping {
 
 impl Damping {
     /// Notes a result. Returns whether it is a good one that does not count yet; a failure always counts at once.
-    pub(crate) fn holds(&mut self, status: Status, hold: Duration, now: Now) -> bool {
-        if status != Status::Critical {
-            return now.since(*self.good_since.get_or_insert(now)) < hold && flaps(&self.failures);
+    pub(crate) fn holds(&mut self, status: HealthStatus, hold: Duration, now: Now) -> bool {
+        if status != HealthStatus::Critical {
+            return now.since(*self.good_since.get_or_insert(now)) < hold
+                && is_flapping(&self.failures);
         }
         if self.good_since.take().is_some() {
             if self.failures.len() == FLAP_FAILURES {
@@ -38,8 +39,11 @@ mod tests {
     fn check(expected: &str) {
         let (mut damping, hold) = (Damping::default(), Duration::from_secs(600));
         let found = expected.chars().zip(0..).map(|(letter, step)| {
-            let (status, letter) =
-                if letter == 'x' { (Status::Critical, 'x') } else { (Status::Passing, '.') };
+            let (status, letter) = if letter == 'x' {
+                (HealthStatus::Critical, 'x')
+            } else {
+                (HealthStatus::Passing, '.')
+            };
             if damping.holds(status, hold, Now(step * 300_000)) { 'h' } else { letter }
         });
         assert_eq!(found.collect::<String>(), expected);

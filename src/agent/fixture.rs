@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lictor_base::model::address::Address;
-use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition, Timing};
-use lictor_base::model::health::Status;
+use lictor_base::model::definition::{CheckDefinition, Probe, ProbeTiming, ServiceDefinition};
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::{Revision, Weights};
 use lictor_base::model::principal::Principal;
@@ -95,13 +95,13 @@ pub(crate) fn ttl(id: &str, seconds: u64) -> CheckDefinition {
 /// A check that runs by the clock; what it finds is the fake prober's business.
 pub(crate) fn timed(id: &str, interval_s: u64) -> CheckDefinition {
     let timing =
-        Timing { interval: Duration::from_secs(interval_s), timeout: Duration::from_secs(10) };
+        ProbeTiming { interval: Duration::from_secs(interval_s), timeout: Duration::from_secs(10) };
     check(id, Probe::Tcp { address: String::new(), tls: None, timing })
 }
 
 pub(crate) fn script(id: &str) -> CheckDefinition {
     let second = Duration::from_secs(1);
-    let timing = Timing { interval: second, timeout: second };
+    let timing = ProbeTiming { interval: second, timeout: second };
     check(id, Probe::Script { args: vec!["/bin/true".to_owned()], timing })
 }
 
@@ -216,13 +216,13 @@ impl Propose for FakeCluster {
 #[derive(Default)]
 pub(crate) struct FakeProber {
     /// What checks find, by the beginning of their id; passing with an empty output unless stated.
-    pub(crate) findings: Mutex<BTreeMap<String, (Status, String)>>,
+    pub(crate) findings: Mutex<BTreeMap<String, (HealthStatus, String)>>,
     /// Every run, by its check, at its time.
     pub(crate) runs: Mutex<Vec<(String, Instant)>>,
 }
 
 impl FakeProber {
-    pub(crate) fn find(&self, id: &str, status: Status, output: &str) {
+    pub(crate) fn find(&self, id: &str, status: HealthStatus, output: &str) {
         self.findings.lock().unwrap().insert(id.to_owned(), (status, output.to_owned()));
     }
 
@@ -242,7 +242,7 @@ impl Prober for FakeProber {
                 std::future::pending::<()>().await;
             }
             assert!(!id.starts_with("bug"), "a bug of the probe");
-            let (status, output) = found.unwrap_or((Status::Passing, String::new()));
+            let (status, output) = found.unwrap_or((HealthStatus::Passing, String::new()));
             Some(ProbeResult { status, output })
         })
     }
@@ -291,7 +291,7 @@ impl Bench {
             data_dir: setup.data_dir.map(Path::to_owned),
             scripts: setup.scripts.unwrap_or(ScriptPolicy::Never),
             docker_host: String::new(),
-            tls: lictor_base::tls::Tls::default(),
+            tls: lictor_base::tls::AgentTls::default(),
             check_output_bytes_max: 4096,
             discard_check_output: setup.discard_check_output,
             flap_hold: Duration::ZERO,

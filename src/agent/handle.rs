@@ -6,12 +6,12 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::event::UserEvent;
-use lictor_base::model::health::Status;
-use lictor_base::model::history::History;
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::history::ChangeHistory;
 use lictor_base::model::limits::AGENT_CALLS_MAX;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::{CheckId, ServiceId};
-use lictor_base::supervise::Part;
+use lictor_base::supervise::TaskSupervisor;
 use lictor_state::cluster::Propose;
 use lictor_state::publish::Reader;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -40,7 +40,7 @@ pub struct Agent {
     /// To the task that tells the catalog; taken by whoever leaves.
     leave: Arc<Mutex<Option<LeaveSender>>>,
     /// The last changes of what its checks say.
-    pub history: History,
+    pub history: ChangeHistory,
     /// User events that came.
     events: Arc<Events>,
     /// Jobs that some of them announced.
@@ -131,15 +131,15 @@ impl Agent {
             compared: None,
             log: Mutex::default(),
         };
-        let (stop_sync, mut part) = (stop.clone(), Part::new("synchronisation", &stop));
+        let (stop_sync, mut part) = (stop.clone(), TaskSupervisor::new("synchronisation", &stop));
         tasks.spawn(async move {
             let (sync, leave) = (&mut synchroniser, &mut leave_receiver);
-            while part.has_panicked(sync::task::run(sync, leave, &stop_sync)).await {}
+            while part.should_restart_after(sync::task::run(sync, leave, &stop_sync)).await {}
             synchroniser.progress.send_replace(Progress::ENDED);
         });
-        let mut part = Part::new("checks", &stop);
+        let mut part = TaskSupervisor::new("checks", &stop);
         tasks.spawn(async move {
-            while part.has_panicked(task.run(&mut receiver, &stop)).await {}
+            while part.should_restart_after(task.run(&mut receiver, &stop)).await {}
             task.write_last_states().await;
         });
         tasks.close();
@@ -216,7 +216,7 @@ impl Agent {
     pub async fn update_ttl(
         &self,
         id: &CheckId,
-        status: Status,
+        status: HealthStatus,
         output: String,
     ) -> Result<(), AgentFault> {
         self.call(Action::UpdateTtl { id: id.clone(), status, output }).await

@@ -1,7 +1,7 @@
 //! LocalView × LocalView → the checks whose status changed. The catalog misses these changes while no server is reached.
 
 use imbl::ordmap::DiffItem;
-use lictor_base::model::check::headline;
+use lictor_base::model::check::output_headline;
 use lictor_base::model::history::{HistoryEntry, HistoryKind};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
@@ -22,8 +22,8 @@ pub(crate) fn changes(
             kind: HistoryKind::Check,
             service: service.map(|service| service.definition.name.clone()),
             id: id.to_string(),
-            output: headline(&new.output),
-            ..HistoryEntry::of_node(node, new.status.as_str())
+            output: output_headline(&new.output),
+            ..HistoryEntry::for_node(node, new.status.as_str())
         })
     })
 }

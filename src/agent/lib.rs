@@ -12,7 +12,7 @@
 //! - The agent is right about its own machine: what the catalog has on this node and the agent does not
 //!   state is taken away, except what the leader owns (`serfHealth` and the service `consul`).
 //! - Two runs of one check never overlap, and a probe that hangs delays no other
-//!   ([`SCRIPTS_RUNNING_MAX`] programs and [`SOCKETS_RUNNING_MAX`] others at a time, each ended by its
+//!   ([`SCRIPTS_RUNNING_MAX`] programs and [`NETWORK_PROBES_RUNNING_MAX`] others at a time, each ended by its
 //!   timeout).
 //!
 //! Words: a `Probe` runs and has a `ProbeResult`; after a `Threshold` of equal results, the check takes its status.
@@ -68,8 +68,8 @@ use std::time::Duration;
 
 use imbl::OrdMap;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
-use lictor_base::model::health::Status;
-use lictor_base::model::limits::{SCRIPTS_RUNNING_MAX, SOCKETS_RUNNING_MAX};
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::limits::{NETWORK_PROBES_RUNNING_MAX, SCRIPTS_RUNNING_MAX};
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId};
 use lictor_state::catalog::command::RegisteredMachine;
 
@@ -113,7 +113,7 @@ pub struct AgentOptions {
     /// Where Docker listens, in the form of its `DOCKER_HOST`; at its usual socket where it is empty.
     pub docker_host: String,
     /// The agent's certificates, which checks use with `enable_agent_tls_for_checks`.
-    pub tls: lictor_base::tls::Tls,
+    pub tls: lictor_base::tls::AgentTls,
     /// Kept output of a check that states no limit of its own, in bytes.
     pub check_output_bytes_max: usize,
     /// Whether no output is kept at all (`discard_check_output`).
@@ -141,7 +141,8 @@ pub struct ChecksRunning {
 
 impl ChecksRunning {
     /// As many as ever run, however many files the process may open.
-    pub const MOST: Self = Self { programs: SCRIPTS_RUNNING_MAX, others: SOCKETS_RUNNING_MAX };
+    pub const MOST: Self =
+        Self { programs: SCRIPTS_RUNNING_MAX, others: NETWORK_PROBES_RUNNING_MAX };
 }
 
 #[derive(Clone, Debug, Default)]
@@ -163,7 +164,7 @@ pub struct LocalService {
 impl PartialEq for LocalService {
     fn eq(&self, other: &Self) -> bool {
         let is_same = Arc::ptr_eq(&self.definition, &other.definition)
-            || self.definition.is_same(&other.definition);
+            || self.definition.is_identical(&other.definition);
         self.origin == other.origin && is_same
     }
 }
@@ -174,7 +175,7 @@ pub struct LocalCheck {
     /// As it was stated.
     pub definition: Arc<CheckDefinition>,
     pub origin: Origin,
-    pub status: Status,
+    pub status: HealthStatus,
     /// What it last printed, cut to its limit.
     pub output: String,
 }

@@ -2,14 +2,14 @@
 
 use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 use lictor_base::model::definition::{CheckDefinition, Probe};
-use lictor_base::model::health::Status;
-use lictor_base::model::name::{CheckId, NameFault, ServiceId};
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::name::{CheckId, NameError, ServiceId};
 
 /// The check that takes a service out of every answer.
 ///
 /// # Errors
-/// [`NameFault`], where the id is so long that no check id can hold it.
-pub(crate) fn of_service(id: &ServiceId, reason: &str) -> Result<CheckDefinition, NameFault> {
+/// [`NameError`], where the id is so long that no check id can hold it.
+pub(crate) fn of_service(id: &ServiceId, reason: &str) -> Result<CheckDefinition, NameError> {
     Ok(CheckDefinition {
         service_id: Some(id.clone()),
         ..check(service_check_id(id)?, "Service Maintenance Mode", reason, SERVICE_REASON)
@@ -17,15 +17,15 @@ pub(crate) fn of_service(id: &ServiceId, reason: &str) -> Result<CheckDefinition
 }
 
 /// The check that takes the whole node out of every answer.
-pub(crate) fn of_node(reason: &str) -> Result<CheckDefinition, NameFault> {
+pub(crate) fn of_node(reason: &str) -> Result<CheckDefinition, NameError> {
     Ok(check(node_check_id()?, "Node Maintenance Mode", reason, NODE_REASON))
 }
 
-pub(crate) fn service_check_id(id: &ServiceId) -> Result<CheckId, NameFault> {
+pub(crate) fn service_check_id(id: &ServiceId) -> Result<CheckId, NameError> {
     CheckId::new(&format!("{SERVICE_MAINTENANCE_PREFIX}{id}"))
 }
 
-pub(crate) fn node_check_id() -> Result<CheckId, NameFault> {
+pub(crate) fn node_check_id() -> Result<CheckId, NameError> {
     CheckId::new(NODE_MAINTENANCE)
 }
 
@@ -35,7 +35,7 @@ fn check(id: CheckId, name: &str, reason: &str, reason_default: &str) -> CheckDe
         name: name.to_owned(),
         notes: if reason.is_empty() { reason_default } else { reason }.to_owned(),
         service_id: None,
-        initial_status: Some(Status::Critical),
+        initial_status: Some(HealthStatus::Critical),
         probe: Probe::Maintenance,
         success_before_passing: 0,
         failures_before_warning: 0,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::time::Now;
 
@@ -24,7 +24,7 @@ pub(crate) fn overdue(
         let Some(service_id) = &check.definition.service_id else { continue };
         let Some(after) = check.definition.deregister_after else { continue };
         let Some(since) = critical_since(id) else { continue };
-        if check.status == Status::Critical && after <= now.since(since) {
+        if check.status == HealthStatus::Critical && after <= now.since(since) {
             services.insert(service_id.clone());
         }
     }

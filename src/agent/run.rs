@@ -8,7 +8,7 @@ use std::time::Duration;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use lictor_base::model::definition::CheckDefinition;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::time::Now;
 use tokio_util::sync::CancellationToken;
@@ -139,7 +139,11 @@ impl Runs {
     }
 
     /// Notes a run's result; the word that counts now, if it does.
-    pub(crate) fn finish(&mut self, due: &DueRun, status: Option<Status>) -> Option<Status> {
+    pub(crate) fn finish(
+        &mut self,
+        due: &DueRun,
+        status: Option<HealthStatus>,
+    ) -> Option<HealthStatus> {
         if !self.schedule.finish(due) {
             return None;
         }
@@ -190,7 +194,7 @@ impl Runs {
         expired
     }
 
-    pub(crate) fn note_status(&mut self, id: &CheckId, status: Status, now: Now) {
+    pub(crate) fn note_status(&mut self, id: &CheckId, status: HealthStatus, now: Now) {
         if let Some(run) = self.checks.get_mut(id) {
             run.note_status(status, now);
         }
@@ -200,7 +204,7 @@ impl Runs {
     pub(crate) fn is_held(
         &mut self,
         id: &CheckId,
-        status: Status,
+        status: HealthStatus,
         hold: Duration,
         now: Now,
     ) -> bool {
@@ -231,10 +235,10 @@ impl Runs {
 }
 
 impl CheckRun {
-    fn note_status(&mut self, status: Status, now: Now) {
+    fn note_status(&mut self, status: HealthStatus, now: Now) {
         match status {
-            Status::Critical => self.critical_since = self.critical_since.or(Some(now)),
-            Status::Passing | Status::Warning => self.critical_since = None,
+            HealthStatus::Critical => self.critical_since = self.critical_since.or(Some(now)),
+            HealthStatus::Passing | HealthStatus::Warning => self.critical_since = None,
         }
     }
 

@@ -14,9 +14,9 @@ use axum::http::{Request, Response};
 use lictor_base::model::address::Address;
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::event::UserEvent;
-use lictor_base::model::explanation::Enquiry;
-use lictor_base::model::gossip_key::{KeyAnswer, KeyOrder, KeyReport};
-use lictor_base::model::history::{Chronicle, HistoryEntry};
+use lictor_base::model::explanation::ExplainRequest;
+use lictor_base::model::gossip_key::{KeyringOperation, KeyringReport, MemberKeyringReport};
+use lictor_base::model::history::{HistoryEntry, HistoryLog};
 use lictor_base::model::limits::SESSION_TTL_MIN;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
@@ -130,13 +130,13 @@ impl Program for Quiet {
         self.members.clone()
     }
     fn servers(&self) -> Vec<Member> {
-        self.members.iter().filter_map(Member::in_all_datacenters).collect()
+        self.members.iter().filter_map(Member::to_wan_member).collect()
     }
-    fn order_keys(&self, _: bool, _: KeyOrder) -> KeyAnswers<'_> {
+    fn order_keys(&self, _: bool, _: KeyringOperation) -> KeyAnswers<'_> {
         Box::pin(async {
             let refusal = Some("Keyring is empty (encryption not enabled)".to_owned());
-            let report = KeyReport { keys: Vec::new(), refusal };
-            vec![KeyAnswer { node: NodeName::new("n1").unwrap(), report }]
+            let report = KeyringReport { keys: Vec::new(), refusal };
+            vec![MemberKeyringReport { node: NodeName::new("n1").unwrap(), report }]
         })
     }
     fn join(&self, address: String, _: bool) -> ProgramAnswer<'_> {
@@ -165,7 +165,7 @@ impl Program for Quiet {
     }
     fn explain<'a>(
         &'a self,
-        enquiry: &'a Enquiry,
+        enquiry: &'a ExplainRequest,
         _: &'a Authorizer,
         _: Option<DnsRights>,
     ) -> Explained<'a> {
@@ -174,10 +174,10 @@ impl Program for Quiet {
     fn dns_settings(&self) -> DnsSettings {
         DnsSettings::default()
     }
-    fn history(&self) -> Gathered<'_, Chronicle> {
+    fn history(&self) -> Gathered<'_, HistoryLog> {
         let entries =
-            [HistoryEntry::of_node(&NodeName::new("secret-db1").unwrap(), "failed")].into();
-        Box::pin(async { (Chronicle { since: Now(0), entries }, Vec::new()) })
+            [HistoryEntry::for_node(&NodeName::new("secret-db1").unwrap(), "failed")].into();
+        Box::pin(async { (HistoryLog { since: Now(0), entries }, Vec::new()) })
     }
     fn missing_rules(&self, _: Principal) -> Gathered<'_, Vec<MissingRule>> {
         Box::pin(async { Default::default() })
@@ -320,7 +320,7 @@ fn agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
         data_dir: None,
         scripts: ScriptPolicy::Never,
         docker_host: String::new(),
-        tls: lictor_base::tls::Tls::default(),
+        tls: lictor_base::tls::AgentTls::default(),
         check_output_bytes_max: 4096,
         discard_check_output: false,
         flap_hold: Duration::ZERO,

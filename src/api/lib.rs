@@ -72,9 +72,9 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::event::UserEvent;
-use lictor_base::model::explanation::{Enquiry, Explanation};
-use lictor_base::model::gossip_key::{KeyAnswer, KeyOrder};
-use lictor_base::model::history::Chronicle;
+use lictor_base::model::explanation::{DnsExplanation, ExplainRequest};
+use lictor_base::model::gossip_key::{KeyringOperation, MemberKeyringReport};
+use lictor_base::model::history::HistoryLog;
 use lictor_base::model::member::Member;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::Principal;
@@ -103,12 +103,12 @@ pub use self::serve::Rules;
 pub type ProgramAnswer<'a, T = ()> = Pin<Box<dyn Future<Output = Result<T, String>> + Send + 'a>>;
 
 /// What the members of a pool say to an order about keys.
-pub type KeyAnswers<'a> = Pin<Box<dyn Future<Output = Vec<KeyAnswer>> + Send + 'a>>;
+pub type KeyAnswers<'a> = Pin<Box<dyn Future<Output = Vec<MemberKeyringReport>> + Send + 'a>>;
 
 /// Why DNS answers as it does, once what that takes was fetched; nothing where a server makes the answer, and has to
 /// explain it. The error is a text for people.
 pub type Explained<'a> =
-    Pin<Box<dyn Future<Output = Result<Option<Explanation>, String>> + Send + 'a>>;
+    Pin<Box<dyn Future<Output = Result<Option<DnsExplanation>, String>> + Send + 'a>>;
 
 /// What this agent and the servers remember, and the servers that did not answer.
 pub type Gathered<'a, T> = Pin<Box<dyn Future<Output = (T, Vec<NodeName>)> + Send + 'a>>;
@@ -126,7 +126,7 @@ pub trait Program: Send + Sync + 'static {
     /// The servers of all datacenters, as their pool names them.
     fn servers(&self) -> Vec<Member>;
     /// Has all members of a pool list or change the keys of its gossip.
-    fn order_keys(&self, is_wan: bool, order: KeyOrder) -> KeyAnswers<'_>;
+    fn order_keys(&self, is_wan: bool, order: KeyringOperation) -> KeyAnswers<'_>;
     /// Joins the pool of the agent at this address: `host` or `host:port`. The pool may be that of all datacenters.
     fn join(&self, address: String, is_wan: bool) -> ProgramAnswer<'_>;
     /// Has a failed member count as one that left; pruned, it is also forgotten.
@@ -148,14 +148,14 @@ pub trait Program: Send + Sync + 'static {
     /// A text for people, where there is no such question.
     fn explain<'a>(
         &'a self,
-        enquiry: &'a Enquiry,
+        enquiry: &'a ExplainRequest,
         viewer: &'a Authorizer,
         rights: Option<DnsRights>,
     ) -> Explained<'a>;
     /// What `dns_config` says at present.
     fn dns_settings(&self) -> DnsSettings;
     /// The last changes of checks, services, nodes and members.
-    fn history(&self) -> Gathered<'_, Chronicle>;
+    fn history(&self) -> Gathered<'_, HistoryLog>;
     /// The rules that tokens have missed; other servers check the rights of the client too.
     fn missing_rules(&self, client: Principal) -> Gathered<'_, Vec<MissingRule>>;
     /// `/v1/agent/host`: the machine, as JSON.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use axum::http::{Method, StatusCode};
-use lictor_base::model::limits::{METRIC_TEXTS_MAX, NAME_BYTES_MAX};
+use lictor_base::model::limits::{METRIC_LABEL_VALUES_MAX, NAME_BYTES_MAX};
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::redact::redact;
@@ -133,7 +133,7 @@ fn free_text(text: &str) -> String {
     }
     let mut known = lock(&KNOWN);
     if !known.contains(text) {
-        if METRIC_TEXTS_MAX <= known.len() {
+        if METRIC_LABEL_VALUES_MAX <= known.len() {
             return OTHERS.to_owned();
         }
         known.insert(text.to_owned());
@@ -156,5 +156,5 @@ fn milliseconds(time: Duration) -> f64 {
 const COUNTED: [Method; 6] =
     [Method::GET, Method::PUT, Method::DELETE, Method::POST, Method::HEAD, Method::OPTIONS];
 
-/// What stands for texts beyond [`METRIC_TEXTS_MAX`].
+/// What stands for texts beyond [`METRIC_LABEL_VALUES_MAX`].
 const OTHERS: &str = "others";

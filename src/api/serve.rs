@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, ready};
 use ipnet::IpNet;
-use lictor_base::supervise::{Panic, catch, catch_async};
+use lictor_base::supervise::{CaughtPanic, catch_panic, catch_panic_async};
 use lictor_state::acl::TokenFault;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::cluster::Consistency;
@@ -98,7 +98,7 @@ pub(crate) fn serve_request(
             let timed = is_counted.then(|| route.times.begin(&head.method, route.path));
             let counted = is_counted.then(|| CatalogCall::begin(&api.options.node, route.path));
             let answer = || answer(api, route, &head, caller, body);
-            let answering = survive(route.path, catch(answer));
+            let answering = survive(route.path, catch_panic(answer));
             Either::Right(answering.inspect(move |response| {
                 drop(timed);
                 if let Some(counted) = counted.flatten() {
@@ -326,13 +326,13 @@ fn is_read(head: &Parts) -> bool {
 }
 
 /// Turns a panic into a 500: one bad request must not cost its connection.
-async fn survive(path: &'static str, begun: Result<Responding, Panic>) -> Response {
+async fn survive(path: &'static str, begun: Result<Responding, CaughtPanic>) -> Response {
     let ended = match begun {
-        Ok(responding) => catch_async(responding).await,
+        Ok(responding) => catch_panic_async(responding).await,
         Err(panic) => Err(panic),
     };
     ended.unwrap_or_else(|panic| {
-        let Panic { reason, place } = panic;
+        let CaughtPanic { reason, location: place } = panic;
         tracing::error!(
             path,
             reason,

@@ -10,11 +10,11 @@ use fs_err::{self as fs, OpenOptions};
 ///
 /// # Errors
 /// Where one of the two files cannot be written.
-pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let beside = path.with_extension("tmp");
+pub fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let temp_path = path.with_extension("tmp");
     let mut options = OpenOptions::new();
-    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&beside)?;
+    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
     file.write_all(bytes)?;
     file.sync_all()?;
-    fs::rename(&beside, path)
+    fs::rename(&temp_path, path)
 }

@@ -27,8 +27,8 @@ pub(in crate::cli) fn bytes(file: &OsStr) -> Result<Vec<u8>, Fault> {
 pub(in crate::cli) fn text(file: &OsStr) -> Result<String, Fault> {
     let bytes = bytes(file)?;
     let text = text::decode(&bytes).map_err(|fault| Fault::Advised {
-        text: format!("Error! {}: {}", fault.place(&file.to_string_lossy()), fault.flaw),
-        hint: fault.flaw.hint().to_owned(),
+        text: format!("Error! {}: {}", fault.location(&file.to_string_lossy()), fault.kind),
+        hint: fault.kind.hint().to_owned(),
     })?;
     Ok(text.into_owned())
 }

@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::io::{IsTerminal, Write};
 
-use lictor_base::model::terminal::escaped;
+use lictor_base::model::terminal::escape_for_terminal;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::ser::PrettyFormatter;
@@ -68,7 +68,7 @@ impl Output {
     pub(super) fn lines(&mut self, lines: &[impl AsRef<[u8]>]) -> Result<(), Fault> {
         let is_terminal = self.stdout.is_terminal;
         let shown = lines.iter().map(|line| match line.as_ref() {
-            line if is_terminal => Cow::Owned(escaped(line, &[]).into_bytes()),
+            line if is_terminal => Cow::Owned(escape_for_terminal(line, &[]).into_bytes()),
             line => Cow::Borrowed(line),
         });
         self.bytes(&shown.collect::<Vec<_>>().join(&b'\n'))
@@ -175,7 +175,7 @@ impl OutputStream {
 
     fn shown<'b>(&self, bytes: &'b [u8]) -> Cow<'b, [u8]> {
         if self.is_terminal {
-            return Cow::Owned(escaped(bytes, &['\n', '\t']).into_bytes());
+            return Cow::Owned(escape_for_terminal(bytes, &['\n', '\t']).into_bytes());
         }
         Cow::Borrowed(bytes)
     }

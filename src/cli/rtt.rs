@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use lictor_base::model::coordinate::{Coordinate, CoordinateNumbers};
+use lictor_base::model::coordinate::{Coordinate, CoordinateValues};
 
 use crate::cli::api::agent::{AgentConfig, AgentSelf};
 use crate::cli::api::coordinate::{CoordinateDatacenterMap, CoordinateEntry, NetworkCoordinate};
@@ -96,7 +96,7 @@ fn collect(
     let mut known: BTreeMap<String, Segments> = BTreeMap::new();
     for (name, node) in nodes {
         let NetworkCoordinate { vec, error, adjustment, height } = node.coord;
-        let numbers = CoordinateNumbers { vec, error, adjustment, height };
+        let numbers = CoordinateValues { vec, error, adjustment, height };
         let coordinate = Coordinate::new(&numbers).map_err(|fault| Fault::Garbled {
             doing: "Error getting coordinates".to_owned(),
             reason: format!("{}: {fault}", node.node),
@@ -108,5 +108,5 @@ fn collect(
 
 /// The round trip in the first segment that both are in.
 fn round_trip(source: &Segments, target: &Segments) -> Option<Duration> {
-    source.iter().find_map(|(segment, at)| Some(at.round_trip(target.get(segment)?)))
+    source.iter().find_map(|(segment, at)| Some(at.estimate_rtt(target.get(segment)?)))
 }

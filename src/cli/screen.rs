@@ -1,6 +1,6 @@
 //! What is known of the terminal, and documents for it.
 
-use lictor_base::model::terminal::escaped;
+use lictor_base::model::terminal::escape_for_terminal;
 use serde_json::Value;
 
 /// Columns of the terminal that stdout is, or that COLUMNS says; `None` where lines may be of any length.
@@ -13,7 +13,7 @@ pub(super) fn width() -> Option<usize> {
 
 /// A document for a terminal: every text and every name of a field in it is escaped.
 pub(super) fn escaped_each(value: Value) -> Value {
-    let plain = |text: String| escaped(text.as_bytes(), &[]);
+    let plain = |text: String| escape_for_terminal(text.as_bytes(), &[]);
     match value {
         Value::String(text) => Value::String(plain(text)),
         Value::Array(items) => items.into_iter().map(escaped_each).collect(),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lictor_base::model::session::Behavior;
+use lictor_base::model::session::SessionBehavior;
 use serde_json::json;
 
 use crate::cli::api::IdResponse;
@@ -21,7 +21,7 @@ impl<'a> OwnSession<'a> {
         client: &'a AgentClient,
         doing: &str,
         name: &str,
-        behavior: Behavior,
+        behavior: SessionBehavior,
     ) -> Result<Self, Fault> {
         let (ttl, behavior) = (format!("{}s", TTL.as_secs()), behavior.as_str());
         let body = json!({ "Name": name, "TTL": ttl, "Behavior": behavior }).to_string();

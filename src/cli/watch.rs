@@ -6,7 +6,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use clap::Args;
-use lictor_base::model::watch::{KEYS, WatchProgress, WatchQuery};
+use lictor_base::model::watch::{KV_ROUTE, WatchProgress, WatchQuery};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;
@@ -72,7 +72,7 @@ async fn follow(
 ) -> Result<(), Fault> {
     let mut signals = Signals::catch()?;
     let path = match query.route {
-        KEYS => path_of(&query.subject)?,
+        KV_ROUTE => path_of(&query.subject)?,
         route => format!("{route}{}", endpoint::encode(&query.subject)),
     };
     let (mut progress, mut failures) = (WatchProgress::default(), 0);
@@ -89,7 +89,7 @@ async fn follow(
         };
         let (next, value) = match answer {
             Ok(answer) => answer,
-            Err(fault @ Fault::Unreachable { .. }) if progress.before.is_none() => {
+            Err(fault @ Fault::Unreachable { .. }) if progress.previous.is_none() => {
                 return Err(fault);
             }
             Err(fault) => {

@@ -10,7 +10,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use lictor_base::model::address::any_source_for;
+use lictor_base::model::address::wildcard_bind_address;
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::time::timeout;
 
@@ -28,7 +28,7 @@ pub(crate) async fn connect(bound: Option<IpAddr>, to: SocketAddr) -> io::Result
 
 /// The source address that the routing table has for a peer. Connecting a UDP socket sends nothing.
 async fn default_source(to: SocketAddr) -> io::Result<IpAddr> {
-    let socket = UdpSocket::bind(any_source_for(to)).await?;
+    let socket = UdpSocket::bind(wildcard_bind_address(to)).await?;
     socket.connect(to).await?;
     Ok(socket.local_addr()?.ip())
 }

@@ -184,7 +184,10 @@ mod tests {
             ] {
                 let rule = AclRule { subject, access: Access::Read };
                 let text = rule.to_string();
-                assert!(!text.contains(lictor_base::model::terminal::is_obeyed), "{text:?}");
+                assert!(
+                    !text.contains(lictor_base::model::terminal::is_terminal_control),
+                    "{text:?}"
+                );
                 assert_eq!(acl_rules(&text), Ok(vec![rule]), "{text}");
             }
         }

@@ -8,7 +8,7 @@ use std::vec::IntoIter;
 use lictor_state::acl::{Named, hcl_string};
 
 use crate::acl_rules::{acl_rules, fields, named, own_text, parse, settings};
-use crate::fault::Place;
+use crate::fault::SourceLocation;
 use crate::lexer::{Comment, comments};
 use crate::unicode::mend;
 
@@ -70,9 +70,14 @@ impl Translation {
     }
 
     /// Writes the comments that stood before a place, as long as they belong here.
-    fn comment(&mut self, end: Option<&Place>, margin: &str, belongs: impl Fn(&Comment) -> bool) {
+    fn comment(
+        &mut self,
+        end: Option<&SourceLocation>,
+        margin: &str,
+        belongs: impl Fn(&Comment) -> bool,
+    ) {
         let is_before = |comment: &Comment| {
-            let Place { line, column, .. } = &comment.place;
+            let SourceLocation { line, column, .. } = &comment.place;
             end.is_none_or(|end| (line, column) < (&end.line, &end.column))
         };
         while let Some(comment) = self.comments.next_if(|next| is_before(next) && belongs(next)) {

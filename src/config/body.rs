@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
-use lictor_base::model::limits::KEY_SHOWN_CHARS_MAX;
-use lictor_base::model::time::DurationFault;
+use lictor_base::model::limits::KEY_PRINTED_CHARS_MAX;
+use lictor_base::model::time::DurationError;
 
 use crate::check::{self, CheckContext};
 use crate::json;
@@ -66,7 +66,7 @@ fn decode(body: &[u8], table: &Table) -> Result<Value, DecodeFault> {
     }
     let first = body.get(..stream.byte_offset()).unwrap_or_default();
     let source: Arc<str> = Arc::from("body");
-    let document = json::parse(&source, first).map_err(|f| refused(f.text))?;
+    let document = json::parse(&source, first).map_err(|f| refused(f.message))?;
     if !matches!(document.kind, Kind::Object(_) | Kind::Null) {
         let found = go_kind(&document);
         return Err(refused(format!(
@@ -112,7 +112,7 @@ fn syntax_text(body: &[u8], fault: &serde_json::Error) -> String {
 /// What Go's decoder says of JSON that does not fit.
 fn misfit_text(misfit: &Misfit) -> String {
     let last = misfit.path.last().map_or("", String::as_str);
-    let last: String = last.chars().take(KEY_SHOWN_CHARS_MAX).collect();
+    let last: String = last.chars().take(KEY_PRINTED_CHARS_MAX).collect();
     match &misfit.flaw {
         SchemaFlaw::UnknownKey { .. } => format!("json: unknown field {last:?}"),
         SchemaFlaw::TooMany(entries) => format!("json: field {last:?} has {entries} entries"),
@@ -125,14 +125,14 @@ fn misfit_text(misfit: &Misfit) -> String {
             )
         }
         SchemaFlaw::Duration { text, fault } => match fault {
-            DurationFault::NoUnit(_) => format!("time: missing unit in duration {text:?}"),
-            DurationFault::Unit(unit) => {
+            DurationError::MissingUnit(_) => format!("time: missing unit in duration {text:?}"),
+            DurationError::UnknownUnit(unit) => {
                 format!("time: unknown unit {unit:?} in duration {text:?}")
             }
-            DurationFault::Empty
-            | DurationFault::Number(_)
-            | DurationFault::Negative
-            | DurationFault::TooLong => format!("time: invalid duration {text:?}"),
+            DurationError::Empty
+            | DurationError::InvalidNumber(_)
+            | DurationError::Negative
+            | DurationError::TooLong => format!("time: invalid duration {text:?}"),
         },
     }
 }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use lictor_base::model::definition::CheckDefinition;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{CHECK_TEXT_BYTES_MAX, DEREGISTER_AFTER_MIN_MS};
 use lictor_base::model::name::{CheckId, ServiceId, ServiceName};
 use lictor_base::model::time::GoDuration;
 
-use crate::fault::Fault;
+use crate::fault::ConfigError;
 use crate::probe::probe;
 use crate::read::{self, Notes};
 use crate::schema::Author;
@@ -47,12 +47,12 @@ pub(crate) fn check(
         if CHECK_TEXT_BYTES_MAX < bytes {
             let text = format!("`{key}` has {bytes} bytes, {CHECK_TEXT_BYTES_MAX} are allowed");
             let consul = format!("Invalid check: {text}");
-            notes.problem(Fault::at(read::place(value, key), text), consul);
+            notes.problem(ConfigError::at(read::place(value, key), text), consul);
         }
     }
     if read::integer(value, "output_max_size").is_some_and(|bytes| bytes < 0) {
         let text = "`output_max_size` must not be negative";
-        let fault = Fault::at(read::place(value, "output_max_size"), text);
+        let fault = ConfigError::at(read::place(value, "output_max_size"), text);
         notes.problem(fault, "Invalid check: MaxOutputMaxSize must be positive");
     }
     let output_bytes_max = read::integer(value, "output_max_size").filter(|bytes| 0 < *bytes);
@@ -91,8 +91,8 @@ fn name_and_service(
                 Author::Operator | Author::Client => stated,
             };
             if name.is_empty() {
-                let fault = Fault::at(read::place(value, "name"), "a check without a name");
-                notes.problem(fault.hint("set `name`"), "Missing check name");
+                let fault = ConfigError::at(read::place(value, "name"), "a check without a name");
+                notes.problem(fault.with_hint("set `name`"), "Missing check name");
                 return None;
             }
             match read::text(value, "service_id") {
@@ -102,7 +102,7 @@ fn name_and_service(
                     Err(fault) => {
                         let place = read::place(value, "service_id");
                         let consul = format!("Invalid service ID: {fault}");
-                        notes.problem(Fault::at(place, fault.to_string()), consul);
+                        notes.problem(ConfigError::at(place, fault.to_string()), consul);
                         None
                     }
                 },
@@ -117,12 +117,12 @@ fn stated_id(value: &Value) -> &str {
     ids.into_iter().find(|id| !id.is_empty()).unwrap_or_default()
 }
 
-fn status(notes: &mut Notes, value: &Value, subject: &CheckContext<'_>) -> Option<Status> {
+fn status(notes: &mut Notes, value: &Value, subject: &CheckContext<'_>) -> Option<HealthStatus> {
     let word = read::text(value, "status");
     let consul = match (notes.author, subject) {
         // Consul starts with any word in a file.
         (Author::Operator, _) => {
-            let status = Status::from_word(&word.to_ascii_lowercase());
+            let status = HealthStatus::parse(&word.to_ascii_lowercase());
             if status.is_none() && !word.is_empty() {
                 let text = format!(
                     "`{word}` is no status, so the check begins as critical; write `passing`, `warning` or `critical`"
@@ -136,10 +136,10 @@ fn status(notes: &mut Notes, value: &Value, subject: &CheckContext<'_>) -> Optio
         }
         (Author::Client, CheckContext::Stated) => "Bad check status",
     };
-    let status = Status::from_word(word);
+    let status = HealthStatus::parse(word);
     if status.is_none() && !word.is_empty() {
         let text = format!("`{word}` is no status");
-        notes.problem(Fault::at(read::place(value, "status"), text), consul);
+        notes.problem(ConfigError::at(read::place(value, "status"), text), consul);
     }
     status
 }
@@ -156,7 +156,7 @@ fn id(notes: &mut Notes, value: &Value, subject: &CheckContext<'_>, name: &str) 
         Err(fault) => {
             let text = format!("the id of check `{name}` is unusable: {fault}");
             let consul = format!("Invalid check: {fault}");
-            notes.problem(Fault::at(&value.place, text), consul);
+            notes.problem(ConfigError::at(&value.place, text), consul);
             None
         }
     }

@@ -5,18 +5,18 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use lictor_base::model::autopilot::Autopilot;
+use lictor_base::model::autopilot::AutopilotConfig;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
-use lictor_base::model::dns_config::{Access, DnsConfig, DnsSettings};
+use lictor_base::model::dns_config::{DnsAccessList, DnsConfig, DnsSettings};
 use lictor_base::model::forward_config::ForwardConfig;
 use lictor_base::model::limits::{
     BLOCKING_WAIT_DEFAULT_MS, BLOCKING_WAIT_MAX_MS, CHECK_OUTPUT_BYTES_MAX, KV_VALUE_BYTES_MAX,
     RPC_CONNECTIONS_PER_CLIENT_MAX, SESSION_TTL_MIN,
 };
-use lictor_base::model::metric_names::MetricNames;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::node::Meta;
 use lictor_base::model::primary_config::PrimaryConfig;
+use lictor_base::model::telemetry_config::TelemetryConfig;
 use lictor_base::model::tls_config::TlsConfig;
 use lictor_base::model::watch::WatchDefinition;
 
@@ -73,7 +73,7 @@ pub struct Config {
     /// Who may do what.
     pub acl: AclConfig,
     /// `autopilot`: what a new cluster begins with.
-    pub autopilot: Autopilot,
+    pub autopilot: AutopilotConfig,
     /// What cluster traffic is bound to.
     pub bind_addr: IpAddr,
     /// What servers of other datacenters reach is bound to (`serf_wan`); `bind_addr` where it is not stated.
@@ -95,7 +95,7 @@ pub struct Config {
     /// Who is asked for names that are not ours.
     pub forward: ForwardConfig,
     /// Which clients may ask DNS.
-    pub dns_access: Access,
+    pub dns_access: DnsAccessList,
     /// Who may transfer and update zones.
     pub dns_primary: PrimaryConfig,
     /// What is logged, how and where to.
@@ -118,7 +118,7 @@ pub struct Config {
     /// only zero means something: that Prometheus is not answered.
     pub prometheus_retention_time: Option<Duration>,
     /// What metrics are called, and which are told.
-    pub metric_names: MetricNames,
+    pub metric_names: TelemetryConfig,
     pub statsd: StatsdSettings,
     /// Services of the files, with unique ids.
     pub services: Vec<ServiceDefinition>,
@@ -222,7 +222,7 @@ impl Config {
             unix_sockets: UnixSockets::default(),
             http: HttpConfig::default(),
             ports: Ports::default(),
-            dns_access: Access::default(),
+            dns_access: DnsAccessList::default(),
             dns_primary: PrimaryConfig::default(),
             forward: ForwardConfig::default(),
             log: LogSettings::of(if dev { LogLevel::Debug } else { LogLevel::Info }),
@@ -239,9 +239,9 @@ impl Config {
             skip_leave_on_interrupt: dev,
             page: PageSettings::new(dev),
             session_ttl_min: SESSION_TTL_MIN,
-            autopilot: Autopilot::default(),
+            autopilot: AutopilotConfig::default(),
             prometheus_retention_time: None,
-            metric_names: MetricNames::default(),
+            metric_names: TelemetryConfig::default(),
             statsd: StatsdSettings::default(),
             services: Vec::new(),
             checks: Vec::new(),
@@ -266,7 +266,7 @@ impl Config {
             translate_wan_addrs: self.settings.translate_wan_addrs,
             access: self.dns_access.clone(),
             primary,
-            zones_of_servers,
+            server_zones: zones_of_servers,
             settings: self.dns.clone(),
         }
     }

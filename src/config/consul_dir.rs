@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 
 use fs_err as fs;
 use lictor_base::model::definition::{
-    CheckDefinition, Inheritance, Probe, ServiceDefinition, TtlReport,
+    CheckDefinition, InheritedState, Probe, ServiceDefinition, TtlReport,
 };
-use lictor_base::model::health::Status;
-use lictor_base::model::limits::KEPT_FILE_BYTES_MAX;
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::limits::PERSISTED_FILE_BYTES_MAX;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::time::Now;
 use serde_json::{Map, Value};
 
 use crate::body::{check_from_json, service_from_json};
-use crate::fault::Fault;
+use crate::fault::ConfigError;
 use crate::probe::CHECK;
 use crate::schema::Table;
 use crate::service::SERVICE;
@@ -25,9 +25,12 @@ use crate::sources::{io_fault, read_bytes, whole};
 /// Reads the folder. A damaged file is left out, with a line in `warnings`.
 ///
 /// # Errors
-/// [`Fault`], where a file or folder cannot be read: with other permissions it could be.
-pub fn read_consul_dir(folder: &Path, warnings: &mut Vec<String>) -> Result<Inheritance, Fault> {
-    Ok(Inheritance {
+/// [`ConfigError`], where a file or folder cannot be read: with other permissions it could be.
+pub fn read_consul_dir(
+    folder: &Path,
+    warnings: &mut Vec<String>,
+) -> Result<InheritedState, ConfigError> {
+    Ok(InheritedState {
         services: read_all(&folder.join("services"), service, warnings)?,
         checks: read_all(&folder.join("checks"), check, warnings)?,
         reports: read_all(&folder.join("checks/state"), report, warnings)?,
@@ -38,7 +41,7 @@ fn read_all<T>(
     folder: &Path,
     read: fn(&Value) -> Result<T, String>,
     warnings: &mut Vec<String>,
-) -> Result<Vec<T>, Fault> {
+) -> Result<Vec<T>, ConfigError> {
     let mut paths: Vec<PathBuf> = match fs::read_dir(folder) {
         Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
         Err(fault) if fault.kind() == ErrorKind::NotFound => Vec::new(),
@@ -48,7 +51,7 @@ fn read_all<T>(
     paths.sort();
     let mut found = Vec::new();
     for path in paths {
-        let bytes = read_bytes(&path, &whole(&path).source, KEPT_FILE_BYTES_MAX)?;
+        let bytes = read_bytes(&path, &whole(&path).source, PERSISTED_FILE_BYTES_MAX)?;
         match serde_json::from_slice(&bytes).map_err(|it| it.to_string()).and_then(|it| read(&it)) {
             Ok(one) => found.push(one),
             Err(fault) => warnings.push(format!("`{}` is not taken over: {fault}", path.display())),
@@ -84,9 +87,9 @@ fn report(file: &Value) -> Result<TtlReport, String> {
     let text = |path| at(file, path).as_str().unwrap_or_default();
     Ok(TtlReport {
         check: CheckId::new(text("/CheckID")).map_err(|fault| fault.to_string())?,
-        status: Status::from_word(text("/Status")).ok_or("it has no status")?,
+        status: HealthStatus::parse(text("/Status")).ok_or("it has no status")?,
         output: text("/Output").to_owned(),
-        until: Now(at(file, "/Expires").as_u64().unwrap_or(0).saturating_mul(1_000)),
+        expires_at: Now(at(file, "/Expires").as_u64().unwrap_or(0).saturating_mul(1_000)),
     })
 }
 

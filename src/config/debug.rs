@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use lictor_base::model::dns_config::Truncation;
+use lictor_base::model::dns_config::TruncationPolicy;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::tls_config::TlsConfig;
@@ -142,7 +142,7 @@ impl Config {
             "DNSARecordLimit": self.dns.a_record_limit,
             "DNSDisableCompression": self.dns.disable_compression,
             "DNSDomain": format!("{}.", self.domain),
-            "DNSEnableTruncate": self.dns.truncation == Truncation::Always,
+            "DNSEnableTruncate": self.dns.truncation == TruncationPolicy::Always,
             "DNSNodeMetaTXT": self.dns.additional_node_meta_txt,
             "DNSNodeTTL": format!("{}s", self.dns.node_ttl.0),
             "DNSOnlyPassing": self.dns.only_passing,

@@ -2,26 +2,26 @@
 
 use std::fmt;
 
-pub use lictor_base::model::fault::{Fault, Place};
-use lictor_base::model::limits::FAULTS_SHOWN_MAX;
+pub use lictor_base::model::config_error::{ConfigError, SourceLocation};
+use lictor_base::model::limits::ERRORS_PRINTED_MAX;
 
 /// What is wrong with a configuration: every fault that was found, never none. Display prints a line
-/// each, at most [`FAULTS_SHOWN_MAX`].
+/// each, at most [`ERRORS_PRINTED_MAX`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct LoadFault {
     /// In the order of the sources.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<ConfigError>,
 }
 
 impl fmt::Display for LoadFault {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, fault) in self.faults.iter().take(FAULTS_SHOWN_MAX).enumerate() {
+        for (index, fault) in self.faults.iter().take(ERRORS_PRINTED_MAX).enumerate() {
             if 0 < index {
                 out.write_str("\n")?;
             }
             fault.fmt(out)?;
         }
-        match self.faults.len().saturating_sub(FAULTS_SHOWN_MAX) {
+        match self.faults.len().saturating_sub(ERRORS_PRINTED_MAX) {
             0 => Ok(()),
             more => write!(out, "\nand {more} more"),
         }

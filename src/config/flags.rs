@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::fault::Place;
+use crate::fault::SourceLocation;
 use crate::keys::CONFIG;
 use crate::schema::Type;
 use crate::sources::FlagSetting;
@@ -11,7 +11,7 @@ use crate::value::{Field, Kind, Value};
 /// A flag as a document of one key.
 pub(crate) fn flag_document(flag: &FlagSetting) -> Value {
     let source: Arc<str> = Arc::from(flag.flag.as_str());
-    let place = Place::whole(&source);
+    let place = SourceLocation::whole_source(&source);
     let mut keys: Vec<&str> = flag.key.split('.').collect();
     let holds = type_of(&keys);
     let mut value = Value { kind: flag_kind(&flag.value, holds, &place), place: place.clone() };
@@ -35,7 +35,7 @@ fn type_of(keys: &[&str]) -> Option<Type> {
     table.find(last).map(|key| key.holds)
 }
 
-fn flag_kind(text: &str, holds: Option<Type>, place: &Place) -> Kind {
+fn flag_kind(text: &str, holds: Option<Type>, place: &SourceLocation) -> Kind {
     let value = |text: &str| Value { kind: Kind::Text(text.to_owned()), place: place.clone() };
     match (holds, text) {
         (Some(Type::Bool), "" | "true" | "1") => Kind::Bool(true),

@@ -7,14 +7,14 @@ use std::path::PathBuf;
 
 use ipnet::IpNet;
 use lictor_base::model::limits::{
-    HTTP_BLOCKED_MAX, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_SETTING_MAX, HTTP_HEAD_SETTING_MIN,
-    HTTP_WRITERS_MAX, SOCKET_PATH_BYTES_MAX,
+    HTTP_BLOCKED_ENDPOINTS_MAX, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_SETTING_MAX, HTTP_HEAD_SETTING_MIN,
+    HTTP_WRITE_NETWORKS_MAX, SOCKET_PATH_BYTES_MAX,
 };
 use nix::unistd::{Group, User};
 
 use crate::build::{note, set};
 use crate::config::Config;
-use crate::fault::Fault;
+use crate::fault::ConfigError;
 use crate::network;
 use crate::read::{self, Notes};
 use crate::value::Value;
@@ -126,9 +126,10 @@ pub(crate) fn read(notes: &mut Notes, root: &Value, config: &mut Config) {
 
 fn blocked(notes: &mut Notes, http: &Value) -> Vec<String> {
     let blocked = read::texts(http, "block_endpoints");
-    if HTTP_BLOCKED_MAX < blocked.len() {
-        let text =
-            format!("`block_endpoints` has more than {HTTP_BLOCKED_MAX} beginnings of paths");
+    if HTTP_BLOCKED_ENDPOINTS_MAX < blocked.len() {
+        let text = format!(
+            "`block_endpoints` has more than {HTTP_BLOCKED_ENDPOINTS_MAX} beginnings of paths"
+        );
         note(notes, http, "block_endpoints", &text);
     }
     for beginning in blocked.iter().filter(|beginning| !beginning.starts_with('/')) {
@@ -163,8 +164,9 @@ fn headers(notes: &mut Notes, object: &Value, key: &str) -> BTreeMap<String, Str
 
 fn writers(notes: &mut Notes, http: &Value) -> Vec<IpNet> {
     let texts = read::texts(http, "allow_write_http_from");
-    if HTTP_WRITERS_MAX < texts.len() {
-        let text = format!("`allow_write_http_from` has more than {HTTP_WRITERS_MAX} networks");
+    if HTTP_WRITE_NETWORKS_MAX < texts.len() {
+        let text =
+            format!("`allow_write_http_from` has more than {HTTP_WRITE_NETWORKS_MAX} networks");
         note(notes, http, "allow_write_http_from", &text);
     }
     let mut writers = Vec::new();
@@ -173,8 +175,8 @@ fn writers(notes: &mut Notes, http: &Value) -> Vec<IpNet> {
             Ok(network) => writers.push(network),
             Err(_) => {
                 let text = format!("`allow_write_http_from`: `{text}` is no network");
-                let fault = Fault::at(read::place(http, "allow_write_http_from"), text);
-                notes.problem(fault.hint("write 10.0.0.0/8, 192.0.2.1/32 or fd00::/8"), "");
+                let fault = ConfigError::at(read::place(http, "allow_write_http_from"), text);
+                notes.problem(fault.with_hint("write 10.0.0.0/8, 192.0.2.1/32 or fd00::/8"), "");
             }
         }
     }

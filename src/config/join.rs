@@ -7,7 +7,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use crate::build::set;
-use crate::fault::Fault;
+use crate::fault::ConfigError;
 use crate::network::filled;
 use crate::read::{self, Notes};
 use crate::template;
@@ -143,7 +143,7 @@ fn allowed(notes: &mut Notes, root: &Value, key: &str) -> Vec<IpNet> {
             Ok(network) => networks.push(network),
             Err(_) => {
                 let text = format!("`{key}`: `{text}` is no network such as `10.0.0.0/8`");
-                notes.problem(Fault::at(&item.place, text), "");
+                notes.problem(ConfigError::at(&item.place, text), "");
             }
         }
     }
@@ -210,7 +210,7 @@ fn seeds(notes: &mut Notes, root: &Value, key: &str, is_alone: bool) -> Vec<Seed
                 Ok(seed) => seeds.push(seed),
                 Err(reason) if is_alone => notes.warn(&item.place, format!("`{key}`: {reason}")),
                 Err(reason) => {
-                    notes.problem(Fault::at(&item.place, format!("`{key}`: {reason}")), "");
+                    notes.problem(ConfigError::at(&item.place, format!("`{key}`: {reason}")), "");
                 }
             }
         }

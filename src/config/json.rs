@@ -10,12 +10,12 @@ use jsonc_parser::ast::{Object, ObjectProp, Value as Node};
 use jsonc_parser::common::Ranged;
 use jsonc_parser::{CollectOptions, CommentCollectionStrategy, ParseOptions};
 
-use crate::fault::{Fault, Place};
+use crate::fault::{ConfigError, SourceLocation};
 use crate::unicode::hint_about;
 use crate::value::{Field, Kind, Value};
 
 /// Reads a document. An object holds a key as often as it is stated.
-pub(crate) fn parse(source: &Arc<str>, text: &str) -> Result<Value, Fault> {
+pub(crate) fn parse(source: &Arc<str>, text: &str) -> Result<Value, ConfigError> {
     if let Err(fault) = serde_json::from_str::<serde_json::Value>(text) {
         return Err(syntax_fault(source, text, &fault));
     }
@@ -24,17 +24,17 @@ pub(crate) fn parse(source: &Arc<str>, text: &str) -> Result<Value, Fault> {
         &CollectOptions { comments: CommentCollectionStrategy::Off, tokens: false },
         &STRICT,
     );
-    let whole = Place::whole(source);
+    let whole = SourceLocation::whole_source(source);
     match parsed {
         Ok(parsed) => match parsed.value {
             Some(node) => Ok(JsonWalk { source, lines: LineIndex::new(text) }.value(&node)),
-            None => Err(Fault::at(&whole, "the file is empty")),
+            None => Err(ConfigError::at(&whole, "the file is empty")),
         },
-        Err(fault) => Err(Fault::at(&whole, format!("invalid JSON: {}", fault.kind()))),
+        Err(fault) => Err(ConfigError::at(&whole, format!("invalid JSON: {}", fault.kind()))),
     }
 }
 
-fn syntax_fault(source: &Arc<str>, text: &str, fault: &serde_json::Error) -> Fault {
+fn syntax_fault(source: &Arc<str>, text: &str, fault: &serde_json::Error) -> ConfigError {
     let lines = LineIndex::new(text);
     // serde_json counts columns in bytes, from 1; 0 is the break before the line.
     let start = lines.starts.get(fault.line().saturating_sub(1)).copied().unwrap_or(0);
@@ -47,15 +47,17 @@ fn syntax_fault(source: &Arc<str>, text: &str, fault: &serde_json::Error) -> Fau
     // serde_json ends its text with the position, which stands in front already.
     let full = fault.to_string();
     let text = full.rsplit_once(" at line ").map_or(full.as_str(), |(text, _)| text);
-    let fault = Fault::at(&place, format!("invalid JSON: {text}"));
+    let fault = ConfigError::at(&place, format!("invalid JSON: {text}"));
     if let Some(hint) = hint {
-        return fault.hint(hint);
+        return fault.with_hint(hint);
     }
     match text {
-        "key must be a string" => fault.hint("keys are written in `\"`, and JSON has no comments"),
-        "trailing comma" => fault.hint("JSON allows no comma before `}` or `]`"),
-        "EOF while parsing a value" => fault.hint("the file ends where a value should stand"),
-        _ if text.starts_with("EOF") => fault.hint("the file seems to be cut off"),
+        "key must be a string" => {
+            fault.with_hint("keys are written in `\"`, and JSON has no comments")
+        }
+        "trailing comma" => fault.with_hint("JSON allows no comma before `}` or `]`"),
+        "EOF while parsing a value" => fault.with_hint("the file ends where a value should stand"),
+        _ if text.starts_with("EOF") => fault.with_hint("the file seems to be cut off"),
         _ => fault,
     }
 }
@@ -112,7 +114,7 @@ impl<'a> LineIndex<'a> {
     }
 
     /// The place of an offset.
-    pub(crate) fn place(&self, source: &Arc<str>, offset: usize) -> Place {
+    pub(crate) fn place(&self, source: &Arc<str>, offset: usize) -> SourceLocation {
         let line = self.starts.partition_point(|start| *start <= offset);
         let start = self.starts.get(line.saturating_sub(1)).copied().unwrap_or(0);
         let (last, before) = self.last.get();
@@ -120,7 +122,7 @@ impl<'a> LineIndex<'a> {
             if start <= last && last <= offset { (last, before) } else { (start, 0) };
         let chars = before + self.text.get(from..offset).map_or(0, |part| part.chars().count());
         self.last.set((offset, chars));
-        Place {
+        SourceLocation {
             source: Arc::clone(source),
             line: u32::try_from(line).unwrap_or(u32::MAX),
             column: u32::try_from(chars + 1).unwrap_or(u32::MAX),

@@ -7,7 +7,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::fault::{Fault, Place};
+use crate::fault::{ConfigError, SourceLocation};
 use crate::json::LineIndex;
 use crate::unicode::hint_about;
 
@@ -59,7 +59,10 @@ pub(crate) fn quote_if_short(word: &str, description: &str) -> String {
 }
 
 /// Splits a text into tokens; the last one is [`HclToken::End`].
-pub(crate) fn tokens(source: &Arc<str>, text: &str) -> Result<Vec<(HclToken, Place)>, Fault> {
+pub(crate) fn tokens(
+    source: &Arc<str>,
+    text: &str,
+) -> Result<Vec<(HclToken, SourceLocation)>, ConfigError> {
     let mut lexer = HclLexer { source, text, lines: LineIndex::new(text), at: 0 };
     let mut tokens = Vec::new();
     loop {
@@ -79,7 +82,7 @@ pub(crate) fn tokens(source: &Arc<str>, text: &str) -> Result<Vec<(HclToken, Pla
 pub(crate) struct Comment {
     /// With its mark: `# …`, `// …` or `/* … */`.
     pub(crate) text: String,
-    pub(crate) place: Place,
+    pub(crate) place: SourceLocation,
     /// Whether something else begins its line.
     pub(crate) is_behind: bool,
     /// Whether it stands within braces.
@@ -87,7 +90,7 @@ pub(crate) struct Comment {
 }
 
 /// The comments of a text.
-pub(crate) fn comments(source: &Arc<str>, text: &str) -> Result<Vec<Comment>, Fault> {
+pub(crate) fn comments(source: &Arc<str>, text: &str) -> Result<Vec<Comment>, ConfigError> {
     let mut lexer = HclLexer { source, text, lines: LineIndex::new(text), at: 0 };
     let (mut comments, mut depth) = (Vec::new(), 0_usize);
     loop {
@@ -134,12 +137,12 @@ impl<'a> HclLexer<'a> {
         Some(next)
     }
 
-    fn place(&self, at: usize) -> Place {
+    fn place(&self, at: usize) -> SourceLocation {
         self.lines.place(self.source, at)
     }
 
-    fn fault(&self, at: usize, text: impl Into<String>) -> Fault {
-        Fault::at(&self.place(at), text)
+    fn fault(&self, at: usize, text: impl Into<String>) -> ConfigError {
+        ConfigError::at(&self.place(at), text)
     }
 
     /// Takes characters for as long as they fit.
@@ -151,20 +154,20 @@ impl<'a> HclLexer<'a> {
     }
 
     /// Passes over white space and comments.
-    fn skip_blank(&mut self) -> Result<(), Fault> {
+    fn skip_blank(&mut self) -> Result<(), ConfigError> {
         while self.comment()?.is_some() {}
         Ok(())
     }
 
     /// Passes over white space, and a comment if one follows.
-    fn comment(&mut self) -> Result<Option<Range<usize>>, Fault> {
+    fn comment(&mut self) -> Result<Option<Range<usize>>, ConfigError> {
         self.take_while(|c| matches!(c, ' ' | '\t' | '\r' | '\n'));
         let (start, rest) = (self.at, self.rest());
         if rest.starts_with('#') || rest.starts_with("//") {
             self.take_while(|c| c != '\n');
         } else if rest.starts_with("/*") {
             let end = rest.find("*/").ok_or_else(|| {
-                self.fault(self.at, "comment not terminated").hint("close it with `*/`")
+                self.fault(self.at, "comment not terminated").with_hint("close it with `*/`")
             })?;
             self.at += end + 2;
         } else {
@@ -173,7 +176,7 @@ impl<'a> HclLexer<'a> {
         Ok(Some(start..self.at))
     }
 
-    fn token(&mut self) -> Result<HclToken, Fault> {
+    fn token(&mut self) -> Result<HclToken, ConfigError> {
         let start = self.at;
         let Some(first) = self.peek() else { return Ok(HclToken::End) };
         let simple = match first {
@@ -197,17 +200,21 @@ impl<'a> HclLexer<'a> {
                 let is_part = |c: char| c.is_alphanumeric() || matches!(c, '_' | '-' | '.');
                 Ok(HclToken::Word(self.take_while(is_part).to_owned()))
             }
-            ':' => Err(self.fault(start, "illegal character `:`").hint("HCL sets keys with `=`")),
-            '\'' => Err(self.fault(start, "illegal character `'`").hint("write strings in `\"`")),
+            ':' => {
+                Err(self.fault(start, "illegal character `:`").with_hint("HCL sets keys with `=`"))
+            }
+            '\'' => {
+                Err(self.fault(start, "illegal character `'`").with_hint("write strings in `\"`"))
+            }
             other => {
                 let fault =
                     self.fault(start, format!("illegal character `{}`", other.escape_debug()));
-                Err(Fault { hint: hint_about(other).map(str::to_owned), ..fault })
+                Err(ConfigError { hint: hint_about(other).map(str::to_owned), ..fault })
             }
         }
     }
 
-    fn number(&mut self) -> Result<HclToken, Fault> {
+    fn number(&mut self) -> Result<HclToken, ConfigError> {
         let start = self.at;
         let mut before = ' ';
         let mut is_hex = false;
@@ -230,7 +237,7 @@ impl<'a> HclLexer<'a> {
         }
     }
 
-    fn quoted(&mut self) -> Result<HclToken, Fault> {
+    fn quoted(&mut self) -> Result<HclToken, ConfigError> {
         let start = self.at;
         self.next();
         let mut out = String::new();
@@ -238,7 +245,9 @@ impl<'a> HclLexer<'a> {
         loop {
             let at = self.at;
             let Some(c) = self.next() else {
-                return Err(self.fault(start, "string not terminated").hint("close it with `\"`"));
+                return Err(self
+                    .fault(start, "string not terminated")
+                    .with_hint("close it with `\"`"));
             };
             if 0 < braces {
                 // Inside `${…}`, which is left for whoever interpolates, quotes are text.
@@ -255,7 +264,7 @@ impl<'a> HclLexer<'a> {
                 '\n' => {
                     return Err(self
                         .fault(start, "string not terminated at the end of its line")
-                        .hint("close it with `\"`, or write a heredoc: `<<EOF`"));
+                        .with_hint("close it with `\"`, or write a heredoc: `<<EOF`"));
                 }
                 '$' if self.peek() == Some('{') => {
                     out.push_str("${");
@@ -269,9 +278,9 @@ impl<'a> HclLexer<'a> {
     }
 
     /// The character of an escape whose backslash was taken.
-    fn escape(&mut self, at: usize) -> Result<char, Fault> {
+    fn escape(&mut self, at: usize) -> Result<char, ConfigError> {
         let illegal = |lexer: &Self| {
-            lexer.fault(at, "illegal escape in a string").hint("write a backslash as `\\\\`")
+            lexer.fault(at, "illegal escape in a string").with_hint("write a backslash as `\\\\`")
         };
         let (radix, digits) = match self.next() {
             Some('a') => return Ok('\u{7}'),
@@ -300,7 +309,7 @@ impl<'a> HclLexer<'a> {
         char::from_u32(code).ok_or_else(|| illegal(self))
     }
 
-    fn heredoc(&mut self) -> Result<HclToken, Fault> {
+    fn heredoc(&mut self) -> Result<HclToken, ConfigError> {
         let start = self.at;
         self.at += 2;
         let is_indented = self.rest().starts_with('-');
@@ -312,7 +321,7 @@ impl<'a> HclLexer<'a> {
         if anchor.is_empty() || self.next() != Some('\n') {
             return Err(self
                 .fault(start, "malformed heredoc")
-                .hint("write `<<EOF`, the text on lines of its own, then `EOF`"));
+                .with_hint("write `<<EOF`, the text on lines of its own, then `EOF`"));
         }
         let mut lines: Vec<&str> = Vec::new();
         while !self.rest().is_empty() {
@@ -330,7 +339,7 @@ impl<'a> HclLexer<'a> {
         }
         Err(self
             .fault(start, "heredoc not terminated")
-            .hint(format!("close it with a line that holds only `{anchor}`")))
+            .with_hint(format!("close it with a line that holds only `{anchor}`")))
     }
 }
 

@@ -109,7 +109,7 @@ pub use self::body::{DecodeFault, check_from_json, service_from_json};
 pub use self::config::{Addresses, Config, Limits, Ports};
 pub use self::consul_dir::read_consul_dir;
 pub use self::encryption::GossipEncryption;
-pub use self::fault::{Fault, LoadFault, Place};
+pub use self::fault::{ConfigError, LoadFault, SourceLocation};
 pub use self::http::{HttpAddress, HttpConfig, UnixSockets};
 pub use self::join::{JoinSettings, Seed};
 pub use self::keys::takes_effect;
@@ -145,7 +145,7 @@ pub struct Loaded {
     /// A line for each file with secrets that everybody on this machine may read.
     pub exposed: Vec<String>,
     /// Checks that run programs, where no setting lets them: an agent does not start with them.
-    pub disabled: Vec<Fault>,
+    pub disabled: Vec<ConfigError>,
 }
 
 impl Loaded {
@@ -213,11 +213,11 @@ struct Examined {
     /// Whether they state `server`.
     says_server: bool,
     /// What is wrong in any case.
-    faults: Vec<Fault>,
+    faults: Vec<ConfigError>,
     /// What an agent needs and nobody states.
-    missing: Vec<Fault>,
+    missing: Vec<ConfigError>,
     /// Checks that run programs, where no setting lets them.
-    disabled: Vec<Fault>,
+    disabled: Vec<ConfigError>,
     /// What should be said.
     warnings: Vec<String>,
     /// Files with secrets that everybody on this machine may read.
@@ -232,10 +232,10 @@ fn examine(mut notes: Notes, sources: &Sources) -> Examined {
     let mut faults = gathered.faults;
     let is_complete = faults.is_empty();
     // What nobody stated may stand in a source that could not be read.
-    let is_sure = |fault: &Fault| is_complete || fault.place.is_some();
+    let is_sure = |fault: &ConfigError| is_complete || fault.location.is_some();
     faults.extend(notes.problems.into_iter().map(|problem| problem.fault).filter(is_sure));
     let mut warnings = [gathered.warnings, notes.warnings, open].concat();
-    for text in faults.iter_mut().map(|fault| &mut fault.text).chain(&mut warnings) {
+    for text in faults.iter_mut().map(|fault| &mut fault.message).chain(&mut warnings) {
         *text = redact(text).into_owned();
     }
     Examined {

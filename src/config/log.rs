@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::build::set;
-use crate::fault::Fault;
+use crate::fault::ConfigError;
 use crate::read::{self, Notes};
 use crate::value::Value;
 
@@ -163,8 +163,8 @@ pub(crate) fn settings(notes: &mut Notes, root: &Value, log: &mut LogSettings) {
             Some(level) => log.level = level,
             None => {
                 let text = format!("unknown log level `{level}`");
-                let fault = Fault::at(read::place(root, "log_level"), text);
-                notes.problem(fault.hint("known are trace, debug, info, warn, error"), "");
+                let fault = ConfigError::at(read::place(root, "log_level"), text);
+                notes.problem(fault.with_hint("known are trace, debug, info, warn, error"), "");
             }
         }
     }

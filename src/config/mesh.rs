@@ -3,7 +3,7 @@
 //! Its keys are written as Consul shows them, whatever their spelling was; those below `Config` are the proxy's own.
 
 use lictor_base::model::limits::MESH_BYTES_MAX;
-use lictor_base::model::mesh::Mesh;
+use lictor_base::model::mesh::MeshConfig;
 use serde_json::{Map, Value as Json, json};
 
 use crate::value::{Kind, Value};
@@ -27,7 +27,7 @@ pub fn mesh(
     kind: &str,
     proxy: Option<Json>,
     connect: Option<Json>,
-) -> Result<Option<Box<Mesh>>, MeshFault> {
+) -> Result<Option<Box<MeshConfig>>, MeshFault> {
     let connect = connect.map(canonical).transpose()?;
     let native = connect.and_then(|connect| connect.get("Native")?.as_bool());
     let proxy = match proxy.map(canonical).transpose()? {
@@ -38,8 +38,8 @@ pub fn mesh(
     if MESH_BYTES_MAX < bytes {
         return Err(MeshFault::TooLong(bytes));
     }
-    let mesh = Mesh { kind: kind.to_owned(), proxy, is_native: native.unwrap_or(false) };
-    Ok((mesh != Mesh::default()).then(|| Box::new(mesh)))
+    let mesh = MeshConfig { kind: kind.to_owned(), proxy, is_native: native.unwrap_or(false) };
+    Ok((mesh != MeshConfig::default()).then(|| Box::new(mesh)))
 }
 
 /// A part of a document as JSON; what its blocks state adds up.

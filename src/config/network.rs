@@ -10,7 +10,7 @@ use lictor_base::model::number::parse_port;
 
 use crate::build::note;
 use crate::config::Config;
-use crate::fault::{Fault, Place};
+use crate::fault::{ConfigError, SourceLocation};
 use crate::http;
 use crate::read::{self, Notes};
 use crate::template::{self, Interfaces};
@@ -126,7 +126,7 @@ fn idle(notes: &mut Notes, root: &Value) {
                 && let Err(reason) = template::fill(text, notes.interfaces())
             {
                 let text = format!("`{key}`: `{}`: {reason}", brief(text));
-                notes.problem(Fault::at(&item.place, text), "");
+                notes.problem(ConfigError::at(&item.place, text), "");
             }
         }
     }
@@ -153,8 +153,11 @@ fn ports(notes: &mut Notes, root: &Value, config: &mut Config) {
             Err(_) if number < 0 => *field = None,
             Err(fault) => {
                 let text = format!("ports.{key}: {fault}");
-                let fault = Fault::at(read::place(ports, key), text);
-                notes.problem(fault.hint("ports go from 0 (any) to 65535; -1 switches off"), "");
+                let fault = ConfigError::at(read::place(ports, key), text);
+                notes.problem(
+                    fault.with_hint("ports go from 0 (any) to 65535; -1 switches off"),
+                    "",
+                );
             }
         }
     }
@@ -193,10 +196,10 @@ fn single(notes: &mut Notes, object: &Value, key: &str) -> Option<IpAddr> {
             addrs.len(),
             shown.collect::<Vec<_>>().join(" ")
         );
-        let fault = Fault::at(read::place(object, key), text);
+        let fault = ConfigError::at(read::place(object, key), text);
         let is_template = template::is_template(read::text(object, key));
         let hint = "choose one, as `{{ GetPrivateInterfaces | include \"name\" \"eth0\" | attr \"address\" }}`";
-        notes.problem(if is_template { fault.hint(hint) } else { fault }, "");
+        notes.problem(if is_template { fault.with_hint(hint) } else { fault }, "");
     }
     addrs.pop()
 }
@@ -238,7 +241,7 @@ pub(crate) fn words<T: PartialEq>(
 /// A text with its templates filled in; `None` where that fails or leaves nothing, which is noted.
 pub(crate) fn filled<'a>(
     notes: &mut Notes,
-    place: &Place,
+    place: &SourceLocation,
     shown: &str,
     text: &'a str,
 ) -> Option<Cow<'a, str>> {
@@ -251,9 +254,9 @@ pub(crate) fn filled<'a>(
             let (text, interfaces) = (brief(text), notes.interfaces());
             let text =
                 format!("`{shown}`: `{text}` gives no address; this machine has {interfaces}");
-            Fault::at(place, text).hint("choose from those, or write the address itself")
+            ConfigError::at(place, text).with_hint("choose from those, or write the address itself")
         }
-        Err(reason) => Fault::at(place, format!("`{shown}`: `{}`: {reason}", brief(text))),
+        Err(reason) => ConfigError::at(place, format!("`{shown}`: `{}`: {reason}", brief(text))),
     };
     notes.problem(fault, "");
     None

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use lictor_base::model::primary_config::{
-    DnsKey, DnsSecret, PrimaryConfig, TSIG_ALGORITHMS, UpdateRight,
+    PrimaryConfig, TSIG_ALGORITHMS, TsigKeyConfig, TsigSecret, UpdatePermission,
 };
 use lictor_dns::zone::{folded_name, type_code, zone_name};
 
 use crate::config::Config;
-use crate::fault::{Fault, Place};
+use crate::fault::{ConfigError, SourceLocation};
 use crate::keys::works;
 use crate::read::{self, Notes};
 use crate::schema::{Naming, Table, Type};
@@ -18,7 +18,8 @@ use crate::value::{Field, Value};
 
 pub(crate) fn settings(notes: &mut Notes, root: &Value, config: &Config) -> PrimaryConfig {
     let mut primary = PrimaryConfig::default();
-    let mut note = |read: Result<(), Fault>| read.unwrap_or_else(|fault| notes.problem(fault, ""));
+    let mut note =
+        |read: Result<(), ConfigError>| read.unwrap_or_else(|fault| notes.problem(fault, ""));
     for block in blocks(root, "dns_zones") {
         note(zone(block, config).map(|apex| primary.zones.extend([apex])));
     }
@@ -58,14 +59,14 @@ pub(crate) fn settings(notes: &mut Notes, root: &Value, config: &Config) -> Prim
     primary
 }
 
-fn zone(block: &Field, config: &Config) -> Result<String, Fault> {
+fn zone(block: &Field, config: &Config) -> Result<String, ConfigError> {
     let apex = name(&block.key, &block.place)?;
     if is_domain(&apex, config) {
-        let fault = Fault::at(
+        let fault = ConfigError::at(
             &block.place,
             format!("`{apex}` is the catalog's domain, and takes no updates"),
         );
-        return Err(fault.hint("name a zone below it, or beside it"));
+        return Err(fault.with_hint("name a zone below it, or beside it"));
     }
     Ok(apex)
 }
@@ -74,41 +75,47 @@ fn is_domain(apex: &str, config: &Config) -> bool {
     config.alt_domain.iter().chain([&config.domain]).any(|domain| apex == format!("{domain}."))
 }
 
-fn key(Field { key, place, value }: &Field) -> Result<(String, DnsKey), Fault> {
+fn key(Field { key, place, value }: &Field) -> Result<(String, TsigKeyConfig), ConfigError> {
     let word = value.entry("algorithm").and_then(read::own_str).unwrap_or("hmac-sha256");
     let algorithm = TSIG_ALGORITHMS
         .iter()
         .find(|(name, _)| name.eq_ignore_ascii_case(word.trim_end_matches('.')));
     let algorithm = *algorithm.ok_or_else(|| {
-        let fault = Fault::at(
+        let fault = ConfigError::at(
             read::place(value, "algorithm"),
             format!("the algorithm `{word}` is not supported"),
         );
-        fault.hint(format!("choose one of {}", TSIG_ALGORITHMS.map(|(name, _)| name).join(", ")))
+        fault.with_hint(format!(
+            "choose one of {}",
+            TSIG_ALGORITHMS.map(|(name, _)| name).join(", ")
+        ))
     })?;
     // `dnssec-keygen` and `base64` break long secrets.
     let secret = STANDARD.decode(read::text(value, "secret").replace(char::is_whitespace, ""));
     let secret =
-        secret.ok().filter(|secret| !secret.is_empty()).map(DnsSecret).ok_or_else(|| {
-            Fault::at(
+        secret.ok().filter(|secret| !secret.is_empty()).map(TsigSecret).ok_or_else(|| {
+            ConfigError::at(
                 read::place(value, "secret"),
                 format!("the key `{key}` needs a `secret` in base64"),
             )
-            .hint("`lictor keygen` prints one")
+            .with_hint("`lictor keygen` prints one")
         })?;
     let (transfer, notify) = (each(value, "transfer", name)?, each(value, "notify", address)?);
     let update = blocks(value, "update").iter().map(right).collect::<Result<_, _>>()?;
-    Ok((name(key, place)?, DnsKey { algorithm, secret, transfer, notify, update }))
+    Ok((name(key, place)?, TsigKeyConfig { algorithm, secret, transfer, notify, update }))
 }
 
-fn right(Field { key, place, value }: &Field) -> Result<(String, UpdateRight), Fault> {
-    let kind = |word: &str, place: &Place| {
-        type_code(word).ok_or_else(|| Fault::at(place, format!("`{word}` is no record type")))
+fn right(Field { key, place, value }: &Field) -> Result<(String, UpdatePermission), ConfigError> {
+    let kind = |word: &str, place: &SourceLocation| {
+        type_code(word).ok_or_else(|| ConfigError::at(place, format!("`{word}` is no record type")))
     };
     let names =
         value.entry("names").map(|_| each(value, "names", |name, _| Ok(name.to_lowercase())));
     let types = value.entry("types").map(|_| each(value, "types", kind));
-    Ok((name(key, place)?, UpdateRight { names: names.transpose()?, types: types.transpose()? }))
+    Ok((
+        name(key, place)?,
+        UpdatePermission { names: names.transpose()?, types: types.transpose()? },
+    ))
 }
 
 fn blocks<'v>(object: &'v Value, key: &str) -> &'v [Field] {
@@ -119,24 +126,24 @@ fn blocks<'v>(object: &'v Value, key: &str) -> &'v [Field] {
 fn each<T, L: FromIterator<T>>(
     object: &Value,
     key: &str,
-    read: impl Fn(&str, &Place) -> Result<T, Fault>,
-) -> Result<L, Fault> {
+    read: impl Fn(&str, &SourceLocation) -> Result<T, ConfigError>,
+) -> Result<L, ConfigError> {
     let texts = read::items(object, key)
         .iter()
         .filter_map(|item| Some((read::own_str(item)?.trim(), &item.place)));
     texts.filter(|(text, _)| !text.is_empty()).map(|(text, place)| read(text, place)).collect()
 }
 
-fn name(text: &str, place: &Place) -> Result<String, Fault> {
+fn name(text: &str, place: &SourceLocation) -> Result<String, ConfigError> {
     let name = zone_name(text).filter(|name| !name.is_root());
     name.map(|name| folded_name(&name))
-        .ok_or_else(|| Fault::at(place, format!("`{text}` is no domain name")))
+        .ok_or_else(|| ConfigError::at(place, format!("`{text}` is no domain name")))
 }
 
-fn address(text: &str, place: &Place) -> Result<SocketAddr, Fault> {
+fn address(text: &str, place: &SourceLocation) -> Result<SocketAddr, ConfigError> {
     text.parse().or_else(|_| text.parse().map(|ip| SocketAddr::new(ip, 53))).map_err(|_| {
-        Fault::at(place, format!("`{text}` is no IP address"))
-            .hint("write `10.0.0.53`, `10.0.0.53:5353` or `[2001:db8::1]:53`")
+        ConfigError::at(place, format!("`{text}` is no IP address"))
+            .with_hint("write `10.0.0.53`, `10.0.0.53:5353` or `[2001:db8::1]:53`")
     })
 }
 

@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lictor_base::model::definition::{Probe, Timing, Tls};
-use lictor_base::model::limits::{CHECK_INTERVAL_MIN_MS, KEY_SHOWN_CHARS_MAX, UNIT_NAME_BYTES_MAX};
+use lictor_base::model::definition::{Probe, ProbeTiming, ProbeTls};
+use lictor_base::model::limits::{
+    CHECK_INTERVAL_MIN_MS, KEY_PRINTED_CHARS_MAX, UNIT_NAME_BYTES_MAX,
+};
 use lictor_base::model::name::{NodeName, ServiceId};
 use lictor_base::model::redact::HIDDEN;
 use lictor_base::model::time::GoDuration;
 use serde_json::{Value as Json, json};
 
-use crate::fault::Fault;
+use crate::fault::ConfigError;
 use crate::keys::{ignored, works};
 use crate::read::{self, Notes};
 use crate::schema::{Author, Naming, Table, Type};
@@ -146,7 +148,7 @@ fn timed_probe(
     }
 }
 
-fn timing(notes: &mut Notes, value: &Value, key: &str, interval: Duration) -> Timing {
+fn timing(notes: &mut Notes, value: &Value, key: &str, interval: Duration) -> ProbeTiming {
     let interval_min = Duration::from_millis(CHECK_INTERVAL_MIN_MS);
     if interval < interval_min {
         let text = format!("an interval of {} is too short, 1s is used", GoDuration(interval));
@@ -155,12 +157,15 @@ fn timing(notes: &mut Notes, value: &Value, key: &str, interval: Duration) -> Ti
     let is_program = matches!(key, "args" | "docker_container_id");
     let timeout_default = if is_program { SCRIPT_TIMEOUT } else { NETWORK_TIMEOUT };
     let timeout = read::duration(value, "timeout").filter(|timeout| !timeout.is_zero());
-    Timing { interval: interval.max(interval_min), timeout: timeout.unwrap_or(timeout_default) }
+    ProbeTiming {
+        interval: interval.max(interval_min),
+        timeout: timeout.unwrap_or(timeout_default),
+    }
 }
 
 /// How the connection is encrypted, if `key` or what is usual for its kind says so.
-fn tls(value: &Value, key: &str, is_usual: bool) -> Option<Tls> {
-    read::flag(value, key).unwrap_or(is_usual).then(|| Tls {
+fn tls(value: &Value, key: &str, is_usual: bool) -> Option<ProbeTls> {
+    read::flag(value, key).unwrap_or(is_usual).then(|| ProbeTls {
         skip_verify: read::flag(value, "tls_skip_verify").unwrap_or(false),
         server_name: server_name(value),
     })
@@ -172,10 +177,10 @@ fn server_name(value: &Value) -> Option<String> {
 }
 
 /// A unit of systemd, whose names have few letters; a pattern of several units is none.
-fn unit(notes: &mut Notes, value: &Value, name: String, timing: Timing) -> Option<Probe> {
+fn unit(notes: &mut Notes, value: &Value, name: String, timing: ProbeTiming) -> Option<Probe> {
     let is_legal = |c: char| c.is_ascii_alphanumeric() || ":-_.\\@".contains(c);
     if UNIT_NAME_BYTES_MAX < name.len() || !name.chars().all(is_legal) {
-        let shown: String = name.chars().take(KEY_SHOWN_CHARS_MAX).collect();
+        let shown: String = name.chars().take(KEY_PRINTED_CHARS_MAX).collect();
         let text = format!("`{shown}` is no name of a systemd unit");
         let hint = "name one unit, as in `os_service = \"nginx.service\"`";
         invalid(notes, value, "os_service", &text, hint);
@@ -237,7 +242,7 @@ fn header(value: &Value) -> BTreeMap<String, Vec<String>> {
 
 /// Notes a fault of what a check does; its text is Consul's in both languages.
 fn invalid(notes: &mut Notes, value: &Value, key: &str, text: &str, hint: &str) {
-    let fault = Fault::at(read::place(value, key), text).hint(hint);
+    let fault = ConfigError::at(read::place(value, key), text).with_hint(hint);
     notes.problem(fault, format!("Invalid check: {text}"));
 }
 
@@ -298,7 +303,7 @@ pub fn probe_to_json(probe: &Probe) -> Json {
     }
 }
 
-fn encrypted(mut body: Json, tls: Option<&Tls>) -> Json {
+fn encrypted(mut body: Json, tls: Option<&ProbeTls>) -> Json {
     if let (Json::Object(map), Some(tls)) = (&mut body, tls) {
         map.insert("TLSSkipVerify".to_owned(), json!(tls.skip_verify));
         // Stated only where it is: older agents do not know it.
@@ -309,7 +314,7 @@ fn encrypted(mut body: Json, tls: Option<&Tls>) -> Json {
     body
 }
 
-fn timed(mut body: Json, timing: Timing) -> Json {
+fn timed(mut body: Json, timing: ProbeTiming) -> Json {
     if let Json::Object(map) = &mut body {
         map.insert("Interval".to_owned(), json!(GoDuration(timing.interval).to_string()));
         map.insert("Timeout".to_owned(), json!(GoDuration(timing.timeout).to_string()));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lictor_base::model::time::parse_duration;
 
-use crate::fault::{Fault, Place};
+use crate::fault::{ConfigError, SourceLocation};
 use crate::schema::Author;
 use crate::template::Interfaces;
 use crate::value::{Kind, Value};
@@ -16,7 +16,7 @@ use crate::value::{Kind, Value};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Problem {
     /// As it is said of a file.
-    pub(crate) fault: Fault,
+    pub(crate) fault: ConfigError,
     /// As Consul's API says it.
     pub(crate) consul: String,
 }
@@ -28,13 +28,13 @@ pub(crate) struct Notes {
     pub(crate) author: Author,
     pub(crate) problems: Vec<Problem>,
     /// What is not stated although an agent needs it.
-    pub(crate) missing: Vec<Fault>,
+    pub(crate) missing: Vec<ConfigError>,
     /// What is right but should be said.
     pub(crate) warnings: Vec<String>,
     /// What templates choose from; read when the first one needs it.
     interfaces: OnceCell<Interfaces>,
     /// Checks that run programs, where none may run.
-    pub(crate) disabled: Vec<Fault>,
+    pub(crate) disabled: Vec<ConfigError>,
 }
 
 impl Notes {
@@ -57,12 +57,12 @@ impl Notes {
     }
 
     /// Notes a fault, with what Consul's API would say.
-    pub(crate) fn problem(&mut self, fault: Fault, consul: impl Into<String>) {
+    pub(crate) fn problem(&mut self, fault: ConfigError, consul: impl Into<String>) {
         self.problems.push(Problem { fault, consul: consul.into() });
     }
 
     /// Notes a warning about a place.
-    pub(crate) fn warn(&mut self, place: &Place, text: impl std::fmt::Display) {
+    pub(crate) fn warn(&mut self, place: &SourceLocation, text: impl std::fmt::Display) {
         self.warnings.push(format!("{place}: {text}"));
     }
 }
@@ -134,7 +134,7 @@ pub(crate) fn map(object: &Value, key: &str) -> BTreeMap<String, String> {
 }
 
 /// Where a key is set, or else where the object begins.
-pub(crate) fn place<'a>(object: &'a Value, key: &str) -> &'a Place {
+pub(crate) fn place<'a>(object: &'a Value, key: &str) -> &'a SourceLocation {
     object.entry(key).map_or(&object.place, |value| &value.place)
 }
 
@@ -156,6 +156,6 @@ pub(crate) fn bounded(
         format!("`{key}` cannot be {number}, must be between {low} and {high}")
     };
     let consul = format!("{key} cannot be {number}. Must be between {low} and {high}");
-    notes.problem(Fault::at(place(object, key), text), consul);
+    notes.problem(ConfigError::at(place(object, key), text), consul);
     None
 }

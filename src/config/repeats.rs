@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use lictor_base::model::limits::{FAULTS_KEPT_MAX, KEY_SHOWN_CHARS_MAX};
+use lictor_base::model::limits::{ERRORS_COLLECTED_MAX, KEY_PRINTED_CHARS_MAX};
 
-use crate::fault::Place;
+use crate::fault::SourceLocation;
 use crate::sources::Language;
 use crate::value::{Field, Kind, Value};
 
@@ -19,9 +19,9 @@ pub(crate) struct Repeated {
     /// As it was written.
     key: String,
     /// Where it stands first.
-    before: Place,
+    before: SourceLocation,
     /// Where it stands again.
-    after: Place,
+    after: SourceLocation,
     /// What becomes of the two values.
     sum: Sum,
 }
@@ -39,7 +39,7 @@ enum Sum {
 impl fmt::Display for Repeated {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { key, before, after, sum } = self;
-        let key: String = key.chars().take(KEY_SHOWN_CHARS_MAX).collect();
+        let key: String = key.chars().take(KEY_PRINTED_CHARS_MAX).collect();
         let counts = match sum {
             Sum::Later => "only this one counts",
             Sum::Both | Sum::Blocks => "both count",
@@ -87,7 +87,7 @@ pub(crate) fn once_each(
             }
             Language::Hcl => add(&mut known.value, value),
         };
-        if sum != Sum::Blocks && repeated.len() < FAULTS_KEPT_MAX {
+        if sum != Sum::Blocks && repeated.len() < ERRORS_COLLECTED_MAX {
             let before = known.place.clone();
             repeated.push(Repeated { key, before, after: place.clone(), sum });
         }

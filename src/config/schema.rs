@@ -4,11 +4,11 @@
 //! where one block was written; nothing is null; what the table ignores is gone.
 
 use lictor_base::model::limits::{
-    BLOCKS_MAX, FAULTS_KEPT_MAX, KEY_COMPARED_CHARS_MAX, MAP_ENTRIES_MAX,
+    ERRORS_COLLECTED_MAX, HCL_BLOCKS_MAX, KEY_COMPARED_CHARS_MAX, MAP_ENTRIES_MAX,
 };
-use lictor_base::model::time::{DurationFault, parse_duration};
+use lictor_base::model::time::{DurationError, parse_duration};
 
-use crate::fault::Place;
+use crate::fault::SourceLocation;
 use crate::repeats::{Repeated, once_each};
 use crate::sources::Language;
 use crate::value::{Field, Kind, Value};
@@ -82,7 +82,7 @@ pub(crate) enum Author {
 /// What does not fit the table.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Misfit {
-    pub(crate) place: Place,
+    pub(crate) place: SourceLocation,
     /// The keys that lead there, as they were written: `ports`, `dns`.
     pub(crate) path: Vec<String>,
     pub(crate) flaw: SchemaFlaw,
@@ -107,14 +107,14 @@ pub(crate) enum SchemaFlaw {
         found: Value,
     },
     /// The key is there twice, in two spellings or files' halves.
-    Repeated(Place),
+    Repeated(SourceLocation),
     /// More entries than a map may have.
     TooMany(usize),
     /// No duration.
     Duration {
         text: String,
         /// Why it is none.
-        fault: DurationFault,
+        fault: DurationError,
     },
 }
 
@@ -148,8 +148,8 @@ pub(crate) fn check(author: Author, document: Value, table: &Table) -> (Value, S
 }
 
 impl SchemaFindings {
-    fn misfit(&mut self, place: &Place, flaw: SchemaFlaw) {
-        if FAULTS_KEPT_MAX <= self.misfits.len() {
+    fn misfit(&mut self, place: &SourceLocation, flaw: SchemaFlaw) {
+        if ERRORS_COLLECTED_MAX <= self.misfits.len() {
             return;
         }
         self.misfits.push(Misfit { place: place.clone(), path: self.path.clone(), flaw });
@@ -203,11 +203,11 @@ impl SchemaFindings {
         }
     }
 
-    fn duration(&mut self, text: String, place: &Place) -> Option<Value> {
+    fn duration(&mut self, text: String, place: &SourceLocation) -> Option<Value> {
         match (parse_duration(&text), self.author) {
             (Ok(_), _) => Some(Value { kind: Kind::Text(text), place: place.clone() }),
             // Go reads these; what uses the duration then says that it must be above zero.
-            (Err(DurationFault::Negative), _) | (Err(DurationFault::Empty), Author::Client) => {
+            (Err(DurationError::Negative), _) | (Err(DurationError::Empty), Author::Client) => {
                 Some(Value { kind: Kind::Text("0s".to_owned()), place: place.clone() })
             }
             (Err(fault), _) => {
@@ -279,7 +279,7 @@ impl SchemaFindings {
     fn merged(&mut self, value: Value) -> Value {
         let place = value.place;
         let kind = match value.kind {
-            Kind::Blocks(blocks) if blocks.len() <= BLOCKS_MAX => {
+            Kind::Blocks(blocks) if blocks.len() <= HCL_BLOCKS_MAX => {
                 let entries = blocks.into_iter().flat_map(|block| {
                     if let Kind::Object(entries) = block.kind { entries } else { Vec::new() }
                 });
@@ -317,7 +317,7 @@ impl SchemaFindings {
     fn entry(&mut self, entry: Field, table: &Table, kept: &mut Vec<Field>) {
         let Some(key) = table.find(&entry.key) else {
             let is_object = matches!(entry.value.kind, Kind::Object(_) | Kind::Blocks(_));
-            let is_kept = self.misfits.len() < FAULTS_KEPT_MAX;
+            let is_kept = self.misfits.len() < ERRORS_COLLECTED_MAX;
             let nearest = is_kept.then(|| table.nearest(&entry.key)).flatten();
             return self.misfit(&entry.place, SchemaFlaw::UnknownKey { nearest, is_object });
         };

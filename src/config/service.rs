@@ -3,18 +3,18 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use lictor_base::model::address::{Address, AddressFault};
+use lictor_base::model::address::{Address, AddressError};
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::limits::{ADDRESS_BYTES_MAX, CHECKS_MAX, SERVICE_TAGS_MAX};
-use lictor_base::model::mesh::Mesh;
+use lictor_base::model::mesh::MeshConfig;
 use lictor_base::model::meta;
 use lictor_base::model::name::{ServiceId, ServiceName, Tag};
 use lictor_base::model::node::Meta;
 use lictor_base::model::number::{Weights, parse_port};
-use lictor_base::model::service::{TaggedAddress, TagsFault, parse_tags};
+use lictor_base::model::service::{TaggedAddress, TagsError, parse_tags};
 
 use crate::check::{self, CheckContext};
-use crate::fault::Fault;
+use crate::fault::ConfigError;
 use crate::keys::{ignored, works};
 use crate::mesh::to_json;
 use crate::network;
@@ -32,7 +32,7 @@ pub(crate) fn service(notes: &mut Notes, value: &Value) -> Option<ServiceDefinit
         Err(fault) => {
             let text = format!("the id of service `{name}` is unusable: {fault}");
             let consul = format!("Invalid service ID: {fault}");
-            notes.problem(Fault::at(read::place(value, "id"), text), consul);
+            notes.problem(ConfigError::at(read::place(value, "id"), text), consul);
             return None;
         }
     };
@@ -58,9 +58,9 @@ pub(crate) fn service(notes: &mut Notes, value: &Value) -> Option<ServiceDefinit
 fn name(notes: &mut Notes, value: &Value) -> Option<ServiceName> {
     let text = read::text(value, "name");
     if text.is_empty() {
-        let fault = Fault::at(read::place(value, "name"), "a service without a name");
+        let fault = ConfigError::at(read::place(value, "name"), "a service without a name");
         notes.problem(
-            fault.hint("set `name`, which is what clients ask for"),
+            fault.with_hint("set `name`, which is what clients ask for"),
             "Missing service name",
         );
         return None;
@@ -75,7 +75,7 @@ fn name(notes: &mut Notes, value: &Value) -> Option<ServiceName> {
         Err(fault) => {
             let place = read::place(value, "name");
             notes.problem(
-                Fault::at(place, fault.to_string()),
+                ConfigError::at(place, fault.to_string()),
                 format!("Invalid service name: {fault}"),
             );
             None
@@ -102,21 +102,22 @@ fn tags(notes: &mut Notes, value: &Value, name: &ServiceName) -> Vec<Tag> {
         items.iter().map(|item| read::own_str(item).unwrap_or_default()).collect();
     match parse_tags(&texts) {
         Ok(tags) => return tags,
-        Err(TagsFault::TooMany(count)) => {
+        Err(TagsError::TooMany(count)) => {
             let text = format!("service `{name}` has {count} tags, {SERVICE_TAGS_MAX} are allowed");
             let consul = format!("Invalid service tags: more than {SERVICE_TAGS_MAX}");
-            notes.problem(Fault::at(read::place(value, "tags"), text), consul);
+            notes.problem(ConfigError::at(read::place(value, "tags"), text), consul);
         }
-        Err(fault @ TagsFault::TooLong(_)) => {
+        Err(fault @ TagsError::TooLong(_)) => {
             let text = format!("service `{name}`: {fault}");
             let consul = format!("Invalid service tags: {fault}");
-            notes.problem(Fault::at(read::place(value, "tags"), text), consul);
+            notes.problem(ConfigError::at(read::place(value, "tags"), text), consul);
         }
-        Err(TagsFault::Unusable(faults)) => {
+        Err(TagsError::Invalid(faults)) => {
             for (index, fault) in faults {
                 let place = items.get(index).map_or(&value.place, |item| &item.place);
                 let text = format!("a tag of service `{name}` is unusable: {fault}");
-                notes.problem(Fault::at(place, text), format!("Invalid service tag: {fault}"));
+                notes
+                    .problem(ConfigError::at(place, text), format!("Invalid service tag: {fault}"));
             }
         }
     }
@@ -125,24 +126,26 @@ fn tags(notes: &mut Notes, value: &Value, name: &ServiceName) -> Vec<Tag> {
 
 fn address(notes: &mut Notes, value: &Value) -> Option<Address> {
     let text = stated_address(notes, value);
-    match (Address::stated(&text), notes.author) {
+    match (Address::parse_optional(&text), notes.author) {
         (Ok(address), _) => address,
         // As Consul does; DNS leaves it out.
-        (Err(AddressFault::NoHost(_)), Author::Client) if text.len() <= ADDRESS_BYTES_MAX => {
-            Address::foreign(&text).ok()
+        (Err(AddressError::InvalidHost(_)), Author::Client) if text.len() <= ADDRESS_BYTES_MAX => {
+            Address::parse_lenient(&text).ok()
         }
         (Err(fault), _) => {
             let hint = match fault {
-                AddressFault::Unspecified => {
+                AddressError::Unspecified => {
                     "state the address that clients shall use, or leave it out"
                 }
-                AddressFault::Empty | AddressFault::NoHost(_) | AddressFault::TooLong(_) => {
+                AddressError::Empty | AddressError::InvalidHost(_) | AddressError::TooLong(_) => {
                     "write `10.0.0.5` or `db.example.com`"
                 }
             };
             let place = read::place(value, "address");
-            notes
-                .problem(Fault::at(place, fault.to_string()).hint(hint), "Invalid service address");
+            notes.problem(
+                ConfigError::at(place, fault.to_string()).with_hint(hint),
+                "Invalid service address",
+            );
             None
         }
     }
@@ -198,9 +201,9 @@ fn port(notes: &mut Notes, value: &Value) -> u16 {
             // Some state -1 where there is none.
             return 0;
         }
-        let at = Fault::at(read::place(value, "port"), fault.to_string());
+        let at = ConfigError::at(read::place(value, "port"), fault.to_string());
         let consul = format!("Invalid service port: {}", fault.0);
-        notes.problem(at.hint("ports go from 0 to 65535"), consul);
+        notes.problem(at.with_hint("ports go from 0 to 65535"), consul);
         0
     })
 }
@@ -209,17 +212,17 @@ fn meta(notes: &mut Notes, value: &Value, name: &ServiceName) -> Meta {
     meta::parse(read::map(value, "meta")).unwrap_or_else(|fault| {
         let text = format!("invalid meta of service `{name}`: {fault}");
         let consul = format!("Invalid Service Meta: {fault}");
-        notes.problem(Fault::at(read::place(value, "meta"), text), consul);
+        notes.problem(ConfigError::at(read::place(value, "meta"), text), consul);
         Meta::new()
     })
 }
 
-fn mesh(notes: &mut Notes, value: &Value, name: &ServiceName) -> Option<Box<Mesh>> {
+fn mesh(notes: &mut Notes, value: &Value, name: &ServiceName) -> Option<Box<MeshConfig>> {
     let part = |key| value.entry(key).map(to_json);
     crate::mesh::mesh(read::text(value, "kind"), part("proxy"), part("connect")).unwrap_or_else(
         |fault| {
             let text = format!("service `{name}`: {fault}");
-            notes.problem(Fault::at(&value.place, text), format!("Invalid Proxy: {fault}"));
+            notes.problem(ConfigError::at(&value.place, text), format!("Invalid Proxy: {fault}"));
             None
         },
     )
@@ -235,7 +238,7 @@ fn weights(notes: &mut Notes, value: &Value, name: &ServiceName) -> Weights {
     let half = |key| read::integer(stated, key).unwrap_or(unstated);
     Weights::new(half("passing"), half("warning")).unwrap_or_else(|fault| {
         let text = format!("Invalid weight definition for service {name}: {fault}");
-        notes.problem(Fault::at(&stated.place, text), format!("Invalid Weights: {fault}"));
+        notes.problem(ConfigError::at(&stated.place, text), format!("Invalid Weights: {fault}"));
         Weights::default()
     })
 }
@@ -256,7 +259,8 @@ fn checks(
     if CHECKS_MAX < stated.len() {
         let text =
             format!("service `{name}` has {} checks, {CHECKS_MAX} are allowed", stated.len());
-        notes.problem(Fault::at(&value.place, text.clone()), format!("Invalid check: {text}"));
+        notes
+            .problem(ConfigError::at(&value.place, text.clone()), format!("Invalid check: {text}"));
         return Vec::new();
     }
     let mut definitions: Vec<CheckDefinition> = Vec::with_capacity(stated.len());
@@ -275,7 +279,7 @@ fn checks(
             (Some(_), Author::Operator) => {
                 let text = format!("service `{name}` has two checks of the id `{}`", definition.id);
                 let consul = format!("Invalid check: {text}");
-                notes.problem(Fault::at(&check.place, text), consul);
+                notes.problem(ConfigError::at(&check.place, text), consul);
             }
         }
     }

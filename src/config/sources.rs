@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use lictor_base::model::limits::{
-    CONFIG_FILE_BYTES_MAX, CONFIG_FILES_MAX, KEY_SHOWN_CHARS_MAX, MAP_ENTRIES_MAX,
+    CONFIG_FILE_BYTES_MAX, CONFIG_FILES_MAX, KEY_PRINTED_CHARS_MAX, MAP_ENTRIES_MAX,
 };
 use lictor_base::model::text;
 
 use crate::exposure::readable_secrets;
-use crate::fault::{Fault, Place};
+use crate::fault::{ConfigError, SourceLocation};
 use crate::flags::flag_document;
 use crate::keys::CONFIG;
 use crate::outline::{Outline, is_secret_key};
@@ -73,7 +73,7 @@ pub(crate) struct Gathered {
     pub(crate) root: Value,
     pub(crate) outline: Outline,
     /// What is wrong with the sources.
-    pub(crate) faults: Vec<Fault>,
+    pub(crate) faults: Vec<ConfigError>,
     /// What should be said of them.
     pub(crate) warnings: Vec<String>,
     /// A line for each file with secrets that everybody on this machine may read.
@@ -84,7 +84,7 @@ pub(crate) struct Gathered {
 
 /// Reads and merges all sources.
 pub(crate) fn gather(sources: &Sources) -> Gathered {
-    let place = Place::whole(&Arc::from("configuration"));
+    let place = SourceLocation::whole_source(&Arc::from("configuration"));
     let root = Value { kind: Kind::Object(Vec::new()), place };
     let mut all = Gathered {
         root: root.clone(),
@@ -126,7 +126,7 @@ impl Gathered {
                 None => {
                     let text = "the file's name ends neither in `.json` nor in `.hcl`";
                     let hint = "rename it, or say `-config-format json` or `hcl`";
-                    self.faults.push(Fault::at(&whole(path), text).hint(hint));
+                    self.faults.push(ConfigError::at(&whole(path), text).with_hint(hint));
                 }
             },
             Err(fault) => self.faults.push(io_fault(path, &fault)),
@@ -147,7 +147,7 @@ impl Gathered {
             }
             if CONFIG_FILES_MAX < files.len() {
                 let text = format!("more than {CONFIG_FILES_MAX} files in one folder");
-                return self.faults.push(Fault::at(&whole(path), text));
+                return self.faults.push(ConfigError::at(&whole(path), text));
             }
         }
         files.sort();
@@ -179,10 +179,10 @@ impl Gathered {
         let (text, damage) = match text::decode(bytes) {
             Ok(text) => (text, None),
             Err(fault) => {
-                let (place, flaw) = (fault.place(source), fault.flaw);
-                let fault = Fault::at(&place, flaw.to_string()).hint(flaw.hint());
+                let (place, flaw) = (fault.location(source), fault.kind);
+                let fault = ConfigError::at(&place, flaw.to_string()).with_hint(flaw.hint());
                 // Consul takes what is no UTF-8 in JSON, but not in HCL.
-                if (flaw, format) != (text::Flaw::NotUtf8, Language::Json) {
+                if (flaw, format) != (text::TextErrorKind::NotUtf8, Language::Json) {
                     return self.faults.push(fault);
                 }
                 (text::decode_lossy(bytes), Some(fault))
@@ -203,7 +203,7 @@ impl Gathered {
         let parsed = parsed.map(|document| self.settled(document, format));
         match (parsed, damage) {
             (Ok(document), None) => self.document(document),
-            (Ok(document), Some(Fault { place: Some(place), text, .. })) => {
+            (Ok(document), Some(ConfigError { location: Some(place), message: text, .. })) => {
                 self.warnings.push(format!(
                     "{place}: {text}: what is no character is read as `\u{fffd}`; save the file as UTF-8"
                 ));
@@ -270,14 +270,14 @@ fn is_definition(key: &str) -> bool {
 }
 
 /// A misfit in our words.
-pub(crate) fn fault_of(misfit: &Misfit) -> Fault {
-    let path: String = misfit.path.join(".").chars().take(KEY_SHOWN_CHARS_MAX).collect();
+pub(crate) fn fault_of(misfit: &Misfit) -> ConfigError {
+    let path: String = misfit.path.join(".").chars().take(KEY_PRINTED_CHARS_MAX).collect();
     match &misfit.flaw {
         SchemaFlaw::UnknownKey { nearest, is_object } => {
-            let fault = Fault::at(&misfit.place, format!("invalid config key `{path}`"));
+            let fault = ConfigError::at(&misfit.place, format!("invalid config key `{path}`"));
             match (nearest, is_object, misfit.path.as_slice()) {
-                (Some(nearest), _, _) => fault.hint(format!("did you mean `{nearest}`?")),
-                (None, true, [block, label]) if is_definition(block) => fault.hint(format!(
+                (Some(nearest), _, _) => fault.with_hint(format!("did you mean `{nearest}`?")),
+                (None, true, [block, label]) if is_definition(block) => fault.with_hint(format!(
                     "a label is no name; write `{block} {{ name = \"{label}\" … }}`"
                 )),
                 (None, _, _) => fault,
@@ -292,27 +292,31 @@ pub(crate) fn fault_of(misfit: &Misfit) -> Fault {
             };
             let subject = if path.is_empty() { "the file".to_owned() } else { format!("`{path}`") };
             let text = format!("{subject} must be {expected}, but is {found_name}");
-            Fault::at(&misfit.place, text)
+            ConfigError::at(&misfit.place, text)
         }
         SchemaFlaw::TooMany(entries) => {
             let text = format!("`{path}` has {entries} entries, {MAP_ENTRIES_MAX} are allowed");
-            Fault::at(&misfit.place, text)
+            ConfigError::at(&misfit.place, text)
         }
         SchemaFlaw::Repeated(before) => {
-            Fault::at(&misfit.place, format!("`{path}` is stated twice, first at {before}"))
+            ConfigError::at(&misfit.place, format!("`{path}` is stated twice, first at {before}"))
         }
         SchemaFlaw::Duration { fault, .. } => {
-            Fault::at(&misfit.place, format!("`{path}`: {fault}"))
+            ConfigError::at(&misfit.place, format!("`{path}`: {fault}"))
         }
     }
 }
 
 /// Reads a regular file of at most so many bytes.
-pub(super) fn read_bytes(path: &Path, source: &Arc<str>, bytes_max: u64) -> Result<Vec<u8>, Fault> {
+pub(super) fn read_bytes(
+    path: &Path,
+    source: &Arc<str>,
+    bytes_max: u64,
+) -> Result<Vec<u8>, ConfigError> {
     // Asked before it is opened: opening a pipe would wait for a writer.
     let metadata = fs::metadata(path).map_err(|fault| io_fault(path, &fault))?;
     if !metadata.is_file() {
-        return Err(Fault::at(&Place::whole(source), "not a regular file"));
+        return Err(ConfigError::at(&SourceLocation::whole_source(source), "not a regular file"));
     }
     if bytes_max < metadata.len() {
         return Err(too_large(source, bytes_max));
@@ -328,9 +332,10 @@ pub(super) fn read_bytes(path: &Path, source: &Arc<str>, bytes_max: u64) -> Resu
     Ok(bytes)
 }
 
-fn too_large(source: &Arc<str>, bytes_max: u64) -> Fault {
+fn too_large(source: &Arc<str>, bytes_max: u64) -> ConfigError {
     let text = format!("larger than {} MiB", bytes_max / (1024 * 1024));
-    Fault::at(&Place::whole(source), text).hint("split it into several files")
+    ConfigError::at(&SourceLocation::whole_source(source), text)
+        .with_hint("split it into several files")
 }
 
 fn format_of(path: &Path) -> Option<Language> {
@@ -342,21 +347,20 @@ fn format_of(path: &Path) -> Option<Language> {
 }
 
 /// A file as a whole.
-pub(super) fn whole(path: &Path) -> Place {
-    Place::whole(&Arc::from(path.display().to_string()))
+pub(super) fn whole(path: &Path) -> SourceLocation {
+    SourceLocation::whole_source(&Arc::from(path.display().to_string()))
 }
 
 /// Why a file or folder could not be had, in our words.
-pub(super) fn io_fault(path: &Path, fault: &std::io::Error) -> Fault {
+pub(super) fn io_fault(path: &Path, fault: &std::io::Error) -> ConfigError {
     let place = whole(path);
     match fault.kind() {
-        ErrorKind::NotFound => Fault::at(&place, "no such file or folder"),
-        ErrorKind::PermissionDenied => {
-            Fault::at(&place, "cannot be read: permission denied").hint("let this user read it")
-        }
+        ErrorKind::NotFound => ConfigError::at(&place, "no such file or folder"),
+        ErrorKind::PermissionDenied => ConfigError::at(&place, "cannot be read: permission denied")
+            .with_hint("let this user read it"),
         _ if fault.raw_os_error() == Some(nix::libc::ELOOP) => {
-            Fault::at(&place, "cannot be read: its symbolic links lead in a circle")
+            ConfigError::at(&place, "cannot be read: its symbolic links lead in a circle")
         }
-        _ => Fault::at(&place, format!("cannot be read: {fault}")),
+        _ => ConfigError::at(&place, format!("cannot be read: {fault}")),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lictor_base::model::metric_names::MetricNames;
+use lictor_base::model::telemetry_config::TelemetryConfig;
 use lictor_base::model::time::parse_duration;
 
 use crate::build::{note, set};
@@ -29,8 +29,8 @@ pub(crate) fn prometheus_retention_time(notes: &mut Notes, root: &Value) -> Opti
 }
 
 /// What metrics are called, and which are told.
-pub(crate) fn metric_names(notes: &mut Notes, root: &Value) -> MetricNames {
-    let mut names = MetricNames::default();
+pub(crate) fn metric_names(notes: &mut Notes, root: &Value) -> TelemetryConfig {
+    let mut names = TelemetryConfig::default();
     let Some(stated) = root.entry("telemetry") else { return names };
     let prefix = Some(read::text(stated, "metrics_prefix")).filter(|text| !text.is_empty());
     set(&mut names.prefix, prefix.map(str::to_owned));

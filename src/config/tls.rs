@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use lictor_base::model::tls_config::{CIPHER_SUITES, TlsConfig, TlsFiles};
 
 use crate::config::Ports;
-use crate::fault::Fault;
+use crate::fault::ConfigError;
 use crate::keys::ACCEPTS;
 use crate::read::{self, Notes};
 use crate::value::Value;
@@ -65,7 +65,7 @@ fn of_agents_and_api(notes: &mut Notes, root: &Value, https: &mut Option<u16>) -
         checks_use_agent_tls: read::flag(root, "enable_agent_tls_for_checks") == Some(true),
         ..TlsConfig::default()
     };
-    if config.verify_outgoing && !config.rpc.has_authority() {
+    if config.verify_outgoing && !config.rpc.has_ca() {
         let key = if verify_server_hostname { "verify_server_hostname" } else { "verify_outgoing" };
         let text = "needs `ca_file` or `ca_path`: who issues the certificates of servers";
         rpc.problem(notes, key, &format!("`{key}` {text}"));
@@ -121,7 +121,7 @@ impl<'a> Layers<'a> {
     /// Notes a fault, once for all purposes that it is about.
     fn problem(&self, notes: &mut Notes, key: &str, text: &str) {
         let place = read::place(self.stating(key).unwrap_or(self.root), key);
-        let fault = Fault::at(place, text);
+        let fault = ConfigError::at(place, text);
         if notes.problems.iter().all(|problem| problem.fault != fault) {
             notes.problem(fault, "");
         }
@@ -142,7 +142,7 @@ impl<'a> Layers<'a> {
             self.problem(notes, key, "`cert_file` and `key_file` belong together");
         }
         if let Some(key) = self.verifying {
-            if !files.has_authority() {
+            if !files.has_ca() {
                 let text = "needs `ca_file` or `ca_path`: who issues the certificates of others";
                 self.problem(notes, key, &format!("`{key}` {text}"));
             }

@@ -1,12 +1,12 @@
 //! Documents as trees with places, the same for JSON and HCL, and how two of them merge.
 
-use crate::fault::Place;
+use crate::fault::SourceLocation;
 
 /// A piece of a document.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Value {
     pub(crate) kind: Kind,
-    pub(crate) place: Place,
+    pub(crate) place: SourceLocation,
 }
 
 /// What a piece of a document is.
@@ -34,7 +34,7 @@ pub(crate) struct Field {
     /// As it was written.
     pub(crate) key: String,
     /// Where the key begins.
-    pub(crate) place: Place,
+    pub(crate) place: SourceLocation,
     /// What it is set to.
     pub(crate) value: Value,
 }

@@ -67,7 +67,7 @@ fn program(stated: &Value) -> Result<WatchHandler, String> {
 fn http(stated: &Value) -> Result<(WatchHandler, Duration), String> {
     let (stated, findings) = schema::check(Author::Operator, stated.clone(), &HTTP_HANDLER);
     if let Some(misfit) = findings.misfits.first() {
-        return Err(fault_of(misfit).text);
+        return Err(fault_of(misfit).message);
     }
     let text = |key| Some(read::text(&stated, key)).filter(|text| !text.is_empty());
     let header = stated.entry("header").into_iter().flat_map(|map| {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use lictor_base::model::limits::{CONFIG_FILES_MAX, ZONE_BYTES_MAX};
 use lictor_dns::zone::{self, File, Files, OddRecords, Parsed, Refused, StaticZone};
 
-use crate::fault::Fault;
+use crate::fault::ConfigError;
 use crate::sources::{io_fault, read_bytes, whole};
 
 /// What a folder of zone files holds.
@@ -21,7 +21,7 @@ pub struct LoadedZones {
     /// The files that are not.
     pub refused: Vec<RefusedZone>,
     /// What is odd, also about files that were refused.
-    pub warnings: Vec<Fault>,
+    pub warnings: Vec<ConfigError>,
 }
 
 /// A zone file that was not taken.
@@ -30,12 +30,12 @@ pub struct RefusedZone {
     /// The file; the folder itself if that could not be read.
     pub path: PathBuf,
     /// Why, never nothing.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<ConfigError>,
 }
 
 impl LoadedZones {
     /// All that is wrong, in the order of the files.
-    pub fn faults(&self) -> impl Iterator<Item = &Fault> {
+    pub fn faults(&self) -> impl Iterator<Item = &ConfigError> {
         self.refused.iter().flat_map(|refused| &refused.faults)
     }
 
@@ -69,7 +69,8 @@ pub fn load_zones(folder: &Path) -> LoadedZones {
         Ok(FoundZoneFiles { zones, unnamed }) => {
             loaded.warnings.extend(unnamed.iter().map(|path| {
                 let text = "this zone file is left out, since its name does not say that it is one";
-                Fault::at(&whole(path), text).hint("call it `example.com.zone` or `db.example.com`")
+                ConfigError::at(&whole(path), text)
+                    .with_hint("call it `example.com.zone` or `db.example.com`")
             }));
             zones
         }
@@ -96,7 +97,8 @@ pub fn load_zones(folder: &Path) -> LoadedZones {
                             zone::spell_name(zone.apex()),
                             first.get().display()
                         );
-                        let fault = Fault::at(&whole(&path), text).hint("keep one of the files");
+                        let fault =
+                            ConfigError::at(&whole(&path), text).with_hint("keep one of the files");
                         loaded.refused.push(RefusedZone { path, faults: vec![fault] });
                     }
                 }
@@ -135,7 +137,7 @@ struct FoundZoneFiles {
     unnamed: Vec<PathBuf>,
 }
 
-fn zone_files(folder: &Path) -> Result<FoundZoneFiles, Fault> {
+fn zone_files(folder: &Path) -> Result<FoundZoneFiles, ConfigError> {
     let mut found = FoundZoneFiles::default();
     for entry in fs::read_dir(folder).map_err(|fault| io_fault(folder, &fault))? {
         let path = entry.map_err(|fault| io_fault(folder, &fault))?.path();
@@ -150,7 +152,7 @@ fn zone_files(folder: &Path) -> Result<FoundZoneFiles, Fault> {
         }
         if CONFIG_FILES_MAX < found.zones.len() {
             let text = format!("more than {CONFIG_FILES_MAX} zone files in one folder");
-            return Err(Fault::at(&whole(folder), text));
+            return Err(ConfigError::at(&whole(folder), text));
         }
     }
     found.zones.sort();
@@ -194,7 +196,7 @@ impl Files for Beside {
         let name = path.display().to_string();
         match read_bytes(&path, &Arc::from(name.as_str()), bytes_max()) {
             Ok(bytes) => Ok(File { name, bytes }),
-            Err(fault) => Err(fault.text),
+            Err(fault) => Err(fault.message),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::io::{IsTerminal as _, Write as _};
 use std::net::{IpAddr, SocketAddr};
 
 use lictor_base::model::name::{Datacenter, NodeName};
-use lictor_base::model::terminal::escaped;
+use lictor_base::model::terminal::escape_for_terminal;
 use lictor_config::PageSettings;
 
 use crate::server::notify;
@@ -99,6 +99,10 @@ fn list(addresses: &[impl Display]) -> String {
 /// Prints at once. Who closed our output does not want to read it; that is no reason to stop serving.
 fn print(text: &str) {
     let mut out = std::io::stdout().lock();
-    let text = if out.is_terminal() { escaped(text.as_bytes(), &['\n']) } else { text.to_owned() };
+    let text = if out.is_terminal() {
+        escape_for_terminal(text.as_bytes(), &['\n'])
+    } else {
+        text.to_owned()
+    };
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }

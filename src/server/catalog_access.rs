@@ -9,7 +9,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use lictor_api::relay::Relay;
 use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
-use lictor_base::tls::Tls;
+use lictor_base::tls::AgentTls;
 use lictor_cluster::leader::{ClusterBinding, ClusterTag};
 use lictor_cluster::raft::{self, DataDir, RaftNode};
 use lictor_cluster::remote::{HeldCatalog, HeldOptions, RemoteServers, ServerRoute};
@@ -48,7 +48,7 @@ pub(in crate::server) struct CatalogAccess {
     pub(in crate::server) tokens: OwnTokens,
     pub(in crate::server) recall: Arc<Recall>,
     /// What connections to servers are encrypted with.
-    tls: Tls,
+    tls: AgentTls,
 }
 
 /// Who keeps the catalog.

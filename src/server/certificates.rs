@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use lictor_base::tls::Tls;
+use lictor_base::tls::AgentTls;
 use tokio::time::{Instant, interval};
 use tokio_util::sync::CancellationToken;
 
 use crate::server::clock;
 
 /// Looks at the certificates until the stop.
-pub(in crate::server) async fn watch(tls: Tls, stop: CancellationToken) {
+pub(in crate::server) async fn watch(tls: AgentTls, stop: CancellationToken) {
     let mut ticks = interval(LOOK_EVERY);
     let mut told: Option<Instant> = None;
     let looking = async {
@@ -20,7 +20,7 @@ pub(in crate::server) async fn watch(tls: Tls, stop: CancellationToken) {
                 warn(&tls);
             }
             #[expect(clippy::cast_precision_loss, reason = "seconds of a century are exact")]
-            if let Some(seconds) = tls.seconds_left(clock::now()) {
+            if let Some(seconds) = tls.seconds_until_expiry(clock::now()) {
                 // Consul's name and unit.
                 metrics::gauge!("consul.agent.tls.cert.expiry").set(seconds as f64);
             }
@@ -30,8 +30,8 @@ pub(in crate::server) async fn watch(tls: Tls, stop: CancellationToken) {
 }
 
 /// Says in the log which certificates have ended, or end soon.
-pub(in crate::server) fn warn(tls: &Tls) {
-    for warning in tls.ending(clock::now()) {
+pub(in crate::server) fn warn(tls: &AgentTls) {
+    for warning in tls.expiry_warnings(clock::now()) {
         tracing::warn!("{warning}");
     }
 }

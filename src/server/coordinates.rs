@@ -91,7 +91,7 @@ impl NetworkPosition {
 
 /// Whether estimates with one coordinate differ from those with the other so much that somebody may notice.
 fn has_moved(before: &Coordinate, after: &Coordinate) -> bool {
-    let (before, after) = (before.numbers(), after.numbers());
+    let (before, after) = (before.values(), after.values());
     let parts = before.vec.iter().zip(&after.vec).map(|(before, after)| before - after);
     let shift = parts.map(|part| part * part).sum::<f64>().sqrt()
         + (before.height - after.height).abs()
@@ -130,15 +130,15 @@ const SHIFT_MIN: f64 = 1e-5;
 
 #[cfg(test)]
 mod tests {
-    use lictor_base::model::coordinate::CoordinateNumbers;
+    use lictor_base::model::coordinate::CoordinateValues;
 
     use super::*;
 
     #[test]
     fn a_node_has_moved_that_others_reach_sooner_or_later() {
         let origin = Coordinate::origin();
-        let check = |change: fn(&mut CoordinateNumbers), expected| {
-            let mut numbers = origin.numbers();
+        let check = |change: fn(&mut CoordinateValues), expected| {
+            let mut numbers = origin.values();
             change(&mut numbers);
             assert_eq!(has_moved(&origin, &Coordinate::new(&numbers).unwrap()), expected);
         };

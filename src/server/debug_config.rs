@@ -9,7 +9,7 @@ use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::dns_config::STALE_AGE_MIN;
 use lictor_base::model::name::{ServiceId, Tag};
 use lictor_base::model::time::GoDuration;
-use lictor_base::model::version::{CONSUL_VERSION, REVISION};
+use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_config::Config;
 use serde_json::{Value, json};
 
@@ -51,7 +51,7 @@ fn found(config: &Config, identity: &Identity) -> Value {
         "PrimaryDatacenter": config.datacenter.as_str(),
         "RPCAdvertiseAddr": at(advertised, ports.server),
         "RPCBindAddr": at(bound, ports.server),
-        "Revision": REVISION,
+        "Revision": BUILD_REVISION,
         "SerfAdvertiseAddrLAN": at(advertised, ports.serf_lan),
         "SerfAdvertiseAddrWAN": at(advertised_wan, ports.serf_wan),
         "SerfBindAddrLAN": at(bound, ports.serf_lan),

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 
 use lictor_base::model::lock::lock;
 use lictor_base::model::member::Member;
-use lictor_base::supervise::in_process;
-use lictor_base::tls::Tls;
+use lictor_base::supervise::in_current_process;
+use lictor_base::tls::AgentTls;
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::raft::fixture::{SimDisk, start_on};
 use lictor_cluster::remote::{HeldCatalog, ServerRoute};
@@ -15,7 +15,7 @@ use lictor_cluster::rpc::serve_streams;
 use lictor_config::Config;
 pub(crate) use lictor_dns::responder::primary::sign_request;
 use lictor_dns::responder::query::QueryOptions;
-use lictor_dns::responder::{self, Incoming, Outgoing, Transport};
+use lictor_dns::responder::{self, DnsTransport, Incoming, Outgoing};
 use lictor_state::cluster::Propose;
 use lictor_state::publish::{self, Reader};
 use tokio::sync::mpsc;
@@ -78,7 +78,7 @@ pub(crate) async fn start(machine: FixtureMachine) -> Result<RunningAgent, Serve
     let rpc_port = config.ports.server.filter(|_| config.server);
     let listener = rpc_port.map(|port| host.listen(port));
     let ports = (rpc_port, sockets.pool_port());
-    let calls = ServerCalls::over(host.clone(), host.ip, ports, Tls::default());
+    let calls = ServerCalls::over(host.clone(), host.ip, ports, AgentTls::default());
     let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
     let catalog = match &disk {
         Some(disk) => {
@@ -99,7 +99,7 @@ pub(crate) async fn start(machine: FixtureMachine) -> Result<RunningAgent, Serve
     let own = Own { config: &config, identity: &identity, catalog: &catalog, dns: &dns };
     if let (Some(listener), Some(raft)) = (listener, catalog.keeper.raft()) {
         let (answers, options) = calls.answering(own, raft, &files, &stop);
-        tasks.spawn(in_process(serve_streams(listener, answers, options, stop.clone())));
+        tasks.spawn(in_current_process(serve_streams(listener, answers, options, stop.clone())));
     }
     let (sender, requests) = mpsc::channel(1);
     let cluster = ClusterService::start(own, sockets, calls, &files, &sender, rng.u64(..)).await?;
@@ -156,7 +156,7 @@ impl RunningAgent {
 
     /// Sends its DNS a message, and returns the first one that a client would get.
     pub(crate) async fn exchange(&self, bytes: Vec<u8>) -> Option<Vec<u8>> {
-        let (source, transport) = (SocketAddr::from(([127, 0, 0, 1], 5_353)), Transport::Tcp);
+        let (source, transport) = (SocketAddr::from(([127, 0, 0, 1], 5_353)), DnsTransport::Tcp);
         let front = &self.shared.dns.front;
         let incoming = Incoming { bytes: &bytes, transport, source };
         let (outgoing, reply) = {

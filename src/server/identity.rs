@@ -56,7 +56,7 @@ pub(in crate::server) fn node_id(
 
 /// Keeps a UUID for later starts: all of it or nothing, since half of one would be another node.
 pub(in crate::server) fn keep_node_id(id: &str, data_dir: &Path) -> Result<(), ServerFault> {
-    durable::replace(&data_dir.join("node-id"), id.as_bytes()).map_err(ServerFault::File)
+    durable::write_atomically(&data_dir.join("node-id"), id.as_bytes()).map_err(ServerFault::File)
 }
 
 fn new_id() -> String {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, StreamExt as _};
-use lictor_base::model::autopilot::Autopilot;
+use lictor_base::model::autopilot::AutopilotConfig;
 use lictor_base::model::check::SERF_HEALTH;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::time::GoDuration;
@@ -31,7 +31,7 @@ pub(in crate::server) struct Leading {
     pub(in crate::server) propose: Arc<dyn Propose>,
     pub(in crate::server) members: Members,
     /// Settings of a new cluster's autopilot.
-    pub(in crate::server) autopilot: Autopilot,
+    pub(in crate::server) autopilot: AutopilotConfig,
     pub(in crate::server) datacenter: Datacenter,
     /// A token that may do everything, which the cluster is to have.
     pub(in crate::server) initial_management: Option<TokenSecret>,
@@ -170,7 +170,7 @@ fn date_copies(view: &View) -> Vec<Command> {
 }
 
 /// The member whose health a command changes, with its new status.
-fn member_of(command: &Command) -> Option<(NodeName, Status)> {
+fn member_of(command: &Command) -> Option<(NodeName, HealthStatus)> {
     let (Command::Register(registration) | Command::Welcome(registration)) = command else {
         return None;
     };
@@ -180,9 +180,9 @@ fn member_of(command: &Command) -> Option<(NodeName, Status)> {
 }
 
 /// Logs the new health of a member, in Consul's words.
-fn log_member_change(member: &NodeName, status: Status) {
+fn log_member_change(member: &NodeName, status: HealthStatus) {
     let member = member.as_str();
-    if status == Status::Critical {
+    if status == HealthStatus::Critical {
         tracing::warn!(member, "member failed, marking health critical");
     } else {
         tracing::info!(member, "member joined, marking health alive");

@@ -88,7 +88,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use lictor_agent::AgentFault;
-use lictor_base::tls::TlsFault;
+use lictor_base::tls::TlsError;
 use lictor_cluster::gossip::GossipFault;
 use lictor_cluster::raft::RaftFault;
 pub(crate) use lictor_cluster::raft::{LostEntry, StoppedServer};
@@ -194,7 +194,7 @@ pub enum ServerFault {
     Raft(#[from] RaftFault),
     /// Certificates that cannot be used.
     #[error(transparent)]
-    Tls(#[from] TlsFault),
+    Tls(#[from] TlsError),
     /// A recursor that cannot be asked.
     #[error(transparent)]
     Forward(#[from] forward::Fault),

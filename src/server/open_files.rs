@@ -6,8 +6,8 @@
 
 use lictor_agent::ChecksRunning;
 use lictor_base::model::limits::{
-    CONNECTIONS_REFUSED_MAX, DNS_TCP_CONNECTIONS_MAX, DNS_TCP_LEAVING_MAX, FORWARDS_MAX,
-    OPEN_FILES_MIN, RPC_CONNECTIONS_MAX, SCRIPTS_RUNNING_MAX, SOCKETS_RUNNING_MAX,
+    CONNECTIONS_REFUSED_MAX, DNS_TCP_CONNECTIONS_MAX, DNS_TCP_EVICTING_MAX, FORWARDS_MAX,
+    NETWORK_PROBES_RUNNING_MAX, OPEN_FILES_MIN, RPC_CONNECTIONS_MAX, SCRIPTS_RUNNING_MAX,
     STORE_TABLES_OPEN_MAX,
 };
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -48,14 +48,14 @@ impl OpenFiles {
         let rest = limit - DATABASES_FILES - program;
         let forwarded_questions = (rest / 16).min(FORWARDS_MAX);
         let programs = (rest / 16 / FILES_A_PROGRAM).min(SCRIPTS_RUNNING_MAX);
-        let others = (rest / 16 * 3 / FILES_A_CHECK).min(SOCKETS_RUNNING_MAX);
-        let dns_files = (rest / 8).min(DNS_TCP_CONNECTIONS_MAX + DNS_TCP_LEAVING_MAX);
+        let others = (rest / 16 * 3 / FILES_A_CHECK).min(NETWORK_PROBES_RUNNING_MAX);
+        let dns_files = (rest / 8).min(DNS_TCP_CONNECTIONS_MAX + DNS_TCP_EVICTING_MAX);
         let rpc_files = (rest / 8).min(RPC_CONNECTIONS_MAX + CONNECTIONS_REFUSED_MAX);
         let checks_files = programs * FILES_A_PROGRAM + others * FILES_A_CHECK;
         let others_files = forwarded_questions + checks_files + dns_files + rpc_files;
         Self {
             http_connections: without(CONNECTIONS_REFUSED_MAX, rest - others_files),
-            dns_connections: without(DNS_TCP_LEAVING_MAX, dns_files),
+            dns_connections: without(DNS_TCP_EVICTING_MAX, dns_files),
             rpc_connections: without(CONNECTIONS_REFUSED_MAX, rpc_files),
             forwarded_questions,
             checks: ChecksRunning { programs, others },
@@ -107,7 +107,7 @@ mod tests {
             assert_eq!(shares, expected, "{limit}");
             assert!(shares.iter().all(|share| 0 < *share), "{limit}: {shares:?}");
             let ending = http.min(CONNECTIONS_REFUSED_MAX)
-                + dns.min(DNS_TCP_LEAVING_MAX)
+                + dns.min(DNS_TCP_EVICTING_MAX)
                 + rpc.min(CONNECTIONS_REFUSED_MAX);
             let checks = checks.programs * FILES_A_PROGRAM + checks.others * FILES_A_CHECK;
             let all =

@@ -12,9 +12,9 @@ use lictor_api::{
 };
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::event::UserEvent;
-use lictor_base::model::explanation::Enquiry;
-use lictor_base::model::gossip_key::{KeyAnswer, KeyOrder};
-use lictor_base::model::history::Chronicle;
+use lictor_base::model::explanation::ExplainRequest;
+use lictor_base::model::gossip_key::{KeyringOperation, MemberKeyringReport};
+use lictor_base::model::history::HistoryLog;
 use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
@@ -143,11 +143,11 @@ impl Program for ProgramHandle {
     fn servers(&self) -> Vec<Member> {
         match &self.servers {
             Some(servers) => servers.load().to_vec(),
-            None => self.members.load().iter().filter_map(Member::in_all_datacenters).collect(),
+            None => self.members.load().iter().filter_map(Member::to_wan_member).collect(),
         }
     }
 
-    fn order_keys(&self, is_wan: bool, order: KeyOrder) -> KeyAnswers<'_> {
+    fn order_keys(&self, is_wan: bool, order: KeyringOperation) -> KeyAnswers<'_> {
         Box::pin(async move {
             if !is_wan {
                 return self.members.order_keys(&order).await;
@@ -160,8 +160,8 @@ impl Program for ProgramHandle {
             }
             // Without a pool of all datacenters, a server stands for itself, with the keys that it has.
             let Some(own) = self.members.order_own_keys(&order) else { return Vec::new() };
-            let server = self.members.load().first().and_then(Member::in_all_datacenters);
-            vec![KeyAnswer { node: server.map_or(own.node, |server| server.name), ..own }]
+            let server = self.members.load().first().and_then(Member::to_wan_member);
+            vec![MemberKeyringReport { node: server.map_or(own.node, |server| server.name), ..own }]
         })
     }
 
@@ -182,7 +182,7 @@ impl Program for ProgramHandle {
                 self.members.force_leave(&name, is_pruned).await?;
             }
             // A server is a member of both pools.
-            let server = agent.map_or(Some(name), |agent| Some(agent.in_all_datacenters()?.name));
+            let server = agent.map_or(Some(name), |agent| Some(agent.to_wan_member()?.name));
             if let (Some(server), Some(servers)) = (server, &self.servers)
                 && servers.load().iter().any(|member| member.name == server)
             {
@@ -248,7 +248,7 @@ impl Program for ProgramHandle {
 
     fn explain<'a>(
         &'a self,
-        enquiry: &'a Enquiry,
+        enquiry: &'a ExplainRequest,
         viewer: &'a Authorizer,
         rights: Option<DnsRights>,
     ) -> Explained<'a> {
@@ -259,7 +259,7 @@ impl Program for ProgramHandle {
         self.front.config.load().settings.clone()
     }
 
-    fn history(&self) -> Gathered<'_, Chronicle> {
+    fn history(&self) -> Gathered<'_, HistoryLog> {
         Box::pin(self.recall.history(&self.own.node, &self.agent.history))
     }
 

@@ -11,8 +11,8 @@ use lictor_api::{ApiOptions, Rules};
 use lictor_base::model::address::Address;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
-use lictor_base::model::version::{CONSUL_VERSION, REVISION};
-use lictor_base::tls::{ServerNames, Tls};
+use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
+use lictor_base::tls::{AgentTls, ServerCertNames};
 use lictor_cluster::leader::RAFT_ID_TAG;
 use lictor_cluster::raft::{DataDir, RaftOptions};
 use lictor_config::Config;
@@ -73,7 +73,7 @@ pub(in crate::server) fn agent_options(
     config: &Config,
     identity: &Identity,
     checks_running: ChecksRunning,
-    tls: &Tls,
+    tls: &AgentTls,
     seed: u64,
 ) -> AgentOptions {
     let scripts =
@@ -153,7 +153,7 @@ pub(in crate::server) fn member(
         ("role", if config.server { "consul" } else { "node" }.to_owned()),
         ("dc", config.datacenter.to_string()),
         ("id", identity.id.clone()),
-        ("build", format!("{CONSUL_VERSION}:{REVISION}")),
+        ("build", format!("{CONSUL_VERSION}:{BUILD_REVISION}")),
         ("acls", u8::from(config.acl.enabled).to_string()),
         ("segment", String::new()),
         ("vsn", "2".to_owned()),
@@ -191,13 +191,13 @@ pub(in crate::server) fn server_member(
     member: &Member,
 ) -> Option<Member> {
     let port = sockets.wan_port().unwrap_or(0);
-    let server = member.in_all_datacenters()?;
+    let server = member.to_wan_member()?;
     Some(Member { address: advertised_wan(config, identity), port, ..server })
 }
 
 /// What servers are called in their certificates.
-pub(in crate::server) fn server_names(config: &Config) -> ServerNames {
-    ServerNames { datacenter: config.datacenter.clone(), domain: config.domain.clone() }
+pub(in crate::server) fn server_names(config: &Config) -> ServerCertNames {
+    ServerCertNames { datacenter: config.datacenter.clone(), domain: config.domain.clone() }
 }
 
 pub(in crate::server) fn api_options(config: &Config, identity: &Identity) -> ApiOptions {

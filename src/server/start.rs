@@ -7,10 +7,10 @@ use arc_swap::ArcSwap;
 use lictor_agent::{Agent, AgentOptions};
 use lictor_api::Services;
 use lictor_api::router::Respond;
-use lictor_base::accept::Clients;
+use lictor_base::accept::ConnectionLimiter;
 use lictor_base::model::name::NodeName;
-use lictor_base::supervise::{Part, in_process};
-use lictor_base::tls::Tls;
+use lictor_base::supervise::{TaskSupervisor, in_current_process};
+use lictor_base::tls::AgentTls;
 use lictor_cluster::raft::{DataDir, RaftNode};
 use lictor_config::{Config, Loaded, Outline, Sources};
 use lictor_state::acl::Tokens;
@@ -52,7 +52,7 @@ pub(in crate::server) async fn start(
     inherited: Inherited,
 ) -> Result<Running, ServerFault> {
     let (data_dir, identity) = identify(&config)?;
-    let tls = Tls::new(&config.tls, settings::server_names(&config))?;
+    let tls = AgentTls::new(&config.tls, settings::server_names(&config))?;
     let sockets = Sockets::bind(&config, &tls, inherited)?;
     let http_addresses = sockets.http_addresses();
     let identity = Identity { dns: sockets.dns_addresses(), ..identity };
@@ -73,7 +73,7 @@ async fn start_parts(
     (sources, outline): (Sources, Outline),
     identity: Identity,
     data_dir: Option<DataDir>,
-    (sockets, tls): (Sockets, Tls),
+    (sockets, tls): (Sockets, AgentTls),
     log_level: LogHandle,
 ) -> Result<Running, ServerFault> {
     let files = OpenFiles::claim();
@@ -170,7 +170,11 @@ fn program(
 }
 
 /// Starts the tasks that close metric intervals and print them, give freed memory back, deliver user events and watch certificates.
-fn spawn_maintenance(program: &ProgramHandle, tls: &Tls, stop: &CancellationToken) -> JoinSet<()> {
+fn spawn_maintenance(
+    program: &ProgramHandle,
+    tls: &AgentTls,
+    stop: &CancellationToken,
+) -> JoinSet<()> {
     let (mut tasks, metrics, tls) = (JoinSet::new(), program.metrics.clone(), tls.clone());
     let dumped = metrics.clone();
     spawn_restarting("dump of metrics", stop, &mut tasks, move |stop| {
@@ -256,9 +260,9 @@ pub(in crate::server) fn spawn_restarting<F: Future<Output = ()> + Send + 'stati
     run: impl Fn(CancellationToken) -> F + Send + 'static,
 ) {
     let stop = stop.clone();
-    tasks.spawn(in_process(async move {
-        let mut part = Part::new(name, &stop);
-        while part.has_panicked(run(stop.clone())).await {}
+    tasks.spawn(in_current_process(async move {
+        let mut part = TaskSupervisor::new(name, &stop);
+        while part.should_restart_after(run(stop.clone())).await {}
     }));
 }
 
@@ -316,9 +320,10 @@ fn start_http(
     (api, dns): (Arc<dyn Respond>, &Dns),
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
-) -> Arc<Clients> {
+) -> Arc<ConnectionLimiter> {
     let per_client_max = config.limits.http_max_conns_per_client;
-    let clients = Arc::new(Clients::new(CLIENT_METRICS, files.http_connections, per_client_max));
+    let clients =
+        Arc::new(ConnectionLimiter::new(CLIENT_METRICS, files.http_connections, per_client_max));
     let hall = Hall::new(api, &clients, config.http.head_bytes_max, stop);
     for listener in listeners {
         tasks.spawn(listener.serve(hall.clone(), dns.for_https()));

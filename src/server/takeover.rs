@@ -45,7 +45,7 @@ impl<'a> Takeover<'a> {
                 };
                 let target = self.target.join(name);
                 target.parent().map(fs::create_dir_all).transpose()?;
-                durable::replace(&target, &bytes)?;
+                durable::write_atomically(&target, &bytes)?;
             }
             Ok(())
         };

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::FIRST_EXCERPT_TIMEOUT;
 use lictor_base::model::name::{NodeName, ServiceId};
 use lictor_base::model::number::Revision;
@@ -42,7 +42,7 @@ pub(super) enum InstanceState {
     /// No other write has this number; it is the name of the instance's check.
     Present {
         number: u64,
-        status: Status,
+        status: HealthStatus,
     },
 }
 
@@ -155,8 +155,8 @@ pub(super) fn find_differences(held: &View, catalog: &View) -> Vec<String> {
     differences
 }
 
-impl From<Status> for InstanceState {
-    fn from(status: Status) -> Self {
+impl From<HealthStatus> for InstanceState {
+    fn from(status: HealthStatus) -> Self {
         Self::Present { number: 0, status }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use fastrand::Rng;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
-use lictor_base::supervise::process::Process;
+use lictor_base::supervise::process::SimProcess;
 use lictor_cluster::remote::{HeldCatalog, ServerRoute};
 use lictor_state::cluster::Propose;
 use tempfile::TempDir;
@@ -38,7 +38,7 @@ struct AgentsState {
 
 /// An agent that runs, or is about to.
 struct StartedAgent {
-    process: Process,
+    process: SimProcess,
     host: Host,
     ended: CancellationToken,
     /// Nothing, until it has started.
@@ -53,7 +53,7 @@ pub(super) struct Agent {
     /// The server that its calls go to.
     pub(super) route: ServerRoute,
     pub(super) servers: Arc<dyn Propose>,
-    pub(super) process: Process,
+    pub(super) process: SimProcess,
     /// Cancelled once it is told to end in order.
     stopping: CancellationToken,
     /// Cancelled when it has ended.
@@ -100,7 +100,7 @@ impl Agents {
             return;
         }
         let node = node_of(number);
-        let process = Process::new(node.as_str(), state.rng.u64(..), self.servers.beginning);
+        let process = SimProcess::new(node.as_str(), state.rng.u64(..), self.servers.beginning);
         let (host, ended) = (self.servers.net.host(state.ip(number)), CancellationToken::new());
         let data_dir = state.folder.path().join(node.as_str());
         fs_err::create_dir_all(&data_dir).unwrap();

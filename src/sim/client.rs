@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use lictor_base::model::lock::lock;
-use lictor_base::model::name::Key;
+use lictor_base::model::name::KvKey;
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
 use lictor_state::catalog::command::KvSet;
@@ -218,8 +218,8 @@ fn version_in(view: &View, key: u32) -> (Revision, u64) {
     pair.map_or((Revision(0), 0), |pair| (pair.modify_revision, pair.flags))
 }
 
-fn to_key(number: u32) -> Key {
-    Key::new(format!("k{number}")).unwrap()
+fn to_key(number: u32) -> KvKey {
+    KvKey::new(format!("k{number}")).unwrap()
 }
 
 /// The number of the client that looks whether everything is in order.

@@ -11,8 +11,8 @@ use std::time::Duration;
 use fs_err as fs;
 use lictor_base::model::lock::lock;
 use lictor_base::model::time::GoDuration;
-use lictor_base::supervise::catch;
-use lictor_base::supervise::process::{Process, START};
+use lictor_base::supervise::catch_panic;
+use lictor_base::supervise::process::{SIM_START_TIME, SimProcess};
 use tokio::time::Instant;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
@@ -82,7 +82,7 @@ struct ProcessClock;
 
 impl FormatTime for ProcessClock {
     fn format_time(&self, writer: &mut Writer<'_>) -> std::fmt::Result {
-        let ms = Process::now().0.saturating_sub(START.0);
+        let ms = SimProcess::now().0.saturating_sub(SIM_START_TIME.0);
         write!(writer, "{}", GoDuration(Duration::from_millis(ms)))
     }
 }
@@ -140,7 +140,7 @@ impl Totals {
 
 /// Runs a script. Any panic fails it, even one from which the server recovers.
 pub(super) fn examine(script: &Script) -> RunFindings {
-    let (findings, panics) = panics::record(|| catch(|| run(script)));
+    let (findings, panics) = panics::record(|| catch_panic(|| run(script)));
     let mut findings = findings.unwrap_or_default();
     findings.wrong.extend(panics);
     findings

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fastrand::Rng;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
 use lictor_base::model::principal::Principal;
@@ -57,7 +57,8 @@ impl Registrar {
     /// Registers the service that always has a healthy instance.
     pub(super) async fn begin(&mut self) {
         let first = self.first();
-        let is_made = self.insist(&first, Status::Passing.into(), &CancellationToken::new()).await;
+        let is_made =
+            self.insist(&first, HealthStatus::Passing.into(), &CancellationToken::new()).await;
         assert!(is_made, "nobody stops it");
     }
 
@@ -109,8 +110,8 @@ impl Registrar {
             let place = PlacedInstance { machine: machine.clone(), id, service };
             let state = match self.rng.u8(0..4) {
                 0 => InstanceState::Absent,
-                1 => Status::Critical.into(),
-                _ => Status::Passing.into(),
+                1 => HealthStatus::Critical.into(),
+                _ => HealthStatus::Passing.into(),
             };
             self.write(&place, state).await;
         }
@@ -122,7 +123,7 @@ impl Registrar {
         for number in 1.. {
             self.pause().await;
             let new = PlacedInstance::steady(&machines[self.rng.usize(0..machines.len())], number);
-            let has_moved = self.insist(&new, Status::Passing.into(), &stop).await
+            let has_moved = self.insist(&new, HealthStatus::Passing.into(), &stop).await
                 && self.insist(&old, InstanceState::Absent, &stop).await;
             if !has_moved {
                 return;
@@ -191,7 +192,9 @@ impl Registrar {
                         let instances = view.service(service).map(|entry| entry.instances.values());
                         let healthy = instances.into_iter().flatten();
                         let is_well = |one: &&Arc<Instance>| {
-                            one.service_checks.iter().all(|check| check.status == Status::Passing)
+                            one.service_checks
+                                .iter()
+                                .all(|check| check.status == HealthStatus::Passing)
                         };
                         Some(healthy.filter(is_well).count())
                     }

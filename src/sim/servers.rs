@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use lictor_base::model::lock::lock;
-use lictor_base::model::name::{Key, NodeName};
+use lictor_base::model::name::{KvKey, NodeName};
 use lictor_base::model::primary_config::PrimaryConfig;
 use lictor_base::model::principal::Principal;
-use lictor_base::supervise::process::Process;
+use lictor_base::supervise::process::SimProcess;
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::raft::fixture::SimDisk;
 use lictor_config::{Config, Seed};
@@ -60,7 +60,7 @@ struct ServersState {
 
 /// A server that runs, or is about to.
 struct StartedServer {
-    process: Process,
+    process: SimProcess,
     host: Host,
     ended: CancellationToken,
     /// Nothing, until the server has started.
@@ -72,7 +72,7 @@ pub(crate) struct Server {
     pub(crate) agent: RunningAgent,
     pub(crate) node: RaftNode,
     pub(crate) reader: Reader,
-    pub(crate) process: Process,
+    pub(crate) process: SimProcess,
     pub(crate) started: Instant,
     /// Cancelled when the server is killed.
     pub(crate) ended: CancellationToken,
@@ -154,7 +154,7 @@ impl Servers {
 
     /// Starts a server, with what is on its disk, unless it runs. It may be killed before this returns.
     pub(crate) async fn start(&self, number: u8) {
-        let process = Process::new(name(number).as_str(), self.draw(), self.beginning);
+        let process = SimProcess::new(name(number).as_str(), self.draw(), self.beginning);
         let ended = CancellationToken::new();
         let machine = {
             let state = &mut *lock(&self.state);
@@ -283,7 +283,7 @@ impl Servers {
 
     /// Writes a key through a server.
     pub(crate) async fn set(&self, number: u8, key: &str) -> Result<Reply, ProposeFault> {
-        let (key, value) = (Key::new(key).unwrap(), "value".to_owned().into());
+        let (key, value) = (KvKey::new(key).unwrap(), "value".to_owned().into());
         let set = Command::KvSet(KvSet { key, value, flags: 0, cas: None });
         self.node(number).propose(&Principal::Agent, set).await
     }

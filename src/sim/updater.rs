@@ -13,9 +13,9 @@ use hickory_proto::op::{Message, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use lictor_base::model::lock::lock;
 use lictor_base::model::primary_config::{
-    DnsKey, DnsSecret, PrimaryConfig, TSIG_ALGORITHMS, UpdateRight,
+    PrimaryConfig, TSIG_ALGORITHMS, TsigKeyConfig, TsigSecret, UpdatePermission,
 };
-use lictor_base::supervise::process::START;
+use lictor_base::supervise::process::SIM_START_TIME;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -104,20 +104,20 @@ fn claim(number: u16, address: Ipv4Addr) -> Vec<u8> {
     is_free.dns_class = DNSClass::NONE;
     message.add_answer(is_free);
     message.add_authority(Record::from_rdata(name_of(number), 60, RData::A(address.into())));
-    sign_request(message.to_vec().unwrap(), KEY, &key(), START).unwrap()
+    sign_request(message.to_vec().unwrap(), KEY, &key(), SIM_START_TIME).unwrap()
 }
 
 fn name_of(number: u16) -> Name {
     format!("n{number}.{ZONE}").parse().unwrap()
 }
 
-fn key() -> DnsKey {
-    DnsKey {
+fn key() -> TsigKeyConfig {
+    TsigKeyConfig {
         algorithm: TSIG_ALGORITHMS[1],
-        secret: DnsSecret(vec![7; 32]),
+        secret: TsigSecret(vec![7; 32]),
         transfer: [].into(),
         notify: Vec::new(),
-        update: [(ZONE.to_owned(), UpdateRight { names: None, types: None })].into(),
+        update: [(ZONE.to_owned(), UpdatePermission { names: None, types: None })].into(),
     }
 }
 

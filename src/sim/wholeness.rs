@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::RData;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::member::{Member, MemberStatus};
-use lictor_base::model::name::Key;
+use lictor_base::model::name::KvKey;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::GoDuration;
-use lictor_base::supervise::process::Process;
+use lictor_base::supervise::process::SimProcess;
 use lictor_cluster::remote::PrefetchState;
 use lictor_state::catalog::command::KvSet;
 use lictor_state::catalog::{Command, View};
@@ -39,7 +39,7 @@ impl World {
             }
         }
         for (name, agent, process) in self.everybody() {
-            let (servers, key) = (agent.propose(), Key::new("whole").unwrap());
+            let (servers, key) = (agent.propose(), KvKey::new("whole").unwrap());
             let set = KvSet { key, value: name.clone().into(), flags: 0, cas: None };
             let write = || servers.propose(&Principal::Agent, Command::KvSet(set.clone()));
             while !matches!(timeout_at(give_up, process.run(write())).await, Ok(Ok(_))) {
@@ -142,7 +142,7 @@ impl World {
     }
 
     /// All agents that run, with their names and processes.
-    fn everybody(&self) -> Vec<(String, RunningAgent, Process)> {
+    fn everybody(&self) -> Vec<(String, RunningAgent, SimProcess)> {
         let servers = self.known.iter().filter_map(|number| {
             let server = self.servers.server(*number)?;
             Some((format!("n{number}"), server.agent, server.process))
@@ -176,7 +176,8 @@ impl World {
 /// The nodes of the healthy instances of a service, as the catalog has them.
 fn healthy(view: &View, service: &str) -> BTreeSet<String> {
     let instances = view.service(service).map(|entry| entry.instances.values());
-    let healthy = instances.into_iter().flatten().filter(|one| one.status() == Status::Passing);
+    let healthy =
+        instances.into_iter().flatten().filter(|one| one.status() == HealthStatus::Passing);
     healthy.map(|one| one.node.name.to_string()).collect()
 }
 

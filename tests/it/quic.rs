@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::tls::{Trusted, client_config};
+use lictor_base::tls::{TrustRoots, client_config};
 use lictor_dns::responder::{QueryOptions, query, text};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint};
@@ -16,7 +16,7 @@ fn start() -> (Agent, SocketAddr, Endpoint) {
     let agent = Agent::dev().args(["-hcl", "ports { dns_quic = 0 }"]).start();
     let line = agent.wait_for_line("network=quic");
     let address = line.split_whitespace().find_map(|word| word.strip_prefix("address="));
-    let mut tls = client_config(Trusted::Anybody, None).unwrap();
+    let mut tls = client_config(TrustRoots::SkipVerify, None).unwrap();
     tls.alpn_protocols = vec![b"doq".to_vec()];
     let mut endpoint = Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
     let crypto = Arc::new(QuicClientConfig::try_from(tls).unwrap());

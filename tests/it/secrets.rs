@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Output};
 
 use fs_err as fs;
-use lictor_base::model::terminal::is_obeyed;
+use lictor_base::model::terminal::is_terminal_control;
 
 use crate::harness::Agent;
 
@@ -92,6 +92,9 @@ fn lictor(arguments: &[&str]) -> Output {
 
 fn assert_clean(name: &str, text: &str) {
     for line in text.split('\n') {
-        assert!(!line.contains("HUNTER") && !line.contains(is_obeyed), "{name}: {line:?}");
+        assert!(
+            !line.contains("HUNTER") && !line.contains(is_terminal_control),
+            "{name}: {line:?}"
+        );
     }
 }

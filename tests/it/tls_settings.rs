@@ -8,7 +8,7 @@ use fs_err as fs;
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::tls_config::TlsConfig;
 use lictor_base::tls::{
-    AgentConnection, ServerNames, Tls, Trusted, check, client_config, read_identity,
+    AgentConnection, AgentTls, ServerCertNames, TrustRoots, client_config, diagnose, read_identity,
 };
 use lictor_config::Sources;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
@@ -71,8 +71,8 @@ async fn https_requires_a_trusted_certificate_only_where_configured() {
 #[test]
 fn tls_check_agrees_with_the_handshake() {
     for certificate in CERTIFICATES {
-        let findings = check::own(&config(&certificate.write(), &[]).rpc);
-        let is_fine = findings.iter().all(|finding| finding.is_fine);
+        let findings = diagnose::check_local(&config(&certificate.write(), &[]).rpc);
+        let is_fine = findings.iter().all(|finding| finding.is_ok);
         assert_eq!(is_fine, certificate.is_trusted(), "{certificate:?}: {findings:?}");
     }
 }
@@ -185,10 +185,10 @@ fn config(directory: &TempDir, enabled: &[&str]) -> TlsConfig {
     lictor_config::load(&Sources { dev: true, fragments, ..Sources::default() }).unwrap().config.tls
 }
 
-fn agent(directory: &TempDir, enabled: &[&str]) -> Tls {
+fn agent(directory: &TempDir, enabled: &[&str]) -> AgentTls {
     let datacenter = Datacenter::new("dc1").unwrap();
-    let names = ServerNames { datacenter, domain: "consul".to_owned() };
-    Tls::new(&config(directory, enabled), names).unwrap()
+    let names = ServerCertNames { datacenter, domain: "consul".to_owned() };
+    AgentTls::new(&config(directory, enabled), names).unwrap()
 }
 
 /// The connecting and the accepting end of a TCP connection.
@@ -199,7 +199,7 @@ async fn connection() -> (TcpStream, TcpStream) {
     (near, listener.accept().await.unwrap().0)
 }
 
-async fn call(caller: &Tls, server: &Tls) -> Outcome {
+async fn call(caller: &AgentTls, server: &AgentTls) -> Outcome {
     let (near, far) = connection().await;
     let to = near.peer_addr().unwrap();
     let calling = async {
@@ -211,19 +211,20 @@ async fn call(caller: &Tls, server: &Tls) -> Outcome {
         return Outcome::HandshakeFailed;
     };
     match stream {
-        _ if restriction.refusal(false).is_some() => Outcome::Refused,
-        _ if restriction.refusal(true).is_some() => Outcome::ClientOnly,
-        AgentConnection::Open(_) => Outcome::Plaintext,
+        _ if restriction.refusal_reason(false).is_some() => Outcome::Refused,
+        _ if restriction.refusal_reason(true).is_some() => Outcome::ClientOnly,
+        AgentConnection::Plaintext(_) => Outcome::Plaintext,
         AgentConnection::Encrypted(_) => Outcome::Encrypted,
     }
 }
 
 /// Whether the server accepts a client that presents the certificate in `directory`, or none.
-async fn accepts_https(server: &Tls, directory: Option<&TempDir>) -> bool {
+async fn accepts_https(server: &AgentTls, directory: Option<&TempDir>) -> bool {
     let identity = directory
         .map(TempDir::path)
         .map(|path| read_identity(&path.join("cert.pem"), &path.join("key.pem")).unwrap());
-    let client = TlsConnector::from(Arc::new(client_config(Trusted::Anybody, identity).unwrap()));
+    let client =
+        TlsConnector::from(Arc::new(client_config(TrustRoots::SkipVerify, identity).unwrap()));
     let (near, far) = connection().await;
     let connecting = client.connect(SERVER_NAME.try_into().unwrap(), near);
     let (_client, accepted) = tokio::join!(connecting, server.accept_https(far));

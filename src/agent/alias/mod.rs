@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_state::catalog::View;
 
@@ -19,7 +19,7 @@ use crate::{LocalCheck, LocalView};
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct AliasState {
     /// The worst of what it follows.
-    pub(crate) status: Status,
+    pub(crate) status: HealthStatus,
     pub(crate) output: String,
 }
 
@@ -51,7 +51,7 @@ impl AliasIndex {
 
     fn insert(&mut self, check: &LocalCheck) {
         let definition = &check.definition;
-        if definition.probe.alias().is_some() {
+        if definition.probe.alias_target().is_some() {
             self.aliases.insert(definition.id.clone());
         }
         self.checks.entry(definition.service_id.clone()).or_default().insert(definition.id.clone());
@@ -100,7 +100,7 @@ pub(crate) fn nodes_followed(
 ) -> BTreeSet<NodeName> {
     index.align(local);
     let checks = index.aliases.iter().filter_map(|id| local.checks.get(id));
-    let nodes = checks.filter_map(|check| check.definition.probe.alias()?.0.cloned());
+    let nodes = checks.filter_map(|check| check.definition.probe.alias_target()?.0.cloned());
     nodes.filter(|followed| followed != node).collect()
 }
 
@@ -120,14 +120,14 @@ fn follow(
             continue;
         }
         let Some(check) = local.checks.get(&id) else { continue };
-        let Some((node, service)) = check.definition.probe.alias() else {
+        let Some((node, service)) = check.definition.probe.alias_target() else {
             let name = &check.definition.name;
             search.found.push((check.status, name.clone(), check.output.clone()));
             continue;
         };
         match search.expand(node, service) {
             Ok(ids) => waiting.extend(ids),
-            Err(output) => return AliasState { status: Status::Critical, output },
+            Err(output) => return AliasState { status: HealthStatus::Critical, output },
         }
     }
     conclude(search.found)
@@ -145,7 +145,7 @@ struct Search<'a> {
     /// Checks of this agent that were looked at.
     seen: BTreeSet<CheckId>,
     /// What was found: status, name and output of checks that are no aliases.
-    found: Vec<(Status, String, String)>,
+    found: Vec<(HealthStatus, String, String)>,
 }
 
 impl Search<'_> {
@@ -184,15 +184,15 @@ impl Search<'_> {
 }
 
 /// The worst of what was found, in Consul's words.
-fn conclude(found: Vec<(Status, String, String)>) -> AliasState {
+fn conclude(found: Vec<(HealthStatus, String, String)>) -> AliasState {
     let is_empty = found.is_empty();
     let worst = found.into_iter().max_by(|(one, ..), (other, ..)| one.cmp(other));
     match worst {
-        Some((status @ (Status::Warning | Status::Critical), name, output)) => {
+        Some((status @ (HealthStatus::Warning | HealthStatus::Critical), name, output)) => {
             AliasState { status, output: format!("Aliased check {name:?} failing: {output}") }
         }
-        Some((Status::Passing, ..)) | None => AliasState {
-            status: Status::Passing,
+        Some((HealthStatus::Passing, ..)) | None => AliasState {
+            status: HealthStatus::Passing,
             output: if is_empty { "No checks found." } else { "All checks passing." }.to_owned(),
         },
     }

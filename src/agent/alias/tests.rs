@@ -1,6 +1,6 @@
 use expect_test::{Expect, expect};
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_state::catalog::View;
 
 use super::{AliasIndex, nodes_followed, settle};
@@ -12,7 +12,7 @@ use crate::{LocalView, Origin, ScriptPolicy};
 fn check(
     services: Vec<ServiceDefinition>,
     checks: Vec<CheckDefinition>,
-    words: &[(&str, Status)],
+    words: &[(&str, HealthStatus)],
     expected: &Expect,
 ) {
     let mut local = LocalView::default();
@@ -39,7 +39,8 @@ fn check(
 fn an_alias_says_the_worst_of_its_service_and_the_node() {
     let web = || service("web", vec![ttl("a", 1), ttl("b", 1)]);
     let proxy = || service("proxy", vec![alias("alias", None, Some("web"))]);
-    let (passing, warning, critical) = (Status::Passing, Status::Warning, Status::Critical);
+    let (passing, warning, critical) =
+        (HealthStatus::Passing, HealthStatus::Warning, HealthStatus::Critical);
     check(
         vec![web(), proxy()],
         Vec::new(),
@@ -83,7 +84,7 @@ fn aliases_in_a_ring_do_not_hold_each_other_down() {
     check(
         services(),
         vec![alias("alias-of-itself", Some("n1"), None)],
-        &[("t", Status::Critical)],
+        &[("t", HealthStatus::Critical)],
         &expect![[r#"
             check alias-of-itself Http passing "No checks found."
             check alias1 Http critical "Aliased check \"t\" failing: out of t"
@@ -92,7 +93,7 @@ fn aliases_in_a_ring_do_not_hold_each_other_down() {
     check(
         services(),
         Vec::new(),
-        &[("t", Status::Passing)],
+        &[("t", HealthStatus::Passing)],
         &expect![[r#"
             check alias1 Http passing "All checks passing."
             check alias2 Http passing "All checks passing.""#]],

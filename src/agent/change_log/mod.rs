@@ -2,17 +2,17 @@
 //! something else.
 //!
 //! Messages are Consul's where it has one, since people search for them. What changes again and again is summed up
-//! ([`Repeats`]): the line then says how many changes there were, and how it stands now.
+//! ([`RepeatSuppressor`]): the line then says how many changes there were, and how it stands now.
 
 mod difference;
 
 mod word;
 
-use lictor_base::model::check::{headline, maintenance_reason};
+use lictor_base::model::check::{maintenance_reason, output_headline};
 use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition};
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, ServiceId};
-use lictor_base::model::repeats::{Repeats, Summary};
+use lictor_base::model::repeats::{RepeatSummary, RepeatSuppressor};
 use lictor_base::model::time::{GoDuration, Now};
 
 use crate::change_log::difference::{Changed, differences};
@@ -22,9 +22,9 @@ use crate::{LocalCheck, LocalView};
 /// What of it was told.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeLog {
-    definitions: Repeats<DefinitionId>,
+    definitions: RepeatSuppressor<DefinitionId>,
     /// Changes of what checks say.
-    words: Repeats<CheckId>,
+    words: RepeatSuppressor<CheckId>,
 }
 
 /// The id of a service or of a check.
@@ -56,7 +56,7 @@ impl ChangeLog {
         now: Now,
     ) {
         for (subject, changed) in differences(before, after) {
-            if self.definitions.note(&subject, now) {
+            if self.definitions.record(&subject, now) {
                 tell_definition(&changed, author);
             }
         }
@@ -67,18 +67,18 @@ impl ChangeLog {
         &mut self,
         id: &CheckId,
         check: &LocalCheck,
-        before: Option<Status>,
+        before: Option<HealthStatus>,
         now: Now,
     ) {
-        if self.words.note(id, now) {
+        if self.words.record(id, now) {
             CheckWord::of(check).after(before).tell();
         }
     }
 
     /// Tells that nobody spoke for a TTL check in time.
     pub(crate) fn note_expiry(&mut self, id: &CheckId, check: &LocalCheck, now: Now) {
-        if self.words.note(id, now) {
-            let (service, output) = (service_of(&check.definition), headline(&check.output));
+        if self.words.record(id, now) {
+            let (service, output) = (service_of(&check.definition), output_headline(&check.output));
             let check = id.as_str();
             tracing::warn!(check, service, output, "Check missed TTL, is now critical");
         }
@@ -86,12 +86,12 @@ impl ChangeLog {
 
     /// When to call [`ChangeLog::catch_up`] next, if ever.
     pub(crate) fn next(&self) -> Option<Now> {
-        [self.definitions.next(), self.words.next()].into_iter().flatten().min()
+        [self.definitions.next_deadline(), self.words.next_deadline()].into_iter().flatten().min()
     }
 
     /// Sums up what was not told, with how it stands now.
     pub(crate) fn catch_up(&mut self, local: &LocalView, now: Now) {
-        for Summary { subject, count, span } in self.words.poll(now) {
+        for RepeatSummary { subject, count, span } in self.words.poll(now) {
             let check = subject.as_ref().and_then(|id| local.checks.get(id));
             match (check, subject) {
                 (Some(check), _) => {
@@ -104,7 +104,7 @@ impl ChangeLog {
                 }
             }
         }
-        for Summary { subject, count, span } in self.definitions.poll(now) {
+        for RepeatSummary { subject, count, span } in self.definitions.poll(now) {
             let during = GoDuration(span);
             let (service, check) = match &subject {
                 Some(DefinitionId::Service(id)) => (Some(id.as_str()), None),

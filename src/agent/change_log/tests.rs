@@ -3,7 +3,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use expect_test::{Expect, expect};
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use tracing::field::{Field, Visit};
 use tracing::subscriber::{DefaultGuard, set_default};
 use tracing::{Event, Level, Subscriber};
@@ -73,10 +73,10 @@ async fn each_change_is_told_with_who_made_it() {
     let word = async |status, output: &str| {
         agent.update_ttl(&check_id("w"), status, output.to_owned()).await.unwrap();
     };
-    word(Status::Passing, "").await;
-    word(Status::Passing, "still").await;
-    word(Status::Critical, "\n disk full\nmore").await;
-    word(Status::Critical, "disk full").await;
+    word(HealthStatus::Passing, "").await;
+    word(HealthStatus::Passing, "still").await;
+    word(HealthStatus::Critical, "\n disk full\nmore").await;
+    word(HealthStatus::Critical, "disk full").await;
     lines.check(&expect![[r#"
         Check is now passing: check="w" service="web" status="passing" was="critical"
         Check is now critical: check="w" service="web" status="critical" was="passing" output="disk full"
@@ -116,7 +116,7 @@ async fn each_change_is_told_with_who_made_it() {
 async fn a_check_that_fails_from_the_start_is_told_once() {
     let (lines, _guard) = Lines::begin();
     let bench = Bench::start(Setup::default());
-    bench.prober.find("bad", Status::Critical, "");
+    bench.prober.find("bad", HealthStatus::Critical, "");
     bench.agent.register_check(timed("bad", 10)).await.unwrap();
     pass(Duration::from_secs(60)).await;
     lines.check(&expect![[r#"
@@ -133,7 +133,7 @@ async fn what_changes_every_second_for_an_hour_takes_few_lines() {
     let bench = Bench::start(Setup::default());
     bench.agent.register_check(ttl("flaps", 10)).await.unwrap();
     for second in 0..3_600 {
-        let status = if second % 2 == 0 { Status::Passing } else { Status::Critical };
+        let status = if second % 2 == 0 { HealthStatus::Passing } else { HealthStatus::Critical };
         let port = 1_000 + second;
         bench.agent.update_ttl(&check_id("flaps"), status, String::new()).await.unwrap();
         let mut service = service("loops", Vec::new());

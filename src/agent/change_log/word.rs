@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use lictor_base::model::check::{Check, headline};
-use lictor_base::model::health::Status;
+use lictor_base::model::check::{Check, output_headline};
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::ServiceId;
 use lictor_base::model::time::GoDuration;
 
@@ -17,10 +17,10 @@ pub struct CheckWord<'a> {
     service: Option<&'a str>,
     /// Its node, where that is not this machine's.
     node: Option<&'a str>,
-    status: Status,
+    status: HealthStatus,
     output: &'a str,
     /// What it said before, if that is known.
-    before: Option<Status>,
+    before: Option<HealthStatus>,
     /// How many changes the line stands for, and the time that they took; nothing for one.
     repeated: Option<(u32, Duration)>,
 }
@@ -44,7 +44,7 @@ impl<'a> CheckWord<'a> {
 
     /// The same with what it said before, if that is known.
     #[must_use]
-    pub fn after(self, before: Option<Status>) -> Self {
+    pub fn after(self, before: Option<HealthStatus>) -> Self {
         Self { before, ..self }
     }
 
@@ -55,10 +55,11 @@ impl<'a> CheckWord<'a> {
 
     pub fn tell(&self) {
         let Self { id, service, node, status, .. } = *self;
-        let was = self.before.filter(|before| *before != status).map(Status::as_str);
+        let was = self.before.filter(|before| *before != status).map(HealthStatus::as_str);
         let changes = self.repeated.map(|(count, _)| count);
         let during = self.repeated.map(|(_, span)| GoDuration(span).to_string());
-        let output = Some(headline(without_url(self.output))).filter(|output| !output.is_empty());
+        let output =
+            Some(output_headline(without_url(self.output))).filter(|output| !output.is_empty());
         // The macros need a message and a level that are known when the program is built.
         macro_rules! line {
             ($level:ident, $message:literal) => {
@@ -76,9 +77,9 @@ impl<'a> CheckWord<'a> {
             };
         }
         match status {
-            Status::Critical => line!(warn, "Check is now critical"),
-            Status::Warning => line!(warn, "Check is now warning"),
-            Status::Passing => line!(info, "Check is now passing"),
+            HealthStatus::Critical => line!(warn, "Check is now critical"),
+            HealthStatus::Warning => line!(warn, "Check is now warning"),
+            HealthStatus::Passing => line!(info, "Check is now passing"),
         }
     }
 }

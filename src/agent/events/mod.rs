@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use lictor_base::model::event::UserEvent;
-use lictor_base::model::limits::EVENTS_KEPT_MAX;
+use lictor_base::model::limits::EVENTS_RETAINED_MAX;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::{NodeName, Tag};
 use lictor_base::model::remote_job::REMOTE_JOB_EVENT;
@@ -20,7 +20,7 @@ use crate::LocalView;
 #[derive(Debug)]
 pub(crate) struct EventLog {
     node: NodeName,
-    /// The last events that were for it, at most [`EVENTS_KEPT_MAX`].
+    /// The last events that were for it, at most [`EVENTS_RETAINED_MAX`].
     kept: VecDeque<Arc<UserEvent>>,
     /// Lamport's clock: later than every event that was seen.
     clock: u64,
@@ -45,7 +45,7 @@ impl EventLog {
         if event.name == REMOTE_JOB_EVENT {
             return Receipt::RemoteJob(event);
         }
-        if EVENTS_KEPT_MAX <= self.kept.len() {
+        if EVENTS_RETAINED_MAX <= self.kept.len() {
             self.kept.pop_front();
         }
         self.kept.push_back(Arc::new(event));
@@ -53,15 +53,15 @@ impl EventLog {
     }
 
     fn is_for_us(&self, event: &UserEvent, local: &LocalView) -> bool {
-        let audience = &event.audience;
+        let audience = &event.filter;
         let has_service = || {
             local.services.values().any(|service| {
                 let definition = &service.definition;
                 let tags = definition.tags.iter().map(Tag::as_str);
-                audience.admits_service(definition.name.as_str(), tags)
+                audience.matches_service(definition.name.as_str(), tags)
             })
         };
-        audience.admits_node(self.node.as_str()) && (!audience.wants_service() || has_service())
+        audience.matches_node(self.node.as_str()) && (!audience.requires_service() || has_service())
     }
 }
 

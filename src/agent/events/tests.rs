@@ -1,5 +1,5 @@
-use lictor_base::model::event::{Audience, UserEvent};
-use lictor_base::model::limits::EVENTS_KEPT_MAX;
+use lictor_base::model::event::{EventFilter, UserEvent};
+use lictor_base::model::limits::EVENTS_RETAINED_MAX;
 use lictor_base::model::name::NodeName;
 
 use crate::events::{EventLog, Events, Receipt};
@@ -10,7 +10,7 @@ fn node() -> NodeName {
 }
 
 fn event(name: &str, (node, service, tag): (&str, &str, &str)) -> UserEvent {
-    UserEvent::new(1, name, Vec::new(), Audience::new(node, service, tag).unwrap()).unwrap()
+    UserEvent::new(1, name, Vec::new(), EventFilter::new(node, service, tag).unwrap()).unwrap()
 }
 
 /// An agent that states `web` with the tag `v1`, and `db` with `v2`.
@@ -53,11 +53,11 @@ fn an_event_is_kept_where_all_conditions_hold() {
 #[test]
 fn the_last_events_are_kept() {
     let events = Events::new(node());
-    for number in 0..EVENTS_KEPT_MAX + 10 {
+    for number in 0..EVENTS_RETAINED_MAX + 10 {
         events.receive(event(&number.to_string(), ("", "", "")), &LocalView::default());
     }
     let kept = events.kept();
-    assert_eq!(kept.len(), EVENTS_KEPT_MAX);
+    assert_eq!(kept.len(), EVENTS_RETAINED_MAX);
     assert_eq!(kept.first().unwrap().name, "10");
     assert!(kept.windows(2).all(|pair| pair[0].lamport_time < pair[1].lamport_time));
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use fs_err::{self as fs, File};
 use lictor_base::durable;
-use lictor_base::model::limits::KEPT_FILE_BYTES_MAX;
+use lictor_base::model::limits::PERSISTED_FILE_BYTES_MAX;
 
 use crate::AgentFault;
 
@@ -50,10 +50,10 @@ pub(super) fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
         Err(fault) => return Err(fault),
     };
     let mut bytes = Vec::new();
-    file.take(KEPT_FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    if KEPT_FILE_BYTES_MAX < u64::try_from(bytes.len()).unwrap_or(u64::MAX) {
+    file.take(PERSISTED_FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if PERSISTED_FILE_BYTES_MAX < u64::try_from(bytes.len()).unwrap_or(u64::MAX) {
         let text = format!(
-            "`{}` has more than the {KEPT_FILE_BYTES_MAX} bytes that are allowed",
+            "`{}` has more than the {PERSISTED_FILE_BYTES_MAX} bytes that are allowed",
             path.display()
         );
         return Err(io::Error::other(text));
@@ -99,5 +99,5 @@ fn carry_out_one(write: &FileWrite) -> io::Result<()> {
             Ok(()) | Err(_) => Ok(()),
         };
     };
-    durable::replace(&write.path, bytes)
+    durable::write_atomically(&write.path, bytes)
 }

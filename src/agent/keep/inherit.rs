@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use lictor_base::model::definition::{CheckDefinition, Inheritance, TtlReport};
+use lictor_base::model::definition::{CheckDefinition, InheritedState, TtlReport};
 use lictor_base::model::name::CheckId;
 
 use crate::keep::{
@@ -30,11 +30,11 @@ pub async fn inherit(
     data_dir: &Path,
     options: &AgentOptions,
     files: &FileDefinitions,
-    inheritance: Inheritance,
+    inheritance: InheritedState,
 ) -> Result<(), AgentFault> {
-    let Inheritance { services, checks, reports } = inheritance;
+    let InheritedState { services, checks, reports } = inheritance;
     let mut known = run_once(options, files, &checks).await;
-    for TtlReport { check, status, output, until } in reports {
+    for TtlReport { check, status, output, expires_at: until } in reports {
         known.entry(check).or_insert(KeptState { status, output, until: Some(until) });
     }
     let beside = data_dir.join(ROOT).with_extension("new");

@@ -4,9 +4,9 @@
 //! Each is written beside its place, synced, and moved over it, so that a crash leaves the old one or the
 //! new one. The format has a version; a file of a newer one is left alone, a damaged one is set aside as
 //! `….damaged`, both with a word in the log: neither ends the agent.
-//! Limits: a file has at most [`KEPT_FILE_BYTES_MAX`] bytes. Files hold ACL tokens: only the owner may read.
+//! Limits: a file has at most [`PERSISTED_FILE_BYTES_MAX`] bytes. Files hold ACL tokens: only the owner may read.
 //!
-//! [`KEPT_FILE_BYTES_MAX`]: lictor_base::model::limits::KEPT_FILE_BYTES_MAX
+//! [`PERSISTED_FILE_BYTES_MAX`]: lictor_base::model::limits::KEPT_FILE_BYTES_MAX
 
 mod disk;
 
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::time::Now;
 use serde::de::DeserializeOwned;
@@ -59,7 +59,7 @@ pub(crate) struct Kept {
 /// What a check said.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeptState {
-    pub(crate) status: Status,
+    pub(crate) status: HealthStatus,
     #[serde(default)]
     pub(crate) output: String,
     /// Until when that counts, by the wall's clock, if it is a TTL check that has not expired.

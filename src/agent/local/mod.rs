@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::AGENT_DEFINITIONS_MAX;
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::service::TaggedAddress;
@@ -63,7 +63,7 @@ pub(crate) fn put_service(
     let mut definition = ServiceDefinition { checks: Vec::new(), ..definition };
     tag_address(&mut definition);
     let before = local.services.get(&id).map(|service| &service.definition);
-    let before = before.filter(|before| before.is_same(&definition));
+    let before = before.filter(|before| before.is_identical(&definition));
     let definition = keep_equal(before, definition);
     local.services.insert(id.clone(), LocalService { definition, origin });
     if old_checks == OldChecks::Drop {
@@ -128,7 +128,7 @@ pub(crate) fn put_check(
     let output = before.map(|check| check.output.clone()).unwrap_or_default();
     let definition = keep_equal(before.map(|check| &check.definition), definition);
     let after =
-        LocalCheck { definition, origin, status: status.unwrap_or(Status::Critical), output };
+        LocalCheck { definition, origin, status: status.unwrap_or(HealthStatus::Critical), output };
     if before.is_none_or(|before| **before != after) {
         local.checks.insert(id, Arc::new(after));
     }
@@ -169,7 +169,7 @@ pub(crate) fn remove_check(local: &mut LocalView, id: &CheckId) -> Result<(), Ag
 pub(crate) fn set_word(
     local: &mut LocalView,
     id: &CheckId,
-    status: Status,
+    status: HealthStatus,
     output: String,
 ) -> WordChange {
     let Some(check) = local.checks.get_mut(id) else { return WordChange::Nothing };
@@ -178,7 +178,7 @@ pub(crate) fn set_word(
     }
     let change = match status {
         _ if check.status != status => WordChange::Status,
-        Status::Passing => WordChange::Output,
+        HealthStatus::Passing => WordChange::Output,
         _ => WordChange::Reason,
     };
     let check = Arc::make_mut(check);
@@ -271,7 +271,7 @@ pub(crate) fn check_scripts(
     origin: Origin,
     scripts: ScriptPolicy,
 ) -> Result<(), AgentFault> {
-    if !definition.probe.is_program() {
+    if !definition.probe.runs_user_program() {
         return Ok(());
     }
     match (scripts, origin) {

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use expect_test::expect;
 use lictor_base::model::definition::CheckDefinition;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::AGENT_DEFINITIONS_MAX;
 
 use super::{
@@ -45,10 +45,10 @@ fn words_say_what_they_changed() {
     let mut local = LocalView::default();
     put_check(&mut local, ttl("c", 1), Origin::Http, ScriptPolicy::Never).unwrap();
     let words = [
-        ("c", Status::Critical, "", WordChange::Nothing),
-        ("c", Status::Critical, "x", WordChange::Reason),
-        ("c", Status::Warning, "x", WordChange::Status),
-        ("no", Status::Warning, "x", WordChange::Nothing),
+        ("c", HealthStatus::Critical, "", WordChange::Nothing),
+        ("c", HealthStatus::Critical, "x", WordChange::Reason),
+        ("c", HealthStatus::Warning, "x", WordChange::Status),
+        ("no", HealthStatus::Warning, "x", WordChange::Nothing),
     ];
     for (id, status, output, expected) in words {
         let change = set_word(&mut local, &check_id(id), status, output.to_owned());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select_ok;
-use lictor_base::model::definition::Tls;
+use lictor_base::model::definition::ProbeTls;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -25,7 +25,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ProbeStream for T {}
 pub(super) struct Connector {
     pub(super) names: AddressLookup,
     /// Follows reloads of the agent's certificates.
-    pub(super) agent_tls: lictor_base::tls::Tls,
+    pub(super) agent_tls: lictor_base::tls::AgentTls,
 }
 
 /// The step at which a connection failed.
@@ -42,7 +42,7 @@ impl Connector {
     pub(super) async fn connect(
         &self,
         address: &str,
-        tls: Option<&Tls>,
+        tls: Option<&ProbeTls>,
         alpn: &[&[u8]],
     ) -> Result<Box<dyn ProbeStream>, ConnectError> {
         let stream = dial(self.names.addresses(address).await?).await?;
@@ -53,7 +53,7 @@ impl Connector {
         let name = tls.server_name.as_deref().unwrap_or(host);
         let name = ServerName::try_from(name.to_owned())
             .map_err(|_| ConnectError::Handshake(format!("`{name}` is not a valid server name")))?;
-        let config = self.agent_tls.check_config(tls.skip_verify).await;
+        let config = self.agent_tls.health_check_config(tls.skip_verify).await;
         let mut config = config.map_err(|error| ConnectError::Handshake(error.to_string()))?;
         config.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
         let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await;

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{AGENT_DEFINITIONS_MAX, CHECK_BODY_READ_BYTES_MAX};
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::CheckId;
@@ -196,11 +196,11 @@ fn below(root: &Url, path: &[&str]) -> Url {
     url
 }
 
-fn status_of(code: i64) -> Status {
+fn status_of(code: i64) -> HealthStatus {
     match code {
-        0 => Status::Passing,
-        1 => Status::Warning,
-        _ => Status::Critical,
+        0 => HealthStatus::Passing,
+        1 => HealthStatus::Warning,
+        _ => HealthStatus::Critical,
     }
 }
 

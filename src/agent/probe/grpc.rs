@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use h2::RecvStream;
 use h2::client::SendRequest;
 use hyper::{HeaderMap, Request, Response};
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::GRPC_ANSWER_BYTES_MAX;
 use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
@@ -29,7 +29,7 @@ pub(super) async fn run(
         Ok(Ok(SERVING)) => {
             let slash = if service.is_empty() { "" } else { "/" };
             let output = format!("gRPC check {}{slash}{service}: success", peer.address);
-            ProbeResult { status: Status::Passing, output }
+            ProbeResult { status: HealthStatus::Passing, output }
         }
         Ok(Ok(state)) => {
             let state = STATES.get(state).copied().unwrap_or("an unknown one");

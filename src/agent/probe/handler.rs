@@ -3,8 +3,8 @@
 use std::io;
 use std::process::Stdio;
 
-use lictor_base::model::definition::Tls;
-use lictor_base::model::health::Status;
+use lictor_base::model::definition::ProbeTls;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::LOG_FIELD_CHARS_MAX;
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::watch::{WatchDefinition, WatchHandler};
@@ -51,7 +51,7 @@ impl WatchHandlers {
                     method,
                     header,
                     body,
-                    tls: Tls { skip_verify: *tls_skip_verify, server_name: None },
+                    tls: ProbeTls { skip_verify: *tls_skip_verify, server_name: None },
                     follows_redirects: true,
                     timeout,
                     output_bytes_max: LOG_FIELD_CHARS_MAX,
@@ -59,7 +59,7 @@ impl WatchHandlers {
                 let result = http::run(&request, &self.0).await;
                 // The URL of a webhook is often its secret.
                 let output = result.output.replace(&format!(" {url}"), "");
-                if result.status == Status::Passing { Ok(output) } else { Err(output) }
+                if result.status == HealthStatus::Passing { Ok(output) } else { Err(output) }
             }
         }
     }

@@ -15,8 +15,8 @@ use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1::{Builder, Connection};
 use hyper::{Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use lictor_base::model::definition::Tls;
-use lictor_base::model::health::Status;
+use lictor_base::model::definition::ProbeTls;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{CHECK_BODY_READ_BYTES_MAX, CHECK_REDIRECTS_MAX};
 use lictor_base::model::time::GoDuration;
 use tokio::time::{Instant, timeout_at};
@@ -34,7 +34,7 @@ pub(super) struct HttpProbe<'a> {
     pub(super) header: &'a BTreeMap<String, Vec<String>>,
     pub(super) body: &'a str,
     /// Applies to every `https` URL, including the targets of redirects.
-    pub(super) tls: Tls,
+    pub(super) tls: ProbeTls,
     pub(super) follows_redirects: bool,
     /// How long it may take, body included.
     pub(super) timeout: Duration,
@@ -70,14 +70,14 @@ pub(super) async fn run(request: &HttpProbe<'_>, connector: &Connector) -> Probe
     }
 }
 
-fn status_of(code: StatusCode) -> Status {
+fn status_of(code: StatusCode) -> HealthStatus {
     if code.is_success() {
-        return Status::Passing;
+        return HealthStatus::Passing;
     }
     if code == StatusCode::TOO_MANY_REQUESTS {
-        return Status::Warning;
+        return HealthStatus::Warning;
     }
-    Status::Critical
+    HealthStatus::Critical
 }
 
 /// Follows redirects, and returns the last response with the connection that delivers its body.

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use h2::client::{Builder, Connection, SendRequest};
 use h2::{Ping, PingPong};
-use lictor_base::model::definition::Tls;
-use lictor_base::model::health::Status;
+use lictor_base::model::definition::ProbeTls;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::CHECK_HEADERS_BYTES_MAX;
 use lictor_base::model::time::GoDuration;
 use lictor_base::tls::ALPN_HTTP2;
@@ -26,7 +26,7 @@ pub(super) struct Http2Target<'a> {
     /// `host:port`.
     pub(super) address: &'a str,
     /// Encrypted, if so.
-    pub(super) tls: Option<&'a Tls>,
+    pub(super) tls: Option<&'a ProbeTls>,
     pub(super) connector: &'a Connector,
 }
 
@@ -36,7 +36,7 @@ pub(super) async fn ping(peer: &Http2Target<'_>, limit: Duration) -> ProbeResult
     match timeout(limit, talk(peer, async |_, mut pings| echo(&mut pings).await)).await {
         Ok(Ok(())) => {
             let output = format!("HTTP2 ping of {address} was successful");
-            ProbeResult { status: Status::Passing, output }
+            ProbeResult { status: HealthStatus::Passing, output }
         }
         Ok(Err(fault)) => ProbeResult::critical(format!("HTTP2 ping of {address} failed: {fault}")),
         Err(_) => {

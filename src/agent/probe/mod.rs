@@ -35,8 +35,8 @@ pub(crate) mod handler;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use lictor_base::model::definition::{CheckDefinition, Probe, Tls};
-use lictor_base::model::health::Status;
+use lictor_base::model::definition::{CheckDefinition, Probe, ProbeTls};
+use lictor_base::model::health::HealthStatus;
 
 use self::connect::Connector;
 use self::docker::{Docker, Exec};
@@ -47,13 +47,13 @@ pub(crate) use self::output::cut_head;
 /// The result of one run of a probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProbeResult {
-    pub(crate) status: Status,
+    pub(crate) status: HealthStatus,
     pub(crate) output: String,
 }
 
 impl ProbeResult {
     pub(crate) fn critical(output: impl Into<String>) -> Self {
-        Self { status: Status::Critical, output: output.into() }
+        Self { status: HealthStatus::Critical, output: output.into() }
     }
 }
 
@@ -86,7 +86,7 @@ struct ProbeClients {
 
 impl NetworkProber {
     /// The network of this machine, and the Docker at `docker_host`; at its usual place where that is empty.
-    pub(crate) fn new(docker_host: &str, agent_tls: lictor_base::tls::Tls) -> Self {
+    pub(crate) fn new(docker_host: &str, agent_tls: lictor_base::tls::AgentTls) -> Self {
         Self::with(
             docker_host,
             "systemctl",
@@ -136,7 +136,7 @@ impl ProbeClients {
                     method,
                     header,
                     body,
-                    tls: Tls {
+                    tls: ProbeTls {
                         skip_verify: *tls_skip_verify,
                         server_name: tls_server_name.clone(),
                     },

@@ -4,7 +4,7 @@ use std::io;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::time::GoDuration;
 use tokio::time::timeout;
 
@@ -77,10 +77,10 @@ pub(super) async fn watch(running: &mut RunningProgram, tail: &mut Tail) -> io::
     }
 }
 
-fn status_of(status: ExitStatus) -> Status {
+fn status_of(status: ExitStatus) -> HealthStatus {
     match status.code() {
-        Some(0) => Status::Passing,
-        Some(1) => Status::Warning,
-        Some(_) | None => Status::Critical,
+        Some(0) => HealthStatus::Passing,
+        Some(1) => HealthStatus::Warning,
+        Some(_) | None => HealthStatus::Critical,
     }
 }

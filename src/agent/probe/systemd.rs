@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::time::GoDuration;
 
 use crate::probe::ProbeResult;
@@ -26,12 +26,12 @@ pub(super) async fn run(systemctl: &str, unit: &str, limit: Duration) -> ProbeRe
     ProbeResult { status: status_of(state), output }
 }
 
-fn status_of(state: &str) -> Status {
+fn status_of(state: &str) -> HealthStatus {
     match state {
-        "active" => Status::Passing,
-        "activating" | "reloading" | "refreshing" => Status::Warning,
+        "active" => HealthStatus::Passing,
+        "activating" | "reloading" | "refreshing" => HealthStatus::Warning,
         // Inactive, deactivating, failed, or a complaint.
-        _ => Status::Critical,
+        _ => HealthStatus::Critical,
     }
 }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use lictor_base::model::definition::Tls;
-use lictor_base::model::health::Status;
+use lictor_base::model::definition::ProbeTls;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::time::GoDuration;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
@@ -15,7 +15,7 @@ use crate::probe::connect::Connector;
 /// Connects to `host:port` and closes the connection.
 pub(super) async fn run(
     address: &str,
-    tls: Option<&Tls>,
+    tls: Option<&ProbeTls>,
     limit: Duration,
     connector: &Connector,
 ) -> ProbeResult {
@@ -25,7 +25,7 @@ pub(super) async fn run(
             // Sends TLS's close_notify, so that the target logs no error. The result does not depend on it.
             let _ = stream.shutdown().now_or_never();
             let output = format!("{protocol} connect {address}: Success");
-            ProbeResult { status: Status::Passing, output }
+            ProbeResult { status: HealthStatus::Passing, output }
         }
         Ok(Err(error)) => ProbeResult::critical(error.output(address)),
         Err(_) => {

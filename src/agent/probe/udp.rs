@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use lictor_base::model::address::any_source_for;
-use lictor_base::model::health::Status;
+use lictor_base::model::address::wildcard_bind_address;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::time::GoDuration;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
@@ -15,7 +15,7 @@ use crate::probe::names::AddressLookup;
 pub(super) async fn run(address: &str, limit: Duration, names: &AddressLookup) -> ProbeResult {
     match timeout(limit, send(address, limit.min(REFUSAL_WAIT_MAX), names)).await {
         Ok(Ok(())) => ProbeResult {
-            status: Status::Passing,
+            status: HealthStatus::Passing,
             output: format!("UDP connect {address}: Success"),
         },
         Ok(Err(fault)) => ProbeResult::critical(format!("dial udp {address}: {fault}")),
@@ -30,7 +30,7 @@ pub(super) async fn run(address: &str, limit: Duration, names: &AddressLookup) -
 async fn send(address: &str, wait: Duration, names: &AddressLookup) -> std::io::Result<()> {
     let target = names.addresses(address).await?.into_iter().next();
     let target = target.ok_or_else(|| std::io::Error::other("the host has no address"))?;
-    let socket = UdpSocket::bind(any_source_for(target)).await?;
+    let socket = UdpSocket::bind(wildcard_bind_address(target)).await?;
     socket.connect(target).await?;
     socket.send(PAYLOAD).await?;
     // On a connected socket, a port unreachable (RFC 1122 §4.1.3.3) comes back as an error of the next call.

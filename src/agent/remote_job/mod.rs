@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::limits::REMOTE_JOBS_RUNNING_MAX;
-use lictor_base::model::remote_job::{RemoteJob, RemoteJobCall};
+use lictor_base::model::remote_job::{RemoteJob, RemoteJobEvent};
 use lictor_state::cluster::Propose;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -58,7 +58,7 @@ impl RemoteJobs {
             );
             return;
         }
-        let call: RemoteJobCall = match serde_json::from_slice(&event.payload) {
+        let call: RemoteJobEvent = match serde_json::from_slice(&event.payload) {
             Ok(call) => call,
             Err(fault) => {
                 tracing::warn!(%fault, "ignored a remote job: its event cannot be read");
@@ -81,7 +81,7 @@ impl RemoteJobs {
     }
 
     /// Runs a job to its end.
-    async fn run(&self, call: &RemoteJobCall) {
+    async fn run(&self, call: &RemoteJobEvent) {
         let mut report = JobReport::new(&*self.propose, &self.options.node, call);
         let result = async {
             let Some(job) = report.accept().await? else { return Ok(()) };

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use fs_err::os::unix::fs::OpenOptionsExt as _;
 use fs_err::{self as fs, OpenOptions};
-use lictor_base::model::limits::{REMOTE_JOB_OUTPUT_BYTES_MAX, REMOTE_JOB_PIECE_BYTES};
+use lictor_base::model::limits::{REMOTE_JOB_CHUNK_BYTES, REMOTE_JOB_OUTPUT_BYTES_MAX};
 use lictor_base::model::remote_job::RemoteJob;
 use lictor_base::model::session::SessionId;
 use tokio::time::{Instant, sleep_until};
@@ -33,7 +33,7 @@ pub(super) async fn run(
     };
     let heartbeat = Duration::from_nanos(u64::try_from(job.wait_ns).unwrap_or_default());
     let heartbeat = heartbeat.clamp(HEARTBEAT_MIN, HEARTBEAT_MAX);
-    let mut buffer = vec![0; REMOTE_JOB_PIECE_BYTES];
+    let mut buffer = vec![0; REMOTE_JOB_CHUNK_BYTES];
     let mut output = UntoldOutput::default();
     let mut due = Instant::now() + heartbeat;
     loop {
@@ -47,7 +47,7 @@ pub(super) async fn run(
                     if !output.piece.is_empty() {
                         due = due.min(Instant::now() + PIECE_DELAY_MAX);
                     }
-                    if output.piece.len() < REMOTE_JOB_PIECE_BYTES {
+                    if output.piece.len() < REMOTE_JOB_CHUNK_BYTES {
                         continue;
                     }
                 }

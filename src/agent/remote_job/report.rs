@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use lictor_base::model::name::{Key, NameFault, NodeName};
+use lictor_base::model::name::{KvKey, NameError, NodeName};
 use lictor_base::model::principal::Principal;
-use lictor_base::model::remote_job::{RemoteJobCall, RemoteJobKeys, RemoteJobNews};
+use lictor_base::model::remote_job::{RemoteJobEvent, RemoteJobKeys, RemoteJobUpdate};
 use lictor_base::model::session::SessionId;
 use lictor_state::catalog::command::{KvLock, Transaction};
 use lictor_state::catalog::operation::{Operation, OperationOutcome};
@@ -37,7 +37,7 @@ pub(super) enum ReportFault {
     Propose(#[from] ProposeFault),
     /// The prefix of its caller makes no key.
     #[error("its keys cannot be used: {0}")]
-    Key(#[from] NameFault),
+    Key(#[from] NameError),
 }
 
 impl<'a> JobReport<'a> {
@@ -45,7 +45,7 @@ impl<'a> JobReport<'a> {
     pub(super) fn new(
         propose: &'a dyn Propose,
         node: &'a NodeName,
-        call: &'a RemoteJobCall,
+        call: &'a RemoteJobEvent,
     ) -> Self {
         let keys = RemoteJobKeys::new(call);
         Self { propose, node, keys, session: call.session, pieces: 0 }
@@ -55,8 +55,8 @@ impl<'a> JobReport<'a> {
     /// transaction does both, so that an agent that is no server reads what its caller wrote, and not what was there
     /// before.
     pub(super) async fn accept(&self) -> Result<Option<Bytes>, ReportFault> {
-        let job = Key::new(self.keys.job())?;
-        let acknowledged = self.key(RemoteJobNews::Acknowledged)?;
+        let job = KvKey::new(self.keys.job_key())?;
+        let acknowledged = self.key(RemoteJobUpdate::Acknowledged)?;
         let operations = vec![
             Operation::KvGet { key: job.clone() },
             Operation::KvCheckNotExists { key: acknowledged.clone() },
@@ -75,18 +75,18 @@ impl<'a> JobReport<'a> {
 
     /// Passes a piece of output on; an empty one says that the job still runs.
     pub(super) async fn output(&mut self, piece: Bytes) -> Result<(), ReportFault> {
-        let key = self.key(RemoteJobNews::Output(self.pieces))?;
+        let key = self.key(RemoteJobUpdate::Output(self.pieces))?;
         self.pieces += 1;
         self.write(key, piece).await
     }
 
     /// Says how the job ended.
     pub(super) async fn exit(&self, code: i32) -> Result<(), ReportFault> {
-        self.write(self.key(RemoteJobNews::Exited)?, code.to_string().into()).await
+        self.write(self.key(RemoteJobUpdate::Exited)?, code.to_string().into()).await
     }
 
     /// Writes a key. A fault of the servers may pass, and a repetition writes the same again.
-    async fn write(&self, key: Key, value: Bytes) -> Result<(), ReportFault> {
+    async fn write(&self, key: KvKey, value: Bytes) -> Result<(), ReportFault> {
         let mut tries = 1;
         let reply = loop {
             let command = Command::KvAcquire(self.lock(key.clone(), value.clone()));
@@ -106,12 +106,12 @@ impl<'a> JobReport<'a> {
         }
     }
 
-    fn lock(&self, key: Key, value: Bytes) -> KvLock {
+    fn lock(&self, key: KvKey, value: Bytes) -> KvLock {
         KvLock { key, value, flags: 0, session: self.session }
     }
 
-    fn key(&self, news: RemoteJobNews) -> Result<Key, NameFault> {
-        Key::new(self.keys.of_node(self.node.as_str(), news))
+    fn key(&self, news: RemoteJobUpdate) -> Result<KvKey, NameError> {
+        KvKey::new(self.keys.node_key(self.node.as_str(), news))
     }
 }
 

@@ -7,12 +7,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use expect_test::{Expect, expect};
-use lictor_base::model::event::{Audience, UserEvent};
+use lictor_base::model::event::{EventFilter, UserEvent};
 use lictor_base::model::kv::KvPair;
-use lictor_base::model::name::{Key, KeyPrefix};
+use lictor_base::model::name::{KvKey, KvPrefix};
 use lictor_base::model::number::Revision;
-use lictor_base::model::remote_job::RemoteJobCall;
-use lictor_base::model::session::{Behavior, Session, SessionId};
+use lictor_base::model::remote_job::RemoteJobEvent;
+use lictor_base::model::session::{Session, SessionBehavior, SessionId};
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{KvLock, SessionDestroy};
 use lictor_state::catalog::reply::Topic;
@@ -39,7 +39,7 @@ impl Caller {
             service_checks: Vec::new(),
             checks: Vec::new(),
             lock_delay_ns: 0,
-            behavior: Behavior::Delete,
+            behavior: SessionBehavior::Delete,
             ttl: String::new(),
             create_revision: Revision(0),
             modify_revision: Revision(0),
@@ -50,12 +50,12 @@ impl Caller {
 
     /// Writes a job and announces it to the agent.
     fn call(&self, job: &str) {
-        let key = Key::new(format!("_rexec/{}/job", self.session)).unwrap();
+        let key = KvKey::new(format!("_rexec/{}/job", self.session)).unwrap();
         let value = Bytes::copy_from_slice(job.as_bytes());
         let lock = KvLock { key, value, flags: 0, session: self.session };
         self.bench.cluster.apply(Command::KvAcquire(lock));
         let payload = format!(r#"{{"Prefix":"_rexec","Session":"{}"}}"#, self.session);
-        let everybody = Audience::default();
+        let everybody = EventFilter::default();
         let event = UserEvent::new(1, "_rexec", payload.into_bytes(), everybody).unwrap();
         self.bench.agent.receive_event(event);
     }
@@ -63,7 +63,7 @@ impl Caller {
     /// What the agent wrote, in the order of the keys, once one of them ends so.
     async fn keys(&self, end: &str) -> Vec<Arc<KvPair>> {
         let prefix = format!("_rexec/{}/n1/", self.session);
-        let mut changed = self.bench.reader.waiter(vec![Topic::KeyPrefix(KeyPrefix::new(&prefix))]);
+        let mut changed = self.bench.reader.waiter(vec![Topic::KeyPrefix(KvPrefix::new(&prefix))]);
         loop {
             let view = self.bench.reader.load_full();
             let found: Vec<_> = view.keys_with_prefix(&prefix).cloned().collect();
@@ -178,7 +178,7 @@ async fn nothing_runs_unless_it_is_allowed_and_nothing_twice() {
     let caller = Caller::start(true).await;
     caller.call(&job);
     caller.keys("/exit").await;
-    let call = RemoteJobCall { prefix: "_rexec".to_owned(), session: caller.session };
+    let call = RemoteJobEvent { prefix: "_rexec".to_owned(), session: caller.session };
     let (cluster, node) = (&*caller.bench.cluster, node("n1"));
     let repeated = JobReport::new(cluster, &node, &call).accept().await;
     assert!(matches!(repeated, Ok(None)), "{repeated:?}");

@@ -1,7 +1,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lictor_base::model::limits::{PROBES_RUNNING_MAX, SCRIPTS_RUNNING_MAX, SOCKETS_RUNNING_MAX};
+use lictor_base::model::limits::{
+    NETWORK_PROBES_RUNNING_MAX, PROBES_RUNNING_MAX, SCRIPTS_RUNNING_MAX,
+};
 use lictor_base::model::name::CheckId;
 use lictor_base::model::time::Now;
 
@@ -91,7 +93,7 @@ fn the_result_of_a_check_that_was_put_anew_does_not_count() {
 #[test]
 fn only_so_many_run_at_once_and_the_longest_overdue_comes_next() {
     for (lane, running_max) in
-        [(Lane::Script, SCRIPTS_RUNNING_MAX), (Lane::Socket, SOCKETS_RUNNING_MAX)]
+        [(Lane::Script, SCRIPTS_RUNNING_MAX), (Lane::Socket, NETWORK_PROBES_RUNNING_MAX)]
     {
         let mut schedule = CheckSchedule::new(3, ChecksRunning::MOST);
         for number in 0..running_max + 2 {

@@ -2,7 +2,7 @@
 
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::principal::Principal;
-use lictor_base::model::repeats::Repeats;
+use lictor_base::model::repeats::RepeatSuppressor;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::DeregistrationTarget;
@@ -25,7 +25,7 @@ pub(super) enum SyncedItem {
 #[derive(Debug, Default)]
 pub(crate) struct SyncLog {
     /// Services that change again and again; the agent itself sums them up.
-    services: Repeats<ServiceId>,
+    services: RepeatSuppressor<ServiceId>,
     /// What was stated before the last comparison: what the catalog had beyond that is nobody's any more.
     stated: LocalView,
 }
@@ -62,10 +62,10 @@ impl SyncLog {
         let _ = self.services.poll(now);
         match told {
             SyncedItem::Node => tracing::info!("Synced node info"),
-            SyncedItem::Service(id) if self.services.note(id, now) => {
+            SyncedItem::Service(id) if self.services.record(id, now) => {
                 tracing::info!(service = id.as_str(), "Synced service");
             }
-            SyncedItem::NoService(id) if self.services.note(id, now) => {
+            SyncedItem::NoService(id) if self.services.record(id, now) => {
                 let by = (!self.stated.services.contains_key(id)).then_some(SURPLUS);
                 tracing::info!(service = id.as_str(), by, "Deregistered service");
             }

@@ -191,7 +191,7 @@ pub(crate) fn diff(
         let service = as_service(&local.definition, tags, before);
         let checks = checks.remove(&Some(id.clone())).unwrap_or_default();
         // The revisions were copied, so whatever else a service gets one day is compared too.
-        let is_same = before.is_some_and(|before| before.is_same(&service));
+        let is_same = before.is_some_and(|before| before.is_identical(&service));
         if !is_same || !checks.is_empty() {
             let service = (!is_same).then_some(service);
             let mut chunks = chunks(checks).into_iter();
@@ -268,7 +268,7 @@ fn surplus(entry: &NodeEntry, stated: &LocalStatement<'_>, scope: &SyncScope) ->
     let local = stated.local;
     let services = scope.services.iter().filter(|id| !local.services.contains_key(*id));
     let services = services.filter_map(|id| entry.services.get(id));
-    let services = services.filter(|service| !service.is_leaders());
+    let services = services.filter(|service| !service.is_leader_managed());
     let services = services.map(|service| DeregistrationTarget::Service(service.id.clone()));
     let checks = scope.checks.iter().filter_map(|id| entry.checks.get(id)).filter(|check| {
         // A check of a service that goes, or of the leader's, goes or stays with it.
@@ -276,7 +276,7 @@ fn surplus(entry: &NodeEntry, stated: &LocalStatement<'_>, scope: &SyncScope) ->
             Some(service) => !local.services.contains_key(&service.id),
             None => false,
         };
-        !check.is_leaders() && !is_decided && !local.checks.contains_key(&check.id)
+        !check.is_leader_managed() && !is_decided && !local.checks.contains_key(&check.id)
     });
     let checks = checks.map(|check| DeregistrationTarget::Check(check.id.clone()));
     services

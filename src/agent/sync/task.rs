@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::{StreamExt, stream};
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::SYNC_COMMANDS_MAX;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::CheckId;
@@ -116,7 +116,7 @@ pub(crate) async fn run(sync: &mut Synchroniser, leave: &mut Leave, stop: &Cance
         };
         let local = sync.local.load();
         let is_failing = |id: &CheckId| {
-            local.checks.get(id).is_some_and(|check| check.status != Status::Passing)
+            local.checks.get(id).is_some_and(|check| check.status != HealthStatus::Passing)
         };
         let wait = || sync.options.check_update_interval.mul_f64(0.5 + rng.f64());
         deferral.note(&compared.scope, &compared.outputs, is_failing, now, wait);
@@ -340,7 +340,7 @@ impl Synchroniser {
             check.map(|check| &check.definition.token),
         ];
         match tokens.into_iter().flatten().find(|token| !token.is_empty()) {
-            Some(own) => Principal::client(Some(own)),
+            Some(own) => Principal::from_secret(Some(own)),
             None if service.is_some() || check.is_some() => Principal::Services,
             None => Principal::Agent,
         }

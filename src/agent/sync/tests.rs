@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use expect_test::{Expect, expect};
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::COMMAND_BYTES_MAX;
 use lictor_base::model::name::Tag;
 use lictor_base::model::number::Revision;
@@ -118,9 +118,9 @@ fn only_what_differs_is_told() {
     );
     check(&before, &before.clone(), &expect![""]);
     let mut after = before.clone();
-    local::set_word(&mut after, &check_id("a2"), Status::Passing, "up".into());
+    local::set_word(&mut after, &check_id("a2"), HealthStatus::Passing, "up".into());
     check(&before, &after, &expect!["register n1 check a2 passing"]);
-    local::set_word(&mut after, &check_id("n"), Status::Critical, "new text".into());
+    local::set_word(&mut after, &check_id("n"), HealthStatus::Critical, "new text".into());
     check(
         &before,
         &after,
@@ -147,7 +147,7 @@ fn checks_that_print_more_than_fits_into_one_command_are_told_in_several() {
     let mut local = stated(vec![service("web", of_web)], of_node);
     for id in local.checks.keys().cloned().collect::<Vec<_>>() {
         let output = "x".repeat(if id.as_str().ends_with('f') { 2_000_000 } else { 400_000 });
-        local::set_word(&mut local, &id, Status::Passing, output);
+        local::set_word(&mut local, &id, HealthStatus::Passing, output);
     }
     check(
         &LocalView::default(),
@@ -170,7 +170,7 @@ fn no_check_takes_more_in_a_command_than_is_counted_for_it() {
     let state = CheckState {
         id: check_id(&text),
         name: text.clone(),
-        status: Status::Critical,
+        status: HealthStatus::Critical,
         notes: "x".repeat(70_000),
         output: "x".repeat(70_000),
         service_id: Some(service_id(&text)),
@@ -200,7 +200,7 @@ fn what_the_leader_owns_stays() {
     let foreign = |id: &str, service_id| CheckState {
         id: check_id(id),
         name: String::new(),
-        status: Status::Passing,
+        status: HealthStatus::Passing,
         notes: String::new(),
         output: String::new(),
         service_id,
@@ -324,7 +324,7 @@ fn disturb(local: &mut LocalView, catalog: &mut Catalog, rng: &mut fastrand::Rng
         }
         1 => drop(local::remove_service(local, &service_id(id))),
         2 => {
-            let status = *rng.choice(&[Status::Passing, Status::Critical]).unwrap();
+            let status = *rng.choice(&[HealthStatus::Passing, HealthStatus::Critical]).unwrap();
             let output = rng.choice(["", "x"]).unwrap().to_string();
             local::set_word(local, &check_id, status, output);
         }
@@ -389,7 +389,7 @@ fn one_change_among_thousands_is_all_that_is_looked_at() {
     let entry = View::new(catalog).node("n1").cloned().unwrap();
     let before = local.clone();
     assert_eq!(SyncScope::changed((&entry, &before), (&entry, &local)), SyncScope::default());
-    local::set_word(&mut local, &check_id("c2500"), Status::Passing, String::new());
+    local::set_word(&mut local, &check_id("c2500"), HealthStatus::Passing, String::new());
     let changed = SyncScope::changed((&entry, &before), (&entry, &local));
     assert_eq!(changed, SyncScope::of_checks(&[check_id("c2500")].into()));
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use lictor_base::model::definition::CheckDefinition;
-use lictor_base::model::health::Status;
-use lictor_base::model::name::{CheckId, NameFault, ServiceId};
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::name::{CheckId, NameError, ServiceId};
 
 use crate::change_log::ChangeAuthor;
 use crate::local::{self, WordChange};
@@ -100,7 +100,7 @@ impl Task {
     fn update_ttl(
         &mut self,
         id: &CheckId,
-        status: Status,
+        status: HealthStatus,
         output: String,
     ) -> Result<Option<Generation>, AgentFault> {
         let check = self.local.checks.get(id);
@@ -137,7 +137,7 @@ impl Task {
         &self,
         after: &mut LocalView,
         id: &CheckId,
-        check: Option<Result<CheckDefinition, NameFault>>,
+        check: Option<Result<CheckDefinition, NameError>>,
     ) -> Result<(), AgentFault> {
         match check {
             Some(check) => {
@@ -153,7 +153,7 @@ impl Task {
 }
 
 /// The id of a maintenance check is longer than that of its service.
-fn too_long(fault: &NameFault) -> AgentFault {
+fn too_long(fault: &NameError) -> AgentFault {
     AgentFault::Storage(format!("no check can stand for the maintenance: {fault}"))
 }
 

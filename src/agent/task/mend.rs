@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use lictor_base::model::name::CheckId;
-use lictor_base::supervise::catch_async;
+use lictor_base::supervise::catch_panic_async;
 
 use crate::AgentFault;
 use crate::alias;
@@ -19,12 +19,12 @@ impl Task {
         &mut self,
         action: Action,
     ) -> Result<Option<Generation>, AgentFault> {
-        match catch_async(self.act(action)).await {
+        match catch_panic_async(self.act(action)).await {
             Ok(result) => result,
             Err(panic) => {
                 tracing::error!(
                     reason = panic.reason,
-                    place = panic.place,
+                    place = panic.location,
                     "a change of services or checks met a bug; please report it with this line"
                 );
                 self.begin_anew();
@@ -52,11 +52,11 @@ pub(super) async fn survive(
     check: CheckId,
     running: impl Future<Output = Option<ProbeResult>>,
 ) -> Option<ProbeResult> {
-    catch_async(running).await.unwrap_or_else(|panic| {
+    catch_panic_async(running).await.unwrap_or_else(|panic| {
         tracing::error!(
             check = check.as_str(),
             reason = panic.reason,
-            place = panic.place,
+            place = panic.location,
             "a check met a bug of the agent; please report it with this line"
         );
         Some(ProbeResult::critical(BUG))

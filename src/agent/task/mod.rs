@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
-use lictor_base::model::health::Status;
-use lictor_base::model::history::History;
-use lictor_base::model::limits::{CHECK_OUTPUT_KEPT_BYTES_MAX, PROBES_RUNNING_MAX};
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::history::ChangeHistory;
+use lictor_base::model::limits::{CHECK_OUTPUT_STORED_BYTES_MAX, PROBES_RUNNING_MAX};
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_base::model::time::Now;
 use lictor_state::catalog::View;
@@ -57,7 +57,7 @@ pub(crate) enum Action {
     /// Speaks for a TTL check.
     UpdateTtl {
         id: CheckId,
-        status: Status,
+        status: HealthStatus,
         output: String,
     },
     /// Puts a service into maintenance for a reason, or takes it out.
@@ -83,7 +83,7 @@ pub(crate) struct Task {
     index: alias::AliasIndex,
     /// What was told of all that in the log.
     log: ChangeLog,
-    pub(crate) history: History,
+    pub(crate) history: ChangeHistory,
     keep: Keep,
     /// When the states have to be written, if they changed.
     states_due: Option<Now>,
@@ -136,7 +136,7 @@ impl Task {
             stated,
             index: alias::AliasIndex::default(),
             log: ChangeLog::default(),
-            history: History::default(),
+            history: ChangeHistory::default(),
             keep,
             states_due: None,
             states_write: None,
@@ -282,7 +282,7 @@ impl Task {
 
     fn output_bytes_max(&self, definition: &CheckDefinition) -> usize {
         // As in Consul, a check may ask for less than the agent allows, never for more.
-        let allowed = self.options.check_output_bytes_max.min(CHECK_OUTPUT_KEPT_BYTES_MAX);
+        let allowed = self.options.check_output_bytes_max.min(CHECK_OUTPUT_STORED_BYTES_MAX);
         definition.output_bytes_max.map_or(allowed, |stated| stated.min(allowed))
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_state::catalog::reply::Topic;
@@ -38,11 +38,11 @@ impl Task {
     }
 
     /// Notes what a check says.
-    pub(super) fn say(&mut self, id: &CheckId, status: Status, output: String) -> WordChange {
+    pub(super) fn say(&mut self, id: &CheckId, status: HealthStatus, output: String) -> WordChange {
         let before = self.local.checks.get(id).map(|check| check.status);
         let change = self.set_word(id, status, output);
         // A check is critical before it ever ran: that it fails indeed is news too.
-        let is_first = status != Status::Passing && self.runs.note_failure(id);
+        let is_first = status != HealthStatus::Passing && self.runs.note_failure(id);
         if (is_first || change == WordChange::Status)
             && let Some(check) = self.local.checks.get(id)
         {
@@ -51,10 +51,10 @@ impl Task {
         change
     }
 
-    fn set_word(&mut self, id: &CheckId, status: Status, output: String) -> WordChange {
+    fn set_word(&mut self, id: &CheckId, status: HealthStatus, output: String) -> WordChange {
         let hold = GoDuration(self.options.flap_hold);
         let (status, output) = if self.runs.is_held(id, status, hold.0, self.clock.now()) {
-            (Status::Critical, format!("Flapping: critical until it has passed for {hold}"))
+            (HealthStatus::Critical, format!("Flapping: critical until it has passed for {hold}"))
         } else {
             (status, output)
         };
@@ -76,7 +76,7 @@ impl Task {
                 "" => "TTL expired".to_owned(),
                 last => format!("TTL expired (last output before timeout follows): {last}"),
             };
-            change = larger(change, self.set_word(&id, Status::Critical, output));
+            change = larger(change, self.set_word(&id, HealthStatus::Critical, output));
             if let Some(check) = self.local.checks.get(&id) {
                 self.log.note_expiry(&id, check, now);
             }
@@ -93,7 +93,9 @@ impl Task {
             match state.until {
                 Some(until) => self.runs.resume(id, Some(until.since(wall)), now),
                 // It expired before the stop, and does not do so twice.
-                None if (state.status, check.status) == (Status::Critical, Status::Critical) => {
+                None if (state.status, check.status)
+                    == (HealthStatus::Critical, HealthStatus::Critical) =>
+                {
                     self.runs.resume(id, None, now);
                 }
                 // From before such moments were kept, or the catalog knew better: nobody knows how old it is.

@@ -1,7 +1,7 @@
 //! Results of single runs → the word that counts: `success_before_passing` and its sisters.
 
 use lictor_base::model::definition::CheckDefinition;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 
 /// How many runs in a row it takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,10 +41,10 @@ impl Threshold {
     /// Counts a run; the word that counts now, or `None` while the old one does.
     ///
     /// The first run of all decides at once, as Consul's does: the word before it is only a guess.
-    pub(crate) fn count(&mut self, status: Status) -> Option<Status> {
+    pub(crate) fn count(&mut self, status: HealthStatus) -> Option<HealthStatus> {
         let is_first = self.streak == Streak::Fresh;
         match status {
-            Status::Passing | Status::Warning => {
+            HealthStatus::Passing | HealthStatus::Warning => {
                 let runs = match self.streak {
                     Streak::Good(runs) => runs.saturating_add(1),
                     Streak::Fresh => self.success,
@@ -53,7 +53,7 @@ impl Threshold {
                 self.streak = Streak::Good(runs);
                 (is_first || self.success <= runs).then_some(status)
             }
-            Status::Critical => {
+            HealthStatus::Critical => {
                 let runs = match self.streak {
                     Streak::Bad(runs) => runs.saturating_add(1),
                     Streak::Fresh => self.critical,
@@ -61,9 +61,9 @@ impl Threshold {
                 };
                 self.streak = Streak::Bad(runs);
                 if is_first || self.critical <= runs {
-                    return Some(Status::Critical);
+                    return Some(HealthStatus::Critical);
                 }
-                (self.warning <= runs).then_some(Status::Warning)
+                (self.warning <= runs).then_some(HealthStatus::Warning)
             }
         }
     }

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use lictor_base::model::definition::{CheckDefinition, Probe};
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::CheckId;
 
 use super::Threshold;
@@ -27,14 +27,14 @@ fn check([success, warning, critical]: [u32; 3], runs: &str, words: &str) {
     let mut found = String::new();
     for run in runs.chars() {
         let status = match run {
-            'p' => Status::Passing,
-            'w' => Status::Warning,
-            _ => Status::Critical,
+            'p' => HealthStatus::Passing,
+            'w' => HealthStatus::Warning,
+            _ => HealthStatus::Critical,
         };
         match threshold.count(status) {
-            Some(Status::Passing) => word = 'p',
-            Some(Status::Warning) => word = 'w',
-            Some(Status::Critical) => word = 'c',
+            Some(HealthStatus::Passing) => word = 'p',
+            Some(HealthStatus::Warning) => word = 'w',
+            Some(HealthStatus::Critical) => word = 'c',
             None => {}
         }
         found.push(word);

@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use axum::response::Response;
-use lictor_base::model::explanation::{Enquiry, Explanation, Verdict};
-use lictor_base::model::transport::Transport;
+use lictor_base::model::explanation::{DnsExplanation, ExplainRequest, InstanceVerdict};
+use lictor_base::model::transport::DnsTransport;
 
 use crate::Api;
 use crate::answer::json;
@@ -44,9 +44,9 @@ async fn explain(api: Api, call: Call) -> Result<Response, Fault> {
 }
 
 /// Says of each critical instance how often its check has failed, if this is not the first time.
-async fn count_failures(api: &Api, explanation: &mut Explanation) {
+async fn count_failures(api: &Api, explanation: &mut DnsExplanation) {
     let instances = explanation.names.iter_mut().flat_map(|name| &mut name.instances);
-    let critical: Vec<_> = instances.filter(|it| it.verdict == Verdict::Critical).collect();
+    let critical: Vec<_> = instances.filter(|it| it.verdict == InstanceVerdict::Critical).collect();
     if critical.is_empty() {
         return;
     }
@@ -69,7 +69,7 @@ async fn count_failures(api: &Api, explanation: &mut Explanation) {
     }
 }
 
-fn enquiry(call: &Call) -> Result<Enquiry, Fault> {
+fn enquiry(call: &Call) -> Result<ExplainRequest, Fault> {
     let params = &call.params;
     let name = params.stated("name").ok_or_else(|| {
         Fault::Invalid("Missing name: `?name=web.service.consul&type=A`".to_owned())
@@ -77,18 +77,19 @@ fn enquiry(call: &Call) -> Result<Enquiry, Fault> {
     let invalid = |key: &str, value: &str, wanted: &str| {
         Fault::Invalid(format!("Invalid {key} {value:?}: {wanted}"))
     };
-    let transport = params.stated("transport").map_or(Ok(Transport::Udp), |word| {
-        Transport::from_word(word).ok_or_else(|| invalid("transport", word, "it is udp or tcp"))
+    let transport = params.stated("transport").map_or(Ok(DnsTransport::Udp), |word| {
+        DnsTransport::parse_plaintext(word)
+            .ok_or_else(|| invalid("transport", word, "it is udp or tcp"))
     })?;
-    let udp_size = params.stated("size").map_or(Ok(Enquiry::UDP_SIZE_DEFAULT), |text| {
+    let udp_size = params.stated("size").map_or(Ok(ExplainRequest::UDP_SIZE_DEFAULT), |text| {
         text.parse().map_err(|_| invalid("size", text, "it is a number from 0 to 65535"))
     })?;
     let client = params.stated("client").map_or(Ok(IpAddr::from(Ipv4Addr::LOCALHOST)), |text| {
         text.parse().map_err(|_| invalid("client", text, "it is an IP address"))
     })?;
-    Ok(Enquiry {
+    Ok(ExplainRequest {
         name: name.to_owned(),
-        kind: params.stated("type").unwrap_or("A").to_owned(),
+        qtype: params.stated("type").unwrap_or("A").to_owned(),
         transport,
         // RFC 6891 §6.2.3 has no such size: it stands for a query without EDNS.
         udp_size: Some(udp_size).filter(|size| 0 < *size),

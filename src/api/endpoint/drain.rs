@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::response::Response;
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::drain::DrainReport;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
 use lictor_base::model::name::ServiceId;
 use lictor_base::model::service::CONSUL_SERVICE;
@@ -37,7 +37,7 @@ pub(super) async fn report(api: Api, call: Call) -> Result<Response, Fault> {
         }
     };
     // Each agent has TTLs of its own, and resolvers may ask the servers as well as this one.
-    let ttls = report.services.iter().map(|name| settings.service_ttl.of(name).0);
+    let ttls = report.services.iter().map(|name| settings.service_ttl.lookup(name).0);
     report.ttl = ttls.fold(report.ttl, u32::max);
     json(call.pretty, &report)
 }
@@ -60,9 +60,9 @@ async fn of_catalog(api: &Api, call: &Call, settings: &DnsSettings) -> Result<Dr
     let is_drained =
         |it: &Instance| it.node.name == *node && id.as_ref().is_none_or(|id| it.service.id == *id);
     let is_in_dns = |it: &Arc<Instance>| match it.status() {
-        Status::Passing => true,
-        Status::Warning => !settings.only_passing,
-        Status::Critical => false,
+        HealthStatus::Passing => true,
+        HealthStatus::Warning => !settings.only_passing,
+        HealthStatus::Critical => false,
     };
     let mut report = DrainReport { is_out: true, ..DrainReport::default() };
     let ids = view.node(node.folded()).into_iter().flat_map(|entry| entry.services.keys());

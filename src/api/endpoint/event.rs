@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
-use lictor_base::model::event::{Audience, EventFault, UserEvent};
+use lictor_base::model::event::{EventError, EventFilter, UserEvent};
 use uuid::Uuid;
 
 use crate::Api;
@@ -28,7 +28,7 @@ async fn fire(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     let name = call.named("Missing name")?;
     call.acl.event_write(&name).or_lack("event:write", name.as_str())?;
     let stated = |key| call.params.first(key).unwrap_or_default();
-    let audience = Audience::new(stated("node"), stated("service"), stated("tag"));
+    let audience = EventFilter::new(stated("node"), stated("service"), stated("tag"));
     let payload = read_json(body).await?;
     let id = Uuid::new_v4().as_u128();
     let event = audience
@@ -73,11 +73,11 @@ async fn list(api: Api, call: Call) -> Result<Response, Fault> {
     json_with(call.pretty, StatusCode::OK, headers, &shown)
 }
 
-fn refuse(fault: &EventFault) -> Fault {
+fn refuse(fault: &EventError) -> Fault {
     match fault {
-        EventFault::NoName => Fault::Invalid(fault.to_string()),
-        EventFault::TagWithoutService | EventFault::Pattern { .. } | EventFault::TooLarge => {
-            Fault::Refused(fault.to_string())
-        }
+        EventError::NoName => Fault::Invalid(fault.to_string()),
+        EventError::TagWithoutService
+        | EventError::InvalidPattern { .. }
+        | EventError::TooLarge => Fault::Refused(fault.to_string()),
     }
 }

@@ -112,7 +112,7 @@ async fn state(api: Api, call: Call) -> Result<Response, Fault> {
     respond(&api, &call, options, subject, |view| {
         let nodes = view.nodes().filter(|entry| selection.admits(&entry.node));
         let checks = nodes.flat_map(|entry| entry.checks.values());
-        let selected = checks.filter(|check| word == ANY || word == check.word());
+        let selected = checks.filter(|check| word == ANY || word == check.status_str());
         let selected = selected.filter(|check| call.shows_check(check));
         let shown = near::in_order(&api, &call, selected, |check| &check.node);
         call.body(&filter.keep(shown.into_iter().map(|check| CheckJson::new(check)))?)

@@ -7,7 +7,7 @@ use axum::body::{Body, Bytes};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use lictor_base::model::kv::KvPair;
-use lictor_base::model::name::{Key, KeyPrefix};
+use lictor_base::model::name::{KvKey, KvPrefix};
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::command::{KvDelete, KvDeleteTree, KvLock, KvSet};
 use lictor_state::catalog::reply::Topic;
@@ -59,7 +59,7 @@ async fn tree(
     prefix: &[u8],
 ) -> Result<Response, Fault> {
     call.acl.key_list(prefix).or_lack("key:list", prefix)?;
-    let topics = vec![Topic::KeyPrefix(KeyPrefix::new(prefix))];
+    let topics = vec![Topic::KeyPrefix(KvPrefix::new(prefix))];
     let (view, index) = read(api, options, topics, |view| view.prefix_revision(prefix)).await?;
     let entries = view.keys_with_prefix(prefix).filter(|e| call.shows_key(&e.key));
     let entries: Vec<&Arc<KvPair>> = entries.collect();
@@ -90,7 +90,7 @@ async fn keys(
     // Old clients misspell the parameter, and Consul lets them.
     let separator = call.params.stated("separator").or_else(|| call.params.stated("seperator"));
     let subject = ReadTopics {
-        topics: vec![Topic::KeyPrefix(KeyPrefix::new(prefix))],
+        topics: vec![Topic::KeyPrefix(KvPrefix::new(prefix))],
         revision_of: |view: &View| view.prefix_revision(prefix),
         // New values under the same keys change nothing here.
         scope: TopicScope::Part,
@@ -164,7 +164,7 @@ async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
     let path = call.rest_bytes()?;
     if call.params.has("recurse") {
         call.acl.key_write_prefix(&path).or_lack("key:write", &path)?;
-        let prefix = KeyPrefix::new(path);
+        let prefix = KvPrefix::new(path);
         return propose(&api, &call, Command::KvDeleteTree(KvDeleteTree { prefix })).await;
     }
     let key = parse_key(&path)?;
@@ -177,11 +177,11 @@ async fn propose(api: &Api, call: &Call, command: Command) -> Result<Response, F
     json(call.pretty, &api.propose(call, command).await?)
 }
 
-fn parse_key(path: &[u8]) -> Result<Key, Fault> {
+fn parse_key(path: &[u8]) -> Result<KvKey, Fault> {
     if path.is_empty() {
         return Err(Fault::Invalid("Missing key name".to_owned()));
     }
-    Key::new(path).map_err(|fault| Fault::Invalid(format!("Invalid key name: {fault}")))
+    KvKey::new(path).map_err(|fault| Fault::Invalid(format!("Invalid key name: {fault}")))
 }
 
 /// A number that a parameter states.

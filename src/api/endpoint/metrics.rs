@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
-use lictor_base::model::terminal::escaped;
+use lictor_base::model::terminal::escape_for_terminal;
 use serde::Serialize;
 
 use crate::answer::json;
@@ -185,7 +185,7 @@ fn clean(name: &str) -> String {
 
 /// The exposition format has no escapes for other control characters, so they become part of the value as `\u001b`.
 fn escape(value: &str) -> String {
-    escaped(value.as_bytes(), &['\n'])
+    escape_for_terminal(value.as_bytes(), &['\n'])
         .replace('\\', "\\\\")
         .replace('"', "\\\"")
         .replace('\n', "\\n")

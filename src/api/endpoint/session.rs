@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::Response;
 use lictor_base::model::name::NodeName;
-use lictor_base::model::session::{Session, SessionId, SessionIdFault};
+use lictor_base::model::session::{Session, SessionId, SessionIdError};
 use lictor_state::catalog::command::SessionDestroy;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
@@ -133,7 +133,7 @@ fn named_id(call: &Call) -> Result<(String, Option<SessionId>), Fault> {
 fn parse_id(text: &str) -> Result<Option<SessionId>, Fault> {
     match SessionId::parse(text) {
         Ok(id) => Ok(Some(id)),
-        Err(SessionIdFault::Nobodys) => Ok(None),
+        Err(SessionIdError::TooFewHyphens) => Ok(None),
         Err(fault) => Err(Fault::Refused(format!("failed session lookup: index error: {fault}"))),
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use lictor_base::model::member::Member;
 use lictor_base::model::node::Meta;
-use lictor_base::model::version::{CONSUL_VERSION, REVISION};
+use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use serde::Serialize;
 
 use crate::json::check::CheckJson;
@@ -109,7 +109,7 @@ pub(crate) struct VersionJson {
 
 impl VersionJson {
     pub(crate) fn own() -> Self {
-        Self { sha: REVISION, build_date: "", human_version: CONSUL_VERSION, fips: "" }
+        Self { sha: BUILD_REVISION, build_date: "", human_version: CONSUL_VERSION, fips: "" }
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lictor_base::model::check::{
-    Check, ForeignDefinition, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX,
+    Check, ExternalCheckDefinition, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX,
 };
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::GoDuration;
@@ -50,7 +50,7 @@ impl<'a> CheckJson<'a> {
             node: check.node.as_str(),
             check_id: check.id.as_str(),
             name: &check.name,
-            status: check.word(),
+            status: check.status_str(),
             notes: &check.notes,
             output: &check.output,
             service_id: service.map_or("", |service| service.id.as_str()),
@@ -121,7 +121,7 @@ struct DefinitionJson<'a> {
 }
 
 impl<'a> DefinitionJson<'a> {
-    fn new(definition: Option<&'a ForeignDefinition>) -> Self {
+    fn new(definition: Option<&'a ExternalCheckDefinition>) -> Self {
         let Some(definition) = definition else { return Self::default() };
         let shown = |time: Duration| (!time.is_zero()).then(|| GoDuration(time).to_string());
         Self {

@@ -1,6 +1,6 @@
 //! Network coordinates: `/v1/coordinate/*` and `Coord` of `/v1/agent/self`.
 
-use lictor_base::model::coordinate::{COORDINATE_DIMENSIONS, Coordinate, CoordinateNumbers};
+use lictor_base::model::coordinate::{COORDINATE_DIMENSIONS, Coordinate, CoordinateValues};
 use lictor_base::model::limits::NAME_BYTES_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_state::catalog::command::CoordinateUpdate;
@@ -24,7 +24,7 @@ pub(crate) struct CoordinateJson {
 
 impl CoordinateJson {
     pub(crate) fn new(coordinate: &Coordinate) -> Self {
-        let CoordinateNumbers { vec, error, adjustment, height } = coordinate.numbers();
+        let CoordinateValues { vec, error, adjustment, height } = coordinate.values();
         Self {
             vec: vec.map(Number),
             error: Number(error),
@@ -90,7 +90,7 @@ pub(crate) fn update(body: &[u8]) -> Result<(String, CoordinateUpdate), Fault> {
         return Err(Fault::Invalid(text));
     }
     let vec = vec.try_into().map_err(|_| Fault::Refused("incompatible coordinate".to_owned()))?;
-    let numbers = CoordinateNumbers { vec, error, adjustment, height };
+    let numbers = CoordinateValues { vec, error, adjustment, height };
     let coordinate =
         Coordinate::new(&numbers).map_err(|fault| Fault::Refused(fault.to_string()))?;
     Ok((datacenter, CoordinateUpdate { node, segment: segment.to_owned(), coordinate }))

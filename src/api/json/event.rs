@@ -40,9 +40,9 @@ impl<'a> EventJson<'a> {
             id: Uuid::from_u128(event.id).to_string(),
             name: &event.name,
             payload: Base64(&event.payload),
-            node_filter: event.audience.node(),
-            service_filter: event.audience.service(),
-            tag_filter: event.audience.tag(),
+            node_filter: event.filter.node(),
+            service_filter: event.filter.service(),
+            tag_filter: event.filter.tag(),
             version: 1,
             lamport_time: event.lamport_time,
         }

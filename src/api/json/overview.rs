@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::check::{Check, headline};
-use lictor_base::model::health::Urgency;
+use lictor_base::model::check::{Check, output_headline};
+use lictor_base::model::health::HealthSeverity;
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::Instance;
@@ -39,7 +39,7 @@ struct FailureJson<'a> {
     #[serde(rename = "ServiceID")]
     service_id: &'a str,
     check: &'a str,
-    status: Urgency,
+    status: HealthSeverity,
     /// Nothing for a check that came with a snapshot of Consul's.
     since: Option<String>,
     /// The first line of the output, or of the reason for maintenance.
@@ -103,7 +103,7 @@ impl<'a> FailureJson<'a> {
             check: check.id.as_str(),
             status,
             since: (check.status_since != Now(0)).then(|| check.status_since.to_string()),
-            output: headline(if status == Urgency::Maintenance {
+            output: output_headline(if status == HealthSeverity::Maintenance {
                 &check.notes
             } else {
                 &check.output
@@ -114,11 +114,13 @@ impl<'a> FailureJson<'a> {
 
 /// Nothing where all pass.
 fn most_urgent<'a>(checks: impl Iterator<Item = &'a Arc<Check>>) -> Option<&'a Arc<Check>> {
-    checks.min_by_key(|check| urgency(check)).filter(|check| urgency(check) != Urgency::Passing)
+    checks
+        .min_by_key(|check| urgency(check))
+        .filter(|check| urgency(check) != HealthSeverity::Passing)
 }
 
-fn urgency(check: &Check) -> Urgency {
-    Urgency::from(check.status).of_check(check.id.as_str())
+fn urgency(check: &Check) -> HealthSeverity {
+    HealthSeverity::from(check.status).for_check(check.id.as_str())
 }
 
 const URGENT_MAX: usize = 100;

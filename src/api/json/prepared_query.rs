@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::{
-    Failover, FailoverTarget, PreparedQuery, PreparedQueryId, QueryTemplate, REDACTED_TOKEN,
+    FailoverTarget, PreparedQuery, PreparedQueryId, QueryFailover, QueryTemplate, REDACTED_TOKEN,
     ServiceQuery, TemplateKind,
 };
 use lictor_base::model::session::SessionId;
@@ -86,7 +86,7 @@ fn service_query(object: &Object<'_>) -> Result<ServiceQuery, Fault> {
         Some(object) => {
             failover(&object.named("QueryDatacenterOptions.Service.Failover").only(FAILOVER_KEYS)?)?
         }
-        None => Failover::default(),
+        None => QueryFailover::default(),
     };
     Ok(ServiceQuery {
         service: object.text("Service")?.to_owned(),
@@ -101,14 +101,14 @@ fn service_query(object: &Object<'_>) -> Result<ServiceQuery, Fault> {
     })
 }
 
-fn failover(object: &Object<'_>) -> Result<Failover, Fault> {
+fn failover(object: &Object<'_>) -> Result<QueryFailover, Fault> {
     let target = |object: Object<'_>| {
         let object = object.only(TARGET_KEYS)?;
         let datacenter = object.text("Datacenter")?.to_owned();
         Ok(FailoverTarget { datacenter, peer: object.text("Peer")?.to_owned() })
     };
     let targets = object.objects("Targets", "QueryFailoverTarget")?;
-    Ok(Failover {
+    Ok(QueryFailover {
         nearest_n: object.number("NearestN")?.unwrap_or_default(),
         datacenters: texts(object, "Datacenters")?,
         targets: targets.into_iter().map(target).collect::<Result<_, Fault>>()?,

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use lictor_base::model::address::{Address, AddressFault};
-use lictor_base::model::check::ForeignDefinition;
-use lictor_base::model::health::Status;
+use lictor_base::model::address::{Address, AddressError};
+use lictor_base::model::check::ExternalCheckDefinition;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{CHECKS_MAX, META_ENTRIES_MAX, NAME_BYTES_MAX};
 use lictor_base::model::meta;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
@@ -110,9 +110,9 @@ pub(crate) fn machine(
     check_count("TaggedAddresses", tagged_addresses.len())?;
     Ok(RegisteredMachine {
         id: id.to_ascii_lowercase(),
-        address: name(Address::foreign(root.text("Address")?), "node address")?,
+        address: name(Address::parse_lenient(root.text("Address")?), "node address")?,
         tagged_addresses,
-        meta: name(meta::parse_foreign(root.texts_by_name(meta_key)?), meta_key)?,
+        meta: name(meta::parse_lenient(root.texts_by_name(meta_key)?), meta_key)?,
     })
 }
 
@@ -139,12 +139,12 @@ pub(crate) fn service(object: &Object<'_>, node: &NodeName) -> Result<Service, F
     let id = if id.is_empty() { service } else { id };
     let id = name(ServiceId::new(id), "service ID")?;
     let text = object.text("Address")?;
-    let address = match Address::stated(text) {
+    let address = match Address::parse_optional(text) {
         Ok(address) => address,
-        Err(AddressFault::Unspecified) => {
+        Err(AddressError::Unspecified) => {
             return Err(Fault::Refused("Invalid service address".to_owned()));
         }
-        Err(_) => Some(name(Address::foreign(text), "service address")?),
+        Err(_) => Some(name(Address::parse_lenient(text), "service address")?),
     };
     let meta = meta::parse(object.texts_by_name("Meta")?).map_err(|fault| {
         let place = format!("node {} and serviceID {id}", node.as_str());
@@ -199,7 +199,7 @@ fn weights(object: &Object<'_>) -> Result<Weights, Fault> {
     if passing == 0 {
         return Ok(Weights::default());
     }
-    Ok(Weights::nearest(passing, warning))
+    Ok(Weights::clamped(passing, warning))
 }
 
 /// What is stated of a check of `node`.
@@ -222,12 +222,12 @@ pub(crate) fn check(object: &Object<'_>, node: &NodeName) -> Result<CheckState, 
     let mut kept = definition.as_ref().map(foreign).transpose()?.unwrap_or_default();
     let status = match object.text("Status")? {
         // What nobody spoke for does not work.
-        "" => Status::Critical,
-        word => match Status::from_word(word) {
+        "" => HealthStatus::Critical,
+        word => match HealthStatus::parse(word) {
             Some(status) => status,
             None if word.len() <= NAME_BYTES_MAX => {
                 word.clone_into(&mut kept.status);
-                Status::Warning
+                HealthStatus::Warning
             }
             None => return Err(Fault::Invalid("Bad check status".to_owned())),
         },
@@ -246,7 +246,7 @@ pub(crate) fn check(object: &Object<'_>, node: &NodeName) -> Result<CheckState, 
         output: object.text("Output")?.to_owned(),
         service_id,
         kind: check_kind(object, definition.as_ref())?,
-        definition: (kept != ForeignDefinition::default()).then(|| Box::new(kept)),
+        definition: (kept != ExternalCheckDefinition::default()).then(|| Box::new(kept)),
     })
 }
 
@@ -266,7 +266,7 @@ fn check_kind(object: &Object<'_>, definition: Option<&Object<'_>>) -> Result<St
 }
 
 /// What is kept of a definition. Keys that are not known are newer Consul's.
-fn foreign(object: &Object<'_>) -> Result<ForeignDefinition, Fault> {
+fn foreign(object: &Object<'_>) -> Result<ExternalCheckDefinition, Fault> {
     let mut header = BTreeMap::new();
     for (line, values) in object.entries("Header", "map[string][]string")?.into_iter().flatten() {
         let values: &[Value] = match values {
@@ -278,7 +278,7 @@ fn foreign(object: &Object<'_>) -> Result<ForeignDefinition, Fault> {
         header.insert(line.clone(), values.iter().map(text).collect::<Result<_, Fault>>()?);
     }
     check_count("Header", header.len())?;
-    Ok(ForeignDefinition {
+    Ok(ExternalCheckDefinition {
         http: object.text("HTTP")?.to_owned(),
         tls_skip_verify: object.truth("TLSSkipVerify")?,
         header,

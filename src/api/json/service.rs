@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use lictor_base::model::address::Address;
 use lictor_base::model::definition::ServiceDefinition;
-use lictor_base::model::mesh::Mesh;
+use lictor_base::model::mesh::MeshConfig;
 use lictor_base::model::name::Tag;
 use lictor_base::model::node::Meta;
 use lictor_base::model::number::{Revision, Weights};
@@ -81,7 +81,7 @@ impl WeightsJson {
 }
 
 /// The settings of a proxy, as they were stated.
-struct ProxyJson<'a>(Option<&'a Mesh>);
+struct ProxyJson<'a>(Option<&'a MeshConfig>);
 
 impl Serialize for ProxyJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -111,13 +111,13 @@ struct ConnectJson {
 }
 
 impl ConnectJson {
-    fn new(mesh: Option<&Mesh>) -> Self {
+    fn new(mesh: Option<&MeshConfig>) -> Self {
         Self { native: mesh.is_some_and(|mesh| mesh.is_native) }
     }
 }
 
 /// What a service is in the mesh; empty for most.
-fn kind(mesh: Option<&Mesh>) -> &str {
+fn kind(mesh: Option<&MeshConfig>) -> &str {
     mesh.map_or("", |mesh| &mesh.kind)
 }
 

@@ -6,8 +6,8 @@ use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::limits::{SESSION_CHECKS_MAX, SESSION_NAME_BYTES_MAX, SESSION_TTL_MAX};
 use lictor_base::model::name::{CheckId, NodeName};
 use lictor_base::model::number::Revision;
-use lictor_base::model::session::{Behavior, ServiceCheck, Session, SessionId};
-use lictor_base::model::time::{DurationFault, GoDuration, parse_duration};
+use lictor_base::model::session::{Session, SessionBehavior, SessionId, SessionServiceCheck};
+use lictor_base::model::time::{DurationError, GoDuration, parse_duration};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -63,7 +63,7 @@ pub(crate) struct CreatedJson {
 
 impl<'a> SessionJson<'a> {
     pub(crate) fn new(session: &'a Session) -> Self {
-        let of_service = |check: &'a ServiceCheck| ServiceCheckJson {
+        let of_service = |check: &'a SessionServiceCheck| ServiceCheckJson {
             id: check.id.as_str(),
             namespace: &check.namespace,
         };
@@ -141,7 +141,7 @@ pub(crate) fn create(
         service_checks,
         checks,
         lock_delay_ns: lock_delay_ns(&root)?,
-        behavior: Behavior::from_word(behavior)
+        behavior: SessionBehavior::parse(behavior)
             .ok_or_else(|| refused(format!("Invalid Behavior setting '{behavior}'")))?,
         ttl: ttl(root.text("TTL")?, ttl_min)?.to_owned(),
         create_revision: Revision(0),
@@ -158,11 +158,11 @@ fn check_id(text: &str) -> Result<CheckId, Fault> {
         .map_err(|fault| Fault::Refused(format!("Missing check '{text}' registration: {fault}")))
 }
 
-fn service_checks(root: &Object<'_>) -> Result<Vec<ServiceCheck>, Fault> {
+fn service_checks(root: &Object<'_>) -> Result<Vec<SessionServiceCheck>, Fault> {
     let objects = root.objects("ServiceChecks", "structs.ServiceCheck")?;
     let read = |object: Object<'_>| {
         let namespace = object.text("Namespace")?.to_owned();
-        Ok(ServiceCheck { id: check_id(object.text("ID")?)?, namespace })
+        Ok(SessionServiceCheck { id: check_id(object.text("ID")?)?, namespace })
     };
     objects.into_iter().map(read).collect()
 }
@@ -175,7 +175,7 @@ fn lock_delay_ns(root: &Object<'_>) -> Result<u64, Fault> {
     if let Value::String(text) = value {
         return match parse_duration(text) {
             Ok(lock_delay) => Ok(nanoseconds(lock_delay)),
-            Err(DurationFault::Negative) => Ok(0),
+            Err(DurationError::Negative) => Ok(0),
             Err(fault) => Err(Fault::Decode(go_fault(text, &fault))),
         };
     }
@@ -203,7 +203,7 @@ fn ttl(text: &str, ttl_min: Duration) -> Result<&str, Fault> {
     match parse_duration(text) {
         Ok(ttl) if ttl.is_zero() || (ttl_min..=SESSION_TTL_MAX).contains(&ttl) => Ok(text),
         Ok(ttl) => refuse(&ttl.as_nanos().to_string()),
-        Err(DurationFault::Negative) => {
+        Err(DurationError::Negative) => {
             let positive = parse_duration(text.trim().trim_start_matches('-')).unwrap_or_default();
             refuse(&format!("-{}", positive.as_nanos()))
         }
@@ -215,14 +215,16 @@ fn ttl(text: &str, ttl_min: Duration) -> Result<&str, Fault> {
 }
 
 /// What Go says of a text that is no duration.
-fn go_fault(text: &str, fault: &DurationFault) -> String {
+fn go_fault(text: &str, fault: &DurationError) -> String {
     match fault {
-        DurationFault::NoUnit(_) => format!("time: missing unit in duration {text:?}"),
-        DurationFault::Unit(unit) => format!("time: unknown unit {unit:?} in duration {text:?}"),
-        DurationFault::Empty
-        | DurationFault::Number(_)
-        | DurationFault::Negative
-        | DurationFault::TooLong => format!("time: invalid duration {text:?}"),
+        DurationError::MissingUnit(_) => format!("time: missing unit in duration {text:?}"),
+        DurationError::UnknownUnit(unit) => {
+            format!("time: unknown unit {unit:?} in duration {text:?}")
+        }
+        DurationError::Empty
+        | DurationError::InvalidNumber(_)
+        | DurationError::Negative
+        | DurationError::TooLong => format!("time: invalid duration {text:?}"),
     }
 }
 

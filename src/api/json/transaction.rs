@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use lictor_base::model::limits::TRANSACTION_OPERATIONS_MAX;
-use lictor_base::model::name::{CheckId, Key, KeyPrefix, NodeName, ServiceId};
+use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId};
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::command::{
     KvDelete, KvDeleteTree, KvLock, KvSet, Registration, SessionDestroy,
@@ -93,12 +93,12 @@ fn key(object: &Object<'_>, options: &ApiOptions) -> Result<Operation, Fault> {
     let (verb, path) = (object.text("Verb")?, object.text("Key")?);
     let revision = Revision(object.unsigned("Index")?);
     if verb == "delete-tree" {
-        return Ok(Operation::KvDeleteTree(KvDeleteTree { prefix: KeyPrefix::new(path) }));
+        return Ok(Operation::KvDeleteTree(KvDeleteTree { prefix: KvPrefix::new(path) }));
     }
     if path.is_empty() {
         return Err(refused("Must provide key"));
     }
-    let key = registration::name(Key::new(path), "key name")?;
+    let key = registration::name(KvKey::new(path), "key name")?;
     let set = |cas| {
         let (key, value) = (key.clone(), value(object, options)?);
         Ok(Operation::KvSet(KvSet { key, value, flags: object.unsigned("Flags")?, cas }))
@@ -119,7 +119,7 @@ fn key(object: &Object<'_>, options: &ApiOptions) -> Result<Operation, Fault> {
         },
         "get" => Ok(Operation::KvGet { key }),
         "get-or-empty" => Ok(Operation::KvGetOrEmpty { key }),
-        "get-tree" => Ok(Operation::KvGetTree { prefix: KeyPrefix::new(path) }),
+        "get-tree" => Ok(Operation::KvGetTree { prefix: KvPrefix::new(path) }),
         "check-index" => Ok(Operation::KvCheckIndex { key, revision }),
         "check-session" => {
             let session = Some(object.text("Session")?).filter(|text| !text.is_empty());

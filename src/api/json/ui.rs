@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use lictor_base::model::address::Address;
 use lictor_base::model::check::Check;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{ServiceName, Tag};
 use lictor_base::model::node::{Meta, Node};
 use lictor_base::model::service::Service;
@@ -86,9 +86,9 @@ struct CheckCounts {
 impl CheckCounts {
     fn with(mut self, check: &Arc<Check>) -> Self {
         match check.status {
-            Status::Passing => self.passing += 1,
-            Status::Warning => self.warning += 1,
-            Status::Critical => self.critical += 1,
+            HealthStatus::Passing => self.passing += 1,
+            HealthStatus::Warning => self.warning += 1,
+            HealthStatus::Critical => self.critical += 1,
         }
         self
     }

@@ -1,6 +1,6 @@
 //! Requests to another system: JSON in, JSON out, and nobody waits for ever.
 
-use lictor_base::tls::{Trusted, client_config};
+use lictor_base::tls::{TrustRoots, client_config};
 use reqwest::redirect::Policy;
 use reqwest::{Client, Method};
 use rustls::pki_types::CertificateDer;
@@ -103,7 +103,7 @@ fn build(authorities: Vec<CertificateDer<'static>>, redirects: usize) -> Result<
     let _ = rustls::crypto::ring::default_provider().install_default();
     let policy = if redirects == 0 { Policy::none() } else { Policy::limited(redirects) };
     let trusted =
-        if authorities.is_empty() { Trusted::Machine } else { Trusted::These(authorities) };
+        if authorities.is_empty() { TrustRoots::System } else { TrustRoots::Custom(authorities) };
     let config = client_config(trusted, None).map_err(|fault| last_cause(&fault))?;
     let builder = Client::builder().timeout(TIMEOUT).redirect(policy);
     builder.tls_backend_preconfigured(config).build().map_err(|fault| last_cause(&fault))

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use data_encoding::HEXLOWER;
-use lictor_base::model::limits::PAGE_FILE_BYTES_MAX;
+use lictor_base::model::limits::UI_FILE_BYTES_MAX;
 use sha2::{Digest as _, Sha256};
 
 macro_rules! embed {
@@ -47,7 +47,7 @@ fn read_blocking(folder: &Path, path: &str) -> io::Result<Option<Vec<u8>>> {
     }
     for file in [Some(path), asset_name(path)].into_iter().flatten().map(|name| folder.join(name)) {
         match fs_err::metadata(&file) {
-            Ok(found) if PAGE_FILE_BYTES_MAX < found.len() => {
+            Ok(found) if UI_FILE_BYTES_MAX < found.len() => {
                 return Err(io::ErrorKind::FileTooLarge.into());
             }
             Ok(found) if found.is_file() => return fs_err::read(file).map(Some),

@@ -14,7 +14,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header};
 use axum::response::Response;
 use lictor_base::model::coordinate::Coordinate;
-use lictor_base::model::limits::HTTP_BODY_HELD_BYTES_FEW;
+use lictor_base::model::limits::HTTP_BODY_EXEMPT_BYTES;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_state::acl::DnsRights;
@@ -159,7 +159,7 @@ pub(crate) async fn relay(
     body: Body,
 ) -> Result<Response, Fault> {
     let bytes = body.size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok());
-    let is_small = bytes.is_some_and(|bytes| bytes <= HTTP_BODY_HELD_BYTES_FEW);
+    let is_small = bytes.is_some_and(|bytes| bytes <= HTTP_BODY_EXEMPT_BYTES);
     let content =
         if is_small { Content::Whole(read_json(body).await?) } else { Content::Arriving(body) };
     Ok(relay.relay(request.map(|()| content)).await?)

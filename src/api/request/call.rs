@@ -12,7 +12,7 @@ use axum::http::{HeaderMap, HeaderName, header};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
-use lictor_base::model::time::{DurationFault, parse_duration};
+use lictor_base::model::time::{DurationError, parse_duration};
 use lictor_state::acl::{Authorizer, TokenFault};
 use lictor_state::cluster::Consistency;
 use serde::Serialize;
@@ -301,7 +301,7 @@ impl Call {
         match parse_duration(text) {
             Ok(age_max) if age_max.is_zero() => Ok(None),
             Ok(age_max) => Ok(Some(Freshness::StaleUpTo(age_max))),
-            Err(DurationFault::Negative) => Ok(None),
+            Err(DurationError::Negative) => Ok(None),
             Err(_) => Err(Fault::Invalid(format!("Invalid max_stale value {text:?}"))),
         }
     }
@@ -341,7 +341,7 @@ impl Call {
         match self.params.stated("wait").map(parse_duration) {
             Some(Ok(wait)) if !wait.is_zero() => Ok(Some(wait.min(options.wait_max))),
             // Go knows negative durations, and Consul takes the default for them.
-            None | Some(Ok(_) | Err(DurationFault::Negative)) => Ok(None),
+            None | Some(Ok(_) | Err(DurationError::Negative)) => Ok(None),
             Some(Err(_)) => Err(Fault::Invalid("Invalid wait time".to_owned())),
         }
     }

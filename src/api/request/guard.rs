@@ -82,7 +82,7 @@ impl Call {
     /// Whether a prepared query stays. One without a name that rules could speak of is seen by those who may
     /// change all.
     pub(crate) fn shows_query(&self, query: &PreparedQuery) -> bool {
-        let is_allowed = match query.ruled_name() {
+        let is_allowed = match query.acl_name() {
             Some(name) => self.acl.acl_write() || self.acl.query_read(name),
             None => self.acl.acl_write(),
         };
@@ -95,7 +95,7 @@ impl Call {
     /// [`Fault::Denied`].
     pub(crate) fn permit_query(&self, query: &PreparedQuery) -> Result<(), Fault> {
         // As in Consul, who knows the id of a query without a name may change it.
-        permit(query.ruled_name().is_none_or(|name| self.acl.query_write(name)))
+        permit(query.acl_name().is_none_or(|name| self.acl.query_write(name)))
     }
 
     /// Whether a check stays: its node, and its service if it is about one, may be seen.

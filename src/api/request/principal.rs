@@ -18,7 +18,7 @@ pub(crate) fn principal_of(head: &Parts) -> Principal {
 }
 
 pub(crate) fn principal_in(params: &Params, headers: &HeaderMap) -> Principal {
-    Principal::client(secret(params, headers))
+    Principal::from_secret(secret(params, headers))
 }
 
 /// The secret that a request shows: a parameter, else a header of Consul's, else a bearer's (RFC 6750 §2.1).

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::reply::Topic;
@@ -108,7 +108,7 @@ impl InstanceSelection {
     fn admits(&self, instance: &Instance) -> bool {
         let has_health = match self.health {
             WantedHealth::Any => true,
-            WantedHealth::Passing => instance.status() == Status::Passing,
+            WantedHealth::Passing => instance.status() == HealthStatus::Passing,
         };
         has_health
             && self.nodes.admits(&instance.node)

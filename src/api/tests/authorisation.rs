@@ -91,7 +91,7 @@ async fn judge(line: &str, token: Option<&str>) -> Result<(), String> {
         return Err(format!("{line}: tells a secret\n{shown}"));
     }
     let whole = send(&server, line, Some("master")).await;
-    let master = Principal::client(Some("master"));
+    let master = Principal::from_secret(Some("master"));
     if server.principals.lock().unwrap().iter().any(|principal| *principal != master) {
         return Err(format!("{line}: is not proposed for the client that asks"));
     }

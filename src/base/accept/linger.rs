@@ -12,9 +12,9 @@ use crate::model::limits::HTTP_LINGER_BYTES_MAX;
 
 /// Says that nothing more comes, and waits until the client hangs up too, whatever it sends; but not for long, and not
 /// beyond a stop.
-pub async fn linger(
+pub async fn lingering_close(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    time: Duration,
+    linger_time: Duration,
     stop: &CancellationToken,
 ) {
     // In a box, so that connections that go on do not keep the room for it.
@@ -23,5 +23,5 @@ pub async fn linger(
         copy(&mut stream.take(HTTP_LINGER_BYTES_MAX), &mut sink()).await
     });
     // Who is gone has nothing to lose.
-    let _ = stop.run_until_cancelled(timeout(time, read)).await;
+    let _ = stop.run_until_cancelled(timeout(linger_time, read)).await;
 }

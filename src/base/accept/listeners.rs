@@ -14,13 +14,13 @@ use crate::accept::Accept;
 pub struct TcpListeners {
     listeners: Vec<TcpListener>,
     /// Rotates the listener that is polled first, so that a flood on one cannot starve the others.
-    turn: AtomicUsize,
+    next_index: AtomicUsize,
 }
 
 impl TcpListeners {
     #[must_use]
     pub fn new(listeners: Vec<TcpListener>) -> Self {
-        Self { listeners, turn: AtomicUsize::new(0) }
+        Self { listeners, next_index: AtomicUsize::new(0) }
     }
 
     /// The bound addresses.
@@ -40,7 +40,7 @@ impl Accept for TcpListeners {
 
     fn accept(&self) -> impl Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send {
         let count = self.listeners.len();
-        let first = self.turn.fetch_add(1, Ordering::Relaxed) % count.max(1);
+        let first = self.next_index.fetch_add(1, Ordering::Relaxed) % count.max(1);
         poll_fn(move |context| {
             let listeners = self.listeners.iter().cycle().skip(first).take(count);
             let mut polls = listeners.map(|listener| listener.poll_accept(context));

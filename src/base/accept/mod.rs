@@ -7,7 +7,7 @@
 //! - Connections that ended are forgotten before there are more.
 //! - A panic of the loop ends neither the listener nor a connection.
 
-mod clients;
+mod limiter;
 
 mod linger;
 
@@ -24,11 +24,11 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-pub use self::clients::{Admission, Whose};
-pub use self::clients::{ClientMetrics, Clients};
-pub use self::linger::linger;
+pub use self::limiter::{ConnectionLimiter, ConnectionMetrics};
+pub use self::limiter::{ConnectionPermit, PeerAddress};
+pub use self::linger::lingering_close;
 pub use self::listeners::TcpListeners;
-use crate::supervise::Part;
+use crate::supervise::TaskSupervisor;
 
 /// An open connection, whatever it runs over.
 pub trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -55,15 +55,18 @@ impl Accept for TcpListener {
 
 /// Hands every connection to `take`, which serves it in `connections` or drops it, until `stop`. `protocol` is what
 /// the log calls them.
-pub async fn accept_all<L: Accept>(
+pub async fn accept_until_stopped<L: Accept>(
     listener: &L,
     protocol: &'static str,
     connections: &mut JoinSet<()>,
     stop: &CancellationToken,
-    mut take: impl FnMut(&mut JoinSet<()>, L::Stream, L::Peer),
+    mut on_connection: impl FnMut(&mut JoinSet<()>, L::Stream, L::Peer),
 ) {
-    let mut part = Part::new(protocol, stop);
-    while part.has_panicked(accept(listener, protocol, connections, stop, &mut take)).await {}
+    let mut supervisor = TaskSupervisor::new(protocol, stop);
+    while supervisor
+        .should_restart_after(accept(listener, protocol, connections, stop, &mut on_connection))
+        .await
+    {}
 }
 
 async fn accept<L: Accept>(
@@ -71,9 +74,9 @@ async fn accept<L: Accept>(
     protocol: &str,
     connections: &mut JoinSet<()>,
     stop: &CancellationToken,
-    take: &mut impl FnMut(&mut JoinSet<()>, L::Stream, L::Peer),
+    on_connection: &mut impl FnMut(&mut JoinSet<()>, L::Stream, L::Peer),
 ) {
-    let mut said: Option<Instant> = None;
+    let mut last_warning: Option<Instant> = None;
     loop {
         let accepted = tokio::select! {
             // A stop goes first: a flood of connections must not put it off. What has ended is forgotten before
@@ -84,41 +87,41 @@ async fn accept<L: Accept>(
             accepted = listener.accept() => accepted,
         };
         match accepted {
-            Ok((stream, peer)) => take(connections, stream, peer),
-            Err(fault) if is_out_of_resources(&fault) => {
-                if said.is_none_or(|said| SAY_INTERVAL <= said.elapsed()) {
+            Ok((stream, peer)) => on_connection(connections, stream, peer),
+            Err(error) if is_out_of_resources(&error) => {
+                if last_warning.is_none_or(|last_warning| WARN_INTERVAL <= last_warning.elapsed()) {
                     tracing::warn!(
-                        error = %fault, "{protocol} connections cannot be accepted; trying again until they can"
+                        error = %error, "{protocol} connections cannot be accepted; trying again until they can"
                     );
-                    said = Some(Instant::now());
+                    last_warning = Some(Instant::now());
                 }
-                stop.run_until_cancelled(sleep(ACCEPT_PAUSE)).await;
+                stop.run_until_cancelled(sleep(ACCEPT_RETRY_DELAY)).await;
             }
             // accept(2): what befell the connection before it was taken says nothing about the next one.
-            Err(fault) => {
-                tracing::debug!(error = %fault, "a connection of {protocol} was gone before it was accepted");
+            Err(error) => {
+                tracing::debug!(error = %error, "a connection of {protocol} was gone before it was accepted");
             }
         }
     }
 }
 
 /// Waits for connections to end, for some time; returns whether all did.
-pub async fn drain(connections: &mut JoinSet<()>) -> bool {
-    let ends = async { while connections.join_next().await.is_some() {} };
-    tokio::time::timeout(DRAIN_TIMEOUT, ends).await.is_ok()
+pub async fn drain_connections(connections: &mut JoinSet<()>) -> bool {
+    let all_closed = async { while connections.join_next().await.is_some() {} };
+    tokio::time::timeout(DRAIN_TIMEOUT, all_closed).await.is_ok()
 }
 
 /// Whether the process or the system has no room for another connection.
-fn is_out_of_resources(fault: &io::Error) -> bool {
-    let errno = fault.raw_os_error().map(Errno::from_raw);
+fn is_out_of_resources(error: &io::Error) -> bool {
+    let errno = error.raw_os_error().map(Errno::from_raw);
     matches!(errno, Some(Errno::EMFILE | Errno::ENFILE | Errno::ENOBUFS | Errno::ENOMEM))
 }
 
 /// How long to wait where a connection cannot be accepted.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// How long nothing is said of it again, however often it happens.
-const SAY_INTERVAL: Duration = Duration::from_secs(60);
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How long answers that are under way may take after a stop.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);

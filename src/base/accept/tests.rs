@@ -4,9 +4,9 @@ use std::sync::Mutex;
 use super::*;
 
 /// A listener that gives what it was told to, then nothing more.
-struct Scripted(Mutex<VecDeque<io::Result<u32>>>);
+struct ScriptedListener(Mutex<VecDeque<io::Result<u32>>>);
 
-impl Accept for Scripted {
+impl Accept for ScriptedListener {
     type Stream = u32;
     type Peer = ();
 
@@ -20,56 +20,59 @@ impl Accept for Scripted {
 }
 
 /// Which connections are taken of what a listener gives, and how long the loop pauses.
-async fn check(given: Vec<io::Result<u32>>, taken: &[u32], pause: Duration) {
-    let (listener, stop) = (Scripted(Mutex::new(given.into())), CancellationToken::new());
+async fn check(results: Vec<io::Result<u32>>, expected: &[u32], pause: Duration) {
+    let (listener, stop) = (ScriptedListener(Mutex::new(results.into())), CancellationToken::new());
     let (mut connections, mut streams) = (JoinSet::new(), Vec::new());
-    let begun = Instant::now();
-    let mut last = begun;
-    let accepting = accept_all(&listener, "test", &mut connections, &stop, |_, stream, ()| {
-        streams.push(stream);
-        last = Instant::now();
-    });
+    let started = Instant::now();
+    let mut last = started;
+    let accepting =
+        accept_until_stopped(&listener, "test", &mut connections, &stop, |_, stream, ()| {
+            streams.push(stream);
+            last = Instant::now();
+        });
     // The clock runs by itself once nothing is left to do.
     let _ = tokio::time::timeout(Duration::from_secs(3_600), accepting).await;
-    assert_eq!(streams, taken);
-    assert_eq!(last - begun, pause);
+    assert_eq!(streams, expected);
+    assert_eq!(last - started, pause);
 }
 
-fn failed(errno: Errno) -> io::Result<u32> {
+fn os_error(errno: Errno) -> io::Result<u32> {
     Err(io::Error::from_raw_os_error(errno as i32))
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_without_room_is_asked_again_after_a_pause() {
-    let given = vec![Ok(1), failed(Errno::EMFILE), failed(Errno::ENOMEM), Ok(2)];
-    check(given, &[1, 2], 2 * ACCEPT_PAUSE).await;
+async fn resource_exhaustion_is_retried_after_delay() {
+    let results = vec![Ok(1), os_error(Errno::EMFILE), os_error(Errno::ENOMEM), Ok(2)];
+    check(results, &[1, 2], 2 * ACCEPT_RETRY_DELAY).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_that_is_gone_costs_no_pause() {
-    check(vec![failed(Errno::ECONNABORTED), Ok(1)], &[1], Duration::ZERO).await;
+async fn aborted_connection_causes_no_delay() {
+    check(vec![os_error(Errno::ECONNABORTED), Ok(1)], &[1], Duration::ZERO).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_costs_one_connection_and_no_other() {
-    let given = VecDeque::from([Ok(1), Ok(2), Ok(3)]);
-    let (listener, stop) = (Scripted(Mutex::new(given)), CancellationToken::new());
+async fn panic_drops_only_one_connection() {
+    let results = VecDeque::from([Ok(1), Ok(2), Ok(3)]);
+    let (listener, stop) = (ScriptedListener(Mutex::new(results)), CancellationToken::new());
     let (mut connections, served) = (JoinSet::new(), CancellationToken::new());
     let mut streams = Vec::new();
-    let accepting = accept_all(&listener, "test", &mut connections, &stop, |open, stream, ()| {
-        assert!(stream != 2, "a bug of the second connection");
-        streams.push(stream);
-        open.spawn(served.clone().cancelled_owned());
-    });
+    let accepting =
+        accept_until_stopped(&listener, "test", &mut connections, &stop, |open, stream, ()| {
+            assert!(stream != 2, "a bug of the second connection");
+            streams.push(stream);
+            open.spawn(served.clone().cancelled_owned());
+        });
     let _ = tokio::time::timeout(Duration::from_secs(3_600), accepting).await;
     assert_eq!((streams, connections.len()), (vec![1, 3], 2));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_goes_before_connections_that_wait() {
-    let (listener, stop) = (Scripted(Mutex::new([Ok(1)].into())), CancellationToken::new());
+async fn stop_takes_priority_over_pending_connections() {
+    let (listener, stop) = (ScriptedListener(Mutex::new([Ok(1)].into())), CancellationToken::new());
     stop.cancel();
     let mut connections = JoinSet::new();
-    let take = |_: &mut JoinSet<()>, _, ()| panic!("a connection was taken after the stop");
-    accept_all(&listener, "test", &mut connections, &stop, take).await;
+    let on_connection =
+        |_: &mut JoinSet<()>, _, ()| panic!("a connection was taken after the stop");
+    accept_until_stopped(&listener, "test", &mut connections, &stop, on_connection).await;
 }

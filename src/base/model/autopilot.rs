@@ -9,7 +9,7 @@ use crate::model::number::Revision;
 /// The settings of a cluster's autopilot. The defaults are Consul's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Autopilot {
+pub struct AutopilotConfig {
     /// Whether a dead server is removed once a new one took its place.
     pub cleanup_dead_servers: bool,
     /// How long a healthy server may not have heard the leader.
@@ -28,7 +28,7 @@ pub struct Autopilot {
     pub upgrade_version_tag: String,
 }
 
-impl Default for Autopilot {
+impl Default for AutopilotConfig {
     fn default() -> Self {
         Self {
             cleanup_dead_servers: true,
@@ -46,7 +46,7 @@ impl Default for Autopilot {
 /// The settings as the catalog holds them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AutopilotEntry {
-    pub settings: Autopilot,
+    pub settings: AutopilotConfig,
     /// When they were first there.
     pub create_revision: Revision,
     /// When they last changed.

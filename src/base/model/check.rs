@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::health::Status;
+use crate::model::health::HealthStatus;
 use crate::model::limits::HEADLINE_CHARS_MAX;
 use crate::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
 use crate::model::number::Revision;
@@ -21,7 +21,7 @@ pub struct Check {
     pub id: CheckId,
     #[serde(default)]
     pub name: String,
-    pub status: Status,
+    pub status: HealthStatus,
     /// For people, from whoever defined it.
     #[serde(default)]
     pub notes: String,
@@ -36,7 +36,7 @@ pub struct Check {
     pub kind: String,
     /// How it is done, where somebody registered that for programs that do it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub definition: Option<Box<ForeignDefinition>>,
+    pub definition: Option<Box<ExternalCheckDefinition>>,
     /// Since when it says so, by the clock of who proposed it; 0 where nobody noted it.
     #[serde(default)]
     pub status_since: Now,
@@ -52,7 +52,7 @@ impl Check {
     /// Whether it is the one that the leader keeps on an agent's node. An agent may state another one of the same id: its
     /// checks say what kind they are.
     #[must_use]
-    pub fn is_leaders(&self) -> bool {
+    pub fn is_leader_managed(&self) -> bool {
         self.kind.is_empty() && self.is_serf_health()
     }
 
@@ -71,15 +71,15 @@ impl Check {
 
     /// Whether its node was restored from a snapshot, and the agent has not joined yet.
     #[must_use]
-    pub fn awaits_agent(&self) -> bool {
-        self.is_leaders() && self.output.starts_with(AGENT_AWAITED)
+    pub fn is_awaiting_agent(&self) -> bool {
+        self.is_leader_managed() && self.output.starts_with(AWAITING_AGENT_PREFIX)
     }
 
     /// What it says, in the word of the API.
     #[must_use]
-    pub fn word(&self) -> &str {
-        let stated = self.definition.as_ref().map_or("", |definition| &definition.status);
-        if stated.is_empty() { self.status.as_str() } else { stated }
+    pub fn status_str(&self) -> &str {
+        let custom = self.definition.as_ref().map_or("", |definition| &definition.status);
+        if custom.is_empty() { self.status.as_str() } else { custom }
     }
 }
 
@@ -87,7 +87,7 @@ impl Check {
 /// keeps it. What an agent does itself is its own affair.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ForeignDefinition {
+pub struct ExternalCheckDefinition {
     /// What to ask over HTTP.
     pub http: String,
     /// Whether any certificate will do.
@@ -124,12 +124,12 @@ pub const SERF_HEALTH: &str = "serfHealth";
 
 /// What `serfHealth` says of a node that was restored from a snapshot, until its agent joins.
 #[must_use]
-pub fn agent_awaited(until: Now) -> String {
-    format!("{AGENT_AWAITED} until {until} to join")
+pub fn awaiting_agent_output(until: Now) -> String {
+    format!("{AWAITING_AGENT_PREFIX} until {until} to join")
 }
 
 /// How that text begins.
-pub const AGENT_AWAITED: &str = "its node was restored from a snapshot, and its agent has";
+pub const AWAITING_AGENT_PREFIX: &str = "its node was restored from a snapshot, and its agent has";
 
 /// The critical check of a node in maintenance.
 pub const NODE_MAINTENANCE: &str = "_node_maintenance";
@@ -149,7 +149,7 @@ const NO_MAINTENANCE_REASON: &str = "but no reason was provided. This is a defau
 /// The first line of an output that says something, as far as a log or a table shows it, without
 /// credentials.
 #[must_use]
-pub fn headline(output: &str) -> String {
+pub fn output_headline(output: &str) -> String {
     let line = output.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
     let line = redact(line);
     match line.char_indices().nth(HEADLINE_CHARS_MAX) {

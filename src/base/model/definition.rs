@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::model::address::Address;
-use crate::model::health::Status;
-use crate::model::mesh::Mesh;
+use crate::model::health::HealthStatus;
+use crate::model::mesh::MeshConfig;
 use crate::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
 use crate::model::node::Meta;
 use crate::model::number::Weights;
@@ -41,7 +41,7 @@ pub struct ServiceDefinition {
     pub enable_tag_override: bool,
     /// What it is in a service mesh, if it is part of one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mesh: Option<Box<Mesh>>,
+    pub mesh: Option<Box<MeshConfig>>,
     /// Its checks, each with [`CheckDefinition::service_id`] set to this service and an id: the stated
     /// one, `service:<id>` for the only one, or `service:<id>:<n>` counted from 1.
     #[serde(default)]
@@ -54,10 +54,10 @@ pub struct ServiceDefinition {
 impl ServiceDefinition {
     /// Whether another one says the same, in the same spelling.
     #[must_use]
-    pub fn is_same(&self, other: &Self) -> bool {
-        let is_spelled_alike =
+    pub fn is_identical(&self, other: &Self) -> bool {
+        let has_same_case =
             self.id.is_spelled_like(&other.id) && self.name.is_spelled_like(&other.name);
-        is_spelled_alike && self == other
+        has_same_case && self == other
     }
 }
 
@@ -74,7 +74,7 @@ pub struct CheckDefinition {
     pub service_id: Option<ServiceId>,
     /// What it says before its first run; critical unless stated.
     #[serde(default)]
-    pub initial_status: Option<Status>,
+    pub initial_status: Option<HealthStatus>,
     /// What is done to find out.
     pub probe: Probe,
     /// Successes in a row that turn it passing; 0 is as good as 1.
@@ -99,7 +99,7 @@ pub struct CheckDefinition {
 
 /// What the agent that ran on this machine before kept on disk.
 #[derive(Debug)]
-pub struct Inheritance {
+pub struct InheritedState {
     /// Services that were registered over HTTP, without their checks.
     pub services: Vec<ServiceDefinition>,
     pub checks: Vec<CheckDefinition>,
@@ -110,10 +110,10 @@ pub struct Inheritance {
 #[derive(Debug)]
 pub struct TtlReport {
     pub check: CheckId,
-    pub status: Status,
+    pub status: HealthStatus,
     pub output: String,
     /// When the TTL is over.
-    pub until: Now,
+    pub expires_at: Now,
 }
 
 /// What a check does to find out.
@@ -140,21 +140,21 @@ pub enum Probe {
         /// Whether a redirect is the answer, which is critical.
         #[serde(default)]
         disable_redirects: bool,
-        timing: Timing,
+        timing: ProbeTiming,
     },
     Tcp {
         /// `host:port`.
         address: String,
         /// If set, the check also requires a TLS handshake.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        tls: Option<Tls>,
-        timing: Timing,
+        tls: Option<ProbeTls>,
+        timing: ProbeTiming,
     },
     /// Sends a datagram: critical only if the port is refused or unreachable.
     Udp {
         /// `host:port`.
         address: String,
-        timing: Timing,
+        timing: ProbeTiming,
     },
     /// Asks the health service of gRPC: passing if it says so.
     Grpc {
@@ -165,8 +165,8 @@ pub enum Probe {
         service: String,
         /// Encrypted, if so.
         #[serde(default)]
-        tls: Option<Tls>,
-        timing: Timing,
+        tls: Option<ProbeTls>,
+        timing: ProbeTiming,
     },
     /// Sends an HTTP/2 PING: passing if it comes back.
     H2Ping {
@@ -174,23 +174,23 @@ pub enum Probe {
         address: String,
         /// Encrypted, if so.
         #[serde(default)]
-        tls: Option<Tls>,
-        timing: Timing,
+        tls: Option<ProbeTls>,
+        timing: ProbeTiming,
     },
     /// Runs a program: exit 0 passes, 1 warns, anything else is critical.
-    Script { args: Vec<String>, timing: Timing },
+    Script { args: Vec<String>, timing: ProbeTiming },
     /// Runs a program in a Docker container; exit codes mean what they mean for other programs.
     Docker {
         /// The container's id or name.
         container: String,
         args: Vec<String>,
-        timing: Timing,
+        timing: ProbeTiming,
     },
     /// Asks systemd: an active unit passes, one on its way there warns, anything else is critical.
     OsService {
         /// The unit, `nginx` or `nginx.service`.
         name: String,
-        timing: Timing,
+        timing: ProbeTiming,
     },
     /// Says what the checks of a service or node say.
     Alias {
@@ -205,7 +205,7 @@ pub enum Probe {
 
 /// How an encrypted connection is made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tls {
+pub struct ProbeTls {
     /// Whether any certificate will do.
     #[serde(default)]
     pub skip_verify: bool,
@@ -216,7 +216,7 @@ pub struct Tls {
 
 /// How often a probe runs and how long it may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Timing {
+pub struct ProbeTiming {
     /// From one run's start to the next one's, at least 1 s.
     pub interval: Duration,
     /// How long a run may take.
@@ -244,7 +244,7 @@ impl Probe {
 
     /// Whether it runs a program that the definition names, which an agent has to allow.
     #[must_use]
-    pub fn is_program(&self) -> bool {
+    pub fn runs_user_program(&self) -> bool {
         matches!(self, Self::Script { .. } | Self::Docker { .. })
     }
 
@@ -262,14 +262,14 @@ impl Probe {
 
     /// What an alias check follows: a node, this one where none is named; and a service on it, or the whole node.
     #[must_use]
-    pub fn alias(&self) -> Option<(Option<&NodeName>, Option<&ServiceId>)> {
+    pub fn alias_target(&self) -> Option<(Option<&NodeName>, Option<&ServiceId>)> {
         let Self::Alias { node, service } = self else { return None };
         Some((node.as_ref(), service.as_ref()))
     }
 
     /// When it runs, if it does so by the clock.
     #[must_use]
-    pub fn timing(&self) -> Option<Timing> {
+    pub fn timing(&self) -> Option<ProbeTiming> {
         match self {
             Self::Http { timing, .. }
             | Self::Tcp { timing, .. }

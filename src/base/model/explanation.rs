@@ -1,25 +1,25 @@
 //! Why DNS answers a question as it does, station by station: what `dns` finds out, the API sends as JSON, and
 //! the command line reads.
 //!
-//! Names of fields and the words of [`Verdict`] are for programs and stay; all other texts are for people.
+//! Names of fields and the words of [`InstanceVerdict`] are for programs and stay; all other texts are for people.
 
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::health::Status;
-use crate::model::limits::UDP_SIZE_OFFERED;
-use crate::model::transport::Transport;
+use crate::model::health::HealthStatus;
+use crate::model::limits::EDNS_UDP_SIZE;
+use crate::model::transport::DnsTransport;
 
 /// What somebody wants to have explained.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Enquiry {
+pub struct ExplainRequest {
     /// The name, as it stands in zone files.
     pub name: String,
     /// The type's word or `TYPEn`.
-    pub kind: String,
+    pub qtype: String,
     /// How the query would come.
-    pub transport: Transport,
+    pub transport: DnsTransport,
     /// Bytes that the client takes in one datagram; nothing without EDNS.
     pub udp_size: Option<u16>,
     /// Whether DNSSEC records are wanted (DO); only with EDNS.
@@ -28,14 +28,14 @@ pub struct Enquiry {
     pub client: IpAddr,
 }
 
-impl Enquiry {
+impl ExplainRequest {
     /// The UDP size of a query that states none: what today's resolvers offer.
-    pub const UDP_SIZE_DEFAULT: u16 = UDP_SIZE_OFFERED;
+    pub const UDP_SIZE_DEFAULT: u16 = EDNS_UDP_SIZE;
 }
 
 /// The five stations of a query. Question, each name with its target and outcome, answer, message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Explanation {
+pub struct DnsExplanation {
     pub question: QuestionReport,
     /// Each name that was looked up: the one that was asked, then what it is an alias of. None where the answer
     /// depends on no name.
@@ -57,7 +57,7 @@ pub struct QuestionReport {
     #[serde(rename = "type")]
     pub kind: String,
     pub class: String,
-    pub transport: Transport,
+    pub transport: DnsTransport,
     pub client: IpAddr,
     /// Flags that are set: `rd`, `cd`.
     pub flags: Vec<String>,
@@ -122,12 +122,12 @@ pub struct InstanceReport {
     pub address: String,
     pub port: u16,
     /// The worst word of its checks.
-    pub status: Status,
+    pub status: HealthStatus,
     /// The id of the check that makes it critical.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<String>,
     /// Whether it is told.
-    pub verdict: Verdict,
+    pub verdict: InstanceVerdict,
     /// The rule that decided, with the values that it decided by.
     pub reason: String,
 }
@@ -135,11 +135,13 @@ pub struct InstanceReport {
 /// Whether an instance is told, or which rule drops it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Verdict {
+pub enum InstanceVerdict {
     /// It is in the message.
-    Told,
+    #[serde(rename = "told")]
+    Included,
     /// It may be told, but there is no message.
-    Kept,
+    #[serde(rename = "kept")]
+    Eligible,
     /// The agent's token may not see it.
     Hidden,
     /// It lacks the tag that was asked for.
@@ -164,12 +166,12 @@ pub enum Verdict {
     OverLimit,
 }
 
-impl Verdict {
+impl InstanceVerdict {
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
-            Self::Told => "told",
-            Self::Kept => "kept",
+            Self::Included => "told",
+            Self::Eligible => "kept",
             Self::Hidden => "hidden",
             Self::OtherTag => "other_tag",
             Self::OtherMeta => "other_meta",
@@ -202,14 +204,14 @@ pub struct AnswerReport {
     /// The additional section, the OPT record left out.
     pub additionals: Vec<String>,
     /// What the message says of itself (RFC 8914).
-    pub errors: Vec<ExtendedError>,
+    pub errors: Vec<ExtendedErrorReport>,
     /// Until when a listener answers the same question from its cache, or why it does not.
     pub cache: String,
 }
 
 /// An extended error (RFC 8914 §2).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ExtendedError {
+pub struct ExtendedErrorReport {
     pub code: u16,
     pub text: String,
 }

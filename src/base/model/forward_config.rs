@@ -10,7 +10,7 @@ pub struct ForwardConfig {
     /// Who is asked, in the order stated, each once; none switches forwarding off.
     pub recursors: Vec<Recursor>,
     /// Who of them is asked first.
-    pub strategy: Strategy,
+    pub strategy: RecursorStrategy,
     /// How long one of them has to answer before the next is asked.
     pub timeout: Duration,
 }
@@ -19,16 +19,16 @@ pub struct ForwardConfig {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Recursor {
     /// An address and port.
-    At(SocketAddr),
+    Address(SocketAddr),
     /// A host and port. The system knows its addresses, which may change.
-    Named(String, u16),
+    Host(String, u16),
     /// The name servers of this machine's `/etc/resolv.conf`.
     System,
 }
 
 /// Who of several recursors is asked first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Strategy {
+pub enum RecursorStrategy {
     /// The first that is stated; the others are there for when it fails.
     #[default]
     Sequential,
@@ -36,7 +36,7 @@ pub enum Strategy {
     Random,
 }
 
-impl Strategy {
+impl RecursorStrategy {
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -47,8 +47,8 @@ impl Strategy {
 
     /// The strategy that a word names, in Consul's spelling.
     #[must_use]
-    pub fn from_word(word: &str) -> Option<Self> {
-        match word {
+    pub fn parse(name: &str) -> Option<Self> {
+        match name {
             "sequential" => Some(Self::Sequential),
             "random" => Some(Self::Random),
             _ => None,
@@ -59,11 +59,11 @@ impl Strategy {
 impl fmt::Display for Recursor {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::At(address) if address.port() == DNS_PORT => write!(out, "{}", address.ip()),
-            Self::At(address) => write!(out, "{address}"),
-            Self::Named(host, DNS_PORT) => out.write_str(host),
-            Self::Named(host, port) => write!(out, "{host}:{port}"),
-            Self::System => out.write_str(SYSTEM),
+            Self::Address(address) if address.port() == DNS_PORT => write!(out, "{}", address.ip()),
+            Self::Address(address) => write!(out, "{address}"),
+            Self::Host(host, DNS_PORT) => out.write_str(host),
+            Self::Host(host, port) => write!(out, "{host}:{port}"),
+            Self::System => out.write_str(SYSTEM_RECURSOR),
         }
     }
 }
@@ -71,7 +71,7 @@ impl fmt::Display for Recursor {
 impl Default for ForwardConfig {
     fn default() -> Self {
         let timeout = Duration::from_secs(2);
-        Self { recursors: Vec::new(), strategy: Strategy::default(), timeout }
+        Self { recursors: Vec::new(), strategy: RecursorStrategy::default(), timeout }
     }
 }
 
@@ -79,4 +79,4 @@ impl Default for ForwardConfig {
 pub const DNS_PORT: u16 = 53;
 
 /// The word for [`Recursor::System`].
-pub const SYSTEM: &str = "system";
+pub const SYSTEM_RECURSOR: &str = "system";

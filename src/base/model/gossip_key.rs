@@ -15,7 +15,7 @@ pub struct GossipKey(Vec<u8>);
 
 /// What each agent of a pool is to do with its keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum KeyOrder {
+pub enum KeyringOperation {
     /// Say which it has.
     List,
     /// Understand messages with this one too.
@@ -27,7 +27,7 @@ pub enum KeyOrder {
 
 /// The keys of one agent after an order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyReport {
+pub struct KeyringReport {
     pub keys: Vec<GossipKey>,
     /// Why the order was not carried out.
     pub refusal: Option<String>,
@@ -35,14 +35,14 @@ pub struct KeyReport {
 
 /// What one member of a pool says to an order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeyAnswer {
+pub struct MemberKeyringReport {
     pub node: NodeName,
-    pub report: KeyReport,
+    pub report: KeyringReport,
 }
 
 /// Why a text is no key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum GossipKeyFault {
+pub enum GossipKeyError {
     /// It is not written in base64.
     #[error("a gossip key is written in base64, as `lictor keygen` prints it")]
     Base64,
@@ -55,34 +55,34 @@ impl GossipKey {
     /// Reads a key in base64.
     ///
     /// # Errors
-    /// [`GossipKeyFault`], where it is none.
-    pub fn new(text: &str) -> Result<Self, GossipKeyFault> {
-        let bytes = BASE64_STANDARD.decode(text.trim()).map_err(|_| GossipKeyFault::Base64)?;
+    /// [`GossipKeyError`], where it is none.
+    pub fn new(text: &str) -> Result<Self, GossipKeyError> {
+        let bytes = BASE64_STANDARD.decode(text.trim()).map_err(|_| GossipKeyError::Base64)?;
         Self::from_bytes(&bytes)
     }
 
     /// Takes a key as it is.
     ///
     /// # Errors
-    /// [`GossipKeyFault::Length`], where it has another length than a key.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, GossipKeyFault> {
+    /// [`GossipKeyError::Length`], where it has another length than a key.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, GossipKeyError> {
         match bytes.len() {
             16 | 32 => Ok(Self(bytes.to_vec())),
-            length => Err(GossipKeyFault::Length(length)),
+            length => Err(GossipKeyError::Length(length)),
         }
     }
 
     /// Its bytes: 16 or 32.
     #[must_use]
-    pub fn bytes(&self) -> &[u8] {
+    pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 }
 
 impl TryFrom<String> for GossipKey {
-    type Error = GossipKeyFault;
+    type Error = GossipKeyError;
 
-    fn try_from(text: String) -> Result<Self, GossipKeyFault> {
+    fn try_from(text: String) -> Result<Self, GossipKeyError> {
         Self::new(&text)
     }
 }

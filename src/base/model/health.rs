@@ -9,7 +9,7 @@ use crate::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 /// What one check says; ordered from good to bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Status {
+pub enum HealthStatus {
     Passing,
     /// Works, but somebody should look; still answered unless `only_passing`.
     Warning,
@@ -17,7 +17,7 @@ pub enum Status {
     Critical,
 }
 
-impl Status {
+impl HealthStatus {
     /// The word of the API.
     #[must_use]
     pub fn as_str(self) -> &'static str {
@@ -30,8 +30,8 @@ impl Status {
 
     /// The status that an API word names.
     #[must_use]
-    pub fn from_word(word: &str) -> Option<Self> {
-        match word {
+    pub fn parse(name: &str) -> Option<Self> {
+        match name {
             "passing" => Some(Self::Passing),
             "warning" => Some(Self::Warning),
             "critical" => Some(Self::Critical),
@@ -46,26 +46,26 @@ impl Status {
     }
 }
 
-impl fmt::Display for Status {
+impl fmt::Display for HealthStatus {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(self.as_str())
     }
 }
 
-/// The order in which people should look at what fails. Unlike [`Status`], it tells maintenance from a failure.
+/// The order in which people should look at what fails. Unlike [`HealthStatus`], it tells maintenance from a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Urgency {
+pub enum HealthSeverity {
     Critical,
     Warning,
     Maintenance,
     Passing,
 }
 
-impl Urgency {
+impl HealthSeverity {
     /// What this means when the check with that id says it.
     #[must_use]
-    pub fn of_check(self, id: &str) -> Self {
+    pub fn for_check(self, id: &str) -> Self {
         let is_maintenance = id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX);
         if is_maintenance && self != Self::Passing { Self::Maintenance } else { self }
     }
@@ -81,12 +81,12 @@ impl Urgency {
     }
 }
 
-impl From<Status> for Urgency {
-    fn from(status: Status) -> Self {
+impl From<HealthStatus> for HealthSeverity {
+    fn from(status: HealthStatus) -> Self {
         match status {
-            Status::Critical => Self::Critical,
-            Status::Warning => Self::Warning,
-            Status::Passing => Self::Passing,
+            HealthStatus::Critical => Self::Critical,
+            HealthStatus::Warning => Self::Warning,
+            HealthStatus::Passing => Self::Passing,
         }
     }
 }

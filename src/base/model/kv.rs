@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::model::name::Key;
+use crate::model::name::KvKey;
 use crate::model::number::Revision;
 use crate::model::session::SessionId;
 
 /// A key and what stands under it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvPair {
-    pub key: Key,
+    pub key: KvKey,
     /// Any bytes, at most [`crate::model::limits::KV_VALUE_BYTES_MAX`].
     pub value: Bytes,
     /// A number that the client chose.
@@ -33,7 +33,7 @@ pub struct KvPair {
 impl KvPair {
     /// What stands under a key where nothing does.
     #[must_use]
-    pub fn empty(key: Key) -> Self {
+    pub fn empty(key: KvKey) -> Self {
         Self {
             key,
             value: Bytes::new(),

@@ -52,7 +52,7 @@ impl Member {
 
     /// A server as the pool of all datacenters has it, where it is called `n1.dc1`; nothing of an agent that is none.
     #[must_use]
-    pub fn in_all_datacenters(&self) -> Option<Self> {
+    pub fn to_wan_member(&self) -> Option<Self> {
         let tag = |key: &str| self.tags.get(key).map(String::as_str);
         if !self.is_server() {
             return None;

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// Kind, proxy and Connect settings of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Mesh {
+pub struct MeshConfig {
     /// `connect-proxy`, `mesh-gateway` and so on; empty for a typical service.
     pub kind: String,
     /// The settings of a proxy, as a JSON object in Consul's spelling; empty where none are stated. Text, since a

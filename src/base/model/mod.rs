@@ -11,7 +11,7 @@ pub mod version;
 
 pub mod lock;
 
-pub mod fault;
+pub mod config_error;
 
 pub mod text;
 
@@ -39,7 +39,7 @@ pub mod service;
 
 pub mod check;
 
-pub mod copies;
+pub mod imported_node;
 
 pub mod kv;
 
@@ -63,7 +63,7 @@ pub mod forward_config;
 
 pub mod tls_config;
 
-pub mod metric_names;
+pub mod telemetry_config;
 
 pub mod member;
 

@@ -38,41 +38,41 @@ pub struct Weights {
 
 /// Why two numbers are no weights; Display is Consul's text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WeightsFault {
+pub enum WeightsError {
     /// A service that passes would get nothing.
-    NoPassing,
+    NonPositivePassing,
     NegativeWarning,
     /// More than [`WEIGHT_MAX`].
     TooLarge,
 }
 
-impl fmt::Display for WeightsFault {
+impl fmt::Display for WeightsError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoPassing => out.write_str("Passing must be greater than 0"),
+            Self::NonPositivePassing => out.write_str("Passing must be greater than 0"),
             Self::NegativeWarning => out.write_str("Warning must be greater or equal than 0"),
             Self::TooLarge => write!(out, "DNS Weight must be between 0 and {WEIGHT_MAX}"),
         }
     }
 }
 
-impl std::error::Error for WeightsFault {}
+impl std::error::Error for WeightsError {}
 
 impl Weights {
     /// Parses what was stated.
     ///
     /// # Errors
-    /// [`WeightsFault`], where it is out of range.
-    pub fn new(passing: i64, warning: i64) -> Result<Self, WeightsFault> {
+    /// [`WeightsError`], where it is out of range.
+    pub fn new(passing: i64, warning: i64) -> Result<Self, WeightsError> {
         if passing < 1 {
-            return Err(WeightsFault::NoPassing);
+            return Err(WeightsError::NonPositivePassing);
         }
         if warning < 0 {
-            return Err(WeightsFault::NegativeWarning);
+            return Err(WeightsError::NegativeWarning);
         }
         match (u16::try_from(passing), u16::try_from(warning)) {
             (Ok(passing), Ok(warning)) => Ok(Self { passing, warning }),
-            _ => Err(WeightsFault::TooLarge),
+            _ => Err(WeightsError::TooLarge),
         }
     }
 }
@@ -80,11 +80,11 @@ impl Weights {
 impl Weights {
     /// The weights that come nearest to what was stated.
     #[must_use]
-    pub fn nearest(passing: i64, warning: i64) -> Self {
-        let within = |number: i64, least: u16| {
-            u16::try_from(number.clamp(i64::from(least), i64::from(u16::MAX))).unwrap_or(least)
+    pub fn clamped(passing: i64, warning: i64) -> Self {
+        let clamp_to_u16 = |number: i64, min: u16| {
+            u16::try_from(number.clamp(i64::from(min), i64::from(u16::MAX))).unwrap_or(min)
         };
-        Self { passing: within(passing, 1), warning: within(warning, 0) }
+        Self { passing: clamp_to_u16(passing, 1), warning: clamp_to_u16(warning, 0) }
     }
 }
 
@@ -96,20 +96,20 @@ impl Default for Weights {
 
 /// A number that is no port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PortFault(pub i64);
+pub struct PortError(pub i64);
 
-impl fmt::Display for PortFault {
+impl fmt::Display for PortError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "invalid port: {}", self.0)
     }
 }
 
-impl std::error::Error for PortFault {}
+impl std::error::Error for PortError {}
 
 /// A port as it was stated; 0 for none.
 ///
 /// # Errors
-/// [`PortFault`], where it is not between 0 and 65535.
-pub fn parse_port(number: i64) -> Result<u16, PortFault> {
-    u16::try_from(number).map_err(|_| PortFault(number))
+/// [`PortError`], where it is not between 0 and 65535.
+pub fn parse_port(number: i64) -> Result<u16, PortError> {
+    u16::try_from(number).map_err(|_| PortError(number))
 }

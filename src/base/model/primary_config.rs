@@ -9,7 +9,7 @@ use ring::hmac;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PrimaryConfig {
-    pub keys: BTreeMap<String, DnsKey>,
+    pub keys: BTreeMap<String, TsigKeyConfig>,
     /// Secondaries that cannot sign, with the zones that they may transfer.
     pub secondaries: BTreeMap<SocketAddr, BTreeSet<String>>,
     /// The zones that take updates.
@@ -18,24 +18,24 @@ pub struct PrimaryConfig {
 
 /// A key for TSIG (RFC 8945), and what it may do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DnsKey {
+pub struct TsigKeyConfig {
     /// One of [`TSIG_ALGORITHMS`].
     pub algorithm: (&'static str, hmac::Algorithm),
-    pub secret: DnsSecret,
+    pub secret: TsigSecret,
     pub transfer: BTreeSet<String>,
     /// Secondaries that hear when one of those zones changes.
     pub notify: Vec<SocketAddr>,
     /// The zones that it may update, each with what it may change there.
-    pub update: BTreeMap<String, UpdateRight>,
+    pub update: BTreeMap<String, UpdatePermission>,
 }
 
 /// `Debug` hides it.
 #[derive(Clone, PartialEq, Eq)]
-pub struct DnsSecret(pub Vec<u8>);
+pub struct TsigSecret(pub Vec<u8>);
 
 /// What a key may change in a zone; a list that is not stated allows everything.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UpdateRight {
+pub struct UpdatePermission {
     /// Name patterns in lower case; `names::dns::primary` matches them.
     pub names: Option<Vec<String>>,
     pub types: Option<Vec<u16>>,
@@ -48,7 +48,7 @@ impl PrimaryConfig {
     }
 }
 
-impl fmt::Debug for DnsSecret {
+impl fmt::Debug for TsigSecret {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("hidden")
     }

@@ -40,7 +40,7 @@ impl TokenSecret {
 impl Principal {
     /// The client that shows this secret; an empty one is none.
     #[must_use]
-    pub fn client(secret: Option<&str>) -> Self {
+    pub fn from_secret(secret: Option<&str>) -> Self {
         match secret {
             None | Some("") => Self::Anonymous,
             Some(secret) => Self::Token(TokenSecret::new(secret)),

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::address::Address;
 use crate::model::limits::{SERVICE_TAGS_BYTES_MAX, SERVICE_TAGS_MAX};
-use crate::model::mesh::Mesh;
-use crate::model::name::{NameFault, ServiceId, ServiceName, Tag};
+use crate::model::mesh::MeshConfig;
+use crate::model::name::{NameError, ServiceId, ServiceName, Tag};
 use crate::model::node::Meta;
 use crate::model::number::{Revision, Weights};
 
@@ -16,7 +16,7 @@ use crate::model::number::{Revision, Weights};
 pub const CONSUL_SERVICE: &str = "consul";
 
 /// What the leader states of each server, and nobody else of a service.
-const SERVERS_META: &str = "raft_version";
+const SERVER_META_KEY: &str = "raft_version";
 
 /// An address and port for one network, of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,16 +30,16 @@ pub struct TaggedAddress {
 
 /// Why texts are no tags of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TagsFault {
+pub enum TagsError {
     /// There are this many, more than [`SERVICE_TAGS_MAX`].
     TooMany(usize),
     /// Together they have this many bytes, more than [`SERVICE_TAGS_BYTES_MAX`].
     TooLong(usize),
     /// Those at these places are none.
-    Unusable(Vec<(usize, NameFault)>),
+    Invalid(Vec<(usize, NameError)>),
 }
 
-impl fmt::Display for TagsFault {
+impl fmt::Display for TagsError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::TooMany(count) => {
@@ -48,37 +48,37 @@ impl fmt::Display for TagsFault {
             Self::TooLong(bytes) => {
                 write!(out, "the tags have {bytes} bytes, {SERVICE_TAGS_BYTES_MAX} are allowed")
             }
-            Self::Unusable(faults) => match faults.first() {
-                Some((index, fault)) => write!(out, "tag {}: {fault}", index + 1),
+            Self::Invalid(errors) => match errors.first() {
+                Some((index, error)) => write!(out, "tag {}: {error}", index + 1),
                 None => Ok(()),
             },
         }
     }
 }
 
-impl std::error::Error for TagsFault {}
+impl std::error::Error for TagsError {}
 
 /// The tags of a service.
 ///
 /// # Errors
-/// [`TagsFault`], where there are too many, they are too long together, or some are unusable.
-pub fn parse_tags(texts: &[&str]) -> Result<Vec<Tag>, TagsFault> {
+/// [`TagsError`], where there are too many, they are too long together, or some are unusable.
+pub fn parse_tags(texts: &[&str]) -> Result<Vec<Tag>, TagsError> {
     if SERVICE_TAGS_MAX < texts.len() {
-        return Err(TagsFault::TooMany(texts.len()));
+        return Err(TagsError::TooMany(texts.len()));
     }
     let bytes = texts.iter().map(|text| text.len()).sum();
     if SERVICE_TAGS_BYTES_MAX < bytes {
-        return Err(TagsFault::TooLong(bytes));
+        return Err(TagsError::TooLong(bytes));
     }
     let mut tags = Vec::with_capacity(texts.len());
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for (index, text) in texts.iter().enumerate() {
         match Tag::new(text) {
             Ok(tag) => tags.push(tag),
-            Err(fault) => faults.push((index, fault)),
+            Err(error) => errors.push((index, error)),
         }
     }
-    if faults.is_empty() { Ok(tags) } else { Err(TagsFault::Unusable(faults)) }
+    if errors.is_empty() { Ok(tags) } else { Err(TagsError::Invalid(errors)) }
 }
 
 /// One instance of a service on one node.
@@ -110,7 +110,7 @@ pub struct Service {
     pub enable_tag_override: bool,
     /// What it is in a service mesh, if it is part of one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mesh: Option<Box<Mesh>>,
+    pub mesh: Option<Box<MeshConfig>>,
     /// When it was first registered.
     #[serde(default)]
     pub create_revision: Revision,
@@ -122,15 +122,15 @@ pub struct Service {
 impl Service {
     /// Whether it is the one that the leader keeps on a server's node. An agent may state another one of the same id.
     #[must_use]
-    pub fn is_leaders(&self) -> bool {
-        self.id.folded() == CONSUL_SERVICE && self.meta.contains_key(SERVERS_META)
+    pub fn is_leader_managed(&self) -> bool {
+        self.id.folded() == CONSUL_SERVICE && self.meta.contains_key(SERVER_META_KEY)
     }
 
     /// Whether another one says the same, in the same spelling.
     #[must_use]
-    pub fn is_same(&self, other: &Self) -> bool {
-        let is_spelled_alike =
+    pub fn is_identical(&self, other: &Self) -> bool {
+        let has_same_case =
             self.id.is_spelled_like(&other.id) && self.name.is_spelled_like(&other.name);
-        is_spelled_alike && self == other
+        has_same_case && self == other
     }
 }

@@ -49,7 +49,7 @@ impl TlsConfig {
 impl TlsFiles {
     /// Whether there is somebody who issues certificates.
     #[must_use]
-    pub fn has_authority(&self) -> bool {
+    pub fn has_ca(&self) -> bool {
         self.ca_file.is_some() || self.ca_path.is_some()
     }
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// How a query came.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Transport {
+pub enum DnsTransport {
     /// One datagram, and one back.
     Udp,
     /// A stream: answers may be as long as DNS allows.
@@ -18,11 +18,11 @@ pub enum Transport {
     Quic,
 }
 
-impl Transport {
+impl DnsTransport {
     /// The transport in clear text that a word names.
     #[must_use]
-    pub fn from_word(word: &str) -> Option<Self> {
-        match word {
+    pub fn parse_plaintext(name: &str) -> Option<Self> {
+        match name {
             "udp" => Some(Self::Udp),
             "tcp" => Some(Self::Tcp),
             _ => None,

@@ -14,49 +14,49 @@ pub struct UuidText(Arc<str>);
 
 /// Why a text is no UUID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum UuidFault {
+pub enum UuidError {
     /// It has another length than 36 bytes.
     Length,
     /// Its hyphens do not stand where a UUID has them.
-    Hyphens,
+    MisplacedHyphens,
     /// It holds something other than hexadecimal digits.
-    Digit(char),
+    InvalidDigit(char),
 }
 
-impl fmt::Display for UuidFault {
+impl fmt::Display for UuidError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Length => out.write_str("UUID must be 36 characters"),
-            Self::Hyphens => {
+            Self::MisplacedHyphens => {
                 out.write_str("Invalid UUID: hyphens must stand behind 8, 12, 16 and 20 digits")
             }
-            Self::Digit(letter) => write!(
+            Self::InvalidDigit(character) => write!(
                 out,
-                "Invalid UUID: encoding/hex: invalid byte: U+{:04X} '{letter}'",
-                u32::from(*letter)
+                "Invalid UUID: encoding/hex: invalid byte: U+{:04X} '{character}'",
+                u32::from(*character)
             ),
         }
     }
 }
 
-impl std::error::Error for UuidFault {}
+impl std::error::Error for UuidError {}
 
 impl UuidText {
     /// Parses a UUID in any case of letters.
     ///
     /// # Errors
-    /// [`UuidFault`], where it is none.
-    pub fn new(text: &str) -> Result<Self, UuidFault> {
+    /// [`UuidError`], where it is none.
+    pub fn new(text: &str) -> Result<Self, UuidError> {
         if text.len() != 36 {
-            return Err(UuidFault::Length);
+            return Err(UuidError::Length);
         }
-        let is_digit = |letter: &char| letter.is_ascii_hexdigit() || *letter == '-';
-        if let Some(letter) = text.chars().find(|letter| !is_digit(letter)) {
-            return Err(UuidFault::Digit(letter));
+        let is_digit = |character: &char| character.is_ascii_hexdigit() || *character == '-';
+        if let Some(character) = text.chars().find(|character| !is_digit(character)) {
+            return Err(UuidError::InvalidDigit(character));
         }
-        let is_hyphen_due = |at: usize| matches!(at, 8 | 13 | 18 | 23);
-        if text.bytes().enumerate().any(|(at, byte)| is_hyphen_due(at) != (byte == b'-')) {
-            return Err(UuidFault::Hyphens);
+        let is_hyphen_position = |at: usize| matches!(at, 8 | 13 | 18 | 23);
+        if text.bytes().enumerate().any(|(at, byte)| is_hyphen_position(at) != (byte == b'-')) {
+            return Err(UuidError::MisplacedHyphens);
         }
         Ok(Self(Arc::from(text)))
     }
@@ -68,7 +68,7 @@ impl UuidText {
 
     /// Whether a text is the same UUID.
     #[must_use]
-    pub fn is(&self, text: &str) -> bool {
+    pub fn eq_str(&self, text: &str) -> bool {
         self.0.eq_ignore_ascii_case(text)
     }
 
@@ -79,7 +79,7 @@ impl UuidText {
 
 impl PartialEq for UuidText {
     fn eq(&self, other: &Self) -> bool {
-        self.is(&other.0)
+        self.eq_str(&other.0)
     }
 }
 
@@ -104,8 +104,8 @@ impl Hash for UuidText {
 }
 
 impl TryFrom<String> for UuidText {
-    type Error = UuidFault;
-    fn try_from(text: String) -> Result<Self, UuidFault> {
+    type Error = UuidError;
+    fn try_from(text: String) -> Result<Self, UuidError> {
         Self::new(&text)
     }
 }

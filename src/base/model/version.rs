@@ -5,4 +5,4 @@
 pub const CONSUL_VERSION: &str = "1.8.7";
 
 /// The program itself, where Consul names the commit that it was built from.
-pub const REVISION: &str = concat!("lictor-", env!("CARGO_PKG_VERSION"));
+pub const BUILD_REVISION: &str = concat!("lictor-", env!("CARGO_PKG_VERSION"));

@@ -39,12 +39,12 @@ pub struct WatchQuery {
     pub subject: String,
     /// Parameters; a flag has no value.
     pub params: Vec<(&'static str, Option<String>)>,
-    shape: AnswerShape,
+    shape: WatchResponseShape,
 }
 
 /// How the answer of the API becomes what a handler gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum AnswerShape {
+enum WatchResponseShape {
     /// Shown as it is.
     Plain,
     /// Key/value entries; `null` where there are none.
@@ -60,19 +60,19 @@ impl WatchQuery {
     ///
     /// # Errors
     /// Consul's text, where one is missing or does not belong to the type.
-    pub fn new(kind: &str, stated: &[(&'static str, String)]) -> Result<Self, String> {
-        use AnswerShape::{Entries, Entry, Events, Plain};
-        let find = |what| stated.iter().find(|(key, _)| *key == what).map(|(_, value)| &**value);
-        let single = |what| {
-            find(what)
+    pub fn new(kind: &str, options: &[(&'static str, String)]) -> Result<Self, String> {
+        use WatchResponseShape::{Entries, Entry, Events, Plain};
+        let find = |name| options.iter().find(|(key, _)| *key == name).map(|(_, value)| &**value);
+        let single = |name| {
+            find(name)
                 .filter(|value| !value.is_empty())
-                .ok_or_else(|| format!("Must specify a single {what} to watch"))
+                .ok_or_else(|| format!("Must specify a single {name} to watch"))
         };
         // Consul's clients drop a slash in front.
-        let key = |what| single(what).map(|key| key.strip_prefix('/').unwrap_or(key));
+        let key = |name| single(name).map(|key| key.strip_prefix('/').unwrap_or(key));
         let (route, subject, shape, allowed): (_, _, _, &[&str]) = match kind {
-            "key" => (KEYS, key("key")?, Entry, &["key"]),
-            "keyprefix" => (KEYS, key("prefix")?, Entries, &["prefix"]),
+            "key" => (KV_ROUTE, key("key")?, Entry, &["key"]),
+            "keyprefix" => (KV_ROUTE, key("prefix")?, Entries, &["prefix"]),
             "services" => ("/v1/catalog/services", "", Plain, &[]),
             "nodes" => ("/v1/catalog/nodes", "", Plain, &[]),
             "service" => (
@@ -89,12 +89,12 @@ impl WatchQuery {
             "event" => ("/v1/event/list", "", Events, &["name"]),
             kind => return Err(format!("Unsupported watch type: {kind}")),
         };
-        let others: BTreeSet<&str> =
-            stated.iter().map(|(key, _)| *key).filter(|key| !allowed.contains(key)).collect();
-        if !others.is_empty() {
-            return Err(format!("Invalid parameters: [{}]", Vec::from_iter(others).join(" ")));
+        let unexpected: BTreeSet<&str> =
+            options.iter().map(|(key, _)| *key).filter(|key| !allowed.contains(key)).collect();
+        if !unexpected.is_empty() {
+            return Err(format!("Invalid parameters: [{}]", Vec::from_iter(unexpected).join(" ")));
         }
-        let params = stated.iter().filter_map(|(key, value)| match *key {
+        let params = options.iter().filter_map(|(key, value)| match *key {
             "tag" | "name" => Some((*key, Some(value.clone()))),
             "passingonly" if value == "true" => Some(("passing", None)),
             "prefix" => Some(("recurse", None)),
@@ -109,47 +109,54 @@ impl WatchQuery {
 pub struct WatchProgress {
     /// The index for the next query; 0 has it answered at once.
     pub index: u64,
-    pub before: Option<Value>,
+    pub previous: Option<Value>,
 }
 
 impl WatchProgress {
     /// Takes an answer in; `null` stands for 404. Returns what the handler gets, if anything is new.
-    pub fn advance(&mut self, query: &WatchQuery, index: u64, answer: Value) -> Option<Value> {
+    pub fn advance(&mut self, query: &WatchQuery, index: u64, response: Value) -> Option<Value> {
         // An index that goes back is one of a state that was restored. Those of events are no numbers of a row.
-        let is_back = index.max(1) < self.index && query.shape != AnswerShape::Events;
-        self.index = if is_back { 0 } else { index.max(1) };
-        let value = match (query.shape, answer) {
-            (AnswerShape::Entries, Value::Array(entries)) => entries.iter().map(entry).collect(),
-            (AnswerShape::Entry, Value::Array(entries)) => {
-                entries.first().map_or(Value::Null, entry)
+        let has_index_reset =
+            index.max(1) < self.index && query.shape != WatchResponseShape::Events;
+        self.index = if has_index_reset { 0 } else { index.max(1) };
+        let value = match (query.shape, response) {
+            (WatchResponseShape::Entries, Value::Array(entries)) => {
+                entries.iter().map(to_kv_pair_json).collect()
+            }
+            (WatchResponseShape::Entry, Value::Array(entries)) => {
+                entries.first().map_or(Value::Null, to_kv_pair_json)
             }
             (_, value) => value,
         };
-        let new = news(query.shape, self.before.as_ref(), &value)?;
-        self.before = Some(value);
+        let new = changed_value(query.shape, self.previous.as_ref(), &value)?;
+        self.previous = Some(value);
         Some(new)
     }
 }
 
 /// What is new, if anything is.
-fn news(shape: AnswerShape, before: Option<&Value>, value: &Value) -> Option<Value> {
-    let Some(before) = before else { return Some(value.clone()) };
-    if before == value {
+fn changed_value(
+    shape: WatchResponseShape,
+    previous: Option<&Value>,
+    value: &Value,
+) -> Option<Value> {
+    let Some(previous) = previous else { return Some(value.clone()) };
+    if previous == value {
         return None;
     }
-    if let (AnswerShape::Events, Some(known), Some(events)) =
-        (shape, before.as_array(), value.as_array())
+    if let (WatchResponseShape::Events, Some(seen), Some(events)) =
+        (shape, previous.as_array(), value.as_array())
     {
-        let is_last = |event: &Value| known.last().is_some_and(|last| last["ID"] == event["ID"]);
-        let begin = events.iter().position(is_last).map_or(0, |position| position + 1);
-        let new: Vec<Value> = events.iter().skip(begin).cloned().collect();
+        let is_last = |event: &Value| seen.last().is_some_and(|last| last["ID"] == event["ID"]);
+        let start = events.iter().position(is_last).map_or(0, |position| position + 1);
+        let new: Vec<Value> = events.iter().skip(start).cloned().collect();
         return (!new.is_empty()).then_some(Value::Array(new));
     }
     Some(value.clone())
 }
 
 /// An entry as Consul's programs are given it.
-fn entry(entry: &Value) -> Value {
+fn to_kv_pair_json(entry: &Value) -> Value {
     json!({
         "Key": entry["Key"],
         "CreateIndex": entry["CreateIndex"],
@@ -162,4 +169,4 @@ fn entry(entry: &Value) -> Value {
 }
 
 /// The route of watches of keys.
-pub const KEYS: &str = "/v1/kv/";
+pub const KV_ROUTE: &str = "/v1/kv/";

@@ -15,9 +15,9 @@ pub struct ZoneUpdate {
     /// What the apex has before the zone's first change: SOA and NS.
     pub seed: Vec<ZoneRecord>,
     /// Each with the name that it is about.
-    pub prerequisites: Vec<(String, Prerequisite)>,
+    pub prerequisites: Vec<(String, UpdatePrerequisite)>,
     pub changes: Vec<(String, ZoneChange)>,
-    pub receipt: Receipt,
+    pub receipt: UpdateReceipt,
 }
 
 /// A record of class IN, without its name.
@@ -36,28 +36,29 @@ pub struct ZoneRecord {
 impl ZoneRecord {
     /// A record that is compared as `data` and served as `spelled`.
     #[must_use]
-    pub fn new(kind: u16, ttl: u32, data: Bytes, spelled: &[u8]) -> Self {
-        let spelling = (data != spelled).then(|| Bytes::copy_from_slice(spelled));
+    pub fn new(kind: u16, ttl: u32, data: Bytes, original: &[u8]) -> Self {
+        let spelling = (data != original).then(|| Bytes::copy_from_slice(original));
         Self { kind, ttl, data, spelling }
     }
 
     /// The data for answers and transfers.
     #[must_use]
-    pub fn spelled_data(&self) -> &[u8] {
+    pub fn original_data(&self) -> &[u8] {
         self.spelling.as_ref().unwrap_or(&self.data)
     }
 
     /// The serial, if this is an SOA record.
     #[must_use]
     pub fn serial(&self) -> Option<u32> {
-        let numbers = self.data.last_chunk::<SOA_NUMBERS_BYTES>().filter(|_| self.kind == SOA)?;
+        let numbers =
+            self.data.last_chunk::<SOA_NUMBERS_BYTES>().filter(|_| self.kind == SOA_TYPE)?;
         numbers.first_chunk().copied().map(u32::from_be_bytes)
     }
 
     /// Sets the serial, if this is an SOA record.
     pub fn set_serial(&mut self, serial: u32) {
         for data in std::iter::once(&mut self.data).chain(&mut self.spelling) {
-            if self.kind == SOA
+            if self.kind == SOA_TYPE
                 && let Some((names, [_, _, _, _, timers @ ..])) =
                     data.split_last_chunk::<SOA_NUMBERS_BYTES>()
             {
@@ -70,7 +71,7 @@ impl ZoneRecord {
 /// RFC 2136 §2.4. Without a type, a prerequisite is about all records of the name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Prerequisite {
+pub enum UpdatePrerequisite {
     Present(Option<u16>),
     Absent(Option<u16>),
     /// The set of the type has exactly this data, which is sorted.
@@ -89,24 +90,24 @@ pub enum ZoneChange {
 
 /// Names a signed message, so that a repetition gets the first result at any server, and changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Receipt {
+pub struct UpdateReceipt {
     /// From when on no server accepts the signature.
     pub until: Now,
     /// The beginning of its MAC.
     pub mac: u64,
 }
 
-impl Receipt {
+impl UpdateReceipt {
     /// For a signature of this time, in seconds since 1970, which servers accept for `fudge` seconds more.
     #[must_use]
     pub fn new(time: u64, fudge: u64, mac: u64) -> Self {
-        Self { until: Now((time + fudge + SERVERS_APART_SECONDS) * 1_000), mac }
+        Self { until: Now((time + fudge + CLOCK_SKEW_SECONDS) * 1_000), mac }
     }
 
     /// A moment that had passed when the client signed.
     #[must_use]
     pub fn signed_after(self) -> Now {
-        let seconds = u64::from(TSIG_FUDGE_SECONDS) + SERVERS_APART_SECONDS;
+        let seconds = u64::from(TSIG_FUDGE_SECONDS) + CLOCK_SKEW_SECONDS;
         Now(self.until.0.saturating_sub(seconds * 1_000))
     }
 }
@@ -127,9 +128,9 @@ pub enum UpdateOutcome {
 }
 
 /// A receipt outlives its signature, since another server's clock may be behind the leader's.
-const SERVERS_APART_SECONDS: u64 = 60;
+const CLOCK_SKEW_SECONDS: u64 = 60;
 
-const SOA: u16 = 6;
+const SOA_TYPE: u16 = 6;
 
 /// An SOA ends with its serial and four timers (RFC 1035 §3.3.13).
 const SOA_NUMBERS_BYTES: usize = 20;

@@ -6,70 +6,71 @@ use std::sync::{Arc, Mutex, Once};
 
 use super::*;
 
-/// Has panics of [`catch`] known with their place, and those of failing tests printed as before.
-fn listen() {
+/// Has panics of [`catch_panic`] known with their place, and those of failing tests printed as before.
+fn install_panic_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        let before = panic::take_hook();
+        let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
-            if heard(info).is_some() {
-                before(info);
+            if intercept_panic(info).is_some() {
+                previous_hook(info);
             }
         }));
     });
 }
 
 #[test]
-fn a_panic_is_a_value_with_its_place() {
-    listen();
-    let panic = catch(|| panic!("{} broke", "it")).unwrap_err();
+fn caught_panic_has_reason_and_location() {
+    install_panic_hook();
+    let panic = catch_panic(|| panic!("{} broke", "it")).unwrap_err();
     assert_eq!(panic.reason, "it broke");
-    assert!(panic.place.starts_with("src/base/supervise/tests.rs:"), "{panic}");
-    assert_eq!(catch(|| 1), Ok(1));
+    assert!(panic.location.starts_with("src/base/supervise/tests.rs:"), "{panic}");
+    assert_eq!(catch_panic(|| 1), Ok(1));
 }
 
 #[test]
-fn an_inner_panic_is_no_reason_of_an_outer_one() {
-    listen();
-    let panic = catch(|| {
-        let inner = catch(|| panic!("inner")).unwrap_err();
+fn inner_panic_does_not_leak_into_outer() {
+    install_panic_hook();
+    let panic = catch_panic(|| {
+        let inner = catch_panic(|| panic!("inner")).unwrap_err();
         panic::resume_unwind(Box::new(format!("{} was caught", inner.reason)));
     });
     // Nothing runs the hook for it, so that it has no place.
     let reason = "inner was caught".to_owned();
-    assert_eq!(panic, Err::<(), _>(Panic { reason, place: String::new() }));
+    assert_eq!(panic, Err::<(), _>(CaughtPanic { reason, location: String::new() }));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_part_goes_on_with_its_state_after_ever_longer_pauses() {
-    listen();
-    let (mut part, begun) = (Part::new("test", &CancellationToken::new()), Instant::now());
+async fn restarts_keep_state_and_back_off_exponentially() {
+    install_panic_hook();
+    let (mut supervisor, started) =
+        (TaskSupervisor::new("test", &CancellationToken::new()), Instant::now());
     let starts = Cell::new(Vec::new());
     let run = async || {
         let mut so_far = starts.take();
-        so_far.push(begun.elapsed().as_millis());
+        so_far.push(started.elapsed().as_millis());
         let count = so_far.len();
         starts.set(so_far);
         match count {
             // This one did well for a while.
-            10 => sleep(PAUSE_FORGOTTEN_AFTER).await,
+            10 => sleep(BACKOFF_RESET_AFTER).await,
             12 => return,
             _ => {}
         }
         panic!("run {count}");
     };
-    while part.has_panicked(run()).await {}
+    while supervisor.should_restart_after(run()).await {}
     let starts = starts.take();
     let pauses: Vec<u128> = starts.windows(2).map(|two| two[1] - two[0]).collect();
-    let long = PAUSE_FORGOTTEN_AFTER.as_millis() + 100;
+    let long = BACKOFF_RESET_AFTER.as_millis() + 100;
     assert_eq!(pauses, [100, 200, 400, 800, 1_600, 3_200, 6_400, 10_000, 10_000, long, 200]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_ends_the_pause_and_a_part_that_panics_after_it_is_left() {
-    listen();
-    let (stop, begun, runs) = (CancellationToken::new(), Instant::now(), Cell::new(0));
-    let mut part = Part::new("test", &stop);
+async fn stop_interrupts_backoff_and_ends_restarts() {
+    install_panic_hook();
+    let (stop, started, runs) = (CancellationToken::new(), Instant::now(), Cell::new(0));
+    let mut supervisor = TaskSupervisor::new("test", &stop);
     let run = async || {
         runs.set(runs.get() + 1);
         panic!("again");
@@ -78,19 +79,19 @@ async fn a_stop_ends_the_pause_and_a_part_that_panics_after_it_is_left() {
         sleep(Duration::from_millis(150)).await;
         stop.cancel();
     };
-    tokio::join!(async { while part.has_panicked(run()).await {} }, stopping);
+    tokio::join!(async { while supervisor.should_restart_after(run()).await {} }, stopping);
     // At 0, 100 and, because of the stop, at 150 ms.
-    assert_eq!((runs.get(), begun.elapsed().as_millis()), (3, 150));
+    assert_eq!((runs.get(), started.elapsed().as_millis()), (3, 150));
 }
 
 #[test]
-fn a_thread_goes_on_when_it_is_unparked() {
-    listen();
+fn unpark_interrupts_blocking_backoff() {
+    install_panic_hook();
     let runs = Arc::new(Mutex::new(0));
     let counted = Arc::clone(&runs);
     let thread = thread::spawn(move || {
-        let mut part = Part::new("test", &CancellationToken::new());
-        while part.has_panicked_here(|| {
+        let mut supervisor = TaskSupervisor::new("test", &CancellationToken::new());
+        while supervisor.should_restart_after_blocking(|| {
             let mut runs = counted.lock().unwrap();
             *runs += 1;
             let count = *runs;

@@ -14,51 +14,55 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use crate::tls::{ServerNames, Tls};
+use crate::tls::{AgentTls, ServerCertNames};
 
 /// A connection between two agents.
 pub enum AgentConnection {
     /// In clear text.
-    Open(TcpStream),
+    Plaintext(TcpStream),
     Encrypted(Box<TlsStream<TcpStream>>),
 }
 
 /// What an agent that connected may not do here, and why. By default, it may do everything.
 #[derive(Debug, Default)]
-pub struct Restriction {
+pub struct PeerRestriction {
     all: Option<&'static str>,
     /// What only servers do.
-    of_servers: Option<String>,
+    server_only: Option<String>,
 }
 
-impl Restriction {
+impl PeerRestriction {
     /// Why a connection is refused; one for `servers` carries what only they say to each other.
     #[must_use]
-    pub fn refusal(&self, is_for_servers: bool) -> Option<&str> {
-        self.all.or_else(|| self.of_servers.as_deref().filter(|_| is_for_servers))
+    pub fn refusal_reason(&self, is_for_servers: bool) -> Option<&str> {
+        self.all.or_else(|| self.server_only.as_deref().filter(|_| is_for_servers))
     }
 }
 
-impl Tls {
+impl AgentTls {
     /// Encrypts the connection of another agent, if it begins so.
     ///
     /// # Errors
     /// Where the two find no way, or the other agent does not prove who it is.
-    pub async fn accept(&self, stream: TcpStream) -> io::Result<(AgentConnection, Restriction)> {
+    pub async fn accept(
+        &self,
+        stream: TcpStream,
+    ) -> io::Result<(AgentConnection, PeerRestriction)> {
         let contexts = self.0.contexts.load_full();
         let mut first = [0];
         stream.peek(&mut first).await?;
-        let Some(config) = contexts.incoming.as_ref().filter(|_| first == [HANDSHAKE]) else {
-            let all = contexts.verifies_incoming.then_some(UNENCRYPTED);
-            let restriction = Restriction { all, of_servers: None };
-            return Ok((AgentConnection::Open(stream), restriction));
+        let Some(config) = contexts.incoming.as_ref().filter(|_| first == [HANDSHAKE_RECORD_TYPE])
+        else {
+            let all = contexts.verifies_incoming.then_some(PLAINTEXT_REFUSAL);
+            let restriction = PeerRestriction { all, server_only: None };
+            return Ok((AgentConnection::Plaintext(stream), restriction));
         };
         let stream = TlsAcceptor::from(Arc::clone(config)).accept(stream).await?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let names = contexts.names.as_ref().filter(|_| contexts.verifies_incoming);
-        let of_servers = names.and_then(|names| not_a_server(names, certificate));
+        let server_only = names.and_then(|names| non_server_reason(names, certificate));
         let stream = AgentConnection::Encrypted(Box::new(TlsStream::Server(stream)));
-        Ok((stream, Restriction { all: None, of_servers }))
+        Ok((stream, PeerRestriction { all: None, server_only }))
     }
 
     /// Encrypts a connection to a server, if this agent is told to.
@@ -67,12 +71,14 @@ impl Tls {
     /// Where the two find no way, or the server does not prove who it is.
     pub async fn connect(&self, stream: TcpStream, to: SocketAddr) -> io::Result<AgentConnection> {
         let contexts = self.0.contexts.load_full();
-        let Some(config) = &contexts.outgoing else { return Ok(AgentConnection::Open(stream)) };
+        let Some(config) = &contexts.outgoing else {
+            return Ok(AgentConnection::Plaintext(stream));
+        };
         let name = match &contexts.names {
             None => ServerName::from(to.ip()),
             Some(names) => {
                 let datacenters = self.0.datacenters.load();
-                let name = names.of(datacenters.get(&to).unwrap_or(&names.datacenter));
+                let name = names.for_datacenter(datacenters.get(&to).unwrap_or(&names.datacenter));
                 ServerName::try_from(name).map_err(io::Error::other)?
             }
         };
@@ -88,19 +94,19 @@ impl Tls {
         &self,
         stream: TcpStream,
     ) -> io::Result<tokio_rustls::server::TlsStream<TcpStream>> {
-        let config = needed(self.0.contexts.load().https.as_ref())?;
+        let config = require_config(self.0.contexts.load().https.as_ref())?;
         TlsAcceptor::from(config).accept(stream).await
     }
 
     /// Encrypts a connection of DNS.
     ///
     /// # Errors
-    /// As [`Tls::accept_https`].
+    /// As [`AgentTls::accept_https`].
     pub async fn accept_dns(
         &self,
         stream: TcpStream,
     ) -> io::Result<tokio_rustls::server::TlsStream<TcpStream>> {
-        let config = needed(self.0.contexts.load().dns_tls.as_ref())?;
+        let config = require_config(self.0.contexts.load().dns_tls.as_ref())?;
         TlsAcceptor::from(config).accept(stream).await
     }
 
@@ -108,18 +114,21 @@ impl Tls {
     ///
     /// # Errors
     /// Where the configuration has no port for encrypted DNS.
-    pub fn for_quic(&self) -> io::Result<Arc<ServerConfig>> {
-        needed(self.0.contexts.load().dns_quic.as_ref())
+    pub fn quic_config(&self) -> io::Result<Arc<ServerConfig>> {
+        require_config(self.0.contexts.load().dns_quic.as_ref())
     }
 }
 
-fn needed(config: Option<&Arc<ServerConfig>>) -> io::Result<Arc<ServerConfig>> {
+fn require_config(config: Option<&Arc<ServerConfig>>) -> io::Result<Arc<ServerConfig>> {
     config.cloned().ok_or_else(|| io::Error::other("this agent has no certificate"))
 }
 
 /// Why an agent is none of this datacenter's servers; nothing where it is one.
-fn not_a_server(names: &ServerNames, certificate: Option<&CertificateDer<'_>>) -> Option<String> {
-    let expected = names.of(&names.datacenter);
+fn non_server_reason(
+    names: &ServerCertNames,
+    certificate: Option<&CertificateDer<'_>>,
+) -> Option<String> {
+    let expected = names.for_datacenter(&names.datacenter);
     let is_server = certificate.is_some_and(|certificate| {
         let (Ok(certificate), Ok(name)) =
             (ParsedCertificate::try_from(certificate), ServerName::try_from(expected.as_str()))
@@ -131,23 +140,23 @@ fn not_a_server(names: &ServerNames, certificate: Option<&CertificateDer<'_>>) -
     (!is_server).then(|| format!("only servers do so, whose certificates are for {expected}"))
 }
 
-const HANDSHAKE: u8 = 0x16;
+const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
 
-const UNENCRYPTED: &str = "this agent takes encrypted connections only (`verify_incoming`); set `verify_outgoing` on yours";
+const PLAINTEXT_REFUSAL: &str = "this agent takes encrypted connections only (`verify_incoming`); set `verify_outgoing` on yours";
 
 impl AgentConnection {
     /// Runs a call on whichever it is.
-    fn either(self: Pin<&mut Self>) -> Pin<&mut (dyn Both + '_)> {
+    fn as_stream(self: Pin<&mut Self>) -> Pin<&mut (dyn AsyncStream + '_)> {
         match self.get_mut() {
-            Self::Open(stream) => Pin::new(stream),
+            Self::Plaintext(stream) => Pin::new(stream),
             Self::Encrypted(stream) => Pin::new(&mut **stream),
         }
     }
 }
 
-trait Both: AsyncRead + AsyncWrite + Unpin {}
+trait AsyncStream: AsyncRead + AsyncWrite + Unpin {}
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Both for S {}
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncStream for S {}
 
 impl AsyncRead for AgentConnection {
     fn poll_read(
@@ -155,7 +164,7 @@ impl AsyncRead for AgentConnection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.either().poll_read(context, buffer)
+        self.as_stream().poll_read(context, buffer)
     }
 }
 
@@ -165,7 +174,7 @@ impl AsyncWrite for AgentConnection {
         context: &mut Context<'_>,
         buffer: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.either().poll_write(context, buffer)
+        self.as_stream().poll_write(context, buffer)
     }
 
     fn poll_write_vectored(
@@ -173,21 +182,21 @@ impl AsyncWrite for AgentConnection {
         context: &mut Context<'_>,
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.either().poll_write_vectored(context, buffers)
+        self.as_stream().poll_write_vectored(context, buffers)
     }
 
     fn is_write_vectored(&self) -> bool {
         match self {
-            Self::Open(stream) => stream.is_write_vectored(),
+            Self::Plaintext(stream) => stream.is_write_vectored(),
             Self::Encrypted(stream) => stream.is_write_vectored(),
         }
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.either().poll_flush(context)
+        self.as_stream().poll_flush(context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.either().poll_shutdown(context)
+        self.as_stream().poll_shutdown(context)
     }
 }

@@ -9,35 +9,39 @@ use x509_parser::x509::X509Version;
 
 use crate::model::text;
 use crate::model::tls_config::TlsFiles;
-use crate::tls::TlsFault;
+use crate::tls::TlsError;
 
 /// A certificate with those that lead to its issuer, and its key.
-pub type OwnCertificate = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+pub type TlsIdentity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 /// The certificates of a file, at least one.
 ///
 /// # Errors
-/// [`TlsFault`], which names the file.
+/// [`TlsError`], which names the file.
 pub(in crate::tls) fn read_certificates(
     path: &Path,
-) -> Result<Vec<CertificateDer<'static>>, TlsFault> {
-    let text = read(path)?;
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-    match found {
-        Ok(found) if found.is_empty() => Err(TlsFault::content(path, "no certificate in PEM form")),
-        Ok(found) => Ok(found),
-        Err(fault) => Err(TlsFault::content(path, fault.to_string())),
+) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let text = read_pem(path)?;
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
+    match certificates {
+        Ok(certificates) if certificates.is_empty() => {
+            Err(TlsError::invalid_content(path, "no certificate in PEM form"))
+        }
+        Ok(certificates) => Ok(certificates),
+        Err(error) => Err(TlsError::invalid_content(path, error.to_string())),
     }
 }
 
 /// The key of a file.
-pub(in crate::tls) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsFault> {
-    let key = PrivateKeyDer::from_pem_slice(&read(path)?);
-    key.map_err(|_| TlsFault::content(path, "no private key in PEM form without a password"))
+pub(in crate::tls) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
+    let key = PrivateKeyDer::from_pem_slice(&read_pem(path)?);
+    key.map_err(|_| {
+        TlsError::invalid_content(path, "no private key in PEM form without a password")
+    })
 }
 
 /// This agent's own certificate, if it has one.
-pub(in crate::tls) fn identity(files: &TlsFiles) -> Result<Option<OwnCertificate>, TlsFault> {
+pub(in crate::tls) fn load_identity(files: &TlsFiles) -> Result<Option<TlsIdentity>, TlsError> {
     let (Some(certificate), Some(key)) = (&files.cert_file, &files.key_file) else {
         return Ok(None);
     };
@@ -47,22 +51,22 @@ pub(in crate::tls) fn identity(files: &TlsFiles) -> Result<Option<OwnCertificate
 /// A certificate and its key.
 ///
 /// # Errors
-/// [`TlsFault`], which names the file.
-pub fn read_identity(certificate: &Path, key: &Path) -> Result<OwnCertificate, TlsFault> {
+/// [`TlsError`], which names the file.
+pub fn read_identity(certificate: &Path, key: &Path) -> Result<TlsIdentity, TlsError> {
     let certificates = read_certificates(certificate)?;
-    if let Some(reason) = certificates.first().and_then(unsupported) {
-        return Err(TlsFault::content(certificate, reason));
+    if let Some(reason) = certificates.first().and_then(unsupported_reason) {
+        return Err(TlsError::invalid_content(certificate, reason));
     }
     Ok((certificates, read_key(key)?))
 }
 
 /// Why no connection can be opened with a certificate, although OpenSSL makes such ones.
-fn unsupported(certificate: &CertificateDer<'_>) -> Option<String> {
+fn unsupported_reason(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
-    let how = "`lictor tls cert create` makes one that works";
+    let hint = "`lictor tls cert create` makes one that works";
     if parsed.version() != X509Version::V3 {
         return Some(format!(
-            "it is a certificate of version 1, which cannot say whom it is for: give `openssl x509` an `-extfile`; {how}"
+            "it is a certificate of version 1, which cannot say whom it is for: give `openssl x509` an `-extfile`; {hint}"
         ));
     }
     let key = match parsed.public_key().parsed().ok()? {
@@ -74,31 +78,31 @@ fn unsupported(certificate: &CertificateDer<'_>) -> Option<String> {
         }
         _ => return None,
     };
-    Some(format!("it has {key}; {how}"))
+    Some(format!("it has {key}; {hint}"))
 }
 
 /// The certificates of a file, and of all files in a folder.
 ///
 /// # Errors
-/// [`TlsFault`], which names the file.
-pub fn read_authorities(
+/// [`TlsError`], which names the file.
+pub fn read_ca_certificates(
     file: Option<&Path>,
-    folder: Option<&Path>,
-) -> Result<Vec<CertificateDer<'static>>, TlsFault> {
-    let mut found = Vec::new();
+    dir: Option<&Path>,
+) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let mut certificates = Vec::new();
     if let Some(file) = file {
-        found.extend(read_certificates(file)?);
+        certificates.extend(read_certificates(file)?);
     }
-    for path in folder.map(in_folder).transpose()?.unwrap_or_default() {
-        found.extend(read_certificates(&path)?);
+    for path in dir.map(list_files).transpose()?.unwrap_or_default() {
+        certificates.extend(read_certificates(&path)?);
     }
-    Ok(found)
+    Ok(certificates)
 }
 
 /// The files of a folder.
-pub(in crate::tls) fn in_folder(folder: &Path) -> Result<Vec<PathBuf>, TlsFault> {
+pub(in crate::tls) fn list_files(dir: &Path) -> Result<Vec<PathBuf>, TlsError> {
     let mut files = Vec::new();
-    for entry in fs_err::read_dir(folder)? {
+    for entry in fs_err::read_dir(dir)? {
         let path = entry?.path();
         if path.is_file() {
             files.push(path);
@@ -108,14 +112,14 @@ pub(in crate::tls) fn in_folder(folder: &Path) -> Result<Vec<PathBuf>, TlsFault>
 }
 
 /// Who issues the certificates of others; nobody where none is stated.
-pub(in crate::tls) fn authorities(
+pub(in crate::tls) fn load_ca_certificates(
     files: &TlsFiles,
-) -> Result<Vec<CertificateDer<'static>>, TlsFault> {
-    read_authorities(files.ca_file.as_deref(), files.ca_path.as_deref())
+) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    read_ca_certificates(files.ca_file.as_deref(), files.ca_path.as_deref())
 }
 
 /// A file in PEM form, which is ASCII but for remarks between its parts.
-fn read(path: &Path) -> Result<Vec<u8>, TlsFault> {
+fn read_pem(path: &Path) -> Result<Vec<u8>, TlsError> {
     Ok(text::decode_lossy(&fs_err::read(path)?).into_owned().into_bytes())
 }
 

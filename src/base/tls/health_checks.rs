@@ -12,21 +12,21 @@ use rustls::pki_types::CertificateDer;
 use tokio::sync::OnceCell;
 
 use crate::model::tls_config::{TlsConfig, TlsFiles};
-use crate::tls::{AnyCertificate, OwnCertificate, Tls, TlsFault, contexts, files, trust};
+use crate::tls::{AgentTls, AnyCertVerifier, TlsError, TlsIdentity, contexts, files, trust};
 
-impl Tls {
+impl AgentTls {
     /// Returns the configuration for the next connection of a health check.
     ///
     /// # Errors
-    /// [`TlsFault`], if there is no root certificate to verify the server with.
-    pub async fn check_config(&self, skip_verify: bool) -> Result<ClientConfig, TlsFault> {
+    /// [`TlsError`], if there is no root certificate to verify the server with.
+    pub async fn health_check_config(&self, skip_verify: bool) -> Result<ClientConfig, TlsError> {
         let context = Arc::clone(&self.0.contexts.load().checks);
         let cell = if skip_verify { &context.unverified } else { &context.verified };
         let config = cell.get_or_try_init(|| async {
             let context = Arc::clone(&context);
             // The system's root certificates are read from disk.
             let built = tokio::task::spawn_blocking(move || context.build(skip_verify)).await;
-            built.map_err(TlsFault::unusable)?
+            built.map_err(TlsError::unusable)?
         });
         config.await.cloned()
     }
@@ -34,46 +34,46 @@ impl Tls {
 
 /// The certificates that checks use until the next reload.
 #[derive(Default)]
-pub(in crate::tls) struct CheckContext {
+pub(in crate::tls) struct CheckTlsContext {
     settings: TlsFiles,
     authorities: Vec<CertificateDer<'static>>,
-    identity: Option<OwnCertificate>,
+    identity: Option<TlsIdentity>,
     /// Built on first use, so that an agent without TLS checks never loads the system's root certificates.
     verified: OnceCell<ClientConfig>,
     /// For `tls_skip_verify`.
     unverified: OnceCell<ClientConfig>,
 }
 
-impl CheckContext {
+impl CheckTlsContext {
     /// Reads the agent's files at once: a check must not see files that no reload has accepted.
-    pub(in crate::tls) fn new(config: &TlsConfig) -> Result<Self, TlsFault> {
+    pub(in crate::tls) fn new(config: &TlsConfig) -> Result<Self, TlsError> {
         if !config.checks_use_agent_tls {
             return Ok(Self::default());
         }
         Ok(Self {
             settings: config.rpc.clone(),
-            authorities: files::authorities(&config.rpc)?,
-            identity: files::identity(&config.rpc)?,
+            authorities: files::load_ca_certificates(&config.rpc)?,
+            identity: files::load_identity(&config.rpc)?,
             ..Self::default()
         })
     }
 
-    fn build(&self, skip_verify: bool) -> Result<ClientConfig, TlsFault> {
-        let provider = contexts::provider(&self.settings);
+    fn build(&self, skip_verify: bool) -> Result<ClientConfig, TlsError> {
+        let provider = contexts::crypto_provider(&self.settings);
         let verifier: Arc<dyn ServerCertVerifier> = if skip_verify {
-            Arc::new(AnyCertificate::default())
+            Arc::new(AnyCertVerifier::default())
         } else {
-            trust::machine(&self.authorities, Arc::clone(&provider))?
+            trust::system_verifier(&self.authorities, Arc::clone(&provider))?
         };
         let builder = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(contexts::versions(&self.settings))
-            .map_err(TlsFault::unusable)?
+            .with_protocol_versions(contexts::protocol_versions(&self.settings))
+            .map_err(TlsError::unusable)?
             .dangerous()
             .with_custom_certificate_verifier(verifier);
         let mut config = match &self.identity {
             Some((chain, key)) => builder
                 .with_client_auth_cert(chain.clone(), key.clone_key())
-                .map_err(TlsFault::unusable)?,
+                .map_err(TlsError::unusable)?,
             None => builder.with_no_client_auth(),
         };
         // A resumed session skips the certificate, so a check would miss its expiry or replacement.

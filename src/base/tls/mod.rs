@@ -7,9 +7,9 @@
 //! - A reload that fails changes nothing, and one that succeeds counts for the next connection; none is ended by it.
 //! - An agent that is told to verify the other end never falls back to a connection in clear text.
 //!
-//! [`create`] makes certificates for people who have none, and [`check`] says what is wrong with those that they have.
+//! [`create`] makes certificates for people who have none, and [`diagnose`] says what is wrong with those that they have.
 
-mod fault;
+mod error;
 
 mod files;
 
@@ -17,11 +17,11 @@ mod contexts;
 
 mod trust;
 
-mod ending;
+mod expiry;
 
 mod names;
 
-mod others;
+mod client;
 
 mod health_checks;
 
@@ -29,7 +29,7 @@ mod connection;
 
 pub mod create;
 
-pub mod check;
+pub mod diagnose;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -40,35 +40,35 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
-pub use self::connection::{AgentConnection, Restriction};
+pub use self::client::{TrustRoots, client_config};
+pub use self::connection::{AgentConnection, PeerRestriction};
 pub use self::contexts::ALPN_HTTP2;
-use self::contexts::Contexts;
-pub use self::fault::TlsFault;
-pub use self::files::{OwnCertificate, read_authorities, read_identity};
-pub use self::names::{AnyCertificate, ServerNames};
-pub use self::others::{Trusted, client_config};
+use self::contexts::TlsContexts;
+pub use self::error::TlsError;
+pub use self::files::{TlsIdentity, read_ca_certificates, read_identity};
+pub use self::names::{AnyCertVerifier, ServerCertNames};
 use crate::model::name::Datacenter;
 use crate::model::tls_config::TlsConfig;
 
 /// What connections of an agent are opened with; by default, they are not encrypted. Clones are the same one.
 #[derive(Clone, Default)]
-pub struct Tls(Arc<TlsInner>);
+pub struct AgentTls(Arc<AgentTlsInner>);
 
 #[derive(Default)]
-struct TlsInner {
-    contexts: ArcSwap<Contexts>,
+struct AgentTlsInner {
+    contexts: ArcSwap<TlsContexts>,
     /// Where the servers of all datacenters are: the names in their certificates differ.
     datacenters: ArcSwap<BTreeMap<SocketAddr, Datacenter>>,
 }
 
-impl Tls {
+impl AgentTls {
     /// Reads all files.
     ///
     /// # Errors
-    /// [`TlsFault`], which names the file.
-    pub fn new(config: &TlsConfig, names: ServerNames) -> Result<Self, TlsFault> {
-        let contexts = ArcSwap::from_pointee(Contexts::new(config, names)?);
-        Ok(Self(Arc::new(TlsInner { contexts, datacenters: ArcSwap::default() })))
+    /// [`TlsError`], which names the file.
+    pub fn new(config: &TlsConfig, names: ServerCertNames) -> Result<Self, TlsError> {
+        let contexts = ArcSwap::from_pointee(TlsContexts::new(config, names)?);
+        Ok(Self(Arc::new(AgentTlsInner { contexts, datacenters: ArcSwap::default() })))
     }
 
     /// Whether HTTPS carries DNS too.
@@ -78,19 +78,19 @@ impl Tls {
     }
 
     /// Opens the next connections as another one does, which read the files later.
-    pub fn replace(&self, newer: &Self) {
+    pub fn reload_from(&self, newer: &Self) {
         self.0.contexts.store(newer.0.contexts.load_full());
     }
 
     /// Says in which datacenters servers are, if they are not all in the agent's own.
-    pub fn know(&self, datacenters: BTreeMap<SocketAddr, Datacenter>) {
+    pub fn set_server_datacenters(&self, datacenters: BTreeMap<SocketAddr, Datacenter>) {
         if **self.0.datacenters.load() != datacenters {
             self.0.datacenters.store(Arc::new(datacenters));
         }
     }
 }
 
-impl fmt::Debug for Tls {
+impl fmt::Debug for AgentTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Tls").finish_non_exhaustive()
     }
@@ -98,8 +98,8 @@ impl fmt::Debug for Tls {
 
 /// Whether a connection broke because its two ends found no way, or one did not trust the other.
 #[must_use]
-pub fn is_to_blame(fault: &io::Error) -> bool {
-    fault.get_ref().is_some_and(<dyn Error + Send + Sync>::is::<rustls::Error>)
+pub fn is_tls_error(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(<dyn Error + Send + Sync>::is::<rustls::Error>)
 }
 
 #[cfg(test)]

@@ -14,26 +14,26 @@ use crate::model::name::Datacenter;
 
 /// What the names of servers are made of: `server.DATACENTER.DOMAIN`.
 #[derive(Clone, Debug)]
-pub struct ServerNames {
+pub struct ServerCertNames {
     /// The agent's own datacenter.
     pub datacenter: Datacenter,
     /// The suffix of its names in DNS.
     pub domain: String,
 }
 
-impl ServerNames {
+impl ServerCertNames {
     /// The name of the servers of a datacenter.
     #[must_use]
-    pub fn of(&self, datacenter: &Datacenter) -> String {
+    pub fn for_datacenter(&self, datacenter: &Datacenter) -> String {
         format!("server.{datacenter}.{}", self.domain)
     }
 }
 
 /// Checks who issued a certificate, and until when it is valid, but not for which name.
 #[derive(Debug)]
-pub(in crate::tls) struct AnyName(pub(in crate::tls) Arc<dyn ServerCertVerifier>);
+pub(in crate::tls) struct AnyNameVerifier(pub(in crate::tls) Arc<dyn ServerCertVerifier>);
 
-impl ServerCertVerifier for AnyName {
+impl ServerCertVerifier for AnyNameVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -78,27 +78,27 @@ impl ServerCertVerifier for AnyName {
 
 /// Takes any certificate, but only from whoever has its key, and remembers it.
 #[derive(Debug)]
-pub struct AnyCertificate {
+pub struct AnyCertVerifier {
     algorithms: WebPkiSupportedAlgorithms,
     seen: Mutex<Vec<CertificateDer<'static>>>,
 }
 
-impl Default for AnyCertificate {
+impl Default for AnyCertVerifier {
     fn default() -> Self {
         let algorithms = ring::default_provider().signature_verification_algorithms;
         Self { algorithms, seen: Mutex::default() }
     }
 }
 
-impl AnyCertificate {
+impl AnyCertVerifier {
     /// The last certificate that it took, with those that lead to its issuer.
     #[must_use]
-    pub fn chain(&self) -> Vec<CertificateDer<'static>> {
+    pub fn last_chain(&self) -> Vec<CertificateDer<'static>> {
         lock(&self.seen).clone()
     }
 }
 
-impl ServerCertVerifier for AnyCertificate {
+impl ServerCertVerifier for AnyCertVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

@@ -10,65 +10,68 @@ use fs_err as fs;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::check::{self, Finding};
-use super::create::{Authority, CertificateSubject, Created, Term, authority};
+use super::create::{
+    CertificateAuthority, CertificateSubject, PemCertificate, ValidityPeriod, create_ca,
+};
+use super::diagnose::{self, TlsFinding};
 use super::*;
 use crate::model::tls_config::TlsFiles;
 
 /// A folder with an authority `ca`, another one `other-ca`, and certificates.
-struct Folder(tempfile::TempDir);
+struct CertFixture(tempfile::TempDir);
 
 #[expect(clippy::disallowed_methods, reason = "certificates are judged by the real time")]
-fn term(days: u32) -> Term {
-    Term { now: SystemTime::now().duration_since(UNIX_EPOCH).unwrap(), days }
+fn valid_for_days(days: u32) -> ValidityPeriod {
+    ValidityPeriod { now: SystemTime::now().duration_since(UNIX_EPOCH).unwrap(), days }
 }
 
-impl Folder {
+impl CertFixture {
     fn new() -> Self {
-        let folder = Self(tempfile::tempdir().unwrap());
+        let fixture = Self(tempfile::tempdir().unwrap());
         for name in ["ca", "other-ca"] {
-            folder.save(name, &authority(name, &[], term(10)).unwrap());
+            fixture.save(name, &create_ca(name, &[], valid_for_days(10)).unwrap());
         }
-        folder.issue("ca", "server", "server.dc1.consul", term(10));
-        folder.issue("ca", "far", "server.dc2.consul", term(10));
-        folder.issue("ca", "client", "client.dc1.consul", term(10));
-        folder.issue("other-ca", "stranger", "server.dc1.consul", term(10));
-        let past = Term { now: Duration::from_secs(1_000_000_000), days: 1 };
-        folder.issue("ca", "old", "server.dc1.consul", past);
-        folder
+        fixture.issue("ca", "server", "server.dc1.consul", valid_for_days(10));
+        fixture.issue("ca", "far", "server.dc2.consul", valid_for_days(10));
+        fixture.issue("ca", "client", "client.dc1.consul", valid_for_days(10));
+        fixture.issue("other-ca", "stranger", "server.dc1.consul", valid_for_days(10));
+        let past = ValidityPeriod { now: Duration::from_secs(1_000_000_000), days: 1 };
+        fixture.issue("ca", "old", "server.dc1.consul", past);
+        fixture
     }
 
     fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(format!("{name}.pem"))
     }
 
-    fn save(&self, name: &str, created: &Created) {
-        fs::write(self.path(name), &created.certificate).unwrap();
-        fs::write(self.path(&format!("{name}-key")), &created.key).unwrap();
+    fn save(&self, name: &str, pem: &PemCertificate) {
+        fs::write(self.path(name), &pem.certificate).unwrap();
+        fs::write(self.path(&format!("{name}-key")), &pem.key).unwrap();
     }
 
-    fn issue(&self, ca: &str, name: &str, dns_name: &str, term: Term) {
-        let authority = Authority::read(&self.path(ca), &self.path(&format!("{ca}-key"))).unwrap();
+    fn issue(&self, ca: &str, name: &str, dns_name: &str, validity: ValidityPeriod) {
+        let authority =
+            CertificateAuthority::read(&self.path(ca), &self.path(&format!("{ca}-key"))).unwrap();
         let names = vec![dns_name.to_owned()];
         let subject = CertificateSubject {
             names,
             addresses: vec![Ipv4Addr::LOCALHOST.into()],
-            answers: true,
+            is_server: true,
         };
-        self.save(name, &authority.issue(subject, term).unwrap());
+        self.save(name, &authority.issue(subject, validity).unwrap());
     }
 
     /// The files of an agent; `certificate` is empty where it has none.
     fn files(&self, certificate: &str) -> TlsFiles {
-        let own = |end: &str| {
+        let path_for = |end: &str| {
             (!certificate.is_empty()).then(|| self.path(&format!("{certificate}{end}")))
         };
-        let (cert_file, key_file) = (own(""), own("-key"));
+        let (cert_file, key_file) = (path_for(""), path_for("-key"));
         TlsFiles { ca_file: Some(self.path("ca")), cert_file, key_file, ..TlsFiles::default() }
     }
 
     /// An agent that checks what `checks` names: `in`, `out`, `name`.
-    fn agent(&self, certificate: &str, checks: &str) -> Tls {
+    fn agent(&self, certificate: &str, checks: &str) -> AgentTls {
         let has = |check: &str| checks.split(' ').any(|word| word == check);
         let config = TlsConfig {
             rpc: TlsFiles { verify_incoming: has("in"), ..self.files(certificate) },
@@ -76,16 +79,16 @@ impl Folder {
             verify_server_hostname: has("name"),
             ..TlsConfig::default()
         };
-        Tls::new(&config, names()).unwrap()
+        AgentTls::new(&config, server_names()).unwrap()
     }
 }
 
-fn names() -> ServerNames {
-    ServerNames { datacenter: Datacenter::new("dc1").unwrap(), domain: "consul".to_owned() }
+fn server_names() -> ServerCertNames {
+    ServerCertNames { datacenter: Datacenter::new("dc1").unwrap(), domain: "consul".to_owned() }
 }
 
 /// Has one agent call another one, and says how both see it.
-async fn meet(client: &Tls, server: &Tls) -> String {
+async fn describe_handshake(client: &AgentTls, server: &AgentTls) -> String {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let to = listener.local_addr().unwrap();
     let serve = async { server.accept(listener.accept().await.unwrap().0).await };
@@ -96,12 +99,12 @@ async fn meet(client: &Tls, server: &Tls) -> String {
     };
     let (served, called) = tokio::join!(serve, call);
     let served = match served {
-        Ok((AgentConnection::Open(_), restriction)) => ("in clear text", restriction),
+        Ok((AgentConnection::Plaintext(_), restriction)) => ("in clear text", restriction),
         Ok((AgentConnection::Encrypted(_), restriction)) => ("encrypted", restriction),
-        Err(fault) => return format!("server: {fault}; client: {}", shown(called)),
+        Err(error) => return format!("server: {error}; client: {}", format_client_result(called)),
     };
     let (how, restriction) = served;
-    let refusals = [false, true].map(|is_for_servers| restriction.refusal(is_for_servers));
+    let refusals = [false, true].map(|is_for_servers| restriction.refusal_reason(is_for_servers));
     match refusals {
         [None, None] => how.to_owned(),
         [None, Some(reason)] => format!("{how}, but not as a server: {reason}"),
@@ -109,55 +112,56 @@ async fn meet(client: &Tls, server: &Tls) -> String {
     }
 }
 
-fn shown(called: io::Result<()>) -> String {
-    let fault = called.err().map_or_else(|| "fine".to_owned(), |fault| fault.to_string());
-    fault.split(": verification time").next().unwrap_or_default().to_owned()
+fn format_client_result(called: io::Result<()>) -> String {
+    let error = called.err().map_or_else(|| "fine".to_owned(), |error| error.to_string());
+    error.split(": verification time").next().unwrap_or_default().to_owned()
 }
 
-async fn check(client: &Tls, server: &Tls, expected: &Expect) {
-    expected.assert_eq(&meet(client, server).await);
+async fn check(client: &AgentTls, server: &AgentTls, expected: &Expect) {
+    expected.assert_eq(&describe_handshake(client, server).await);
 }
 
 #[tokio::test]
-async fn agents_speak_as_both_are_told() {
-    let folder = Folder::new();
-    let plain = Tls::default();
-    let ready = folder.agent("server", "");
-    let strict = folder.agent("server", "in out name");
-    let client = folder.agent("client", "in out name");
+async fn handshake_follows_both_agents_settings() {
+    let fixture = CertFixture::new();
+    let plain = AgentTls::default();
+    let ready = fixture.agent("server", "");
+    let strict = fixture.agent("server", "in out name");
+    let client = fixture.agent("client", "in out name");
     check(&plain, &plain, &expect!["in clear text"]).await;
     // The steps by which a cluster is switched to TLS: certificates, then encrypted calls, then no others.
     check(&plain, &ready, &expect!["in clear text"]).await;
-    check(&folder.agent("server", "out"), &ready, &expect!["encrypted"]).await;
+    check(&fixture.agent("server", "out"), &ready, &expect!["encrypted"]).await;
     check(&strict, &strict, &expect!["encrypted"]).await;
     check(&ready, &strict, &expect!["in clear text, and refused: this agent takes encrypted connections only (`verify_incoming`); set `verify_outgoing` on yours"]).await;
     check(&client, &strict, &expect!["encrypted, but not as a server: only servers do so, whose certificates are for server.dc1.consul"]).await;
     check(
-        &folder.agent("", "out"),
+        &fixture.agent("", "out"),
         &strict,
         &expect!["server: peer sent no certificates; client: fine"],
     )
     .await;
     check(
-        &folder.agent("stranger", "out"),
+        &fixture.agent("stranger", "out"),
         &strict,
         &expect!["server: invalid peer certificate: UnknownIssuer; client: fine"],
     )
     .await;
-    check(&strict, &folder.agent("stranger", ""), &expect!["server: received fatal alert: UnknownCA; client: invalid peer certificate: UnknownIssuer"]).await;
-    check(&strict, &folder.agent("old", ""), &expect!["server: received fatal alert: CertificateExpired; client: invalid peer certificate: certificate expired"]).await;
-    check(&strict, &folder.agent("client", ""), &expect![[r#"server: received fatal alert: BadCertificate; client: invalid peer certificate: certificate not valid for name "server.dc1.consul"; certificate is only valid for DnsName("client.dc1.consul") or IpAddress(127.0.0.1)"#]]).await;
-    check(&folder.agent("server", "out"), &folder.agent("client", ""), &expect!["encrypted"]).await;
+    check(&strict, &fixture.agent("stranger", ""), &expect!["server: received fatal alert: UnknownCA; client: invalid peer certificate: UnknownIssuer"]).await;
+    check(&strict, &fixture.agent("old", ""), &expect!["server: received fatal alert: CertificateExpired; client: invalid peer certificate: certificate expired"]).await;
+    check(&strict, &fixture.agent("client", ""), &expect![[r#"server: received fatal alert: BadCertificate; client: invalid peer certificate: certificate not valid for name "server.dc1.consul"; certificate is only valid for DnsName("client.dc1.consul") or IpAddress(127.0.0.1)"#]]).await;
+    check(&fixture.agent("server", "out"), &fixture.agent("client", ""), &expect!["encrypted"])
+        .await;
 }
 
 #[tokio::test]
-async fn servers_of_other_datacenters_have_other_names() {
-    let folder = Folder::new();
-    let (near, far) = (folder.agent("server", "name"), folder.agent("far", "name"));
-    assert!(meet(&near, &far).await.contains("not valid for name"));
+async fn server_name_depends_on_datacenter() {
+    let fixture = CertFixture::new();
+    let (near, far) = (fixture.agent("server", "name"), fixture.agent("far", "name"));
+    assert!(describe_handshake(&near, &far).await.contains("not valid for name"));
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let to = listener.local_addr().unwrap();
-    near.know([(to, Datacenter::new("dc2").unwrap())].into());
+    near.set_server_datacenters([(to, Datacenter::new("dc2").unwrap())].into());
     let stream = TcpStream::connect(to).await.unwrap();
     let serve = async { far.accept(listener.accept().await.unwrap().0).await };
     let (served, called) = tokio::join!(serve, near.connect(stream, to));
@@ -165,56 +169,59 @@ async fn servers_of_other_datacenters_have_other_names() {
 }
 
 #[tokio::test]
-async fn new_files_count_for_the_next_connection() {
-    let folder = Folder::new();
-    let (client, server) = (folder.agent("", "out"), folder.agent("old", ""));
-    assert!(meet(&client, &server).await.contains("expired"));
-    server.replace(&folder.agent("server", ""));
-    assert_eq!(meet(&client, &server).await, "encrypted");
+async fn reload_applies_to_next_connection() {
+    let fixture = CertFixture::new();
+    let (client, server) = (fixture.agent("", "out"), fixture.agent("old", ""));
+    assert!(describe_handshake(&client, &server).await.contains("expired"));
+    server.reload_from(&fixture.agent("server", ""));
+    assert_eq!(describe_handshake(&client, &server).await, "encrypted");
 }
 
 #[test]
-fn consuls_authority_issues_certificates_too() {
-    let folder = tempfile::tempdir().unwrap();
+fn consul_ca_can_issue_certificates() {
+    let fixture = tempfile::tempdir().unwrap();
     let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/tls");
     let (ca, key) = (here.join("consul-agent-ca.pem"), here.join("consul-agent-ca-key.pem"));
-    let authority = Authority::read(&ca, &key).unwrap();
-    let subject =
-        CertificateSubject { names: vec!["a.b".to_owned()], addresses: Vec::new(), answers: false };
-    let created = authority.issue(subject, term(1)).unwrap();
-    let (certificate, own_key) = (folder.path().join("a.pem"), folder.path().join("a-key.pem"));
-    fs::write(&certificate, created.certificate).unwrap();
-    fs::write(&own_key, created.key).unwrap();
+    let authority = CertificateAuthority::read(&ca, &key).unwrap();
+    let subject = CertificateSubject {
+        names: vec!["a.b".to_owned()],
+        addresses: Vec::new(),
+        is_server: false,
+    };
+    let pem = authority.issue(subject, valid_for_days(1)).unwrap();
+    let (certificate, own_key) = (fixture.path().join("a.pem"), fixture.path().join("a-key.pem"));
+    fs::write(&certificate, pem.certificate).unwrap();
+    fs::write(&own_key, pem.key).unwrap();
     let files = TlsFiles {
         ca_file: Some(ca.clone()),
         cert_file: Some(certificate.clone()),
         key_file: Some(own_key.clone()),
         ..TlsFiles::default()
     };
-    let findings = check::own(&files);
+    let findings = diagnose::check_local(&files);
     // That it was issued by this authority holds as long as that is valid itself.
-    assert!(findings.iter().any(|finding| finding.subject == "issued by" && finding.is_fine));
-    let fault = Authority::read(&ca, &own_key).err().unwrap().to_string();
-    assert!(fault.contains("does not belong to"), "{fault}");
+    assert!(findings.iter().any(|finding| finding.subject == "issued by" && finding.is_ok));
+    let error = CertificateAuthority::read(&ca, &own_key).err().unwrap().to_string();
+    assert!(error.contains("does not belong to"), "{error}");
 }
 
 /// What is found, without the moments.
-fn told(findings: &[Finding]) -> String {
-    let lines = findings.iter().map(|Finding { is_fine, subject, text }| {
-        let text = text.split(" at ").next().unwrap_or_default();
-        let text = if *is_fine && *subject == "valid" { "until…" } else { text };
-        format!("{} {subject}: {text}\n", if *is_fine { "ok" } else { "WRONG" })
+fn format_findings(findings: &[TlsFinding]) -> String {
+    let lines = findings.iter().map(|TlsFinding { is_ok, subject, message }| {
+        let message = message.split(" at ").next().unwrap_or_default();
+        let message = if *is_ok && *subject == "valid" { "until…" } else { message };
+        format!("{} {subject}: {message}\n", if *is_ok { "ok" } else { "WRONG" })
     });
     lines.collect()
 }
 
 #[tokio::test]
-async fn a_check_says_what_is_wrong_between_two_agents() {
-    let folder = Folder::new();
+async fn peer_check_reports_certificate_problems() {
+    let fixture = CertFixture::new();
     let mut all = String::new();
-    let files = folder.files("client");
+    let files = fixture.files("client");
     for name in ["server", "stranger", "old", "client"] {
-        let server = folder.agent(name, "in");
+        let server = fixture.agent(name, "in");
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let to = listener.local_addr().unwrap();
         let serve = async {
@@ -224,20 +231,20 @@ async fn a_check_says_what_is_wrong_between_two_agents() {
                 let _ = tokio::io::AsyncReadExt::read_u8(&mut stream).await;
             }
         };
-        let looks = check::other(&files, to, Some("server.dc1.consul"));
-        let ((), findings) = tokio::join!(serve, looks);
-        write!(all, "{name}\n{}", told(&findings.unwrap())).unwrap();
+        let checking = diagnose::check_peer(&files, to, Some("server.dc1.consul"));
+        let ((), findings) = tokio::join!(serve, checking);
+        write!(all, "{name}\n{}", format_findings(&findings.unwrap())).unwrap();
     }
-    let (server, nobody) = (folder.agent("server", "in"), folder.files(""));
+    let (server, without_identity) = (fixture.agent("server", "in"), fixture.files(""));
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let to = listener.local_addr().unwrap();
     let serve = async { server.accept(listener.accept().await.unwrap().0).await.map(drop) };
-    let (served, findings) = tokio::join!(serve, check::other(&nobody, to, None));
+    let (served, findings) = tokio::join!(serve, diagnose::check_peer(&without_identity, to, None));
     assert!(served.is_err());
-    write!(all, "without a certificate\n{}", told(&findings.unwrap())).unwrap();
-    let other_key = Some(folder.path("server-key"));
-    let mixed = TlsFiles { key_file: other_key, ..folder.files("client") };
-    write!(all, "own\n{}", told(&check::own(&mixed))).unwrap();
+    write!(all, "without a certificate\n{}", format_findings(&findings.unwrap())).unwrap();
+    let other_key = Some(fixture.path("server-key"));
+    let mixed = TlsFiles { key_file: other_key, ..fixture.files("client") };
+    write!(all, "own\n{}", format_findings(&diagnose::check_local(&mixed))).unwrap();
     expect![[r#"
         server
         ok issued by: CN=ca

@@ -16,80 +16,80 @@ use rustls::{
     SignatureScheme,
 };
 
-use crate::tls::TlsFault;
+use crate::tls::TlsError;
 
 /// Verifies as `issued` does, and takes the certificates that are `listed`.
 #[derive(Debug)]
-struct Trust<V: ?Sized> {
-    listed: Vec<CertificateDer<'static>>,
-    issued: Arc<V>,
+struct PinningVerifier<V: ?Sized> {
+    pinned: Vec<CertificateDer<'static>>,
+    inner: Arc<V>,
 }
 
 /// For connections to servers.
-pub(in crate::tls) fn servers(
+pub(in crate::tls) fn server_verifier(
     trusted: Vec<CertificateDer<'static>>,
     provider: Arc<CryptoProvider>,
-) -> Result<Arc<dyn ServerCertVerifier>, TlsFault> {
-    let issued = WebPkiServerVerifier::builder_with_provider(roots(&trusted)?, provider);
-    let issued = issued.build().map_err(TlsFault::unusable)?;
-    Ok(Arc::new(Trust { listed: trusted, issued }))
+) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
+    let inner = WebPkiServerVerifier::builder_with_provider(root_store(&trusted)?, provider);
+    let inner = inner.build().map_err(TlsError::unusable)?;
+    Ok(Arc::new(PinningVerifier { pinned: trusted, inner }))
 }
 
 /// For connections to servers that the machine trusts, or that an `additional` certificate vouches for.
-pub(in crate::tls) fn machine(
+pub(in crate::tls) fn system_verifier(
     additional: &[CertificateDer<'static>],
     provider: Arc<CryptoProvider>,
-) -> Result<Arc<dyn ServerCertVerifier>, TlsFault> {
-    let mut listed = rustls_native_certs::load_native_certs().certs;
-    listed.extend_from_slice(additional);
+) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
+    let mut pinned = rustls_native_certs::load_native_certs().certs;
+    pinned.extend_from_slice(additional);
     let mut roots = RootCertStore::empty();
     // One that cannot be read vouches for nobody, and the others count.
-    roots.add_parsable_certificates(listed.iter().cloned());
-    let issued = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
-    let issued = issued.build().map_err(TlsFault::unusable)?;
-    Ok(Arc::new(Trust { listed, issued }))
+    roots.add_parsable_certificates(pinned.iter().cloned());
+    let inner = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
+    let inner = inner.build().map_err(TlsError::unusable)?;
+    Ok(Arc::new(PinningVerifier { pinned, inner }))
 }
 
 /// For connections of clients, which need a certificate.
-pub(in crate::tls) fn clients(
+pub(in crate::tls) fn client_verifier(
     trusted: Vec<CertificateDer<'static>>,
     provider: Arc<CryptoProvider>,
-) -> Result<Arc<dyn ClientCertVerifier>, TlsFault> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots(&trusted)?, provider);
-    let issued = verifier.build().map_err(TlsFault::unusable)?;
-    Ok(Arc::new(Trust { listed: trusted, issued }))
+) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    let verifier = WebPkiClientVerifier::builder_with_provider(root_store(&trusted)?, provider);
+    let inner = verifier.build().map_err(TlsError::unusable)?;
+    Ok(Arc::new(PinningVerifier { pinned: trusted, inner }))
 }
 
-fn roots(trusted: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, TlsFault> {
+fn root_store(trusted: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in trusted {
-        roots.add(certificate.clone()).map_err(TlsFault::unusable)?;
+        roots.add(certificate.clone()).map_err(TlsError::unusable)?;
     }
     Ok(Arc::new(roots))
 }
 
-impl<V: ?Sized> Trust<V> {
+impl<V: ?Sized> PinningVerifier<V> {
     /// Whether a certificate that nobody vouches for is one of those that are trusted themselves.
     ///
     /// # Errors
     /// What is wrong with it apart from that.
-    fn takes(
+    fn is_pinned_and_valid(
         &self,
         certificate: &CertificateDer<'_>,
         now: UnixTime,
         name: Option<&ServerName<'_>>,
     ) -> Result<bool, Error> {
-        if !self.listed.contains(certificate) {
+        if !self.pinned.contains(certificate) {
             return Ok(false);
         }
         let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else {
             return Ok(false);
         };
-        let (now, term) = (i64::try_from(now.as_secs()).unwrap_or(i64::MAX), parsed.validity());
-        if now < term.not_before.timestamp() {
+        let (now, validity) = (i64::try_from(now.as_secs()).unwrap_or(i64::MAX), parsed.validity());
+        if now < validity.not_before.timestamp() {
             return Err(CertificateError::NotValidYet.into());
         }
-        if term.not_after.timestamp() < now {
+        if validity.not_after.timestamp() < now {
             return Err(CertificateError::Expired.into());
         }
         if let Some(name) = name {
@@ -104,7 +104,7 @@ impl<V: ?Sized> Trust<V> {
     }
 }
 
-impl ServerCertVerifier for Trust<WebPkiServerVerifier> {
+impl ServerCertVerifier for PinningVerifier<WebPkiServerVerifier> {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -113,18 +113,18 @@ impl ServerCertVerifier for Trust<WebPkiServerVerifier> {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let issued = self.issued.verify_server_cert(
+        let inner = self.inner.verify_server_cert(
             end_entity,
             intermediates,
             server_name,
             ocsp_response,
             now,
         );
-        match issued {
-            Err(_) if self.takes(end_entity, now, Some(server_name))? => {
+        match inner {
+            Err(_) if self.is_pinned_and_valid(end_entity, now, Some(server_name))? => {
                 Ok(ServerCertVerified::assertion())
             }
-            issued => issued,
+            inner => inner,
         }
     }
 
@@ -134,7 +134,7 @@ impl ServerCertVerifier for Trust<WebPkiServerVerifier> {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.issued.verify_tls12_signature(message, cert, dss)
+        self.inner.verify_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -143,17 +143,17 @@ impl ServerCertVerifier for Trust<WebPkiServerVerifier> {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.issued.verify_tls13_signature(message, cert, dss)
+        self.inner.verify_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.issued.supported_verify_schemes()
+        self.inner.supported_verify_schemes()
     }
 }
 
-impl ClientCertVerifier for Trust<dyn ClientCertVerifier> {
+impl ClientCertVerifier for PinningVerifier<dyn ClientCertVerifier> {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.issued.root_hint_subjects()
+        self.inner.root_hint_subjects()
     }
 
     fn verify_client_cert(
@@ -162,9 +162,11 @@ impl ClientCertVerifier for Trust<dyn ClientCertVerifier> {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        match self.issued.verify_client_cert(end_entity, intermediates, now) {
-            Err(_) if self.takes(end_entity, now, None)? => Ok(ClientCertVerified::assertion()),
-            issued => issued,
+        match self.inner.verify_client_cert(end_entity, intermediates, now) {
+            Err(_) if self.is_pinned_and_valid(end_entity, now, None)? => {
+                Ok(ClientCertVerified::assertion())
+            }
+            inner => inner,
         }
     }
 
@@ -174,7 +176,7 @@ impl ClientCertVerifier for Trust<dyn ClientCertVerifier> {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.issued.verify_tls12_signature(message, cert, dss)
+        self.inner.verify_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -183,10 +185,10 @@ impl ClientCertVerifier for Trust<dyn ClientCertVerifier> {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.issued.verify_tls13_signature(message, cert, dss)
+        self.inner.verify_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.issued.supported_verify_schemes()
+        self.inner.supported_verify_schemes()
     }
 }

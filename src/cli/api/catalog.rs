@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lictor_base::model::health::Urgency;
+use lictor_base::model::health::HealthSeverity;
 use serde::{Deserialize, Serialize};
 
 /// An element of `/v1/catalog/nodes` or `/v1/catalog/service/NAME`.
@@ -56,7 +56,7 @@ pub(in crate::cli) struct AgentService {
 /// A health check. With `S = Option<String>`, an unknown or missing status is not an error.
 #[derive(Clone, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(in crate::cli) struct HealthCheck<S = Urgency> {
+pub(in crate::cli) struct HealthCheck<S = HealthSeverity> {
     pub(in crate::cli) node: String,
     #[serde(rename = "CheckID", default)]
     pub(in crate::cli) id: String,
@@ -76,7 +76,8 @@ pub(in crate::cli) struct HealthCheck<S = Urgency> {
 impl HealthCheck {
     /// The first line of the maintenance reason or of the output; the check's name if that is empty.
     pub(in crate::cli) fn summary(&self) -> &str {
-        let text = if self.status == Urgency::Maintenance { &self.notes } else { &self.output };
+        let text =
+            if self.status == HealthSeverity::Maintenance { &self.notes } else { &self.output };
         let line = text.lines().map(str::trim).find(|line| !line.is_empty());
         line.unwrap_or(&self.name)
     }

@@ -3,7 +3,7 @@
 use std::net::ToSocketAddrs;
 use std::path::Path;
 
-use lictor_base::tls::{TlsFault, Trusted, client_config, read_authorities, read_identity};
+use lictor_base::tls::{TlsError, TrustRoots, client_config, read_ca_certificates, read_identity};
 use reqwest::ClientBuilder;
 
 use crate::cli::client::endpoint::{Endpoint, Tls};
@@ -30,15 +30,15 @@ pub(super) fn connector(
 }
 
 fn secure(mut builder: ClientBuilder, tls: &Tls) -> Result<ClientBuilder, Fault> {
-    let refused = |fault: TlsFault| Fault::Refused(chain(&fault));
+    let refused = |fault: TlsError| Fault::Refused(chain(&fault));
     let trusted = if !tls.verify {
-        Trusted::Anybody
+        TrustRoots::SkipVerify
     } else if tls.ca_file.is_some() || tls.ca_path.is_some() {
         let (file, folder) = (tls.ca_file.as_deref(), tls.ca_path.as_deref());
-        let found = read_authorities(file.map(Path::new), folder.map(Path::new));
-        Trusted::These(found.map_err(refused)?)
+        let found = read_ca_certificates(file.map(Path::new), folder.map(Path::new));
+        TrustRoots::Custom(found.map_err(refused)?)
     } else {
-        Trusted::Machine
+        TrustRoots::System
     };
     let own = match (&tls.client_cert, &tls.client_key) {
         (Some(cert), Some(key)) => {

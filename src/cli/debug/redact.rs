@@ -7,19 +7,19 @@ use std::sync::LazyLock;
 
 use lictor_base::model::redact::{HIDDEN, redact};
 use lictor_base::model::secret_name::{SECRET_NAME_SUFFIXES, is_secret_name};
-use lictor_base::model::terminal::escaped;
+use lictor_base::model::terminal::escape_for_terminal;
 use regex::Regex;
 use serde_json::Value;
 
 /// Redacts each line by itself, so that an unterminated quote does not hide the lines after it.
 pub(super) fn lines(lines: &str) -> String {
-    lines.lines().map(|line| escaped(text(line).as_bytes(), &[]) + "\n").collect()
+    lines.lines().map(|line| escape_for_terminal(text(line).as_bytes(), &[]) + "\n").collect()
 }
 
 /// Returns the content of a JSON file.
 pub(super) fn json(mut value: Value) -> String {
     hide(&mut value, false);
-    escaped(format!("{value:#}\n").as_bytes(), &['\n'])
+    escape_for_terminal(format!("{value:#}\n").as_bytes(), &['\n'])
 }
 
 fn hide(value: &mut Value, is_secret: bool) {

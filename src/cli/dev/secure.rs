@@ -7,7 +7,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use fs_err as fs;
-use lictor_base::tls::create::{self, Authority, CertificateSubject};
+use lictor_base::tls::create::{self, CertificateAuthority, CertificateSubject};
 use uuid::Uuid;
 
 use crate::cli::dev::folder::Folder;
@@ -45,9 +45,9 @@ impl Protection {
         std::fs::DirBuilder::new().mode(0o700).create(&path).map_err(Fault::File)?;
         let at = |name: &str| path.join(name);
         let (ca, ca_key) = (at(CA_FILE), at("consul-agent-ca-key.pem"));
-        let created = create::authority("lictor dev", &[], term(DAYS)).map_err(refused)?;
+        let created = create::create_ca("lictor dev", &[], term(DAYS)).map_err(refused)?;
         write(&created, &ca, &ca_key)?;
-        let authority = Authority::read(&ca, &ca_key).map_err(refused)?;
+        let authority = CertificateAuthority::read(&ca, &ca_key).map_err(refused)?;
         let protection = Self { folder: path.clone(), token: Uuid::new_v4().to_string() };
         let key = keygen::key();
         for place in places {
@@ -56,7 +56,7 @@ impl Protection {
             let subject = CertificateSubject {
                 names: vec![format!("{role}.{datacenter}.consul"), "localhost".to_owned()],
                 addresses: vec![(*address).into(), Ipv4Addr::LOCALHOST.into()],
-                answers: true,
+                is_server: true,
             };
             let created = authority.issue(subject, term(DAYS)).map_err(refused)?;
             let (certificate, own_key) =

@@ -1,7 +1,7 @@
 //! A name → why the agent's DNS answers as it does, from its HTTP API.
 
-use lictor_base::model::explanation::Explanation;
-use lictor_base::model::transport::Transport;
+use lictor_base::model::explanation::DnsExplanation;
+use lictor_base::model::transport::DnsTransport;
 use lictor_dns::responder::explain::show;
 use serde_json::Value;
 
@@ -25,7 +25,7 @@ pub(super) fn run(
         });
     }
     let client = AgentClient::open(&flags.http, output)?;
-    let transport = if flags.tcp { Transport::Tcp } else { Transport::Udp };
+    let transport = if flags.tcp { DnsTransport::Tcp } else { DnsTransport::Udp };
     let size = if flags.noedns { 0 } else { flags.bufsize };
     let mut request = Request::get(DOING, "/v1/dns/explain")
         .with("name", Some(name.to_owned()))
@@ -43,7 +43,7 @@ pub(super) fn run(
     if flags.format == Some(Layout::Json) {
         return output.json(&found);
     }
-    let explanation: Explanation = serde_json::from_value(found)
+    let explanation: DnsExplanation = serde_json::from_value(found)
         .map_err(|fault| Fault::Garbled { doing: DOING.to_owned(), reason: fault.to_string() })?;
     output.people(&explanation, show)
 }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use clap::Args;
-use lictor_base::model::address::any_source_for;
+use lictor_base::model::address::wildcard_bind_address;
 use lictor_dns::responder::query::{self, EdnsOptions, QueryOptions};
 use lictor_dns::responder::text;
 
@@ -34,7 +34,7 @@ pub(super) struct Flags {
     #[arg(long)]
     noedns: bool,
     /// UDP size to offer, also written `+bufsize=N`
-    #[arg(long, value_name = "BYTES", default_value_t = lictor_base::model::limits::UDP_SIZE_OFFERED)]
+    #[arg(long, value_name = "BYTES", default_value_t = lictor_base::model::limits::EDNS_UDP_SIZE)]
     bufsize: u16,
     /// Asks for signatures, also written `+dnssec`
     #[arg(long)]
@@ -111,7 +111,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
 
 /// Asks over UDP, again when nothing comes. Answers to other questions are passed over.
 pub(super) fn ask_udp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
-    let socket = UdpSocket::bind(any_source_for(server))?;
+    let socket = UdpSocket::bind(wildcard_bind_address(server))?;
     // Connected, so that only this server's answers come in, and a closed port is heard of.
     socket.connect(server)?;
     socket.set_read_timeout(Some(UDP_TIMEOUT))?;

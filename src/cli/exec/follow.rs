@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use lictor_base::model::remote_job::{RemoteJobKeys, RemoteJobNews};
+use lictor_base::model::remote_job::{RemoteJobKeys, RemoteJobUpdate};
 use tokio::time::{Instant, timeout_at};
 
 use crate::cli::client::{AgentClient, Request, decode};
@@ -33,7 +33,7 @@ pub(super) struct Follower<'a> {
 /// What a key says that was not shown yet.
 struct Unseen {
     node: String,
-    news: RemoteJobNews,
+    news: RemoteJobUpdate,
     value: Vec<u8>,
 }
 
@@ -118,10 +118,10 @@ impl<'a> Follower<'a> {
         stream::iter(values).buffered(FETCHES_MAX).try_collect().await
     }
 
-    async fn fetch(&self, node: &str, news: RemoteJobNews, key: &str) -> Result<Unseen, Fault> {
+    async fn fetch(&self, node: &str, news: RemoteJobUpdate, key: &str) -> Result<Unseen, Fault> {
         let value = match news {
-            RemoteJobNews::Acknowledged => Vec::new(),
-            RemoteJobNews::Output(_) | RemoteJobNews::Exited => {
+            RemoteJobUpdate::Acknowledged => Vec::new(),
+            RemoteJobUpdate::Output(_) | RemoteJobUpdate::Exited => {
                 let request = Request::get(DOING, path_of(key)?).with("raw", None);
                 // A key that is gone went with the session, whose end is told elsewhere.
                 self.client.exchange(&request).await?.maybe(DOING)?.unwrap_or_default()
@@ -136,18 +136,18 @@ impl<'a> Follower<'a> {
         output: &mut Output,
     ) -> Result<(), Fault> {
         match news {
-            RemoteJobNews::Acknowledged => {
+            RemoteJobUpdate::Acknowledged => {
                 self.acknowledged += 1;
                 if self.is_verbose { tell(&node, "acknowledged", output) } else { Ok(()) }
             }
-            RemoteJobNews::Output(_) if value.is_empty() => {
+            RemoteJobUpdate::Output(_) if value.is_empty() => {
                 if self.is_verbose {
                     tell(&node, "heartbeat received", output)
                 } else {
                     Ok(())
                 }
             }
-            RemoteJobNews::Output(_) => {
+            RemoteJobUpdate::Output(_) => {
                 let mut text = self.unfinished.remove(&node).unwrap_or_default();
                 text.extend(value);
                 // A line that is cut where a piece ends would look like two.
@@ -159,7 +159,7 @@ impl<'a> Follower<'a> {
                 }
                 print(&node, &text, output)
             }
-            RemoteJobNews::Exited => {
+            RemoteJobUpdate::Exited => {
                 let rest = self.unfinished.remove(&node).unwrap_or_default();
                 print(&node, &rest, output)?;
                 self.exited += 1;

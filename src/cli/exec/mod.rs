@@ -9,9 +9,9 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use lictor_base::model::event::Audience;
-use lictor_base::model::remote_job::{REMOTE_JOB_EVENT, RemoteJob, RemoteJobCall, RemoteJobKeys};
-use lictor_base::model::session::{Behavior, SessionId};
+use lictor_base::model::event::EventFilter;
+use lictor_base::model::remote_job::{REMOTE_JOB_EVENT, RemoteJob, RemoteJobEvent, RemoteJobKeys};
+use lictor_base::model::session::{SessionBehavior, SessionId};
 use lictor_base::model::time::parse_duration;
 
 use crate::cli::api::IdResponse;
@@ -65,7 +65,7 @@ pub(super) struct Flags {
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     let job = job_of(flags)?;
     // Nobody is to be told of a job that no agent could be found for.
-    Audience::new(&flags.node, &flags.service, &flags.tag)
+    EventFilter::new(&flags.node, &flags.service, &flags.tag)
         .map_err(|fault| Fault::Refused(fault.to_string()))?;
     // What another server knew a moment ago would miss news.
     let client = ClientFlags { stale: false, ..flags.client.clone() };
@@ -81,13 +81,13 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
             // A session that is being created meanwhile expires.
             biased;
             _ = signals.end() => return Err(Fault::Silent(1)),
-            session = OwnSession::create(&client, doing, "Remote Exec", Behavior::Delete) => session?,
+            session = OwnSession::create(&client, doing, "Remote Exec", SessionBehavior::Delete) => session?,
         };
         let id = SessionId::try_from(session.id.clone()).map_err(|fault| Fault::Garbled {
             doing: doing.to_owned(),
             reason: fault.to_string(),
         })?;
-        let call = RemoteJobCall { prefix: flags.prefix.clone(), session: id };
+        let call = RemoteJobEvent { prefix: flags.prefix.clone(), session: id };
         let keys = RemoteJobKeys::new(&call);
         let done = tokio::select! {
             // Nobody waits for the programs any more.
@@ -157,7 +157,7 @@ async fn carry_out(
     client: &AgentClient,
     flags: &Flags,
     job: &RemoteJob,
-    call: &RemoteJobCall,
+    call: &RemoteJobEvent,
     output: &mut Output,
 ) -> Result<(), Fault> {
     let tell = |output: &mut Output, text: &str| {
@@ -167,7 +167,7 @@ async fn carry_out(
     tell(output, &format!("Created remote execution session: {}", call.session))?;
     let keys = RemoteJobKeys::new(call);
     let doing = "Failed to create job file";
-    let request = Request::put(doing, path_of(&keys.job())?, json(serde_json::to_vec(job))?)
+    let request = Request::put(doing, path_of(&keys.job_key())?, json(serde_json::to_vec(job))?)
         .with("acquire", Some(call.session.to_string()));
     client.exchange(&request).await?.whole(doing)?;
     tell(output, "Uploaded remote execution spec")?;

@@ -5,7 +5,7 @@ use std::io;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
-use lictor_base::model::terminal::escaped;
+use lictor_base::model::terminal::escape_for_terminal;
 use lictor_config::LoadFault;
 
 use crate::cli::arguments::ArgumentFault;
@@ -180,9 +180,9 @@ impl Fault {
 fn with_plain_names(load: &LoadFault) -> LoadFault {
     let faults = load.faults.iter().map(|fault| {
         let mut fault = fault.clone();
-        fault.text = fault.text.replace('\n', "\n    ");
-        if let Some(place) = &mut fault.place {
-            place.source = escaped(place.source.as_bytes(), &[]).into();
+        fault.message = fault.message.replace('\n', "\n    ");
+        if let Some(place) = &mut fault.location {
+            place.source = escape_for_terminal(place.source.as_bytes(), &[]).into();
         }
         fault
     });

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 
 use expect_test::{Expect, expect};
-use lictor_base::model::fault::Place;
+use lictor_base::model::config_error::SourceLocation;
 use lictor_config::LoadFault;
 
 use crate::cli::fault::{Fault, report};
@@ -36,8 +36,12 @@ fn nobody_matched_is_two_and_silence() {
 #[test]
 fn a_terminal_shows_names_of_files_in_one_line() {
     let source = "a\nFORGED \u{1b}[31m.json".into();
-    let place = Some(Place { source, line: 1, column: 2 });
-    let wrong = lictor_base::model::fault::Fault { place, text: "wrong".to_owned(), hint: None };
+    let place = Some(SourceLocation { source, line: 1, column: 2 });
+    let wrong = lictor_base::model::config_error::ConfigError {
+        location: place,
+        message: "wrong".to_owned(),
+        hint: None,
+    };
     let stderr = Kept::default();
     let mut output = Output::of(io::sink(), stderr.clone(), true);
     report(&Fault::Load(LoadFault { faults: vec![wrong] }), &mut output);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::Args;
 use lictor_base::model::name::clean_path;
-use lictor_base::model::session::Behavior;
+use lictor_base::model::session::SessionBehavior;
 use lictor_base::model::time::parse_duration;
 use nix::sys::signal::Signal;
 
@@ -133,7 +133,7 @@ async fn create_session<'a>(
     name: &str,
     limit: u64,
 ) -> Result<OwnSession<'a>, Fault> {
-    let behavior = if limit == 1 { Behavior::Release } else { Behavior::Delete };
+    let behavior = if limit == 1 { SessionBehavior::Release } else { SessionBehavior::Delete };
     let doing = "Lock acquisition failed: failed to create session";
     OwnSession::create(client, doing, name, behavior).await
 }

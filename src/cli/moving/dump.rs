@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lictor_base::model::copies::COPY_META;
+use lictor_base::model::imported_node::IMPORTED_META_KEY;
 use lictor_base::model::service::CONSUL_SERVICE;
 use serde_json::{Map, Value};
 
@@ -55,7 +55,7 @@ impl DumpedNode {
         let mut meta = node.get("Meta").and_then(Value::as_object).cloned().unwrap_or_default();
         Self {
             machine: pick(node, "Node ID Address TaggedAddresses"),
-            is_copy: meta.shift_remove(COPY_META).is_some(),
+            is_copy: meta.shift_remove(IMPORTED_META_KEY).is_some(),
             is_server: items(node, "Services").iter().any(|it| text(it, "ID") == CONSUL_SERVICE),
             meta,
             services: by_id("Services", "ID", SERVICE_FIELDS),

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use lictor_base::model::health::Urgency;
+use lictor_base::model::health::HealthSeverity;
 use serde::{Deserialize, Serialize};
 
 use crate::cli::api::catalog::{AgentService, HealthCheck, NodeInfo};
@@ -41,7 +41,7 @@ pub(super) struct Report {
 pub(super) struct NodeReport {
     pub(super) node: String,
     pub(super) address: String,
-    pub(super) status: Urgency,
+    pub(super) status: HealthSeverity,
     /// Its own checks that do not pass.
     pub(super) checks: Vec<HealthCheck>,
 }
@@ -51,7 +51,7 @@ pub(super) struct NodeReport {
 pub(super) struct ServiceReport {
     pub(super) service: String,
     /// How its worst instance is.
-    pub(super) status: Urgency,
+    pub(super) status: HealthSeverity,
     /// The most urgent first, then by node and id.
     pub(super) instances: Vec<InstanceLine>,
 }
@@ -66,7 +66,7 @@ pub(super) struct InstanceLine {
     pub(super) address: String,
     pub(super) port: u16,
     /// How it is, its node included.
-    pub(super) status: Urgency,
+    pub(super) status: HealthSeverity,
     /// Its checks and its node's that do not pass, the most urgent first.
     pub(super) checks: Vec<HealthCheck>,
 }
@@ -112,7 +112,7 @@ impl Report {
             instances.sort_by(|one, other| {
                 (one.status, &one.node, &one.id).cmp(&(other.status, &other.node, &other.id))
             });
-            let status = instances.first().map_or(Urgency::Passing, |first| first.status);
+            let status = instances.first().map_or(HealthSeverity::Passing, |first| first.status);
             ServiceReport { service, status, instances }
         });
         let mut services: Vec<ServiceReport> = services.collect();
@@ -139,16 +139,16 @@ impl Report {
 /// The checks of a node that do not pass. Its own stand under the empty id.
 fn failing_by_instance(checks: Vec<HealthCheck>) -> HashMap<String, Vec<HealthCheck>> {
     let mut failing: HashMap<_, Vec<_>> = HashMap::new();
-    for mut check in checks.into_iter().filter(|check| check.status != Urgency::Passing) {
-        check.status = check.status.of_check(&check.id);
+    for mut check in checks.into_iter().filter(|check| check.status != HealthSeverity::Passing) {
+        check.status = check.status.for_check(&check.id);
         failing.entry(check.service_id.clone()).or_default().push(check);
     }
     failing
 }
 
 /// The most urgent first, with how urgent that is. Those about the instance itself say more than its node's.
-fn sorted(mut checks: Vec<HealthCheck>) -> (Vec<HealthCheck>, Urgency) {
+fn sorted(mut checks: Vec<HealthCheck>) -> (Vec<HealthCheck>, HealthSeverity) {
     checks.sort_by_key(|check| (check.status, check.service_id.is_empty()));
-    let status = checks.first().map_or(Urgency::Passing, |check| check.status);
+    let status = checks.first().map_or(HealthSeverity::Passing, |check| check.status);
     (checks, status)
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use lictor_base::model::health::Urgency;
+use lictor_base::model::health::HealthSeverity;
 
 use crate::cli::api::catalog::HealthCheck;
 use crate::cli::status::report::{InstanceLine, NodeReport, Report, ServiceReport};
@@ -13,7 +13,7 @@ pub(super) fn show(report: &Report, width: Option<usize>, all: bool) -> String {
     let width = width.unwrap_or(usize::MAX);
     let mut text = format!("{}\n", summary(report));
     let most = if all { usize::MAX } else { ROWS_MAX };
-    let troubled = report.nodes.iter().filter(|node| node.status != Urgency::Passing);
+    let troubled = report.nodes.iter().filter(|node| node.status != HealthSeverity::Passing);
     let rows: Vec<Vec<String>> = troubled.map(node_row).collect();
     if !rows.is_empty() {
         text.push('\n');
@@ -22,7 +22,7 @@ pub(super) fn show(report: &Report, width: Option<usize>, all: bool) -> String {
     if report.services.is_empty() {
         return text.trim_end().to_owned();
     }
-    let is_passing = |service: &&ServiceReport| service.status == Urgency::Passing;
+    let is_passing = |service: &&ServiceReport| service.status == HealthSeverity::Passing;
     let (passing, failing): (Vec<_>, Vec<_>) = report.services.iter().partition(is_passing);
     let mut rows: Vec<Vec<String>> = Vec::new();
     for service in failing.iter().take(most) {
@@ -66,11 +66,16 @@ fn summary(report: &Report) -> String {
 }
 
 /// `12: 1 critical, 11 passing`.
-fn counts(states: impl Iterator<Item = Urgency>) -> String {
-    let states: Vec<Urgency> = states.collect();
+fn counts(states: impl Iterator<Item = HealthSeverity>) -> String {
+    let states: Vec<HealthSeverity> = states.collect();
     let mut text = states.len().to_string();
     let mut mark = ": ";
-    for state in [Urgency::Critical, Urgency::Warning, Urgency::Maintenance, Urgency::Passing] {
+    for state in [
+        HealthSeverity::Critical,
+        HealthSeverity::Warning,
+        HealthSeverity::Maintenance,
+        HealthSeverity::Passing,
+    ] {
         let count = states.iter().filter(|one| **one == state).count();
         if 0 < count {
             // Writing to a String cannot fail.
@@ -89,7 +94,7 @@ fn node_row(node: &NodeReport) -> Vec<String> {
 /// A service with the first of its instances that fail, each in a line.
 fn service_rows(service: &ServiceReport, instances_max: usize) -> Vec<Vec<String>> {
     let failing: Vec<_> =
-        service.instances.iter().filter(|one| one.status != Urgency::Passing).collect();
+        service.instances.iter().filter(|one| one.status != HealthSeverity::Passing).collect();
     let total = service.instances.len();
     let passing = format!("{} of {total}", total - failing.len());
     let mut reasons: Vec<String> =

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use lictor_base::model::tls_config::TlsFiles;
-use lictor_base::tls::ServerNames;
-use lictor_base::tls::check::{self, Finding};
+use lictor_base::tls::ServerCertNames;
+use lictor_base::tls::diagnose::{self, TlsFinding};
 use lictor_config::Sources;
 
 use crate::cli::fault::Fault;
@@ -42,19 +42,19 @@ pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), Faul
     let (files, name) = settings(flags)?;
     let mut rows = Vec::new();
     let mut is_fine = true;
-    let mut add = |whose: &str, findings: Vec<Finding>| {
+    let mut add = |whose: &str, findings: Vec<TlsFinding>| {
         for finding in findings {
-            is_fine &= finding.is_fine;
-            let verdict = if finding.is_fine { "ok" } else { "WRONG" };
-            rows.push(table::row(&[verdict, whose, finding.subject, &finding.text]));
+            is_fine &= finding.is_ok;
+            let verdict = if finding.is_ok { "ok" } else { "WRONG" };
+            rows.push(table::row(&[verdict, whose, finding.subject, &finding.message]));
         }
     };
-    add("this agent", check::own(&files));
+    add("this agent", diagnose::check_local(&files));
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Fault::File)?;
     for host in &flags.hosts {
         let address = resolve(host)?;
-        let findings = runtime.block_on(check::other(&files, address, name.as_deref()));
+        let findings = runtime.block_on(diagnose::check_peer(&files, address, name.as_deref()));
         add(host, findings.map_err(super::refused)?);
     }
     output.lines(&table::show(&rows).lines().collect::<Vec<_>>())?;
@@ -68,15 +68,17 @@ fn settings(flags: &Flags) -> Result<(TlsFiles, Option<String>), Fault> {
     if !paths.is_empty() {
         let sources = Sources { paths, ..Sources::default() };
         let config = lictor_config::judge(&sources).map_err(Fault::Load)?.loaded.config;
-        let names =
-            ServerNames { datacenter: config.datacenter.clone(), domain: config.domain.clone() };
-        name = config.tls.verify_server_hostname.then(|| names.of(&config.datacenter));
+        let names = ServerCertNames {
+            datacenter: config.datacenter.clone(),
+            domain: config.domain.clone(),
+        };
+        name = config.tls.verify_server_hostname.then(|| names.for_datacenter(&config.datacenter));
         files = config.tls.rpc;
     }
     files.ca_file = flags.ca_file.clone().or(files.ca_file);
     files.cert_file = flags.client_cert.clone().or(files.cert_file);
     files.key_file = flags.client_key.clone().or(files.key_file);
-    if !files.has_authority() {
+    if !files.has_ca() {
         return Err(Fault::Advised {
             text: "nobody says who issues certificates".to_owned(),
             hint: "name the agent's configuration with -config-dir, or the authority with -ca-file"

@@ -11,8 +11,10 @@ use clap::{Args, Subcommand};
 use fs_err::OpenOptions;
 use fs_err::os::unix::fs::OpenOptionsExt as _;
 use lictor_base::model::time::Now;
-use lictor_base::tls::create::{self, Authority, CertificateSubject, Created, Term};
-use lictor_base::tls::{ServerNames, Tls, TlsFault};
+use lictor_base::tls::create::{
+    self, CertificateAuthority, CertificateSubject, PemCertificate, ValidityPeriod,
+};
+use lictor_base::tls::{AgentTls, ServerCertNames, TlsError};
 use lictor_config::Config;
 
 use crate::cli::fault::Fault;
@@ -123,7 +125,7 @@ fn create_authority(flags: &CaFlags, output: &mut Output) -> Result<(), Fault> {
     let [certificate, key] = authority_files(&flags.domain);
     let number: u64 = rand::random();
     let name = format!("lictor agent CA {number}");
-    let created = create::authority(&name, &domains, term(flags.days)).map_err(refused)?;
+    let created = create::create_ca(&name, &domains, term(flags.days)).map_err(refused)?;
     save(&created, &certificate, &key, output)
 }
 
@@ -140,8 +142,8 @@ fn create_certificate(flags: &CertFlags, output: &mut Output) -> Result<(), Faul
     };
     let [ca, key] = authority_files(&flags.domain);
     let (ca, key) = (flags.ca.clone().unwrap_or(ca), flags.key.clone().unwrap_or(key));
-    let authority = Authority::read(&ca, &key).map_err(|fault| match fault {
-        TlsFault::File(fault) if fault.kind() == std::io::ErrorKind::NotFound => Fault::Advised {
+    let authority = CertificateAuthority::read(&ca, &key).map_err(|fault| match fault {
+        TlsError::File(fault) if fault.kind() == std::io::ErrorKind::NotFound => Fault::Advised {
             text: fault.to_string(),
             hint: "`lictor tls ca create` creates an authority in this folder".to_owned(),
         },
@@ -157,7 +159,7 @@ fn create_certificate(flags: &CertFlags, output: &mut Output) -> Result<(), Faul
     if answers {
         addresses.push(Ipv4Addr::LOCALHOST.into());
     }
-    let subject = CertificateSubject { names, addresses, answers };
+    let subject = CertificateSubject { names, addresses, is_server: answers };
     let created = authority.issue(subject, term(flags.days)).map_err(refused)?;
     if flags.server {
         output.note(
@@ -187,7 +189,7 @@ fn free_files(dc: &str, role: &str, domain: &str) -> (PathBuf, PathBuf) {
 
 /// Writes both, and overwrites nothing: a lost key cannot be had again.
 fn save(
-    created: &Created,
+    created: &PemCertificate,
     certificate: &Path,
     key: &Path,
     output: &mut Output,
@@ -205,7 +207,7 @@ fn save(
 }
 
 /// Writes two files that are not there yet.
-pub(super) fn write(created: &Created, certificate: &Path, key: &Path) -> Result<(), Fault> {
+pub(super) fn write(created: &PemCertificate, certificate: &Path, key: &Path) -> Result<(), Fault> {
     let files = [(certificate, &created.certificate, 0o644), (key, &created.key, 0o600)];
     for (path, text, mode) in files {
         let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
@@ -218,8 +220,8 @@ pub(super) fn write(created: &Created, certificate: &Path, key: &Path) -> Result
     Ok(())
 }
 
-pub(super) fn term(days: u32) -> Term {
-    Term { now: since_1970(), days }
+pub(super) fn term(days: u32) -> ValidityPeriod {
+    ValidityPeriod { now: since_1970(), days }
 }
 
 #[expect(clippy::disallowed_methods, reason = "a certificate says when it begins and ends")]
@@ -230,16 +232,16 @@ pub(super) fn since_1970() -> Duration {
 /// A line for each certificate of a configuration that has ended, or ends soon.
 ///
 /// # Errors
-/// [`TlsFault`], for files that no agent starts with.
-pub(in crate::cli) fn examine(config: &Config) -> Result<Vec<String>, TlsFault> {
+/// [`TlsError`], for files that no agent starts with.
+pub(in crate::cli) fn examine(config: &Config) -> Result<Vec<String>, TlsError> {
     let names =
-        ServerNames { datacenter: config.datacenter.clone(), domain: config.domain.clone() };
-    Ok(Tls::new(&config.tls, names)?.ending(Now::default().after(since_1970())))
+        ServerCertNames { datacenter: config.datacenter.clone(), domain: config.domain.clone() };
+    Ok(AgentTls::new(&config.tls, names)?.expiry_warnings(Now::default().after(since_1970())))
 }
 
-pub(super) fn refused(fault: TlsFault) -> Fault {
+pub(super) fn refused(fault: TlsError) -> Fault {
     match fault {
-        TlsFault::File(fault) => Fault::File(fault),
+        TlsError::File(fault) => Fault::File(fault),
         fault => Fault::Refused(fault.to_string()),
     }
 }

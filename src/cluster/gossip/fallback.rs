@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lictor_base::model::limits::GOSSIP_FALLBACK_TIMEOUT;
-use lictor_base::supervise::{self, in_process};
+use lictor_base::supervise::{self, in_current_process};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -48,9 +48,9 @@ impl Task {
         let wanted = Wanted::One(self.membership.identity().name.clone());
         let request = StatePart { wanted, ..self.wrap_datagrams(vec![datagram]) };
         let (dialer, seal) = (Arc::clone(&self.fallback.dialer), self.seal.clone());
-        self.fallback.running.spawn(in_process(async move {
+        self.fallback.running.spawn(in_current_process(async move {
             let reply = call(to, &request, &*dialer, &seal);
-            (to, supervise::catch_async(reply).await.unwrap_or(FallbackReply::Failed))
+            (to, supervise::catch_panic_async(reply).await.unwrap_or(FallbackReply::Failed))
         }));
     }
 

@@ -27,5 +27,5 @@ pub(super) fn write(path: &Path, keys: &[GossipKey]) -> io::Result<()> {
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder)?;
     }
-    durable::replace(path, &serde_json::to_vec_pretty(keys)?)
+    durable::write_atomically(path, &serde_json::to_vec_pretty(keys)?)
 }

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::net::IpAddr;
 
 use lictor_base::model::member::{Member, MemberStatus};
-use lictor_base::model::repeats::Repeats;
+use lictor_base::model::repeats::RepeatSuppressor;
 use lictor_base::model::time::Now;
 
 use crate::gossip::membership::{IdentityConflict, Party, SharedIdentity};
@@ -12,7 +12,7 @@ use crate::gossip::membership::{IdentityConflict, Party, SharedIdentity};
 /// What the log said until now.
 #[derive(Default)]
 pub(in crate::gossip) struct Log {
-    repeats: Repeats<PoolEvent>,
+    repeats: RepeatSuppressor<PoolEvent>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -94,6 +94,6 @@ impl Log {
     fn is_told(&mut self, subject: &PoolEvent, now: Now) -> bool {
         // Those that are not told are only counted: how often a stranger tries is of no interest.
         let _ = self.repeats.poll(now);
-        self.repeats.note(subject, now)
+        self.repeats.record(subject, now)
     }
 }

@@ -9,11 +9,11 @@ use futures_util::StreamExt as _;
 use ipnet::IpNet;
 use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::event::UserEvent;
-use lictor_base::model::gossip_key::{KeyAnswer, KeyOrder, KeyReport};
+use lictor_base::model::gossip_key::{KeyringOperation, KeyringReport, MemberKeyringReport};
 use lictor_base::model::limits::{EVENTS_WAITING_MAX, MEMBER_TAGS_BYTES_MAX};
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
-use lictor_base::supervise::{Part, in_process};
+use lictor_base::supervise::{TaskSupervisor, in_current_process};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -125,14 +125,14 @@ impl Pool {
             file,
         };
         let (token, visitors_requests) = (stop.clone(), requests.clone());
-        tasks.spawn(in_process(async move {
-            let mut part = Part::new("gossip", &token);
-            while part.has_panicked(task.run(&token)).await {}
+        tasks.spawn(in_current_process(async move {
+            let mut part = TaskSupervisor::new("gossip", &token);
+            while part.should_restart_after(task.run(&token)).await {}
             task.finish().await;
         }));
         let seal = options.seal.clone();
         let visited = visitors::serve(sockets.incoming, allowed, visitors_requests, seal, stop);
-        tasks.spawn(in_process(visited));
+        tasks.spawn(in_current_process(visited));
         tasks.close();
         let events = Arc::new(Mutex::new(events));
         let (seal, dialer) = (options.seal.clone(), sockets.dialer);
@@ -223,12 +223,12 @@ impl Pool {
 
     /// Has all members that are there list or change their keys, this agent first. Without encryption only this one is
     /// asked: nothing could be kept secret.
-    pub async fn order_keys(&self, order: &KeyOrder) -> Vec<KeyAnswer> {
+    pub async fn order_keys(&self, order: &KeyringOperation) -> Vec<MemberKeyringReport> {
         let members = Arc::clone(&self.members.borrow());
         let mut answers = vec![self.order_own_keys(order)];
         let others = members.iter().skip(1).filter(|member| member.status == MemberStatus::Alive);
         let others: Vec<Member> = others.filter(|_| self.seal.has_keys()).cloned().collect();
-        let asked: Vec<KeyAnswer> = futures_util::stream::iter(others)
+        let asked: Vec<MemberKeyringReport> = futures_util::stream::iter(others)
             .map(|member| self.order_keys_of(member, order))
             .buffered(KEY_ORDERS_AT_ONCE)
             .collect()
@@ -239,11 +239,11 @@ impl Pool {
 
     /// Lists or changes this agent's own keys.
     #[must_use]
-    pub fn order_own_keys(&self, order: &KeyOrder) -> KeyAnswer {
-        KeyAnswer { node: self.own.0.name.clone(), report: self.seal.carry_out(order) }
+    pub fn order_own_keys(&self, order: &KeyringOperation) -> MemberKeyringReport {
+        MemberKeyringReport { node: self.own.0.name.clone(), report: self.seal.carry_out(order) }
     }
 
-    async fn order_keys_of(&self, member: Member, order: &KeyOrder) -> KeyAnswer {
+    async fn order_keys_of(&self, member: Member, order: &KeyringOperation) -> MemberKeyringReport {
         let (own, datacenter) = self.own.clone();
         let key_order = Some(order.clone());
         let part = StatePart { key_order, ..StatePart::of(own, datacenter) };
@@ -251,9 +251,9 @@ impl Pool {
         let report = stream::order_keys(to, part, &*self.dialer, &self.seal).await;
         let failed = |fault: StreamFault| {
             let refusal = Some(fault.to_string());
-            KeyReport { keys: Vec::new(), refusal }
+            KeyringReport { keys: Vec::new(), refusal }
         };
-        KeyAnswer { node: member.name, report: report.unwrap_or_else(failed) }
+        MemberKeyringReport { node: member.name, report: report.unwrap_or_else(failed) }
     }
 
     /// Leaves the pool: says so, waits up to 3 s until others have heard it, and is silent from then on.

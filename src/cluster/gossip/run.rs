@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use lictor_base::model::limits::{GOSSIP_DATAGRAM_BYTES_MAX, GOSSIP_STREAM_TIMEOUT};
 use lictor_base::model::member::Member;
 use lictor_base::model::name::{Datacenter, NodeName};
-use lictor_base::supervise::{self, in_process};
+use lictor_base::supervise::{self, in_current_process};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -136,11 +136,11 @@ impl Exchanges {
             Goal::Membership(Purpose::Rival(_) | Purpose::Witness) => RIVAL_TIMEOUT,
             Goal::Membership(Purpose::Sync) | Goal::Join { .. } => GOSSIP_STREAM_TIMEOUT,
         };
-        self.running.spawn(in_process(async move {
+        self.running.spawn(in_current_process(async move {
             // Nobody closes it.
             let _place = places.acquire().await;
             let exchange = stream::exchange(to, statement, patience, &*dialer, &seal);
-            let result = supervise::catch_async(exchange).await;
+            let result = supervise::catch_panic_async(exchange).await;
             let result = result.unwrap_or(Err(StreamFault::TimedOut));
             ExchangeEnd { to, goal, result }
         }));

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
-use lictor_base::model::gossip_key::{GossipKey, KeyOrder, KeyReport};
+use lictor_base::model::gossip_key::{GossipKey, KeyringOperation, KeyringReport};
 use lictor_base::model::lock::lock;
 use ring::aead::{AES_128_GCM, AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -40,9 +40,9 @@ struct Key {
 
 impl Key {
     fn new(key: &GossipKey) -> Option<Self> {
-        let algorithm = if key.bytes().len() == 16 { &AES_128_GCM } else { &AES_256_GCM };
+        let algorithm = if key.as_bytes().len() == 16 { &AES_128_GCM } else { &AES_256_GCM };
         // Keys have one of these two lengths.
-        let cipher = UnboundKey::new(algorithm, key.bytes()).ok().map(LessSafeKey::new)?;
+        let cipher = UnboundKey::new(algorithm, key.as_bytes()).ok().map(LessSafeKey::new)?;
         Some(Self { text: key.clone(), cipher: Arc::new(cipher) })
     }
 }
@@ -85,10 +85,10 @@ impl Seal {
     }
 
     /// Shows or changes the keys. The texts of refusals are Consul's.
-    pub(in crate::gossip) fn carry_out(&self, order: &KeyOrder) -> KeyReport {
+    pub(in crate::gossip) fn carry_out(&self, order: &KeyringOperation) -> KeyringReport {
         let Some(encryption) = &self.0 else {
             let refusal = Some("Keyring is empty (encryption not enabled)".to_owned());
-            return KeyReport { keys: Vec::new(), refusal };
+            return KeyringReport { keys: Vec::new(), refusal };
         };
         let file = lock(&encryption.file);
         let before = encryption.keys.load_full();
@@ -96,13 +96,13 @@ impl Seal {
         let mut keys = before.to_vec();
         let mut refusal = None;
         match order {
-            KeyOrder::Install(key) if place(key).is_none() => keys.extend(Key::new(key)),
-            KeyOrder::List | KeyOrder::Install(_) => {}
-            KeyOrder::Use(key) => match place(key) {
+            KeyringOperation::Install(key) if place(key).is_none() => keys.extend(Key::new(key)),
+            KeyringOperation::List | KeyringOperation::Install(_) => {}
+            KeyringOperation::Use(key) => match place(key) {
                 Some(place) => keys.swap(0, place),
                 None => refusal = Some("Requested key is not in the keyring"),
             },
-            KeyOrder::Remove(key) => match place(key) {
+            KeyringOperation::Remove(key) => match place(key) {
                 Some(0) => refusal = Some("Removing the primary key is not allowed"),
                 Some(place) => drop(keys.remove(place)),
                 None => {}
@@ -118,7 +118,7 @@ impl Seal {
                     Some(format!("done until the next start, but it cannot be kept: {fault}"));
             }
         }
-        KeyReport { keys: texts, refusal }
+        KeyringReport { keys: texts, refusal }
     }
 
     /// A datagram as it is sent.
@@ -226,7 +226,11 @@ mod tests {
         let key = |byte| GossipKey::from_bytes(&[byte; 32]).unwrap();
         let (one, other) = (seal(1, false, false), seal(1, false, false));
         let kept = Seal::with_file(&key(1), false, false, Some(file.clone()));
-        let orders = [KeyOrder::Install(key(2)), KeyOrder::Use(key(2)), KeyOrder::Remove(key(1))];
+        let orders = [
+            KeyringOperation::Install(key(2)),
+            KeyringOperation::Use(key(2)),
+            KeyringOperation::Remove(key(1)),
+        ];
         for (order, count) in orders.iter().zip([2, 2, 1]) {
             for agent in [&one, &kept, &other] {
                 let report = agent.carry_out(order);
@@ -238,10 +242,10 @@ mod tests {
                 }
             }
         }
-        let refused = kept.carry_out(&KeyOrder::Remove(key(2)));
+        let refused = kept.carry_out(&KeyringOperation::Remove(key(2)));
         assert_eq!(refused.refusal.as_deref(), Some("Removing the primary key is not allowed"));
         let again = Seal::with_file(&key(1), false, false, Some(file));
-        assert_eq!(again.carry_out(&KeyOrder::List).keys, [key(2)]);
+        assert_eq!(again.carry_out(&KeyringOperation::List).keys, [key(2)]);
     }
 
     #[test]

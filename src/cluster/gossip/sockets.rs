@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use lictor_base::accept::{Accept, ByteStream, TcpListeners};
-use lictor_base::model::address::any_source_for;
+use lictor_base::model::address::wildcard_bind_address;
 use tokio::net::{TcpListener, UdpSocket, lookup_host};
 use tokio::time::timeout;
 
@@ -187,7 +187,7 @@ impl StreamDialer for SystemSockets {
 
 /// Asks for the message "port unreachable" of ICMP.
 async fn is_udp_closed(to: SocketAddr) -> io::Result<bool> {
-    let socket = UdpSocket::bind(any_source_for(to)).await?;
+    let socket = UdpSocket::bind(wildcard_bind_address(to)).await?;
     socket.connect(to).await?;
     // Agents ignore an empty datagram.
     socket.send(&[]).await?;

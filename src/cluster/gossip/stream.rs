@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lictor_base::model::gossip_key::KeyReport;
+use lictor_base::model::gossip_key::KeyringReport;
 use lictor_base::model::limits::{GOSSIP_STREAM_TIMEOUT, MEMBERS_MAX};
 use lictor_base::model::name::Datacenter;
 use tokio::time::timeout;
@@ -77,7 +77,7 @@ pub(in crate::gossip) async fn order_keys(
     part: StatePart,
     dialer: &dyn StreamDialer,
     seal: &Seal,
-) -> Result<KeyReport, StreamFault> {
+) -> Result<KeyringReport, StreamFault> {
     let result = timeout(GOSSIP_STREAM_TIMEOUT, async {
         let mut stream = dialer.dial(to).await.map_err(StreamFault::Connect)?;
         wire::write(&mut stream, &part, seal).await?;

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use lictor_base::accept::{ClientMetrics, Clients, Whose, accept_all, linger};
+use lictor_base::accept::{
+    ConnectionLimiter, ConnectionMetrics, PeerAddress, accept_until_stopped, lingering_close,
+};
 use lictor_base::model::limits::{
     GOSSIP_STREAM_TIMEOUT, GOSSIP_STREAMS_MAX, GOSSIP_STREAMS_PER_ADDRESS_MAX,
 };
 use lictor_base::model::name::Datacenter;
-use lictor_base::supervise::in_process;
+use lictor_base::supervise::in_current_process;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -34,21 +36,24 @@ pub(in crate::gossip) async fn serve(
     seal: Seal,
     stop: CancellationToken,
 ) {
-    let clients =
-        Arc::new(Clients::new(METRICS, GOSSIP_STREAMS_MAX, GOSSIP_STREAMS_PER_ADDRESS_MAX));
+    let clients = Arc::new(ConnectionLimiter::new(
+        METRICS,
+        GOSSIP_STREAMS_MAX,
+        GOSSIP_STREAMS_PER_ADDRESS_MAX,
+    ));
     let mut streams = JoinSet::new();
     let take = |streams: &mut JoinSet<()>, stream: Stream, source: SocketAddr| {
         if !is_allowed(&allowed, source.ip()) {
             return;
         }
-        let Some(admission) = clients.enter(Whose::Address(source.ip())) else { return };
+        let Some(admission) = clients.try_acquire(PeerAddress::Ip(source.ip())) else { return };
         let (requests, seal, stop) = (requests.clone(), seal.clone(), stop.clone());
-        streams.spawn(in_process(async move {
+        streams.spawn(in_current_process(async move {
             attend(stream, source, requests, &seal, stop).await;
             drop(admission);
         }));
     };
-    accept_all(&incoming, "gossip", &mut streams, &stop, take).await;
+    accept_until_stopped(&incoming, "gossip", &mut streams, &stop, take).await;
 }
 
 async fn attend(
@@ -65,7 +70,7 @@ async fn attend(
         Ok(Err(FrameFault::Version(VersionFault::Other(_)))) => {
             // The other agent learns the version from it, and says to its user what is wrong.
             let _ = stream.write_u8(VERSION_BYTE).await;
-            linger(stream, LINGER_TIME, &stop).await;
+            lingering_close(stream, LINGER_TIME, &stop).await;
         }
         Ok(Err(fault)) => {
             let (source, reason) = (source.ip(), fault.to_string());
@@ -77,7 +82,7 @@ async fn attend(
                 _ => return,
             };
             let _ = stream.write_all(&[first, 0, 0, 0, 0]).await;
-            linger(stream, LINGER_TIME, &stop).await;
+            lingering_close(stream, LINGER_TIME, &stop).await;
         }
     }
 }
@@ -158,8 +163,8 @@ pub(in crate::gossip) enum Heard {
     Datagrams(StatePart),
 }
 
-const METRICS: ClientMetrics =
-    ClientMetrics { connections: "lictor.gossip.streams", refused: "lictor.gossip.refused" };
+const METRICS: ConnectionMetrics =
+    ConnectionMetrics { connections: "lictor.gossip.streams", refused: "lictor.gossip.refused" };
 
 /// How long an agent of another version may take to read the answer.
 const LINGER_TIME: Duration = Duration::from_secs(1);

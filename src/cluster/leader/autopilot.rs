@@ -1,6 +1,6 @@
 //! View → the autopilot's first settings, where there are none.
 
-use lictor_base::model::autopilot::Autopilot;
+use lictor_base::model::autopilot::AutopilotConfig;
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::apply::AutopilotSet;
 use lictor_state::catalog::{Command, View};
@@ -8,7 +8,7 @@ use lictor_state::catalog::{Command, View};
 /// What to propose so that the catalog has settings: those of the leader's configuration, unless an operator or
 /// another leader was first.
 #[must_use = "there are no settings until the Command is proposed"]
-pub fn found(view: &View, configured: &Autopilot) -> Option<Command> {
+pub fn found(view: &View, configured: &AutopilotConfig) -> Option<Command> {
     if view.autopilot().is_some() {
         return None;
     }
@@ -26,12 +26,12 @@ mod tests {
 
     #[test]
     fn the_first_settings_are_found_once() {
-        let configured = Autopilot { min_quorum: 3, ..Autopilot::default() };
+        let configured = AutopilotConfig { min_quorum: 3, ..AutopilotConfig::default() };
         let mut catalog = Catalog::default();
         let command = found(&View::new(catalog.clone()), &configured).unwrap();
         apply(&mut catalog, Revision(1), Now(0), &command);
         assert_eq!(catalog.autopilot().unwrap().settings, configured);
-        let other = Autopilot::default();
+        let other = AutopilotConfig::default();
         assert_eq!(found(&View::new(catalog), &other), None, "files change nothing later");
     }
 }

@@ -1,6 +1,6 @@
 //! Views over time → the restore that nobody goes on with, to be forgotten: who restored went away in the middle.
 
-use lictor_base::model::limits::STAGED_IDLE_MAX;
+use lictor_base::model::limits::STAGED_RESTORE_IDLE_MAX;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::DropStaged;
 use lictor_state::catalog::{Command, View};
@@ -13,7 +13,7 @@ pub struct StagingClock {
 }
 
 impl StagingClock {
-    /// Looks; what to propose, if a restore got no further part for [`STAGED_IDLE_MAX`].
+    /// Looks; what to propose, if a restore got no further part for [`STAGED_RESTORE_IDLE_MAX`].
     #[must_use = "nothing is forgotten until the Command is proposed"]
     pub fn sample(&mut self, now: Now, view: &View) -> Option<Command> {
         let Some(staged) = view.staged() else {
@@ -27,7 +27,8 @@ impl StagingClock {
         };
         self.seen = Some((staged.restore.clone(), parts, since));
         let restore = staged.restore.clone();
-        (STAGED_IDLE_MAX <= now.since(since)).then_some(Command::DropStaged(DropStaged { restore }))
+        (STAGED_RESTORE_IDLE_MAX <= now.since(since))
+            .then_some(Command::DropStaged(DropStaged { restore }))
     }
 }
 

@@ -1,8 +1,8 @@
-//! openraft's runtime: Tokio's, but a simulated [`Process`] has its own randomness, and can be suspended.
+//! openraft's runtime: Tokio's, but a simulated [`SimProcess`] has its own randomness, and can be suspended.
 
 use std::time::Duration;
 
-use lictor_base::supervise::process::Process;
+use lictor_base::supervise::process::SimProcess;
 use openraft::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::TokioRuntime;
 use rand::rngs::SmallRng;
@@ -30,7 +30,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        match Process::current() {
+        match SimProcess::current() {
             Some(process) => TokioRuntime::spawn(process.run(future)),
             None => TokioRuntime::spawn(future),
         }
@@ -63,7 +63,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn thread_rng() -> SmallRng {
-        let drawn = Process::current().map(|process| process.draw());
+        let drawn = SimProcess::current().map(|process| process.random_u64());
         SmallRng::seed_from_u64(drawn.unwrap_or_else(|| TokioRuntime::thread_rng().next_u64()))
     }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use lictor_base::model::dns_config::STALE_AGE_MIN;
 use lictor_base::model::limits::{
-    CATCH_UP_TIMEOUT, EXCERPT_INSTANCES_MAX, EXCERPTS_BYTES_MAX, EXCERPTS_MAX, FOLLOW_PATIENCE_MAX,
-    PRIMARY_TOKENS_MAX, RPC_BODY_BYTES_MAX,
+    CATCH_UP_TIMEOUT, EXCERPT_INSTANCES_MAX, EXCERPTS_BYTES_MAX, EXCERPTS_MAX, PRIMARY_TOKENS_MAX,
+    RPC_BODY_BYTES_MAX, SUBSCRIPTION_WAIT_MAX,
 };
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::reply::Topic;
@@ -54,7 +54,7 @@ pub async fn answer_follower(
     if !has_caught_up(reader, newest.max(request.at_least)).await {
         return Ok(encode(&FollowAnswer { is_behind: true, ..FollowAnswer::default() }));
     }
-    let deadline = Instant::now() + request.patience.min(FOLLOW_PATIENCE_MAX);
+    let deadline = Instant::now() + request.patience.min(SUBSCRIPTION_WAIT_MAX);
     // Before the first look, so that no change is missed between the two.
     let mut topics: Vec<Topic> = request.known.iter().map(|(key, _)| topic(key)).collect();
     if prefetch.is_some() {

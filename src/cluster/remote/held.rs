@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::limits::{
-    CATCH_UP_TIMEOUT, EXCERPTS_ASKED_MAX, FIRST_EXCERPT_TIMEOUT, PREFETCH_FALLBACK_AFTER,
+    CATCH_UP_TIMEOUT, EXCERPTS_PENDING_MAX, FIRST_EXCERPT_TIMEOUT, PREFETCH_FALLBACK_AFTER,
 };
 use lictor_base::model::lock::lock;
 use lictor_base::model::number::Revision;
@@ -187,7 +187,7 @@ impl HeldCatalog {
         }
         let answer = {
             let mut asked = lock(&self.shared.asked);
-            if EXCERPTS_ASKED_MAX <= asked.len() && !asked.contains_key(key) {
+            if EXCERPTS_PENDING_MAX <= asked.len() && !asked.contains_key(key) {
                 return Err(FollowFault::Overloaded);
             }
             Arc::clone(asked.entry(key.clone()).or_default())

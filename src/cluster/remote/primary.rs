@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use lictor_base::model::limits::{CATCH_UP_TIMEOUT, FOLLOW_PATIENCE_MAX};
+use lictor_base::model::limits::{CATCH_UP_TIMEOUT, SUBSCRIPTION_WAIT_MAX};
 use lictor_state::cluster::{CallFault, Method, Transport};
 use tokio::time::timeout;
 
@@ -29,7 +29,7 @@ impl ServerRoute {
         };
         let server = timeout(ROUTE_TIMEOUT, self.known()).await.map_err(nobody)?;
         // Whoever asked gives up earlier, if he has to.
-        let time = FOLLOW_PATIENCE_MAX + CATCH_UP_TIMEOUT + ROUTE_TIMEOUT;
+        let time = SUBSCRIPTION_WAIT_MAX + CATCH_UP_TIMEOUT + ROUTE_TIMEOUT;
         self.call(transport, server, Method::FollowAbroad, body, time).await
     }
 }

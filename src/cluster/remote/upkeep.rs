@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lictor_base::model::limits::{EXCERPT_IDLE_MAX, FOLLOW_PATIENCE_MAX};
+use lictor_base::model::limits::{EXCERPT_IDLE_MAX, SUBSCRIPTION_WAIT_MAX};
 use lictor_base::model::lock::lock;
 use lictor_base::model::number::Revision;
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -92,7 +92,7 @@ impl HeldCatalog {
         let missing = missing.filter(|key| state.excerpts.revision(key) == Revision(0));
         known.extend(missing.map(|key| (key.clone(), Revision(0))));
         // A server that is back has to say so, even if nothing changed.
-        let patience = if state.contact.is_open() { FOLLOW_PATIENCE_MAX } else { Duration::ZERO };
+        let patience = if state.contact.is_open() { SUBSCRIPTION_WAIT_MAX } else { Duration::ZERO };
         let (prefetch, patience_max) = state.prefetcher.request();
         let at_least = prefetch.as_ref().map_or(Revision(0), |_| state.prefetcher.store.newest());
         FollowRequest { known, at_least, patience: patience.min(patience_max), prefetch }

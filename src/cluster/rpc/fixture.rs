@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use lictor_base::accept::{Accept, Clients};
+use lictor_base::accept::{Accept, ConnectionLimiter};
 use lictor_base::model::limits::RPC_BODY_BYTES_MAX;
-use lictor_base::tls::Restriction;
+use lictor_base::tls::PeerRestriction;
 use lictor_state::cluster::{Answered, Call, CallFault, CallHandler, Method, Transport as _};
 use tokio::io::{DuplexStream, copy_bidirectional, duplex};
 use tokio::sync::{mpsc, watch};
@@ -94,7 +94,7 @@ impl Network {
     pub fn agent_with(&self, number: u8, http: Option<Arc<dyn HttpHandler>>) -> Agent {
         let address = address(number);
         let (log, stop) = (Arc::new(Log::default()), CancellationToken::new());
-        let clients = Arc::new(Clients::new(CLIENT_METRICS, 100, 3));
+        let clients = Arc::new(ConnectionLimiter::new(CLIENT_METRICS, 100, 3));
         let options = ServeOptions { clients, lost: self.memory.lost(), http };
         let listener = self.memory.listen(address);
         let mut server = JoinSet::new();
@@ -160,8 +160,8 @@ impl Memory {
 impl Arrival for DuplexStream {
     type Stream = Self;
 
-    async fn open(self) -> io::Result<(Self, Restriction)> {
-        Ok((self, Restriction::default()))
+    async fn open(self) -> io::Result<(Self, PeerRestriction)> {
+        Ok((self, PeerRestriction::default()))
     }
 }
 

@@ -1,14 +1,14 @@
 //! Canonical Value → the first settings of the autopilot.
 
-use lictor_base::model::autopilot::Autopilot;
+use lictor_base::model::autopilot::AutopilotConfig;
 
 use crate::build::set;
 use crate::read::{self, Notes};
 use crate::value::Value;
 
 /// Reads `autopilot`.
-pub(crate) fn settings(notes: &mut Notes, root: &Value) -> Autopilot {
-    let mut autopilot = Autopilot::default();
+pub(crate) fn settings(notes: &mut Notes, root: &Value) -> AutopilotConfig {
+    let mut autopilot = AutopilotConfig::default();
     let Some(stated) = root.entry("autopilot") else { return autopilot };
     set(&mut autopilot.cleanup_dead_servers, read::flag(stated, "cleanup_dead_servers"));
     set(&mut autopilot.last_contact_threshold, read::duration(stated, "last_contact_threshold"));

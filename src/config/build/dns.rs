@@ -3,7 +3,9 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use lictor_base::model::dns_config::{Access, DnsSettings, PerService, STALE_AGE_MIN, Truncation};
+use lictor_base::model::dns_config::{
+    DnsAccessList, DnsSettings, PerService, STALE_AGE_MIN, TruncationPolicy,
+};
 use lictor_base::model::limits::{
     ADDRESSES_MAX, DOMAIN_BYTES_MAX, UDP_ANSWER_BYTES_MAX, UDP_ANSWER_BYTES_PLAIN,
     WEIGHTED_ANSWERS_MAX,
@@ -13,7 +15,7 @@ use lictor_base::model::time::parse_duration;
 
 use crate::build::{note, set};
 use crate::config::Config;
-use crate::fault::Fault;
+use crate::fault::ConfigError;
 use crate::read::{self, Notes};
 use crate::value::Value;
 
@@ -28,7 +30,8 @@ pub(crate) fn settings(notes: &mut Notes, root: &Value) -> DnsSettings {
     });
     set(&mut dns.only_passing, read::flag(stated, "only_passing"));
     if let Some(is_enabled) = read::flag(stated, "enable_truncate") {
-        dns.truncation = if is_enabled { Truncation::Always } else { Truncation::Never };
+        dns.truncation =
+            if is_enabled { TruncationPolicy::Always } else { TruncationPolicy::Never };
     }
     let sizes = i64::from(UDP_ANSWER_BYTES_PLAIN)..=i64::from(u16::MAX);
     let size = read::bounded(notes, stated, "max_udp_size", sizes);
@@ -86,9 +89,9 @@ pub(crate) fn settings(notes: &mut Notes, root: &Value) -> DnsSettings {
 }
 
 /// Reads who may ask.
-pub(crate) fn access(notes: &mut Notes, root: &Value) -> Access {
-    let Some(stated) = root.entry("dns_config") else { return Access::default() };
-    Access {
+pub(crate) fn access(notes: &mut Notes, root: &Value) -> DnsAccessList {
+    let Some(stated) = root.entry("dns_config") else { return DnsAccessList::default() };
+    DnsAccessList {
         allowed: networks(notes, stated, "allow_clients"),
         denied: networks(notes, stated, "deny_clients"),
     }
@@ -108,7 +111,8 @@ fn networks(notes: &mut Notes, stated: &Value, key: &str) -> Vec<IpNet> {
             Err(_) => {
                 let fault = format!("`{text}` is no network and no IP address");
                 notes.problem(
-                    Fault::at(&item.place, fault).hint("write `10.0.0.0/8` or `2001:db8::1`"),
+                    ConfigError::at(&item.place, fault)
+                        .with_hint("write `10.0.0.0/8` or `2001:db8::1`"),
                     "",
                 );
             }

@@ -4,12 +4,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use lictor_base::model::address::Address;
-use lictor_base::model::forward_config::{DNS_PORT, ForwardConfig, Recursor, SYSTEM, Strategy};
+use lictor_base::model::forward_config::{
+    DNS_PORT, ForwardConfig, Recursor, RecursorStrategy, SYSTEM_RECURSOR,
+};
 use lictor_base::model::limits::{RECURSOR_TIMEOUT_MAX_MS, RECURSORS_MAX};
 
 use crate::build::note;
 use crate::config::Config;
-use crate::fault::Fault;
+use crate::fault::ConfigError;
 use crate::network::filled;
 use crate::read::{self, Notes};
 use crate::value::Value;
@@ -31,12 +33,12 @@ pub(crate) fn settings(notes: &mut Notes, root: &Value) -> ForwardConfig {
     }
     let word = read::text(stated, "recursor_strategy");
     if !word.is_empty() {
-        match Strategy::from_word(word) {
+        match RecursorStrategy::parse(word) {
             Some(strategy) => forward.strategy = strategy,
             None => {
                 let text = format!("unknown recursor strategy `{word}`");
-                let fault = Fault::at(read::place(stated, "recursor_strategy"), text);
-                notes.problem(fault.hint("known are sequential, random"), "");
+                let fault = ConfigError::at(read::place(stated, "recursor_strategy"), text);
+                notes.problem(fault.with_hint("known are sequential, random"), "");
             }
         }
     }
@@ -47,7 +49,7 @@ pub(crate) fn settings(notes: &mut Notes, root: &Value) -> ForwardConfig {
 /// come and go, so the rest is found out once it listens.
 pub(crate) fn apart(notes: &mut Notes, root: &Value, config: &Config) {
     for recursor in &config.forward.recursors {
-        let Recursor::At(address) = recursor else { continue };
+        let Recursor::Address(address) = recursor else { continue };
         let is_ours = |listener: &IpAddr| {
             *listener == address.ip()
                 || (listener.is_unspecified()
@@ -56,11 +58,11 @@ pub(crate) fn apart(notes: &mut Notes, root: &Value, config: &Config) {
         };
         if config.ports.dns == Some(address.port()) && config.dns_addrs().iter().any(is_ours) {
             let key = if root.entry("recursors").is_some() { "recursors" } else { "recursor" };
-            let fault = Fault::at(
+            let fault = ConfigError::at(
                 read::place(root, key),
                 format!("recursor `{recursor}` is where this agent's own DNS listens"),
             );
-            notes.problem(fault.hint("name another DNS server, or change `ports.dns`"), "");
+            notes.problem(fault.with_hint("name another DNS server, or change `ports.dns`"), "");
         }
     }
 }
@@ -83,7 +85,7 @@ fn recursors(notes: &mut Notes, root: &Value) -> Vec<Recursor> {
                     } else {
                         "write `9.9.9.9`, `[2620:fe::fe]:53`, `dns.example.com` or `system`"
                     };
-                    notes.problem(Fault::at(&item.place, text).hint(hint), "");
+                    notes.problem(ConfigError::at(&item.place, text).with_hint(hint), "");
                 }
             }
         }
@@ -96,7 +98,7 @@ fn recursors(notes: &mut Notes, root: &Value) -> Vec<Recursor> {
 }
 
 fn recursor(text: &str) -> Result<Recursor, String> {
-    if text.eq_ignore_ascii_case(SYSTEM) {
+    if text.eq_ignore_ascii_case(SYSTEM_RECURSOR) {
         return Ok(Recursor::System);
     }
     // `[::1]` without a port is what people write who have just taken the port away.
@@ -109,7 +111,7 @@ fn recursor(text: &str) -> Result<Recursor, String> {
     if address.port() == 0 || address.ip().is_unspecified() || address.ip().is_multicast() {
         return Err(format!("recursor `{text}` is no address that anybody can answer from"));
     }
-    Ok(Recursor::At(address))
+    Ok(Recursor::Address(address))
 }
 
 /// A recursor by the name of its host.
@@ -123,7 +125,7 @@ fn named(text: &str) -> Result<Recursor, String> {
     let is_number = last.bytes().all(|byte| byte.is_ascii_digit());
     match port {
         Some(port) if matches!(Address::new(host), Ok(Address::Host(_))) && !is_number => {
-            Ok(Recursor::Named(host.to_owned(), port))
+            Ok(Recursor::Host(host.to_owned(), port))
         }
         _ => Err(format!("recursor `{text}` is no IP address or host, with or without a port")),
     }

@@ -19,7 +19,7 @@ use crate::acl;
 use crate::check::{self, CheckContext};
 use crate::config::Config;
 use crate::encryption;
-use crate::fault::{Fault, Place};
+use crate::fault::{ConfigError, SourceLocation};
 use crate::http;
 use crate::join;
 use crate::log;
@@ -72,7 +72,7 @@ fn identity(notes: &mut Notes, root: &Value, config: &mut Config) {
             let text = format!(
                 "bootstrap_expect cannot be {number}. Must be greater than or equal to zero"
             );
-            notes.problem(Fault::at(read::place(root, "bootstrap_expect"), text), "");
+            notes.problem(ConfigError::at(read::place(root, "bootstrap_expect"), text), "");
         }
         number => config.bootstrap_expect = number.and_then(|n| u32::try_from(n).ok()).unwrap_or(0),
     }
@@ -151,8 +151,8 @@ fn bounds(notes: &mut Notes, root: &Value, config: &mut Config) {
 }
 
 fn definitions(notes: &mut Notes, root: &Value, config: &mut Config) {
-    let mut service_places: BTreeMap<ServiceId, Place> = BTreeMap::new();
-    let mut check_places: BTreeMap<CheckId, Place> = BTreeMap::new();
+    let mut service_places: BTreeMap<ServiceId, SourceLocation> = BTreeMap::new();
+    let mut check_places: BTreeMap<CheckId, SourceLocation> = BTreeMap::new();
     for item in read::items(root, "services") {
         let Some(definition) = service::service(notes, item) else { continue };
         let before = service_places.insert(definition.id.clone(), item.place.clone());
@@ -186,10 +186,10 @@ fn definitions(notes: &mut Notes, root: &Value, config: &mut Config) {
 }
 
 /// Notes a check that runs a program where none may run. The file alone is right: a flag of the agent may allow it.
-fn may_run(notes: &mut Notes, config: &Config, check: &CheckDefinition, place: &Place) {
+fn may_run(notes: &mut Notes, config: &Config, check: &CheckDefinition, place: &SourceLocation) {
     let is_allowed =
         config.settings.enable_script_checks || config.settings.enable_local_script_checks;
-    if is_allowed || !check.probe.is_program() {
+    if is_allowed || !check.probe.runs_user_program() {
         return;
     }
     let of_service =
@@ -199,14 +199,19 @@ fn may_run(notes: &mut Notes, config: &Config, check: &CheckDefinition, place: &
         check.id
     );
     let hint = "set `enable_local_script_checks` to true, which lets files define such checks";
-    notes.disabled.push(Fault::at(place, text).hint(hint));
+    notes.disabled.push(ConfigError::at(place, text).with_hint(hint));
 }
 
 /// Notes an id that was stated before.
-fn is_first(notes: &mut Notes, kind: &str, before: Option<&Place>, place: &Place) {
+fn is_first(
+    notes: &mut Notes,
+    kind: &str,
+    before: Option<&SourceLocation>,
+    place: &SourceLocation,
+) {
     if let Some(before) = before {
         let text = format!("{kind} is defined twice, first at {before}");
-        let fault = Fault::at(place, text).hint("give each an `id` of its own");
+        let fault = ConfigError::at(place, text).with_hint("give each an `id` of its own");
         notes.problem(fault, "");
     }
 }
@@ -234,7 +239,7 @@ fn together(notes: &mut Notes, root: &Value, config: &mut Config) {
     if config.max_query_time < config.default_query_time {
         let text = "`default_query_time` is longer than `max_query_time`";
         let hint = "a blocking query never waits longer than `max_query_time`";
-        notes.problem(stated_at(root, "default_query_time", text).hint(hint), "");
+        notes.problem(stated_at(root, "default_query_time", text).with_hint(hint), "");
     }
     if config.dev {
         config.bootstrap = config.server;
@@ -252,19 +257,19 @@ fn servers(notes: &mut Notes, root: &Value, config: &mut Config) {
     if config.data_dir.is_none() && !config.dev {
         let fault = stated_at(root, "data_dir", "data_dir cannot be empty");
         let hint = "set `data_dir` or `-data-dir`, or use `-dev`, which keeps nothing on disk";
-        notes.missing.push(fault.hint(hint));
+        notes.missing.push(fault.with_hint(hint));
     }
     let bootstrap = read::flag(root, "bootstrap").unwrap_or(false);
     if bootstrap && 1 < expect {
         let text = "'bootstrap_expect > 0' and 'bootstrap = true' are mutually exclusive";
-        notes.problem(stated_at(root, "bootstrap", text).hint("keep `bootstrap_expect`"), "");
+        notes.problem(stated_at(root, "bootstrap", text).with_hint("keep `bootstrap_expect`"), "");
     } else if (bootstrap || 0 < expect) && !config.server {
         let (key, text) = if bootstrap {
             ("bootstrap", "'bootstrap = true' requires 'server = true'")
         } else {
             ("bootstrap_expect", "'bootstrap_expect > 0' requires 'server = true'")
         };
-        let fault = stated_at(root, key, text).hint("set `server`");
+        let fault = stated_at(root, key, text).with_hint("set `server`");
         match read::flag(root, "server") {
             Some(_) => notes.problem(fault, ""),
             None => notes.missing.push(fault),
@@ -272,7 +277,10 @@ fn servers(notes: &mut Notes, root: &Value, config: &mut Config) {
     }
     if config.dev && 0 < expect {
         let text = "'bootstrap_expect > 0' not allowed in dev mode";
-        notes.problem(stated_at(root, "bootstrap_expect", text).hint("leave one of them out"), "");
+        notes.problem(
+            stated_at(root, "bootstrap_expect", text).with_hint("leave one of them out"),
+            "",
+        );
     }
     if expect == 1 {
         // Waiting for one server is not waiting.
@@ -302,13 +310,16 @@ fn servers(notes: &mut Notes, root: &Value, config: &mut Config) {
 }
 
 /// A fault at a key, or of all sources together where nobody states the key.
-fn stated_at(root: &Value, key: &str, text: &str) -> Fault {
-    root.entry(key).map_or_else(|| Fault::overall(text), |value| Fault::at(&value.place, text))
+fn stated_at(root: &Value, key: &str, text: &str) -> ConfigError {
+    root.entry(key).map_or_else(
+        || ConfigError::without_location(text),
+        |value| ConfigError::at(&value.place, text),
+    )
 }
 
 /// Notes a fault at a key.
 pub(crate) fn note(notes: &mut Notes, object: &Value, key: &str, text: &str) {
-    notes.problem(Fault::at(read::place(object, key), text), "");
+    notes.problem(ConfigError::at(read::place(object, key), text), "");
 }
 
 /// Replaces a default by what is stated.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use fs_err as fs;
 use ipnet::IpNet;
-use lictor_base::model::limits::{INTERFACE_ADDRESSES_MAX, INTERFACE_ADDRESSES_SHOWN_MAX};
+use lictor_base::model::limits::{INTERFACE_ADDRESSES_LISTED_MAX, INTERFACE_ADDRESSES_MAX};
 use nix::ifaddrs::{InterfaceAddress as Entry, getifaddrs};
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::SockaddrStorage;
@@ -77,7 +77,7 @@ impl Interfaces {
 impl fmt::Display for Interfaces {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut before: Option<&str> = None;
-        for address in self.addresses.iter().take(INTERFACE_ADDRESSES_SHOWN_MAX) {
+        for address in self.addresses.iter().take(INTERFACE_ADDRESSES_LISTED_MAX) {
             if before != Some(&address.name) {
                 let comma = if before.is_some() { ", " } else { "" };
                 write!(out, "{comma}{}", address.name)?;
@@ -85,7 +85,7 @@ impl fmt::Display for Interfaces {
             write!(out, " {}", address.net)?;
             before = Some(&address.name);
         }
-        match self.addresses.len().saturating_sub(INTERFACE_ADDRESSES_SHOWN_MAX) {
+        match self.addresses.len().saturating_sub(INTERFACE_ADDRESSES_LISTED_MAX) {
             0 if before.is_none() => out.write_str("no interface with an address"),
             0 => Ok(()),
             more => write!(out, " and {more} more"),

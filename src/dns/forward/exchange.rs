@@ -8,8 +8,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lictor_base::model::address::any_source_for;
-use lictor_base::model::limits::{UDP_REPLY_BYTES_MAX, WRONG_REPLIES_MAX};
+use lictor_base::model::address::wildcard_bind_address;
+use lictor_base::model::limits::{MISMATCHED_REPLIES_MAX, UDP_REPLY_BYTES_MAX};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::forward::count;
 use crate::forward::question::{Asked, By, Verdict, judge};
 
-/// Sends a query and waits for what is an answer to it; after [`WRONG_REPLIES_MAX`] that are none, the last of
+/// Sends a query and waits for what is an answer to it; after [`MISMATCHED_REPLIES_MAX`] that are none, the last of
 /// them is the verdict.
 ///
 /// # Errors
@@ -38,7 +38,7 @@ pub(in crate::forward) async fn exchange(
 
 /// A fresh socket has a port that the kernel draws; being connected, it hears nobody else (RFC 5452 §9.2).
 async fn over_udp(recursor: SocketAddr, asked: &Asked, half: Duration) -> io::Result<Verdict> {
-    let socket = UdpSocket::bind(any_source_for(recursor)).await?;
+    let socket = UdpSocket::bind(wildcard_bind_address(recursor)).await?;
     socket.connect(recursor).await?;
     socket.send(&asked.bytes).await?;
     // Datagrams get lost. The same bytes from the same port give a forger nothing that the first did not.
@@ -87,5 +87,5 @@ fn is_wrong(verdict: &Verdict, wrong: &mut usize) -> bool {
     *wrong += 1;
     count::wrong_reply();
     tracing::trace!(?why, "a reply is no answer to the question");
-    *wrong < WRONG_REPLIES_MAX
+    *wrong < MISMATCHED_REPLIES_MAX
 }

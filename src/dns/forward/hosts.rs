@@ -19,8 +19,8 @@ pub(in crate::forward) async fn look_up(
     before: &HostAddresses,
 ) -> HostAddresses {
     let named = recursors.iter().filter_map(|recursor| match recursor {
-        Recursor::Named(host, port) => Some((host.clone(), *port)),
-        Recursor::At(_) | Recursor::System => None,
+        Recursor::Host(host, port) => Some((host.clone(), *port)),
+        Recursor::Address(_) | Recursor::System => None,
     });
     let looked_up = named.map(async |name| {
         let addresses = match addresses(&name).await {

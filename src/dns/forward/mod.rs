@@ -13,7 +13,7 @@
 //!
 //! Invariants
 //! - What comes from the wrong address or port, has another id, another question or (over UDP) other letters is
-//!   no answer (RFC 5452 §9). It ends no wait; after [`WRONG_REPLIES_MAX`] of them the question goes over TCP.
+//!   no answer (RFC 5452 §9). It ends no wait; after [`MISMATCHED_REPLIES_MAX`] of them the question goes over TCP.
 //! - A recursor that does not repeat letters is found out over TCP, where nobody off the path can speak for it,
 //!   and is asked in lower case from then on. One that neither repeats letters nor speaks TCP is useless to us.
 //! - An answer is kept and told whole, under its own question only. What an answer says about other names is
@@ -35,7 +35,7 @@
 //! rules, of which serving stale answers, our limits and the order of recursors are no part; hickory-proto reads
 //! and writes the messages.
 //!
-//! [`WRONG_REPLIES_MAX`]: lictor_base::model::limits::WRONG_REPLIES_MAX
+//! [`MISMATCHED_REPLIES_MAX`]: lictor_base::model::limits::WRONG_REPLIES_MAX
 //! [`RECURSORS_MAX`]: lictor_base::model::limits::RECURSORS_MAX
 //! [`FORWARDS_MAX`]: lictor_base::model::limits::FORWARDS_MAX
 //! [`FORWARD_TIME_MAX`]: lictor_base::model::limits::FORWARD_TIME_MAX

@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 
 use foldhash::fast::FixedState;
 use hickory_proto::rr::RecordType;
-use lictor_base::model::limits::{DNS_CACHE_BYTES_MAX, DNS_DRAW_TIME_MAX};
+use lictor_base::model::limits::{DNS_CACHE_BYTES_MAX, DNS_SAMPLE_AGE_MAX};
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
@@ -77,7 +77,7 @@ struct Cached {
 impl Cached {
     /// Whether others have their turn now: of a large service, chance draws a part.
     fn is_drawn_anew(&self, now: Now) -> bool {
-        self.sheet.is_drawn && (now < self.made || DNS_DRAW_TIME_MAX <= now.since(self.made))
+        self.sheet.is_drawn && (now < self.made || DNS_SAMPLE_AGE_MAX <= now.since(self.made))
     }
 }
 

@@ -6,7 +6,7 @@
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{RData, RecordType};
-use lictor_base::model::limits::{DNS_CHAIN_MAX, DNS_HOSTS_HELPED_MAX};
+use lictor_base::model::limits::{DNS_CNAME_CHAIN_MAX, DNS_GLUE_HOSTS_MAX};
 use lictor_base::model::number::Ttl;
 
 use crate::responder::answer::{self, Answer, AnswerOrder, Scene};
@@ -130,7 +130,7 @@ fn complete(
     while let Some(name) = answer.leads_to.take() {
         let name = WireName::from(&name);
         // Where it leads back, or too far, what was found is all there is to say.
-        if DNS_CHAIN_MAX <= names.len() || names.contains(&name) {
+        if DNS_CNAME_CHAIN_MAX <= names.len() || names.contains(&name) {
             return;
         }
         let Some(qname) = QName::read(name.bytes()) else { return };
@@ -207,7 +207,7 @@ fn unknown_hosts(answer: &Answer, asked: &Asked<'_>) -> Vec<WireName> {
             (true, _) => continue,
         };
         if !hosts.contains(&host)
-            && hosts.len() < DNS_HOSTS_HELPED_MAX
+            && hosts.len() < DNS_GLUE_HOSTS_MAX
             && !has_addresses(answer, &host)
         {
             hosts.push(host);
@@ -277,7 +277,7 @@ fn look_up_host(
 /// Adds the addresses of a host, and the aliases that lead to them.
 fn help(answer: &mut Answer, host: &WireName, lookups: Vec<Vec<Offer>>) {
     for offers in lookups {
-        for mut offer in offers.into_iter().take(DNS_HOSTS_HELPED_MAX) {
+        for mut offer in offers.into_iter().take(DNS_GLUE_HOSTS_MAX) {
             rename(&mut offer.record.owner, host);
             let set = Set::from(offer.record);
             // Both families, and several hosts, may go along the same aliases; what is kept of each may have been

@@ -2,7 +2,7 @@
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
-use lictor_base::model::limits::DNS_CHAIN_MAX;
+use lictor_base::model::limits::DNS_CNAME_CHAIN_MAX;
 use lictor_base::model::number::Ttl;
 
 use crate::responder::answer::{Answer, AnswerOrder, Scene};
@@ -153,7 +153,7 @@ impl Scene<'_> {
         let RData::CNAME(target) = &answers.last()?.data else { return None };
         let is_open = *rcode == ResponseCode::NoError
             && authorities.is_empty()
-            && answers.len() < DNS_CHAIN_MAX
+            && answers.len() < DNS_CNAME_CHAIN_MAX
             && answers.iter().all(|record| record.name != target.0);
         (is_open && self.asked.follows_aliases()).then(|| target.0.clone())
     }

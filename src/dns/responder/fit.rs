@@ -9,7 +9,7 @@
 //! Nothing is allocated once the [`Scratch`] has grown: a message is made of copies.
 
 use hickory_proto::op::ResponseCode;
-use lictor_base::model::dns_config::Truncation;
+use lictor_base::model::dns_config::TruncationPolicy;
 use lictor_base::model::limits::{TCP_ANSWER_RECORDS_MAX, UDP_ANSWER_BYTES_PLAIN};
 
 use crate::responder::answer::AnswerOrder;
@@ -18,7 +18,7 @@ use crate::responder::question::{AnswerHead, Asked, Edns};
 use crate::responder::reason::Why;
 use crate::responder::record::Help;
 use crate::responder::sheet::{Line, Sheet};
-use crate::responder::{Incoming, Known, Said, Transport};
+use crate::responder::{DnsTransport, Incoming, Known, Said};
 use crate::responder::{lot, opt};
 
 /// What an answer repeats of its query, and whom it is for.
@@ -110,7 +110,7 @@ pub(super) fn fit(
     let mut answers = page.answers(told, scratch, rng);
     let mut is_cut = answers < told;
     // Over TCP nobody can ask for the rest, so that more answers are worth more than their addresses.
-    let may_ask_again = envelope.incoming.transport == Transport::Udp;
+    let may_ask_again = envelope.incoming.transport == DnsTransport::Udp;
     if is_cut && may_ask_again && sheet.order != AnswerOrder::Fixed {
         answers = page.keep_with_addresses(answers, scratch);
     }
@@ -139,9 +139,9 @@ pub(super) fn fit(
         }
     }
     let is_cut = match envelope.known.config.settings.truncation {
-        Truncation::Never => false,
-        Truncation::NoRoom => is_cut,
-        Truncation::Always => is_cut || told < wanted,
+        TruncationPolicy::Never => false,
+        TruncationPolicy::WhenFull => is_cut,
+        TruncationPolicy::Always => is_cut || told < wanted,
     };
     let questions = usize::from(envelope.asked.is_some());
     let counts = [questions, answers, authorities, additionals];
@@ -162,14 +162,14 @@ impl Budget {
         let plain = UDP_ANSWER_BYTES_PLAIN;
         let settings = &envelope.known.config.settings;
         match envelope.incoming.transport {
-            Transport::Tcp | Transport::Tls | Transport::Https | Transport::Quic => {
+            DnsTransport::Tcp | DnsTransport::Tls | DnsTransport::Https | DnsTransport::Quic => {
                 // The query may have been signed, and its client cannot ask again for more room.
                 let may_sign = !envelope.known.config.primary.keys.is_empty();
                 let bytes = usize::from(u16::MAX) - if may_sign { SIGNATURE_BYTES_MAX } else { 0 };
                 Self { bytes, records: TCP_ANSWER_RECORDS_MAX }
             }
             // RFC 6891 §6.2.3: less than 512 is taken for 512.
-            Transport::Udp => {
+            DnsTransport::Udp => {
                 match (envelope.edns.map_or(plain, |it| it.udp_size.max(plain)), limit_offset) {
                     // For clients that know nothing newer.
                     (size, Some(offset)) if size <= plain => Self {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use hickory_proto::rr::RData;
-use lictor_base::model::limits::DNS_HOSTS_HELPED_MAX;
+use lictor_base::model::limits::DNS_GLUE_HOSTS_MAX;
 use lictor_base::model::node::Meta;
 use lictor_base::model::number::Ttl;
 
@@ -23,7 +23,7 @@ pub(super) fn add_target(answer: &mut Answer, target: &WireName, lookups: &[Vec<
     let flatten = |offers: &Vec<Offer>| {
         let ttl = offers.iter().map(|offer| offer.record.ttl).min().unwrap_or(Ttl(0));
         let addresses = offers.iter().map(|offer| &offer.record.data).filter(|it| is_address(it));
-        addresses.take(DNS_HOSTS_HELPED_MAX).map(|data| (ttl, data.clone())).collect::<Vec<_>>()
+        addresses.take(DNS_GLUE_HOSTS_MAX).map(|data| (ttl, data.clone())).collect::<Vec<_>>()
     };
     let records = lookups.iter().flat_map(flatten).collect();
     let set = Set { owner: Owner::Named(target.clone()), records };

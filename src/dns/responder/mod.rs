@@ -20,7 +20,7 @@
 //!
 //! Words: a `WireName` is a name as messages hold it, a `QName` that of a question. A `Setup` is the operator's
 //! `DnsConfig` with everything that follows from it. An `Ask` is a question to another DNS server, and `Fetched` its
-//! result. An `Enquiry` asks why DNS answers as it does, and gets an `Explanation`. A `Verdict` says whether an instance
+//! result. An `ExplainRequest` asks why DNS answers as it does, and gets an `DnsExplanation`. A `Verdict` says whether an instance
 //! may appear in an answer, a `Ruling` whether a prepared query means it.
 //!
 //! Deliberately absent: sockets, the clock, waiting. What only others know is stated as an
@@ -34,7 +34,7 @@ use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
 use lictor_base::model::dns_config::STALE_AGE_MIN;
 use lictor_base::model::time::Now;
-pub use lictor_base::model::transport::Transport;
+pub use lictor_base::model::transport::DnsTransport;
 use lictor_state::acl::{Authorizer, Tokens};
 use lictor_state::catalog::View;
 
@@ -128,7 +128,7 @@ use self::target::{Target, Zone};
 pub struct Incoming<'a> {
     /// The message, without the length that precedes it on a stream.
     pub bytes: &'a [u8],
-    pub transport: Transport,
+    pub transport: DnsTransport,
     pub source: SocketAddr,
 }
 

@@ -2,9 +2,9 @@
 //!
 //! Options that we do not know are not echoed (§6.1.2).
 
-use lictor_base::model::limits::{DNS_TCP_IDLE_TIMEOUT, UDP_SIZE_OFFERED};
+use lictor_base::model::limits::{DNS_TCP_IDLE_TIMEOUT, EDNS_UDP_SIZE};
 
-use crate::responder::Transport;
+use crate::responder::DnsTransport;
 use crate::responder::cookie;
 use crate::responder::fit::AnswerEnvelope;
 use crate::responder::question::{
@@ -16,7 +16,7 @@ use crate::responder::sheet::Sheet;
 pub(super) fn write(envelope: &AnswerEnvelope<'_>, sheet: &Sheet, out: &mut Vec<u8>) {
     let Some(edns) = envelope.edns else { return };
     // The root as owner, then type, our size, the code's higher bits, version 0; RFC 3225 §3: DO is copied.
-    let [size_high, size_low] = UDP_SIZE_OFFERED.to_be_bytes();
+    let [size_high, size_low] = EDNS_UDP_SIZE.to_be_bytes();
     let rcode_high = u8::try_from(u16::from(sheet.rcode) >> 4).unwrap_or_default();
     let flags = if edns.dnssec_ok { FLAG_DO } else { 0 };
     out.extend_from_slice(&[0, 0, TYPE_OPT, size_high, size_low, rcode_high, 0, flags, 0, 0, 0]);
@@ -42,7 +42,7 @@ pub(super) fn write(envelope: &AnswerEnvelope<'_>, sheet: &Sheet, out: &mut Vec<
         option(out, OPTION_COOKIE, |out| out.extend_from_slice(&made));
     }
     if options.wants_keepalive
-        && matches!(envelope.incoming.transport, Transport::Tcp | Transport::Tls)
+        && matches!(envelope.incoming.transport, DnsTransport::Tcp | DnsTransport::Tls)
     {
         // RFC 7828 §3.1: in units of 100 ms.
         let units = u16::try_from(DNS_TCP_IDLE_TIMEOUT.as_millis() / 100).unwrap_or(u16::MAX);
@@ -67,10 +67,10 @@ pub(super) fn write(envelope: &AnswerEnvelope<'_>, sheet: &Sheet, out: &mut Vec<
 /// Whether the answer's length is to be hidden. In clear text that would hide nothing (RFC 7830 §6).
 pub(super) fn wants_padding(envelope: &AnswerEnvelope<'_>) -> bool {
     envelope.edns.is_some_and(|edns| match envelope.incoming.transport {
-        Transport::Udp | Transport::Tcp => false,
-        Transport::Tls | Transport::Https => edns.options.is_padded,
+        DnsTransport::Udp | DnsTransport::Tcp => false,
+        DnsTransport::Tls | DnsTransport::Https => edns.options.is_padded,
         // RFC 9250 §5.4: padded whether the client has asked for it or not.
-        Transport::Quic => true,
+        DnsTransport::Quic => true,
     })
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, Record, RecordType};
 use lictor_base::model::name::Datacenter;
-use lictor_base::model::prepared_query::{Failover, PreparedQuery};
+use lictor_base::model::prepared_query::{PreparedQuery, QueryFailover};
 use lictor_state::catalog::ExcerptKey;
 use lictor_state::catalog::prepared::FoundQuery;
 
@@ -70,7 +70,7 @@ pub trait Outside {
     }
 
     /// Which datacenters can be asked for instances that are missing here, in this order.
-    fn failovers(&self, _: &Failover) -> Vec<Datacenter> {
+    fn failovers(&self, _: &QueryFailover) -> Vec<Datacenter> {
         Vec::new()
     }
 

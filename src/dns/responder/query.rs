@@ -3,7 +3,7 @@
 use hickory_proto::ProtoError;
 use hickory_proto::rr::{Name, RecordType};
 use hickory_proto::serialize::binary::{BinEncodable, BinEncoder};
-use lictor_base::model::limits::UDP_SIZE_OFFERED;
+use lictor_base::model::limits::EDNS_UDP_SIZE;
 
 use crate::zone;
 
@@ -58,7 +58,7 @@ impl Default for QueryOptions {
 impl Default for EdnsOptions {
     fn default() -> Self {
         Self {
-            udp_size: UDP_SIZE_OFFERED,
+            udp_size: EDNS_UDP_SIZE,
             version: 0,
             dnssec_ok: false,
             flags: 0,

@@ -12,7 +12,7 @@ use crate::responder::cookie;
 use crate::responder::cursor::Cursor;
 use crate::responder::qname::{LABEL_BYTES_MAX, QName};
 use crate::responder::subnet::{is_subnet, subnet_address};
-use crate::responder::{Incoming, Transport};
+use crate::responder::{DnsTransport, Incoming};
 
 /// What the header of every answer repeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +124,7 @@ pub(super) fn read<'q>(
     let mut cursor = Cursor { bytes: incoming.bytes, at: 0 };
     let (head, counts) = read_head(&mut cursor).ok_or(Unanswered::Ignored)?;
     // Nobody listens on port 0; a datagram that claims it was forged.
-    if incoming.transport == Transport::Udp && incoming.source.port() == 0 {
+    if incoming.transport == DnsTransport::Udp && incoming.source.port() == 0 {
         return Err(Unanswered::Ignored);
     }
     let bad = |asked: Option<Asked<'q>>, edns: Option<Edns<'q>>, rcode: ResponseCode| {
@@ -153,7 +153,7 @@ pub(super) fn read<'q>(
     let (opt, body) = read_records(&mut cursor, counts);
     let edns = opt.as_ref().map(|opt| opt.edns);
     // RFC 9250 §4.3.3: both are errors of the protocol, which end the connection.
-    if incoming.transport == Transport::Quic
+    if incoming.transport == DnsTransport::Quic
         && (head.id != 0 || edns.is_some_and(|edns| edns.options.wants_keepalive))
     {
         return Err(Unanswered::Ignored);

@@ -54,7 +54,9 @@ impl<'a> Reach<'a> {
     pub(super) fn alias(&self) -> Option<&'a str> {
         match self.address {
             Address::Host(host) if self.ips.is_empty() => Some(host),
-            Address::Host(_) | Address::Ip(_) | Address::Spelled(_) | Address::Text(_) => None,
+            Address::Host(_) | Address::Ip(_) | Address::NonCanonicalIp(_) | Address::Text(_) => {
+                None
+            }
         }
     }
 }

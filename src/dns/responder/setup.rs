@@ -51,7 +51,7 @@ impl Setup {
     pub fn new(config: DnsConfig) -> Self {
         let domain = Domain::new(&config.domain, &config);
         let alt_domain = config.alt_domain.as_deref().map(|text| Domain::new(text, &config));
-        let apexes = config.primary.zones.union(&config.zones_of_servers);
+        let apexes = config.primary.zones.union(&config.server_zones);
         let mut dynamic_index = ApexIndex::default();
         let apexes =
             apexes.filter_map(|apex| zone_name(apex)).filter(|apex| dynamic_index.push(apex));

@@ -104,19 +104,19 @@ fn ask_with(
     matches!(said, Outgoing::Reply(_)).then_some(expected)
 }
 
-fn ask(view: &View, bytes: &[u8], transport: Transport, seed: u64) -> Option<Vec<u8>> {
+fn ask(view: &View, bytes: &[u8], transport: DnsTransport, seed: u64) -> Option<Vec<u8>> {
     let incoming = Incoming { bytes, transport, source: source(5353) };
     let mut worker = Worker::new(fastrand::Rng::with_seed(seed));
     ask_with(&known(view, &Arc::new(Setup::new(config()))), &incoming, &mut worker, seed)
 }
 
-fn reply(view: &View, name: &str, kind: &str, transport: Transport, seed: u64) -> Vec<u8> {
+fn reply(view: &View, name: &str, kind: &str, transport: DnsTransport, seed: u64) -> Vec<u8> {
     let bytes = query(name, kind, &QueryOptions::default(), 7).unwrap();
     ask(view, &bytes, transport, seed).expect("a reply")
 }
 
 fn check(view: &View, name: &str, kind: &str, expected: &Expect) {
-    expected.assert_eq(&text::show(&reply(view, name, kind, Transport::Udp, 1)));
+    expected.assert_eq(&text::show(&reply(view, name, kind, DnsTransport::Udp, 1)));
 }
 
 #[test]
@@ -132,10 +132,10 @@ fn an_unready_view_denies_nothing() {
     for name in
         ["consul", "nonsense.consul", "service.consul", "7f000001.addr.consul", "1.in-addr.arpa"]
     {
-        let shown = text::show(&reply(&view, name, "SOA", Transport::Udp, 1));
+        let shown = text::show(&reply(&view, name, "SOA", DnsTransport::Udp, 1));
         assert!(shown.starts_with("status SERVFAIL"), "{name}: {shown}");
     }
-    let refused = text::show(&reply(&view, "example.com", "A", Transport::Udp, 1));
+    let refused = text::show(&reply(&view, "example.com", "A", DnsTransport::Udp, 1));
     assert!(refused.starts_with("status REFUSED, flags qr rd"), "{refused}");
 }
 
@@ -166,18 +166,18 @@ fn datagrams_are_answered_from_any_port_but_zero() {
         let incoming = Incoming { bytes: &bytes, transport, source: source(port) };
         ask_with(&known(&view, &config), &incoming, &mut worker, 1).is_some()
     };
-    assert!(!check(Transport::Udp, 0));
-    assert!(check(Transport::Tcp, 0));
+    assert!(!check(DnsTransport::Udp, 0));
+    assert!(check(DnsTransport::Tcp, 0));
     // Echo, and resolvers that ask from their own port.
-    assert!(check(Transport::Udp, 7));
-    assert!(check(Transport::Udp, 53));
+    assert!(check(DnsTransport::Udp, 7));
+    assert!(check(DnsTransport::Udp, 53));
 }
 
 #[test]
 fn every_instance_comes_first_for_somebody() {
     let view = view(5);
     let first = |seed| {
-        let shown = text::show(&reply(&view, "web.service.consul", "A", Transport::Udp, seed));
+        let shown = text::show(&reply(&view, "web.service.consul", "A", DnsTransport::Udp, seed));
         shown.lines().find(|line| line.starts_with("answer")).unwrap().to_owned()
     };
     let seen: BTreeSet<String> = (0..100).map(first).collect();
@@ -188,7 +188,7 @@ fn every_instance_comes_first_for_somebody() {
 fn a_tcp_answer_ends_at_65535_bytes_and_says_so() {
     let view = view(5_000);
     for kind in ["A", "SRV"] {
-        let reply = reply(&view, "web.service.consul", kind, Transport::Tcp, 1);
+        let reply = reply(&view, "web.service.consul", kind, DnsTransport::Tcp, 1);
         let shown = text::show(&reply);
         assert!(shown.starts_with("status NOERROR, flags qr aa tc rd"), "{kind}");
         assert!(shown.contains("\nedns version 0"), "{kind}");
@@ -209,8 +209,8 @@ fn additional_sets_are_whole_or_absent() {
         (texts, shown.contains(" IN A 10.0.0.1"), shown.contains(" tc "))
     };
     // Five of the nine texts would fit; the address stays, and nothing is said.
-    assert_eq!(shown(Transport::Udp), (0, true, false));
-    assert_eq!(shown(Transport::Tcp), (9, true, false));
+    assert_eq!(shown(DnsTransport::Udp), (0, true, false));
+    assert_eq!(shown(DnsTransport::Tcp), (9, true, false));
 }
 
 #[test]
@@ -271,7 +271,7 @@ fn mangled_packets_are_answered_or_ignored() {
     for round in 0..20_000 {
         let mut packet = rng.choice(&seeds).unwrap().clone();
         mangle(&mut packet, &mut rng);
-        let transport = if rng.bool() { Transport::Udp } else { Transport::Tcp };
+        let transport = if rng.bool() { DnsTransport::Udp } else { DnsTransport::Tcp };
         let incoming = Incoming { bytes: &packet, transport, source: source(5353) };
         let reply = ask_with(&known(&view, &config), &incoming, &mut worker, round);
         let is_query = 12 <= packet.len() && packet[2] & 0x80 == 0;
@@ -283,7 +283,7 @@ fn mangled_packets_are_answered_or_ignored() {
         replies += 1;
         assert_eq!(reply[..2], packet[..2], "the id: {packet:02x?}");
         assert_eq!(reply[2] & 0x80, 0x80, "QR: {packet:02x?}");
-        assert!(transport == Transport::Tcp || reply.len() <= 1_232, "size: {packet:02x?}");
+        assert!(transport == DnsTransport::Tcp || reply.len() <= 1_232, "size: {packet:02x?}");
         let shown = text::show(&reply);
         assert!(shown.starts_with("status"), "{packet:02x?} {shown}");
         assert_eq!(ask(&view, &reply, transport, 1), None);
@@ -348,7 +348,7 @@ fn normalising_sorts_sections_and_hides_serials() {
 fn allocations(view: &View, name: &str, kind: &str) -> (u64, u64) {
     let config = Arc::new(Setup::new(config()));
     let bytes = query(name, kind, &QueryOptions::default(), 7).unwrap();
-    let incoming = Incoming { bytes: &bytes, transport: Transport::Udp, source: source(5353) };
+    let incoming = Incoming { bytes: &bytes, transport: DnsTransport::Udp, source: source(5353) };
     let mut worker = Worker::new(fastrand::Rng::with_seed(1));
     let mut out = Vec::with_capacity(1_232);
     // What is made once, room that is kept included.

@@ -1,7 +1,7 @@
 //! Instance → Verdict: the rule that keeps or drops it, for answers and for who asks why.
 
 use lictor_base::model::dns_config::DnsConfig;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::Instance;
 
@@ -33,9 +33,9 @@ pub(super) fn judge(
         return Verdict::OtherTag;
     }
     match instance.status() {
-        Status::Warning if config.settings.only_passing => Verdict::Warning,
-        Status::Passing | Status::Warning => Verdict::Kept,
-        Status::Critical => Verdict::Critical,
+        HealthStatus::Warning if config.settings.only_passing => Verdict::Warning,
+        HealthStatus::Passing | HealthStatus::Warning => Verdict::Kept,
+        HealthStatus::Critical => Verdict::Critical,
     }
 }
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use lictor_base::model::fault::Fault;
-use lictor_base::model::limits::ODD_RECORDS_NAMED_MAX;
+use lictor_base::model::config_error::ConfigError;
+use lictor_base::model::limits::WARNING_RECORDS_LISTED_MAX;
 
 use crate::zone::source::{Note, Notes, SourceMark, Texts};
 
@@ -82,7 +82,7 @@ struct Counted {
     /// In how many zones.
     zones: usize,
     /// The first few; their text names the record.
-    named: Vec<Fault>,
+    named: Vec<ConfigError>,
 }
 
 impl OddRecords {
@@ -96,40 +96,40 @@ impl OddRecords {
             // One record of each zone says more than several of the first.
             counted.named.truncate(counted.zones);
             counted.named.extend(more.named.into_iter().take(1));
-            counted.named.truncate(ODD_RECORDS_NAMED_MAX);
+            counted.named.truncate(WARNING_RECORDS_LISTED_MAX);
             counted.records += more.records;
             counted.zones += more.zones;
         }
     }
 
     /// A warning for each oddity, at the place of the first such record.
-    pub fn warnings(&self) -> impl Iterator<Item = Fault> {
+    pub fn warnings(&self) -> impl Iterator<Item = ConfigError> {
         self.0.iter().filter_map(|(oddity, counted)| counted.warning(*oddity))
     }
 }
 
 impl Counted {
-    fn warning(&self, oddity: Oddity) -> Option<Fault> {
+    fn warning(&self, oddity: Oddity) -> Option<ConfigError> {
         let (first, others) = self.named.split_first()?;
         let [one, several] = oddity.says();
         let mut text = match self.records {
-            1 => format!("{} {one}", first.text),
+            1 => format!("{} {one}", first.message),
             records => {
                 let zones = match self.zones {
                     1 => String::new(),
                     zones => format!(" in {zones} zones"),
                 };
-                format!("{} and {} more{zones} {several}", first.text, records - 1)
+                format!("{} and {} more{zones} {several}", first.message, records - 1)
             }
         };
         for (index, other) in others.iter().enumerate() {
-            let place = other.place.as_ref().map(|place| format!(" at {place}"));
+            let place = other.location.as_ref().map(|place| format!(" at {place}"));
             text += if index == 0 { "; the next: " } else { ", " };
-            text += &other.text;
+            text += &other.message;
             text += &place.unwrap_or_default();
         }
-        let first = Fault { text, ..first.clone() };
-        Some(first.hint(oddity.hint()))
+        let first = ConfigError { message: text, ..first.clone() };
+        Some(first.with_hint(oddity.hint()))
     }
 }
 
@@ -158,12 +158,12 @@ impl Findings {
     pub(super) fn odd(&mut self, oddity: Oddity, mark: SourceMark, name: impl FnOnce() -> String) {
         let marked = self.odd.entry(oddity).or_default();
         marked.records += 1;
-        let is_full = ODD_RECORDS_NAMED_MAX <= marked.named.len();
+        let is_full = WARNING_RECORDS_LISTED_MAX <= marked.named.len();
         if is_full && marked.named.last_key_value().is_some_and(|(last, _)| *last <= mark) {
             return;
         }
         marked.named.entry(mark).or_insert_with(name);
-        if ODD_RECORDS_NAMED_MAX < marked.named.len() {
+        if WARNING_RECORDS_LISTED_MAX < marked.named.len() {
             marked.named.pop_last();
         }
     }

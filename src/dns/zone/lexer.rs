@@ -1,6 +1,6 @@
 //! Text → entries of words (RFC 1035 §5.1): a line each, or several in parentheses.
 
-use lictor_base::model::limits::ZONE_ENTRY_WORDS_MAX;
+use lictor_base::model::limits::ZONE_ENTRY_TOKENS_MAX;
 
 /// A word of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,13 +97,13 @@ impl<'t> Lexer<'t> {
                     }
                 }
                 _ => match self.word() {
-                    Ok(word) if entry.words.len() < ZONE_ENTRY_WORDS_MAX => {
+                    Ok(word) if entry.words.len() < ZONE_ENTRY_TOKENS_MAX => {
                         entry.is_indented |= entry.words.is_empty() && line < start;
                         entry.words.push(word);
                         entry.end = offset(self.at);
                     }
                     Ok(word) => {
-                        let text = format!("more than {ZONE_ENTRY_WORDS_MAX} words in one record");
+                        let text = format!("more than {ZONE_ENTRY_TOKENS_MAX} words in one record");
                         trouble.get_or_insert(Trouble::new(word.at, text));
                     }
                     Err(fault) => {

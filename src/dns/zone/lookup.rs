@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use hickory_proto::rr::rdata::CNAME;
 use hickory_proto::rr::{Name, RData, RecordType};
-use lictor_base::model::limits::ZONE_CHAIN_MAX;
+use lictor_base::model::limits::ZONE_CNAME_CHAIN_MAX;
 use lictor_base::model::number::Ttl;
 
 use crate::zone::chain::Chain;
@@ -81,7 +81,7 @@ pub enum End<'z> {
     /// A DNAME makes a name of more than 255 bytes: YXDOMAIN (RFC 6672 §2.2). The DNAME is the last step.
     TooLong,
     /// The steps are all there is to say: NOERROR with them. So it is where the aliases lead back to one
-    /// that was followed, or are more than [`ZONE_CHAIN_MAX`], and where a CNAME was asked for, or ANY,
+    /// that was followed, or are more than [`ZONE_CNAME_CHAIN_MAX`], and where a CNAME was asked for, or ANY,
     /// and a DNAME made one.
     Steps,
 }
@@ -357,7 +357,7 @@ fn substitute<'z>(found: &mut ZoneAnswer<'z>, labels: usize, set: &'z Set) -> Op
 fn is_endless(found: &ZoneAnswer<'_>) -> bool {
     let aliases = found.steps.iter().filter(|step| matches!(&*step.data, RData::CNAME(_)));
     let mut aliases = aliases.enumerate();
-    aliases.any(|(index, step)| ZONE_CHAIN_MAX <= index + 1 || step.owner == found.name)
+    aliases.any(|(index, step)| ZONE_CNAME_CHAIN_MAX <= index + 1 || step.owner == found.name)
 }
 
 /// So many labels at the end of a name.

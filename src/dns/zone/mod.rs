@@ -11,7 +11,7 @@
 //! - What two of BIND, NSD and Knot load is loaded. Records that break a rule without harm, as those that a
 //!   delegation hides, are left out or put right, and each [`Oddity`] is one warning with their number.
 //! - All that is wrong with a file is reported together, each with file, line and column, at most
-//!   [`FAULTS_KEPT_MAX`]; a zone with a fault is not taken.
+//!   [`ERRORS_COLLECTED_MAX`]; a zone with a fault is not taken.
 //! - Text of any kind, also half-written or binary, costs time in proportion to its length, and so do the
 //!   records that it makes.
 //! - A lookup costs a hash probe for each label that it walks down, whatever the number of names.
@@ -31,18 +31,18 @@
 //! beyond the limits.
 //!
 //! Limits: [`ZONE_BYTES_MAX`], [`ZONE_FILES_MAX`], [`ZONE_RECORDS_MAX`], [`ZONE_NAME_TYPES_MAX`],
-//! [`ZONE_ENTRY_WORDS_MAX`],
-//! [`ZONE_INCLUDE_DEPTH_MAX`], [`GENERATE_STEPS_MAX`], [`ZONE_CHAIN_MAX`].
+//! [`ZONE_ENTRY_TOKENS_MAX`],
+//! [`ZONE_INCLUDE_DEPTH_MAX`], [`GENERATE_STEPS_MAX`], [`ZONE_CNAME_CHAIN_MAX`].
 //!
-//! [`FAULTS_KEPT_MAX`]: lictor_base::model::limits::FAULTS_KEPT_MAX
+//! [`ERRORS_COLLECTED_MAX`]: lictor_base::model::limits::FAULTS_KEPT_MAX
 //! [`ZONE_BYTES_MAX`]: lictor_base::model::limits::ZONE_BYTES_MAX
 //! [`ZONE_FILES_MAX`]: lictor_base::model::limits::ZONE_FILES_MAX
 //! [`ZONE_RECORDS_MAX`]: lictor_base::model::limits::ZONE_RECORDS_MAX
 //! [`ZONE_NAME_TYPES_MAX`]: lictor_base::model::limits::ZONE_NAME_TYPES_MAX
-//! [`ZONE_ENTRY_WORDS_MAX`]: lictor_base::model::limits::ZONE_ENTRY_WORDS_MAX
+//! [`ZONE_ENTRY_TOKENS_MAX`]: lictor_base::model::limits::ZONE_ENTRY_WORDS_MAX
 //! [`ZONE_INCLUDE_DEPTH_MAX`]: lictor_base::model::limits::ZONE_INCLUDE_DEPTH_MAX
 //! [`GENERATE_STEPS_MAX`]: lictor_base::model::limits::GENERATE_STEPS_MAX
-//! [`ZONE_CHAIN_MAX`]: lictor_base::model::limits::ZONE_CHAIN_MAX
+//! [`ZONE_CNAME_CHAIN_MAX`]: lictor_base::model::limits::ZONE_CHAIN_MAX
 
 mod source;
 
@@ -118,7 +118,7 @@ pub use self::zones::{ApexIndex, Zones};
 pub mod fixture;
 
 use hickory_proto::rr::Name;
-use lictor_base::model::fault::Fault;
+use lictor_base::model::config_error::ConfigError;
 
 use self::lexer::Word;
 use self::reader::ZoneReader;
@@ -128,7 +128,7 @@ use self::reader::ZoneReader;
 pub struct Parsed {
     pub zone: StaticZone,
     /// What is odd about it, in the order of the files.
-    pub warnings: Vec<Fault>,
+    pub warnings: Vec<ConfigError>,
     /// Records that are odd in the same way.
     pub odd: OddRecords,
 }
@@ -137,9 +137,9 @@ pub struct Parsed {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
     /// What is wrong with it, in the order of the files; never nothing.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<ConfigError>,
     /// What is odd about it.
-    pub warnings: Vec<Fault>,
+    pub warnings: Vec<ConfigError>,
     /// Records that are odd in the same way.
     pub odd: OddRecords,
 }

@@ -31,7 +31,7 @@ impl Set {
         let ZoneRecord { kind, ttl, .. } = *records.first()?;
         let data = records
             .iter()
-            .map(|record| read_data(kind, record.spelled_data()))
+            .map(|record| read_data(kind, record.original_data()))
             .collect::<Option<_>>()?;
         Some(Self { kind: kind.into(), ttl: Ttl(ttl), data })
     }

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use lictor_base::model::fault::{Fault, Place};
-use lictor_base::model::limits::{FAULTS_KEPT_MAX, ZONE_BYTES_MAX, ZONE_FILES_MAX};
-use lictor_base::model::text::{self, Flaw, NotText};
+use lictor_base::model::config_error::{ConfigError, SourceLocation};
+use lictor_base::model::limits::{ERRORS_COLLECTED_MAX, ZONE_BYTES_MAX, ZONE_FILES_MAX};
+use lictor_base::model::text::{self, TextDecodeError, TextErrorKind};
 
 /// A file of a zone.
 #[derive(Clone, Debug)]
@@ -72,7 +72,7 @@ impl Note {
     }
 }
 
-/// The first notes in the order of their places, at most [`FAULTS_KEPT_MAX`].
+/// The first notes in the order of their places, at most [`ERRORS_COLLECTED_MAX`].
 #[derive(Clone, Debug, Default)]
 pub(super) struct Notes {
     /// In the order of their places.
@@ -83,7 +83,7 @@ impl Notes {
     /// Keeps a note, unless enough stand before it.
     pub(super) fn add(&mut self, note: Note) {
         self.kept.insert(note);
-        if FAULTS_KEPT_MAX < self.kept.len() {
+        if ERRORS_COLLECTED_MAX < self.kept.len() {
             self.kept.pop_last();
         }
     }
@@ -95,7 +95,7 @@ impl Notes {
 
     /// Whether whatever comes later in the texts is dropped.
     pub(super) fn is_full(&self) -> bool {
-        FAULTS_KEPT_MAX <= self.kept.len()
+        ERRORS_COLLECTED_MAX <= self.kept.len()
     }
 }
 
@@ -131,10 +131,12 @@ impl Texts {
                 (Arc::from(whole.replace('\r', "\n")), None)
             }
             Ok(whole) => (Arc::from(whole), None),
-            Err(NotText { flaw: Flaw::NotUtf8, .. }) if has_room_escaped(readable) => {
+            Err(TextDecodeError { kind: TextErrorKind::NotUtf8, .. })
+                if has_room_escaped(readable) =>
+            {
                 (Arc::from(escape(readable, &mut escapes)), None)
             }
-            Err(NotText { before, flaw }) => (Arc::from(before), Some(flaw)),
+            Err(TextDecodeError { before, kind: flaw }) => (Arc::from(before), Some(flaw)),
         };
         // A character of two bytes in UTF-16 may have three in UTF-8.
         self.bytes = self.bytes.saturating_add(bytes.len().max(shown.len()));
@@ -152,33 +154,37 @@ impl Texts {
             return note(0, says, "put them together");
         }
         match flaw {
-            Some(Flaw::Zero) => {
-                note(shown.len(), Flaw::Zero.to_string(), "write `\\000` for a byte that is zero")
-            }
-            Some(Flaw::NotUtf8) => {
-                note(shown.len(), Flaw::NotUtf8.to_string(), "save it as UTF-8, or write `\\DDD`")
-            }
+            Some(TextErrorKind::NulByte) => note(
+                shown.len(),
+                TextErrorKind::NulByte.to_string(),
+                "write `\\000` for a byte that is zero",
+            ),
+            Some(TextErrorKind::NotUtf8) => note(
+                shown.len(),
+                TextErrorKind::NotUtf8.to_string(),
+                "save it as UTF-8, or write `\\DDD`",
+            ),
             Some(flaw) => note(shown.len(), flaw.to_string(), flaw.hint()),
             None => (text, Ok(shown)),
         }
     }
 
     /// Notes with their lines and columns. Each text is read through once.
-    pub(super) fn resolve(&self, notes: &Notes) -> Vec<Fault> {
+    pub(super) fn resolve(&self, notes: &Notes) -> Vec<ConfigError> {
         let mut marks: BTreeSet<SourceMark> = BTreeSet::new();
         for note in &notes.kept {
             marks.insert(note.mark);
             marks.extend(note.other);
         }
-        let places: BTreeMap<SourceMark, Place> = self.places(&marks).collect();
+        let places: BTreeMap<SourceMark, SourceLocation> = self.places(&marks).collect();
         let faults = notes.kept.iter().filter_map(|note| {
             let mut text = note.text.clone();
             if let Some(other) = note.other.and_then(|other| places.get(&other)) {
                 text = format!("{text} {other}");
             }
-            Some(Fault {
-                place: Some(places.get(&note.mark)?.clone()),
-                text,
+            Some(ConfigError {
+                location: Some(places.get(&note.mark)?.clone()),
+                message: text,
                 hint: note.hint.clone(),
             })
         });
@@ -186,7 +192,10 @@ impl Texts {
     }
 
     /// The places of marks, which come in order.
-    fn places(&self, marks: &BTreeSet<SourceMark>) -> impl Iterator<Item = (SourceMark, Place)> {
+    fn places(
+        &self,
+        marks: &BTreeSet<SourceMark>,
+    ) -> impl Iterator<Item = (SourceMark, SourceLocation)> {
         let mut text = u32::MAX;
         let (mut line, mut column, mut before) = (1_u32, 1_u32, 0_usize);
         marks.iter().filter_map(move |mark| {
@@ -204,7 +213,7 @@ impl Texts {
                 };
             }
             before = at;
-            Some((*mark, Place { source: Arc::clone(name), line, column }))
+            Some((*mark, SourceLocation { source: Arc::clone(name), line, column }))
         })
     }
 }
@@ -212,7 +221,7 @@ impl Texts {
 /// A file with `\DDD` for each byte that is no UTF-8 (RFC 1035 §5.1): old zones are in Latin-1, most of them in
 /// remarks alone, and every other name server loads them.
 fn escape(bytes: &[u8], escapes: &mut Vec<usize>) -> String {
-    let bytes = bytes.strip_prefix(text::MARK_UTF8).unwrap_or(bytes);
+    let bytes = bytes.strip_prefix(text::UTF8_BOM).unwrap_or(bytes);
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         text.push_str(chunk.valid());

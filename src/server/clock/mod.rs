@@ -4,14 +4,14 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use lictor_base::model::time::Now;
 #[cfg(test)]
-use lictor_base::supervise::process::Process;
+use lictor_base::supervise::process::SimProcess;
 
 /// The moment of the call.
 #[expect(clippy::disallowed_methods, reason = "this is where moments come from")]
 pub(in crate::server) fn now() -> Now {
     #[cfg(test)]
-    if Process::current().is_some() {
-        return Process::now();
+    if SimProcess::current().is_some() {
+        return SimProcess::now();
     }
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Now(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))

@@ -181,7 +181,7 @@ pub(super) async fn join_own(mut agents: Members, servers: Members, stop: Cancel
 fn missing(agents: &[Member], servers: &[Member]) -> Vec<Seed> {
     let known = |wide: &Member| servers.iter().any(|server| server.name == wide.name);
     let alive = agents.iter().filter(|member| member.status == MemberStatus::Alive);
-    let wide = alive.filter_map(Member::in_all_datacenters).filter(|wide| wide.port != 0);
+    let wide = alive.filter_map(Member::to_wan_member).filter(|wide| wide.port != 0);
     let missing = wide.filter(|wide| !known(wide));
     missing.map(|wide| Seed { host: wide.address.to_string(), port: Some(wide.port) }).collect()
 }
@@ -230,7 +230,7 @@ mod tests {
     fn servers_that_the_pool_of_all_datacenters_lacks_are_found() {
         let agents =
             [member("n1", "consul", 1), member("n2", "consul", 2), member("n3", "node", 3)];
-        let servers = [agents[0].in_all_datacenters().unwrap()];
+        let servers = [agents[0].to_wan_member().unwrap()];
         expect!["10.0.0.2:8302"].assert_eq(&list(&missing(&agents, &servers)));
     }
 }

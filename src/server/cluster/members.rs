@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use lictor_agent::Agent;
 use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::event::UserEvent;
-use lictor_base::model::gossip_key::{KeyAnswer, KeyOrder};
+use lictor_base::model::gossip_key::{KeyringOperation, MemberKeyringReport};
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_cluster::gossip::{
@@ -276,7 +276,10 @@ impl Members {
     }
 
     /// Has all members list or change their keys.
-    pub(in crate::server) async fn order_keys(&self, order: &KeyOrder) -> Vec<KeyAnswer> {
+    pub(in crate::server) async fn order_keys(
+        &self,
+        order: &KeyringOperation,
+    ) -> Vec<MemberKeyringReport> {
         match &self.pool {
             Some(pool) => pool.order_keys(order).await,
             None => Vec::new(),
@@ -284,7 +287,10 @@ impl Members {
     }
 
     /// Lists or changes the keys of this agent alone.
-    pub(in crate::server) fn order_own_keys(&self, order: &KeyOrder) -> Option<KeyAnswer> {
+    pub(in crate::server) fn order_own_keys(
+        &self,
+        order: &KeyringOperation,
+    ) -> Option<MemberKeyringReport> {
         self.pool.as_ref().map(|pool| pool.order_own_keys(order))
     }
 

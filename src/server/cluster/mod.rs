@@ -30,9 +30,9 @@ use std::error::Error as _;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use lictor_base::accept::Clients;
+use lictor_base::accept::ConnectionLimiter;
 use lictor_base::model::principal::Principal;
-use lictor_base::tls::Tls;
+use lictor_base::tls::AgentTls;
 use lictor_cluster::leader::ClusterTag;
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::rpc::{self, CLIENT_METRICS, Client, ClientOptions, Dial, ServeOptions, Tcp};
@@ -67,7 +67,7 @@ pub(in crate::server) struct ServerCalls {
     pub(in crate::server) transport: Arc<dyn Transport>,
     relayed: Arc<RelayedRequests>,
     /// What its connections are encrypted with.
-    pub(in crate::server) tls: Tls,
+    pub(in crate::server) tls: AgentTls,
     lost: Lost,
     broken: BrokenConnections,
 }
@@ -78,7 +78,7 @@ impl ServerCalls {
         config: &Config,
         address: IpAddr,
         sockets: &ClusterSockets,
-        tls: Tls,
+        tls: AgentTls,
     ) -> Self {
         let ports = (sockets.rpc_port(), sockets.pool_port());
         Self::over(Tcp { tls: tls.clone(), bound: Some(config.bind_addr) }, address, ports, tls)
@@ -89,7 +89,7 @@ impl ServerCalls {
         dial: impl Dial,
         address: IpAddr,
         (port, pool_port): (Option<u16>, Option<u16>),
-        tls: Tls,
+        tls: AgentTls,
     ) -> Self {
         let (lost, broken) = connections::broken();
         // Whoever loses the connection looks for this agent by this address: at a client agent, that of the pool.
@@ -115,7 +115,7 @@ impl ServerCalls {
         stop: &CancellationToken,
     ) -> (Arc<dyn CallHandler>, ServeOptions) {
         let per_client_max = config.limits.rpc_max_conns_per_client;
-        let clients = Clients::new(CLIENT_METRICS, files.rpc_connections, per_client_max);
+        let clients = ConnectionLimiter::new(CLIENT_METRICS, files.rpc_connections, per_client_max);
         self.relayed.close_while(raft.shedding());
         let options = ServeOptions {
             clients: Arc::new(clients),

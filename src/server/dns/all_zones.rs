@@ -40,7 +40,7 @@ impl Front {
         if let Some(files) = files {
             served.set_files(&files);
             let seed_files = served.seed_files(&config);
-            for zone in seed_files.keys().filter(|apex| config.zones_of_servers.contains(*apex)) {
+            for zone in seed_files.keys().filter(|apex| config.server_zones.contains(*apex)) {
                 tracing::warn!(
                     zone,
                     "Ignoring a zone file: client agents query the servers for zones of `dns_zones`"

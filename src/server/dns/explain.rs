@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use lictor_base::model::explanation::{Enquiry, Explanation, QuestionReport};
-use lictor_base::supervise::catch;
+use lictor_base::model::explanation::{DnsExplanation, ExplainRequest, QuestionReport};
+use lictor_base::supervise::catch_panic;
 use lictor_dns::responder::query::{EdnsOptions, QueryOptions};
 use lictor_dns::responder::{self, Incoming, Known};
 use lictor_state::acl::{Authorizer, DnsRights};
@@ -17,16 +17,16 @@ impl Front {
     /// makes the answer. `rights` are those of the client agent that this server explains for.
     pub(in crate::server) async fn explain(
         &self,
-        enquiry: &Enquiry,
+        enquiry: &ExplainRequest,
         viewer: &Authorizer,
         rights: Option<DnsRights>,
-    ) -> Result<Option<Explanation>, String> {
+    ) -> Result<Option<DnsExplanation>, String> {
         let dnssec_ok = enquiry.dnssec_ok;
         let edns = enquiry.udp_size;
         let edns =
             edns.map(|udp_size| EdnsOptions { udp_size, dnssec_ok, ..EdnsOptions::default() });
         let options = QueryOptions { edns, ..QueryOptions::default() };
-        let bytes = responder::query(&enquiry.name, &enquiry.kind, &options, 0)
+        let bytes = responder::query(&enquiry.name, &enquiry.qtype, &options, 0)
             .map_err(|fault| fault.to_string())?;
         let source = SocketAddr::new(enquiry.client, UNKNOWN_PORT);
         let incoming = Incoming { bytes: &bytes, transport: enquiry.transport, source };
@@ -49,7 +49,7 @@ pub(in crate::server::dns) fn tell_reason(known: &Known<'_>, incoming: &Incoming
     let mut rng = fastrand::Rng::with_seed(0);
     let explain = || responder::explain::explain(known, incoming, &mut rng, known.acl);
     // As for the answer itself: no bug may take the thread.
-    let Ok(Some(explanation)) = catch(explain) else { return };
+    let Ok(Some(explanation)) = catch_panic(explain) else { return };
     let QuestionReport { name, kind, transport, client, .. } = &explanation.question;
     let outcome = explanation.names.last().map(|name| name.outcome.as_str());
     let answer = explanation.answer.as_ref();

@@ -6,14 +6,14 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::join_all;
-use lictor_base::model::limits::{DNS_CHAIN_MAX, DNS_QUERIES_WAITING_MAX};
+use lictor_base::model::limits::{DNS_CNAME_CHAIN_MAX, DNS_QUERIES_WAITING_MAX};
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::{Datacenter, NodeName};
-use lictor_base::model::prepared_query::Failover;
-use lictor_base::supervise::catch;
+use lictor_base::model::prepared_query::QueryFailover;
+use lictor_base::supervise::catch_panic;
 use lictor_dns::forward::Forwarder;
 use lictor_dns::responder::outside::{Ask, Failure, Fetched, Lack, NoExcerpt, Outside, Visitor};
-use lictor_dns::responder::{self, Incoming, Known, Outgoing, Transport, Worker};
+use lictor_dns::responder::{self, DnsTransport, Incoming, Known, Outgoing, Worker};
 use lictor_state::catalog::view::ExcerptNames;
 use lictor_state::catalog::{Catalog, ExcerptKey, View};
 use tokio::sync::Semaphore;
@@ -29,7 +29,7 @@ use crate::server::dns::servers::DnsServers;
 pub(in crate::server) struct WaitingQuery {
     pub(in crate::server) lacks: Vec<Lack>,
     pub(in crate::server) bytes: Vec<u8>,
-    pub(in crate::server) transport: Transport,
+    pub(in crate::server) transport: DnsTransport,
     pub(in crate::server) source: SocketAddr,
     pub(in crate::server) caller: Caller,
 }
@@ -107,8 +107,8 @@ impl Fetcher {
         }
         // Each round follows an alias further; chains are bounded, and so are rounds. A service that is too large to be
         // held takes one more.
-        for round in 0..=DNS_CHAIN_MAX + 1 {
-            let may_fetch = place.is_ok() && round <= DNS_CHAIN_MAX;
+        for round in 0..=DNS_CNAME_CHAIN_MAX + 1 {
+            let may_fetch = place.is_ok() && round <= DNS_CNAME_CHAIN_MAX;
             let found = lacks.into_iter().map(|lack| self.fetch(front, lack, caller, may_fetch));
             findings.extend(join_all(found).await);
             let outside = self.heard(&findings, Some(caller));
@@ -134,7 +134,7 @@ impl Fetcher {
         front.token.look_up().await;
         // What is held may lag behind a change of this moment.
         join_all(self.needs(front, incoming).iter().map(|key| servers.renew(key))).await;
-        for _ in 0..=DNS_CHAIN_MAX {
+        for _ in 0..=DNS_CNAME_CHAIN_MAX {
             let Outgoing::Fetch(mut lacks) = ({
                 let outside = self.heard(&findings, None);
                 let (moment, mut worker) = (front.moment(), front.worker());
@@ -158,7 +158,7 @@ impl Fetcher {
         let nothing = View::of_excerpts(Catalog::default(), ExcerptNames::default());
         let known = Known { view: &nothing, ..front.known(&moment, &outside) };
         let answer = || responder::respond(&known, incoming, &mut front.worker(), &mut Vec::new());
-        let Ok(Outgoing::Fetch(lacks)) = catch(answer) else { return Vec::new() };
+        let Ok(Outgoing::Fetch(lacks)) = catch_panic(answer) else { return Vec::new() };
         let needs = lacks.into_iter().filter_map(|lack| match lack {
             Lack::Excerpt(key) => Some(key),
             Lack::Ask(_) | Lack::Server(_) | Lack::Datacenter(..) | Lack::Failover(..) => None,
@@ -312,7 +312,7 @@ impl Outside for Heard<'_> {
             }
     }
 
-    fn failovers(&self, failover: &Failover) -> Vec<Datacenter> {
+    fn failovers(&self, failover: &QueryFailover) -> Vec<Datacenter> {
         // A query that another datacenter sent along is asked here only; its own servers go on.
         let is_lent = self.visitor().is_some_and(|visitor| visitor.query.is_some());
         let known = self.fetcher.datacenters.as_ref().filter(|_| !is_lent);

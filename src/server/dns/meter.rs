@@ -7,7 +7,7 @@ use std::time::Instant;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
 use lictor_base::model::name::NodeName;
-use lictor_dns::responder::{Said, Transport};
+use lictor_dns::responder::{DnsTransport, Said};
 use metrics::{Counter, Histogram};
 
 use crate::server::clock;
@@ -40,7 +40,7 @@ pub(in crate::server) struct Meter {
 
 impl Meter {
     /// Counts what is answered at once.
-    pub(in crate::server) fn new(transport: Transport, node: &NodeName) -> Self {
+    pub(in crate::server) fn new(transport: DnsTransport, node: &NodeName) -> Self {
         Self::with_word(transport.as_str(), node)
     }
 

@@ -10,12 +10,12 @@ use hickory_proto::op::ResponseCode;
 use lictor_base::model::limits::{PRIMARY_REQUESTS_MAX, UPDATES_PER_SECOND_MAX};
 use lictor_base::model::lock::lock;
 use lictor_base::model::principal::Principal;
-use lictor_base::model::repeats::Repeats;
+use lictor_base::model::repeats::RepeatSuppressor;
 use lictor_base::model::zone_update::{UpdateOutcome, ZoneUpdate};
 use lictor_base::supervise::spawn_blocking;
 use lictor_dns::responder::outside::Nothing;
 use lictor_dns::responder::primary::{self, PrimaryTask, Refusal, Replier, Transfer};
-use lictor_dns::responder::{Incoming, Transport};
+use lictor_dns::responder::{DnsTransport, Incoming};
 use lictor_state::catalog::Command;
 use lictor_state::catalog::reply::Reply;
 use lictor_state::cluster::{Propose, ProposeFault};
@@ -35,7 +35,7 @@ pub(super) struct Primary {
     /// The present second, and the updates of each key in it.
     rates: Mutex<(u64, HashMap<String, u32>)>,
     /// Anybody can send what is refused, so the log says it only a few times.
-    logged: Mutex<Repeats<(IpAddr, String)>>,
+    logged: Mutex<RepeatSuppressor<(IpAddr, String)>>,
     /// See [`primary::needs_nonce`]. It starts at a random value, so that agents and their restarts use different ones.
     next_nonce: AtomicU64,
 }
@@ -87,7 +87,7 @@ impl Primary {
     /// Logs what is wrong with a client or secondary, unless that was said often enough.
     pub(super) fn warn(&self, client: IpAddr, message: &str, cause: &str) {
         let (mut logged, now) = (lock(&self.logged), clock::now());
-        if logged.next().is_some_and(|due| due <= now) {
+        if logged.next_deadline().is_some_and(|due| due <= now) {
             let count: u32 =
                 logged.poll(now).iter().map(|summary| summary.count).fold(0, u32::saturating_add);
             if 0 < count {
@@ -97,7 +97,7 @@ impl Primary {
                 );
             }
         }
-        if logged.note(&(client, cause.replace(|it: char| it.is_ascii_digit(), "")), now) {
+        if logged.record(&(client, cause.replace(|it: char| it.is_ascii_digit(), "")), now) {
             tracing::warn!(%client, cause, "{message}");
         }
     }
@@ -281,7 +281,7 @@ impl Front {
 /// An [`Incoming`] that owns its bytes.
 struct HeldMessage {
     bytes: Vec<u8>,
-    transport: Transport,
+    transport: DnsTransport,
     source: SocketAddr,
 }
 
@@ -297,7 +297,7 @@ impl HeldMessage {
 
 #[cfg(test)]
 mod tests {
-    use lictor_base::supervise::process::Process;
+    use lictor_base::supervise::process::SimProcess;
     use tokio::time::{Duration, Instant, sleep};
 
     use super::*;
@@ -311,6 +311,6 @@ mod tests {
             sleep(Duration::from_secs(1)).await;
             assert!(primary.count_update("a").is_ok());
         };
-        Process::new("n1", 0, Instant::now()).run(work).await;
+        SimProcess::new("n1", 0, Instant::now()).run(work).await;
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use hickory_proto::op::ResponseCode;
-use lictor_base::model::address::any_source_for;
+use lictor_base::model::address::wildcard_bind_address;
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::limits::NOTIFY_INTERVAL;
 use lictor_base::model::lock::lock;
@@ -150,7 +150,8 @@ async fn exchange(
     let kind = |ip: &IpAddr| (ip.is_ipv4(), ip.is_loopback());
     let source = sources.iter().copied().find(|ip| kind(ip) == kind(&secondary.ip()));
     let socket =
-        UdpSocket::bind(source.map_or(any_source_for(*secondary), |ip| (ip, 0).into())).await?;
+        UdpSocket::bind(source.map_or(wildcard_bind_address(*secondary), |ip| (ip, 0).into()))
+            .await?;
     socket.connect(secondary).await?;
     socket.send(message).await?;
     let mut head = [0; 4];

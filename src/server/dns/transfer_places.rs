@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, Weak};
 
-use lictor_base::model::limits::{DNS_TCP_WRITE_TIMEOUT, TRANSFERS_MAX, TRANSFERS_OF_CLIENT_MAX};
+use lictor_base::model::limits::{DNS_TCP_WRITE_TIMEOUT, TRANSFERS_MAX, TRANSFERS_PER_CLIENT_MAX};
 use lictor_base::model::lock::lock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -41,7 +41,7 @@ impl TransferPlaces {
         let mut by_client = lock(&self.by_client);
         by_client.retain(|_, own| 0 < own.strong_count());
         by_client.get(&client).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let own = Arc::new(Semaphore::new(TRANSFERS_OF_CLIENT_MAX));
+            let own = Arc::new(Semaphore::new(TRANSFERS_PER_CLIENT_MAX));
             by_client.insert(client, Arc::downgrade(&own));
             own
         })

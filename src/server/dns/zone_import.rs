@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::limits::TSIG_FUDGE_SECONDS;
-use lictor_base::model::zone_update::{Receipt, UpdateOutcome};
+use lictor_base::model::zone_update::{UpdateOutcome, UpdateReceipt};
 use lictor_base::supervise::spawn_blocking;
 use lictor_dns::responder::primary::{Refusal, ZoneImport};
 
@@ -70,7 +70,7 @@ impl Front {
                 )
             })?;
         let receipt =
-            Receipt::new(clock::now().0 / 1_000, TSIG_FUDGE_SECONDS.into(), rand::random());
+            UpdateReceipt::new(clock::now().0 / 1_000, TSIG_FUDGE_SECONDS.into(), rand::random());
         let update = import.into_update(stored.as_ref(), receipt);
         let is_imported = self.primary.commit(&update).await? == UpdateOutcome::Done;
         if is_imported {

@@ -22,7 +22,7 @@ use hyper_util::rt::TokioIo;
 use lictor_api::answer::holding::hold;
 use lictor_api::router::{Respond, Responding};
 use lictor_api::{Caller, Endless};
-use lictor_base::accept::{Admission, Whose, linger};
+use lictor_base::accept::{ConnectionPermit, PeerAddress, lingering_close};
 use lictor_base::model::limits::HTTP_LINGER_TIMEOUT;
 use tokio_util::sync::CancellationToken;
 
@@ -33,8 +33,8 @@ use crate::server::http::{Hall, HttpArrival, HttpStream};
 /// Serves one connection until it closes, and then releases its admission.
 pub(super) async fn serve_connection(
     arrival: impl HttpArrival,
-    whose: Whose,
-    _admission: Admission,
+    whose: PeerAddress,
+    _admission: ConnectionPermit,
     hall: Hall,
 ) {
     // Boxed, so that the state of the TLS handshake is freed once the connection is open.
@@ -65,7 +65,7 @@ pub(super) async fn serve_connection(
     };
     // This also drops the handler of a request that is still in progress.
     let stream = connection.into_parts().io.into_inner();
-    linger(stream, HTTP_LINGER_TIMEOUT, &hall.stop).await;
+    lingering_close(stream, HTTP_LINGER_TIMEOUT, &hall.stop).await;
     if let Err(fault) = result {
         tracing::debug!(error = %fault, ?whose, "a connection ended badly");
     }
@@ -96,10 +96,10 @@ struct ApiService {
 }
 
 impl ApiService {
-    fn new(whose: Whose, hall: &Hall) -> Self {
+    fn new(whose: PeerAddress, hall: &Hall) -> Self {
         let client = match whose {
-            Whose::Address(address) => address,
-            Whose::Socket => IpAddr::V4(Ipv4Addr::LOCALHOST),
+            PeerAddress::Ip(address) => address,
+            PeerAddress::UnixSocket => IpAddr::V4(Ipv4Addr::LOCALHOST),
         };
         Self { api: Arc::clone(&hall.api), client, phase: Arc::default(), stop: hall.stop.clone() }
     }

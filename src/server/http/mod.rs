@@ -21,8 +21,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_api::router::Respond;
-use lictor_base::accept::{Accept, ClientMetrics, Clients, Whose, accept_all, drain, linger};
-use lictor_base::tls::Tls;
+use lictor_base::accept::{
+    Accept, ConnectionLimiter, ConnectionMetrics, PeerAddress, accept_until_stopped,
+    drain_connections, lingering_close,
+};
+use lictor_base::tls::AgentTls;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::OwnedSemaphorePermit;
@@ -39,7 +42,7 @@ use crate::server::sockets::SocketListener;
 #[derive(Clone)]
 pub(in crate::server) struct Hall {
     api: Arc<dyn Respond>,
-    clients: Arc<Clients>,
+    clients: Arc<ConnectionLimiter>,
     /// Largest head of a request, in bytes.
     head_bytes_max: usize,
     stop: CancellationToken,
@@ -49,7 +52,7 @@ impl Hall {
     /// A hall in which the API answers, with heads of up to so many bytes, until the stop.
     pub(in crate::server) fn new(
         api: Arc<dyn Respond>,
-        clients: &Arc<Clients>,
+        clients: &Arc<ConnectionLimiter>,
         head_bytes_max: usize,
         stop: &CancellationToken,
     ) -> Self {
@@ -66,7 +69,7 @@ impl Hall {
 pub(in crate::server) enum HttpListener {
     Tcp(TcpListener),
     /// At an address, for HTTPS.
-    Secure(TcpListener, Tls),
+    Secure(TcpListener, AgentTls),
     /// In the file system.
     Socket(SocketListener),
 }
@@ -143,18 +146,18 @@ impl HttpArrival for UnixStream {
 /// Who is at the other end.
 trait HttpPeer {
     /// Whose connection it is.
-    fn whose(&self) -> Whose;
+    fn whose(&self) -> PeerAddress;
 }
 
 impl HttpPeer for SocketAddr {
-    fn whose(&self) -> Whose {
-        Whose::Address(self.ip())
+    fn whose(&self) -> PeerAddress {
+        PeerAddress::Ip(self.ip())
     }
 }
 
 impl HttpPeer for () {
-    fn whose(&self) -> Whose {
-        Whose::Socket
+    fn whose(&self) -> PeerAddress {
+        PeerAddress::UnixSocket
     }
 }
 
@@ -164,19 +167,25 @@ where
 {
     // Dropped at the end, and with it whatever outlasts the drain.
     let mut connections = JoinSet::new();
-    accept_all(&listener, "HTTP", &mut connections, &hall.stop, |connections, stream, peer| {
-        let whose = peer.whose();
-        let Some(admission) = hall.clients.enter(whose) else {
-            if let Some(place) = hall.clients.refuse() {
-                connections.spawn(turn_away(stream, place, hall.stop.clone()));
-            }
-            return;
-        };
-        connections.spawn(serve_connection(stream, whose, admission, hall.clone()));
-    })
+    accept_until_stopped(
+        &listener,
+        "HTTP",
+        &mut connections,
+        &hall.stop,
+        |connections, stream, peer| {
+            let whose = peer.whose();
+            let Some(admission) = hall.clients.try_acquire(whose) else {
+                if let Some(place) = hall.clients.try_acquire_refusal() {
+                    connections.spawn(turn_away(stream, place, hall.stop.clone()));
+                }
+                return;
+            };
+            connections.spawn(serve_connection(stream, whose, admission, hall.clone()));
+        },
+    )
     .await;
     drop(listener);
-    if !drain(&mut connections).await {
+    if !drain_connections(&mut connections).await {
         tracing::info!("open HTTP requests were cut off");
     }
 }
@@ -195,13 +204,13 @@ async fn turn_away(
     };
     let written = stop.run_until_cancelled(timeout(TURN_AWAY_TIMEOUT, write)).await;
     if let Some(Ok(Ok(stream))) = written {
-        linger(stream, TURN_AWAY_LINGER_TIMEOUT, &stop).await;
+        lingering_close(stream, TURN_AWAY_LINGER_TIMEOUT, &stop).await;
     }
 }
 
 /// What metrics call the connections.
-pub(in crate::server) const CLIENT_METRICS: ClientMetrics =
-    ClientMetrics { connections: "lictor.http.connections", refused: "lictor.http.refused" };
+pub(in crate::server) const CLIENT_METRICS: ConnectionMetrics =
+    ConnectionMetrics { connections: "lictor.http.connections", refused: "lictor.http.refused" };
 
 /// How long a client that is turned away may take to be told so.
 const TURN_AWAY_TIMEOUT: Duration = Duration::from_secs(10);

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use axum::body::Bytes;
-use lictor_base::model::limits::{HTTP_HEAD_REST_TIMEOUT, HTTP_IDLE_TIMEOUT, HTTP_WRITE_TIMEOUT};
+use lictor_base::model::limits::{HTTP_HEAD_READ_TIMEOUT, HTTP_IDLE_TIMEOUT, HTTP_WRITE_TIMEOUT};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
@@ -174,7 +174,7 @@ impl<S> Patient<S> {
         };
         let (_, sleep) = match self.head.take().filter(|(of, _)| *of == request) {
             Some(head) => self.head.insert(head),
-            None => self.head.insert((request, Box::pin(sleep(HTTP_HEAD_REST_TIMEOUT)))),
+            None => self.head.insert((request, Box::pin(sleep(HTTP_HEAD_READ_TIMEOUT)))),
         };
         sleep.as_mut().poll(context).map(|()| Err(io::ErrorKind::TimedOut.into()))
     }

@@ -12,7 +12,7 @@ use lictor_api::Caller;
 use lictor_api::router::{Respond, Responding};
 use lictor_base::accept::Accept;
 use lictor_base::model::limits::TLS_HANDSHAKE_TIMEOUT;
-use lictor_base::tls::{ALPN_HTTP2, Tls};
+use lictor_base::tls::{ALPN_HTTP2, AgentTls};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
@@ -20,14 +20,19 @@ use tokio_rustls::server::TlsStream;
 use crate::server::dns::StreamService;
 use crate::server::http::{Hall, HttpArrival};
 
-pub(super) async fn serve(listener: TcpListener, tls: Tls, dns: Arc<StreamService>, hall: Hall) {
+pub(super) async fn serve(
+    listener: TcpListener,
+    tls: AgentTls,
+    dns: Arc<StreamService>,
+    hall: Hall,
+) {
     let port = Arc::new(SecurePort { tls, api: hall.api, dns });
     super::serve(SecureListener(listener, Arc::clone(&port)), Hall { api: port, ..hall }).await;
 }
 
 /// What the connections of one listener are opened with and answered by.
 struct SecurePort {
-    tls: Tls,
+    tls: AgentTls,
     api: Arc<dyn Respond>,
     dns: Arc<StreamService>,
 }

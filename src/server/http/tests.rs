@@ -6,7 +6,7 @@ use futures_util::StreamExt as _;
 use lictor_api::router::Responding;
 use lictor_api::{Caller, Endless};
 use lictor_base::model::limits::{
-    HTTP_HEAD_BYTES_MAX, HTTP_HEAD_REST_TIMEOUT, HTTP_IDLE_TIMEOUT, HTTP_WRITE_TIMEOUT,
+    HTTP_HEAD_BYTES_MAX, HTTP_HEAD_READ_TIMEOUT, HTTP_IDLE_TIMEOUT, HTTP_WRITE_TIMEOUT,
 };
 use tokio::io::{AsyncReadExt as _, DuplexStream};
 use tower::ServiceExt as _;
@@ -25,8 +25,8 @@ fn open_in(hall: &Hall, tasks: &mut JoinSet<()>) -> DuplexStream {
 /// The same, with so many bytes on their way at one time.
 fn open_wide(hall: &Hall, tasks: &mut JoinSet<()>, bytes: usize) -> DuplexStream {
     let (client, server) = tokio::io::duplex(bytes);
-    let admission = hall.clients.enter(Whose::Socket).unwrap();
-    tasks.spawn(serve_connection(server, Whose::Socket, admission, hall.clone()));
+    let admission = hall.clients.try_acquire(PeerAddress::UnixSocket).unwrap();
+    tasks.spawn(serve_connection(server, PeerAddress::UnixSocket, admission, hall.clone()));
     client
 }
 
@@ -59,7 +59,7 @@ fn hall() -> Hall {
     };
     let router = router.route("/refuse", put(refuse)).route("/take", put(take));
     let router = router.route("/endless", get(endless));
-    let clients = Arc::new(Clients::new(CLIENT_METRICS, 10, 10));
+    let clients = Arc::new(ConnectionLimiter::new(CLIENT_METRICS, 10, 10));
     Hall::new(Arc::new(TestApi(router)), &clients, HTTP_HEAD_BYTES_MAX, &CancellationToken::new())
 }
 
@@ -127,7 +127,7 @@ async fn a_head_that_never_ends_is_not_waited_for() {
         }
         client.write_all(b"GET / HTTP/1.1\r\nHost:").await.unwrap();
         let time = closes_after(&mut client).await;
-        assert!(HTTP_HEAD_REST_TIMEOUT <= time && time < HTTP_IDLE_TIMEOUT, "{time:?}");
+        assert!(HTTP_HEAD_READ_TIMEOUT <= time && time < HTTP_IDLE_TIMEOUT, "{time:?}");
     }
 }
 
@@ -139,7 +139,7 @@ async fn a_head_that_comes_a_byte_at_a_time_gets_no_longer() {
     while client.write_all(b"G").await.is_ok() {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    assert!(begun.elapsed() < HTTP_HEAD_REST_TIMEOUT * 2, "{:?}", begun.elapsed());
+    assert!(begun.elapsed() < HTTP_HEAD_READ_TIMEOUT * 2, "{:?}", begun.elapsed());
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::model::history::{Chronicle, History, HistoryEntry, HistoryKind};
+use lictor_base::model::history::{ChangeHistory, HistoryEntry, HistoryKind, HistoryLog};
 use lictor_base::model::member::MemberStatus;
 use lictor_base::model::name::NodeName;
 use serde::{Deserialize, Serialize};
@@ -17,8 +17,8 @@ use crate::server::recall::{Recall, RecallRequest};
 #[derive(Serialize, Deserialize)]
 pub(super) struct AgentHistory {
     /// Nothing at an agent that is no server.
-    catalog: Option<Chronicle>,
-    members: Chronicle,
+    catalog: Option<HistoryLog>,
+    members: HistoryLog,
 }
 
 impl Recall {
@@ -30,12 +30,12 @@ impl Recall {
         stop: CancellationToken,
     ) {
         self.members
-            .extend([HistoryEntry { time: self.begun, ..HistoryEntry::of_node(&own, STARTED) }]);
+            .extend([HistoryEntry { time: self.begun, ..HistoryEntry::for_node(&own, STARTED) }]);
         let (mut list, mut leader) = (members.load(), None);
         loop {
             let entry = |node, state| HistoryEntry {
                 time: clock::now(),
-                ..HistoryEntry::of_node(node, state)
+                ..HistoryEntry::for_node(node, state)
             };
             let before = std::mem::replace(&mut list, members.load());
             if !Arc::ptr_eq(&before, &list) {
@@ -66,23 +66,24 @@ impl Recall {
     }
 
     pub(super) fn own_history(&self) -> AgentHistory {
-        let catalog = self.reader.load().is_whole().then(|| self.reader.history().read(self.begun));
-        AgentHistory { catalog, members: self.members.read(self.begun) }
+        let catalog =
+            self.reader.load().is_whole().then(|| self.reader.history().snapshot(self.begun));
+        AgentHistory { catalog, members: self.members.snapshot(self.begun) }
     }
 
     /// What this agent, with the history of its `checks`, and the servers remember; and the servers that did not say.
     pub(in crate::server) async fn history(
         &self,
         own: &NodeName,
-        checks: &History,
-    ) -> (Chronicle, Vec<NodeName>) {
+        checks: &ChangeHistory,
+    ) -> (HistoryLog, Vec<NodeName>) {
         let (mut all, silent) = self.ask_servers(own, &RecallRequest::History).await;
         all.push(self.own_history());
-        (merge(own, checks.read(self.begun), all), silent)
+        (merge(own, checks.snapshot(self.begun), all), silent)
     }
 }
 
-fn merge(own: &NodeName, checks: Chronicle, mut all: Vec<AgentHistory>) -> Chronicle {
+fn merge(own: &NodeName, checks: HistoryLog, mut all: Vec<AgentHistory>) -> HistoryLog {
     // Each agent sees a member fail at another moment: the server that remembers longest speaks for all.
     all.sort_by_key(|it| (it.catalog.is_none(), it.members.since));
     let catalog_since = all.iter().filter_map(|it| Some(it.catalog.as_ref()?.since)).min();
@@ -104,7 +105,7 @@ fn merge(own: &NodeName, checks: Chronicle, mut all: Vec<AgentHistory>) -> Chron
     }
     entries.extend(of_catalog.into_iter().chain(checks.entries));
     entries.sort_by_key(|entry| entry.time);
-    Chronicle { since, entries: entries.into() }
+    HistoryLog { since, entries: entries.into() }
 }
 
 const STARTED: &str = "started";

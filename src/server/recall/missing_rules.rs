@@ -59,7 +59,7 @@ impl Recall {
         principal: &Principal,
     ) -> Result<Vec<MissingRule>, CallFault> {
         // A caller cannot claim to be this agent.
-        let client = Principal::client(principal.secret());
+        let client = Principal::from_secret(principal.secret());
         if let Some(looked_up) = tokens.look_up(&client) {
             // The authorizer says what came of it.
             let _ = looked_up.await;

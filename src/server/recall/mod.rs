@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use lictor_base::model::history::History;
+use lictor_base::model::history::ChangeHistory;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
@@ -28,7 +28,7 @@ use crate::server::cluster::ServerCalls;
 pub(in crate::server) struct Recall {
     begun: Now,
     /// Changes of members and of the leader; apart from the catalog's, so that no flapping check pushes them out.
-    members: History,
+    members: ChangeHistory,
     /// The rules that were missed in this agent's own decisions.
     pub(in crate::server) missing: MissingRules,
     /// At a server: those that client agents have reported.
@@ -58,7 +58,7 @@ impl Recall {
     ) -> Arc<Self> {
         Arc::new(Self {
             begun: clock::now(),
-            members: History::default(),
+            members: ChangeHistory::default(),
             missing: MissingRules::default(),
             reported: MissingRules::default(),
             reader: reader.clone(),

@@ -16,9 +16,9 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use lictor_api::Caller;
 use lictor_api::relay::RelayingAgent;
 use lictor_api::router::{Respond, Responding};
-use lictor_base::accept::{ByteStream, linger};
+use lictor_base::accept::{ByteStream, lingering_close};
 use lictor_base::model::limits::{
-    RELAY_BODIES_WINDOW_BYTES, RELAY_BODY_WINDOW_BYTES, RELAYED_REQUESTS_MAX,
+    RELAY_CONNECTION_WINDOW_BYTES, RELAY_STREAM_WINDOW_BYTES, RELAYED_REQUESTS_MAX,
 };
 use lictor_cluster::rpc::HttpHandler;
 use tokio::sync::watch;
@@ -130,8 +130,8 @@ async fn serve(
         .max_header_list_size(head_bytes_max)
         // The agent says when it answers.
         .auto_date_header(false)
-        .initial_stream_window_size(RELAY_BODY_WINDOW_BYTES)
-        .initial_connection_window_size(RELAY_BODIES_WINDOW_BYTES)
+        .initial_stream_window_size(RELAY_STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(RELAY_CONNECTION_WINDOW_BYTES)
         .serve_connection(TokioIo::new(stream.clone()), service_fn(answer));
     let mut connection = Box::pin(connection);
     let mut stopped = pin!(async {
@@ -155,7 +155,7 @@ async fn serve(
         }
     };
     match ended {
-        Ok(()) => linger(stream, LINGER_TIMEOUT, &CancellationToken::new()).await,
+        Ok(()) => lingering_close(stream, LINGER_TIMEOUT, &CancellationToken::new()).await,
         Err(fault) => {
             tracing::debug!(%peer, error = %fault, "a connection with requests of another agent ended badly");
         }

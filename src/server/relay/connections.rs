@@ -11,7 +11,7 @@ use hyper::client::conn::{TrySendError, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use lictor_api::answer::holding::hold;
 use lictor_base::model::limits::{
-    RELAY_BODY_WINDOW_BYTES, RELAY_CONNECTIONS_MAX, RELAYED_REQUESTS_MAX,
+    RELAY_CONNECTIONS_MAX, RELAY_STREAM_WINDOW_BYTES, RELAYED_REQUESTS_MAX,
 };
 use lictor_cluster::rpc::{Dial, LogThrottle, open_http};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
@@ -112,9 +112,9 @@ async fn connect<D: Dial>(
         // Many clients may leave while the server answers them.
         .max_concurrent_reset_streams(streams_max)
         .max_local_error_reset_streams(None)
-        .initial_stream_window_size(RELAY_BODY_WINDOW_BYTES)
+        .initial_stream_window_size(RELAY_STREAM_WINDOW_BYTES)
         // A client that does not read its answer must not hold up those of others.
-        .initial_connection_window_size(RELAY_BODY_WINDOW_BYTES * RELAYED_REQUESTS_MAX)
+        .initial_connection_window_size(RELAY_STREAM_WINDOW_BYTES * RELAYED_REQUESTS_MAX)
         .handshake(TokioIo::new(stream))
         .await
         .map_err(|fault| fault.to_string())?;

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use lictor_api::fixture::{Server, relaying_agent, server_in, show};
 use lictor_api::router::{Respond, Responding};
 use lictor_api::{Caller, Rules};
-use lictor_base::accept::Clients;
+use lictor_base::accept::ConnectionLimiter;
 use lictor_base::model::limits::HTTP_HEAD_BYTES_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_cluster::remote::ServerRoute;
@@ -344,7 +344,7 @@ async fn clients_speak_http_1_with_the_agent() {
     pool.ask("PUT /v1/kv/first one").await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let clients = Arc::new(Clients::new(CLIENT_METRICS, 10, 10));
+    let clients = Arc::new(ConnectionLimiter::new(CLIENT_METRICS, 10, 10));
     let hall =
         Hall::new(pool.agent.router.clone(), &clients, HTTP_HEAD_BYTES_MAX, &pool.agent.stop);
     let mut tasks = JoinSet::new();

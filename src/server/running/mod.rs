@@ -9,8 +9,8 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use lictor_agent::Agent;
 use lictor_api::{OutlineOf, Rules};
-use lictor_base::accept::Clients;
-use lictor_base::tls::Tls;
+use lictor_base::accept::ConnectionLimiter;
+use lictor_base::tls::AgentTls;
 use lictor_config::{Config, Outline, Sources};
 use serde_json::Value;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -48,10 +48,10 @@ pub(in crate::server) struct Running {
     /// What an operator decided about the API's endpoints.
     pub(in crate::server) rules: Arc<ArcSwap<Rules>>,
     /// Who is connected to the API.
-    pub(in crate::server) clients: Arc<Clients>,
+    pub(in crate::server) clients: Arc<ConnectionLimiter>,
     pub(in crate::server) dns: Dns,
     /// What connections are encrypted with.
-    pub(in crate::server) tls: Tls,
+    pub(in crate::server) tls: AgentTls,
     pub(in crate::server) agent: Agent,
     pub(in crate::server) watches: Watches,
     pub(in crate::server) keeper: CatalogKeeper,

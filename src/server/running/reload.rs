@@ -5,8 +5,8 @@ use std::sync::Arc;
 use imbl::ordmap::DiffItem;
 use lictor_agent::LocalView;
 use lictor_api::OutlineOf;
-use lictor_base::supervise::catch_async;
-use lictor_base::tls::Tls;
+use lictor_base::supervise::catch_panic_async;
+use lictor_base::tls::AgentTls;
 use lictor_config::{Config, HttpConfig, LoadFault, Loaded, Outline, Sources};
 use serde_json::Value;
 
@@ -16,7 +16,7 @@ use crate::server::{certificates, debug_config, settings};
 impl Running {
     /// Reads the configuration again. A bug that a file finds must not end the agent.
     pub(super) async fn survive_reload(&mut self) -> Result<(), String> {
-        let reloaded = catch_async(self.reload()).await;
+        let reloaded = catch_panic_async(self.reload()).await;
         reloaded.unwrap_or_else(|panic| Err(format!("the reload met a bug: {panic}")))
     }
 
@@ -31,7 +31,7 @@ impl Running {
         let before = self.agent.local();
         self.agent.reload(files).await.map_err(|fault| fault.to_string())?;
         self.dns.reload(&loaded.config, &self.identity.node).await;
-        self.tls.replace(&tls);
+        self.tls.reload_from(&tls);
         self.watches.configure(&loaded.config.watches);
         certificates::warn(&self.tls);
         self.log_level.set(loaded.config.log.level);
@@ -71,10 +71,10 @@ impl Running {
 }
 
 /// Reads the files, and the certificates that they name.
-fn read(sources: &Sources) -> Result<(Loaded, Tls), String> {
+fn read(sources: &Sources) -> Result<(Loaded, AgentTls), String> {
     let loaded = lictor_config::load(sources).and_then(Loaded::for_agent);
     let loaded = loaded.map_err(|fault| fault.to_string())?;
-    let tls = Tls::new(&loaded.config.tls, settings::server_names(&loaded.config));
+    let tls = AgentTls::new(&loaded.config.tls, settings::server_names(&loaded.config));
     Ok((loaded, tls.map_err(|fault| fault.to_string())?))
 }
 

@@ -11,7 +11,7 @@ mod families;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use lictor_base::tls::Tls;
+use lictor_base::tls::AgentTls;
 use lictor_config::{Config, HttpAddress, JoinSettings};
 use nix::sys::socket::{setsockopt, sockopt};
 use socket2::{Domain, Protocol, Socket, Type};
@@ -44,7 +44,7 @@ impl Sockets {
     /// [`ServerFault::Bind`] and [`ServerFault::Socket`], for the first one that cannot be bound.
     pub(in crate::server) fn bind(
         config: &Config,
-        tls: &Tls,
+        tls: &AgentTls,
         inherited: Inherited,
     ) -> Result<Self, ServerFault> {
         let mut binder = Binder::new(config.settings.dual_stack);
@@ -76,7 +76,7 @@ impl Sockets {
 /// Binds HTTP and HTTPS.
 fn bind_http(
     config: &Config,
-    tls: &Tls,
+    tls: &AgentTls,
     binder: &mut Binder,
 ) -> Result<Vec<HttpListener>, ServerFault> {
     let addresses = config.http_addrs();
@@ -150,7 +150,7 @@ fn bind_dns(address: SocketAddr) -> Result<(UdpSockets, TcpListener), ServerFaul
 /// Binds the ports of DNS over TLS and QUIC.
 fn bind_encrypted(
     config: &Config,
-    tls: &Tls,
+    tls: &AgentTls,
     binder: &mut Binder,
 ) -> Result<Vec<EncryptedListener>, ServerFault> {
     let (ips, ports) = (config.dns_addrs(), &config.ports);

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::thread;
 
-use lictor_base::supervise::{self, Panic};
+use lictor_base::supervise::{self, CaughtPanic};
 use serde_json::json;
 use tracing::{Level, dispatcher};
 
@@ -12,13 +12,13 @@ use crate::server::telemetry::log::line::{Fields, LineForm};
 /// From now on, writes each panic as one line in place of Rust's own text.
 pub fn log_panics() {
     std::panic::set_hook(Box::new(|info| {
-        let Some(panic) = supervise::heard(info) else { return };
+        let Some(panic) = supervise::intercept_panic(info) else { return };
         let thread = thread::current();
         log(&panic, thread.name().unwrap_or_default());
     }));
 }
 
-fn log(Panic { reason, place }: &Panic, thread: &str) {
+fn log(CaughtPanic { reason, location: place }: &CaughtPanic, thread: &str) {
     // The main thread is the only one that takes the program with it.
     let message = if thread == MAIN {
         "the program met a bug and ends; please report it with this line, and start it again"

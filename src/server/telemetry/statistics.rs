@@ -7,7 +7,7 @@ use lictor_agent::LocalView;
 use lictor_api::Program as _;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::time::GoDuration;
-use lictor_base::model::version::{CONSUL_VERSION, REVISION};
+use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_cluster::remote::PrefetchState;
 use lictor_state::catalog::View;
 use lictor_state::cluster::Cluster;
@@ -187,7 +187,7 @@ impl Seen<'_> {
 fn build() -> Section {
     vec![
         ("prerelease", PRERELEASE.to_owned()),
-        ("revision", REVISION.to_owned()),
+        ("revision", BUILD_REVISION.to_owned()),
         ("version", CONSUL_VERSION.to_owned()),
     ]
 }

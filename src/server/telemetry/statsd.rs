@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_api::{MetricsSnapshot, MetricsSpan, Program as _, Sample};
-use lictor_base::model::address::any_source_for;
-use lictor_base::model::terminal::is_obeyed;
+use lictor_base::model::address::wildcard_bind_address;
+use lictor_base::model::terminal::is_terminal_control;
 use lictor_config::StatsdSettings;
 use tokio::net::{UdpSocket, UnixDatagram, lookup_host};
 use tokio::task::JoinSet;
@@ -72,7 +72,7 @@ impl StatsdSink {
         let host = if self.address.starts_with(':') { "127.0.0.1" } else { "" };
         let found = lookup_host(format!("{host}{}", self.address)).await?.min();
         let server = found.ok_or_else(|| io::Error::other("the name has no address"))?;
-        let socket = UdpSocket::bind(any_source_for(server)).await?;
+        let socket = UdpSocket::bind(wildcard_bind_address(server)).await?;
         socket.connect(server).await?;
         for datagram in datagrams {
             socket.send(datagram.as_bytes()).await?;
@@ -100,7 +100,8 @@ impl StatsdSink {
 
     fn line(&self, name: &str, labels: &[(String, String)], value: &str) -> String {
         // Clients choose some labels, and must not begin a metric of their own with them.
-        let is_special = |it: char| it.is_whitespace() || is_obeyed(it) || ":|,#@".contains(it);
+        let is_special =
+            |it: char| it.is_whitespace() || is_terminal_control(it) || ":|,#@".contains(it);
         let plain = |text: &str| text.replace(is_special, "_");
         let Some(tags) = &self.tags else {
             let parts =
@@ -108,7 +109,8 @@ impl StatsdSink {
             return format!("{}:{value}", parts.collect::<Vec<_>>().join("."));
         };
         let own = labels.iter().map(|(key, value)| format!("{key}:{}", plain(value)));
-        let configured = tags.iter().map(|tag| tag.replace(|it| is_obeyed(it) || it == '|', "_"));
+        let configured =
+            tags.iter().map(|tag| tag.replace(|it| is_terminal_control(it) || it == '|', "_"));
         let tags = configured.chain(own).collect::<Vec<_>>().join(",");
         format!("{}:{value}{}{tags}", plain(name), if tags.is_empty() { "" } else { "|#" })
     }

@@ -67,7 +67,7 @@ pub(super) fn write(path: &Path, tokens: &AgentTokens) -> io::Result<()> {
         dns,
         config_file_service_registration: file_services,
     };
-    durable::replace(path, &serde_json::to_vec(&kept)?)
+    durable::write_atomically(path, &serde_json::to_vec(&kept)?)
 }
 
 /// The file's name; Consul's.

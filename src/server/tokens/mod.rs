@@ -14,7 +14,7 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};
 
-use lictor_base::model::limits::TOKENS_KNOWN_MAX;
+use lictor_base::model::limits::TOKENS_CACHED_MAX;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
@@ -153,7 +153,7 @@ impl KnownTokens {
             (found, _) => found,
         };
         let mut known = lock(&self.known);
-        if TOKENS_KNOWN_MAX <= known.len() {
+        if TOKENS_CACHED_MAX <= known.len() {
             known.clear();
         }
         let entry = KnownToken { revision, expires, found: found.clone() };

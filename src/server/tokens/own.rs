@@ -50,7 +50,7 @@ impl OwnTokens {
             }
         };
         let secret = first.as_ref().or(second.as_ref());
-        Principal::client(Some(secret.map_or(ANONYMOUS_SECRET, TokenSecret::as_str)))
+        Principal::from_secret(Some(secret.map_or(ANONYMOUS_SECRET, TokenSecret::as_str)))
     }
 
     /// Uses another token from now on, or none.

@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use lictor_base::accept::Accept;
-use lictor_base::tls::Restriction;
+use lictor_base::tls::PeerRestriction;
 use lictor_cluster::gossip::{
     DatagramSocket, Opening, PoolSockets, Stream, StreamDialer, StreamListener,
 };
@@ -89,8 +89,8 @@ impl StreamListener for SimListener {
 impl Arrival for SimStream {
     type Stream = Self;
 
-    async fn open(self) -> io::Result<(Self, Restriction)> {
-        Ok((self, Restriction::default()))
+    async fn open(self) -> io::Result<(Self, PeerRestriction)> {
+        Ok((self, PeerRestriction::default()))
     }
 }
 

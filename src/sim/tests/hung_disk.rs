@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lictor_base::model::name::Key;
+use lictor_base::model::name::KvKey;
 use lictor_base::model::principal::Principal;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::KvSet;
@@ -37,7 +37,7 @@ fn route_to(agent: &Agent, server: SocketAddr) {
 }
 
 async fn write_promptly(agent: &Agent) {
-    let set = KvSet { key: Key::new("k").unwrap(), value: "v".into(), flags: 0, cas: None };
+    let set = KvSet { key: KvKey::new("k").unwrap(), value: "v".into(), flags: 0, cas: None };
     let write = agent.call(agent.servers.propose(&Principal::Agent, Command::KvSet(set)));
     timeout(Duration::from_millis(500), write).await.unwrap().unwrap().unwrap();
 }

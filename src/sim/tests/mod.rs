@@ -19,7 +19,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use fs_err as fs;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{NodeName, ServiceId};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
@@ -211,7 +211,7 @@ fn what_no_correct_agent_does_is_found() {
         result,
         is_shown: true,
     };
-    let (healthy, gone) = (InstanceState::from(Status::Passing), InstanceState::Absent);
+    let (healthy, gone) = (InstanceState::from(HealthStatus::Passing), InstanceState::Absent);
     let (made, unknown) = (OperationResult::Written(Revision(9)), OperationResult::Unknown);
     let check = |writes: &[InstanceWrite], number, expected: &[&str]| {
         let history = AgentHistory { writes: writes.to_vec(), ..AgentHistory::default() };

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use lictor_base::model::terminal::is_obeyed;
+use lictor_base::model::terminal::is_terminal_control;
 
 /// Returns the string in quotes. `$` is escaped because `${` begins an expression, in which escapes do not apply.
 #[must_use]
@@ -12,7 +12,7 @@ pub fn hcl_string(text: &str) -> String {
         match character {
             '"' | '\\' => quoted.extend(['\\', character]),
             '$' => quoted.push_str("\\x24"),
-            _ if is_obeyed(character) => {
+            _ if is_terminal_control(character) => {
                 // Writing to a String cannot fail.
                 let _ = write!(quoted, "\\u{:04x}", u32::from(character));
             }

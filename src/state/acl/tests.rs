@@ -132,7 +132,7 @@ fn without_rules_the_default_decides_but_never_about_management() {
 #[test]
 fn allow_all_allows_everything() {
     for secret in [None, Some("whatever")] {
-        let authorizer = AclsDisabled.authorizer(&Principal::client(secret)).unwrap();
+        let authorizer = AclsDisabled.authorizer(&Principal::from_secret(secret)).unwrap();
         assert!(authorizer.allows_all());
         for question in EVERYTHING {
             assert!(ask(&authorizer, question), "{question}");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use imbl::OrdSet;
 use lictor_base::model::check::Check;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::COORDINATE_SEGMENTS_MAX;
 
 use crate::catalog::state::Catalog;
@@ -123,7 +123,7 @@ impl Catalog {
             bound += ids.len();
             for check in ids {
                 let found = entry.and_then(|entry| entry.checks.get(&check));
-                if found.is_none_or(|found| found.status == Status::Critical) {
+                if found.is_none_or(|found| found.status == HealthStatus::Critical) {
                     wrong.push(format!("session {id} outlived check {check}"));
                 }
                 if !self.check_sessions.contains(&(session.node.clone(), check.clone(), *id)) {

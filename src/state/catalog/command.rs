@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::address::Address;
-use lictor_base::model::check::ForeignDefinition;
+use lictor_base::model::check::ExternalCheckDefinition;
 use lictor_base::model::coordinate::Coordinate;
-use lictor_base::model::health::Status;
-use lictor_base::model::name::{CheckId, Key, KeyPrefix, NodeName, ServiceId};
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId};
 use lictor_base::model::node::Meta;
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQueryId;
@@ -68,7 +68,7 @@ pub struct CheckState {
     pub id: CheckId,
     #[serde(default)]
     pub name: String,
-    pub status: Status,
+    pub status: HealthStatus,
     #[serde(default)]
     pub notes: String,
     /// What the last run printed.
@@ -82,7 +82,7 @@ pub struct CheckState {
     pub kind: String,
     /// How it is done, for programs that do it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub definition: Option<Box<ForeignDefinition>>,
+    pub definition: Option<Box<ExternalCheckDefinition>>,
 }
 
 /// What is taken away.
@@ -129,7 +129,7 @@ pub struct CoordinateUpdate {
 /// A value and what must be true for it to be stored.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct KvSet {
-    pub key: Key,
+    pub key: KvKey,
     pub value: Bytes,
     /// A number that the client chose.
     #[serde(default)]
@@ -142,7 +142,7 @@ pub struct KvSet {
 /// A value that is stored by who holds the lock of its key: from now on, or until now.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct KvLock {
-    pub key: Key,
+    pub key: KvKey,
     pub value: Bytes,
     /// A number that the client chose.
     #[serde(default)]
@@ -154,7 +154,7 @@ pub struct KvLock {
 /// A key, and what must be true for it to be deleted.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct KvDelete {
-    pub key: Key,
+    pub key: KvKey,
     /// Check-and-set: the revision that the key must have.
     #[serde(default)]
     pub cas: Option<Revision>,
@@ -163,7 +163,7 @@ pub struct KvDelete {
 /// The beginning of all keys to delete; empty for all.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct KvDeleteTree {
-    pub prefix: KeyPrefix,
+    pub prefix: KvPrefix,
 }
 
 /// A session to end.

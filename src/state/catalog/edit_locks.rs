@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use imbl::OrdSet;
 use lictor_base::model::kv::KvPair;
-use lictor_base::model::name::Key;
+use lictor_base::model::name::KvKey;
 use lictor_base::model::session::{Session, SessionId};
 use lictor_base::model::time::Now;
 
@@ -21,7 +21,7 @@ impl Catalog {
     }
 
     /// Takes an entry away, and the lock on it.
-    pub(in crate::catalog) fn remove_pair(&mut self, key: &Key) {
+    pub(in crate::catalog) fn remove_pair(&mut self, key: &KvKey) {
         let before = self.kv.remove(key);
         self.forget_lock(before.as_deref());
     }
@@ -59,19 +59,19 @@ impl Catalog {
     }
 
     /// The keys whose locks a session holds.
-    pub(in crate::catalog) fn keys_of_session(&self, id: SessionId) -> OrdSet<Key> {
+    pub(in crate::catalog) fn keys_of_session(&self, id: SessionId) -> OrdSet<KvKey> {
         self.session_keys.get(&id).cloned().unwrap_or_default()
     }
 
     /// Lets nobody have the lock of a key for a while.
-    pub(in crate::catalog) fn delay_lock(&mut self, key: &Key, until: Now) {
+    pub(in crate::catalog) fn delay_lock(&mut self, key: &KvKey, until: Now) {
         self.end_lock_delay(key);
         self.lock_delays.insert(key.clone(), until);
         self.lock_delay_ends.insert((until, key.clone()));
     }
 
     /// Lets anybody have the lock of a key again.
-    pub(in crate::catalog) fn end_lock_delay(&mut self, key: &Key) {
+    pub(in crate::catalog) fn end_lock_delay(&mut self, key: &KvKey) {
         if let Some(until) = self.lock_delays.remove(key) {
             self.lock_delay_ends.remove(&(until, key.clone()));
         }

@@ -5,9 +5,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use lictor_base::model::autopilot::Autopilot;
+use lictor_base::model::autopilot::AutopilotConfig;
 use lictor_base::model::kv::KvPair;
-use lictor_base::model::name::{Key, NodeName, ServiceId, ServiceName};
+use lictor_base::model::name::{KvKey, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::session::{Session, SessionId};
 
@@ -180,7 +180,7 @@ impl Catalog {
     pub(in crate::catalog) fn tombstones_with_prefix<'a>(
         &'a self,
         prefix: &'a [u8],
-    ) -> impl Iterator<Item = (&'a Key, &'a Revision)> {
+    ) -> impl Iterator<Item = (&'a KvKey, &'a Revision)> {
         self.tombstones
             .range::<_, [u8]>((Bound::Included(prefix), Bound::Unbounded))
             .take_while(move |(key, _)| key.starts_with(prefix))
@@ -211,7 +211,7 @@ impl Catalog {
     /// The sessions that end with a node, by id.
     pub fn sessions_on<'a>(&'a self, node: &'a NodeName) -> impl Iterator<Item = &'a Arc<Session>> {
         self.node_sessions
-            .range((node.clone(), SessionId::LEAST)..)
+            .range((node.clone(), SessionId::MIN)..)
             .take_while(move |(found, _)| found == node)
             .filter_map(|(_, id)| self.sessions.get(id))
     }
@@ -232,7 +232,7 @@ impl Catalog {
 
     /// The same, or the defaults where nothing was decided yet.
     #[must_use]
-    pub fn autopilot_settings(&self) -> Autopilot {
+    pub fn autopilot_settings(&self) -> AutopilotConfig {
         self.autopilot().map(|entry| entry.settings.clone()).unwrap_or_default()
     }
 
@@ -243,7 +243,7 @@ impl Catalog {
     }
 
     /// All keys that are there.
-    pub fn keys(&self) -> impl Iterator<Item = &Key> {
+    pub fn keys(&self) -> impl Iterator<Item = &KvKey> {
         self.kv.keys()
     }
 }

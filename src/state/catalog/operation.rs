@@ -7,8 +7,8 @@ use std::fmt;
 
 use lictor_base::model::check::Check;
 use lictor_base::model::kv::KvPair;
-use lictor_base::model::limits::TRANSACTION_FOUND_BYTES_MAX;
-use lictor_base::model::name::{CheckId, Key, KeyPrefix, NodeName, ServiceId};
+use lictor_base::model::limits::TRANSACTION_RESULT_BYTES_MAX;
+use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId};
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Revision;
 use lictor_base::model::service::Service;
@@ -27,29 +27,29 @@ use crate::catalog::reply::Reject;
 pub enum Operation {
     /// Finds the entry under a key.
     KvGet {
-        key: Key,
+        key: KvKey,
     },
     /// The same, but finds an empty entry where there is none.
     KvGetOrEmpty {
-        key: Key,
+        key: KvKey,
     },
     /// Finds the entries whose keys begin with a text.
     KvGetTree {
-        prefix: KeyPrefix,
+        prefix: KvPrefix,
     },
     /// Wants a key to have a revision.
     KvCheckIndex {
-        key: Key,
+        key: KvKey,
         revision: Revision,
     },
     /// Wants a key's lock to be held by a session, or by none.
     KvCheckSession {
-        key: Key,
+        key: KvKey,
         session: Option<SessionId>,
     },
     /// Wants a key not to be there.
     KvCheckNotExists {
-        key: Key,
+        key: KvKey,
     },
     /// Puts a value under a key.
     KvSet(KvSet),
@@ -205,33 +205,33 @@ pub struct Failure {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Conflict {
     /// A key is not there that was to be found.
-    KeyMissing(Key),
+    KeyMissing(KvKey),
     /// A key is there that must not be.
-    KeyExists(Key),
+    KeyExists(KvKey),
     /// A key is not there that must have a revision.
-    IndexMissing(Key),
+    IndexMissing(KvKey),
     /// A key has another revision than it must have.
     IndexDiffers {
-        key: Key,
+        key: KvKey,
         /// The revision that it has.
         found: Revision,
         /// The one that it must have.
         wanted: Revision,
     },
     /// A key is not there whose lock a session must hold.
-    HolderMissing(Key),
+    HolderMissing(KvKey),
     /// A key's lock is held by another session than the one that must hold it.
-    HolderDiffers { key: Key, found: Option<SessionId>, wanted: Option<SessionId> },
+    HolderDiffers { key: KvKey, found: Option<SessionId>, wanted: Option<SessionId> },
     /// A check-and-set on a key found another revision than it named.
-    KeySetStale(Key),
+    KeySetStale(KvKey),
     /// A check-and-delete on a key found another revision than it named.
-    KeyDeleteStale(Key),
+    KeyDeleteStale(KvKey),
     /// A lock is held by another session.
-    LockHeld(Key),
+    LockHeld(KvKey),
     /// A lock may not be taken yet, since its holder ended so recently.
-    LockDelayed(Key),
+    LockDelayed(KvKey),
     /// A lock is given back by who does not hold it.
-    LockNotHeld(Key),
+    LockNotHeld(KvKey),
     /// A node, service or check is not there that was to be found.
     Missing(Subject),
     /// No node has this UUID.
@@ -242,7 +242,7 @@ pub enum Conflict {
     DeleteStale(Subject),
     /// A rule forbids it.
     Rejected(Reject),
-    /// It and those before it find more than [`TRANSACTION_FOUND_BYTES_MAX`].
+    /// It and those before it find more than [`TRANSACTION_RESULT_BYTES_MAX`].
     FoundTooMuch,
     /// It never can be done.
     Impossible(String),
@@ -296,7 +296,7 @@ impl fmt::Display for Conflict {
             Self::Rejected(reject) => reject.fmt(out),
             Self::FoundTooMuch => write!(
                 out,
-                "the transaction finds more than {TRANSACTION_FOUND_BYTES_MAX} bytes; read them with \
+                "the transaction finds more than {TRANSACTION_RESULT_BYTES_MAX} bytes; read them with \
                  `GET /v1/kv/PREFIX?recurse`"
             ),
             Self::Impossible(what) => out.write_str(what),

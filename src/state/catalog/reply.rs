@@ -7,7 +7,7 @@ use std::sync::Arc;
 use imbl::OrdSet;
 use lictor_base::model::history::HistoryEntry;
 use lictor_base::model::limits::COORDINATE_SEGMENTS_MAX;
-use lictor_base::model::name::{CheckId, Key, KeyPrefix, NodeName, ServiceId, ServiceName};
+use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQueryId;
 use lictor_base::model::session::{Session, SessionId};
@@ -199,11 +199,11 @@ pub enum Topic {
     /// An instance of this service, its node or its checks changed.
     Service(ServiceName),
     Checks,
-    Key(Key),
+    Key(KvKey),
     /// A key that begins so changed. Waited for, never announced: `publish` derives it.
-    KeyPrefix(KeyPrefix),
+    KeyPrefix(KvPrefix),
     /// Every key that begins so went. Announced, never waited for: `publish` finds who it concerns.
-    KeyTree(KeyPrefix),
+    KeyTree(KvPrefix),
     /// Any session began or ended.
     Sessions,
     /// A session on this node began or ended.
@@ -228,7 +228,7 @@ pub struct Changes {
     /// Rows of the mirror that have to be written anew, or removed where they are gone.
     pub rows: BTreeSet<RowKey>,
     /// Beginnings of keys that were deleted at once. `rows` does not name them: there may be a million.
-    pub trees: BTreeSet<KeyPrefix>,
+    pub trees: BTreeSet<KvPrefix>,
     pub topics: BTreeSet<Topic>,
     /// Whether everything was replaced: then every row has to be written anew, and everybody woken.
     pub is_everything: bool,
@@ -243,7 +243,7 @@ pub struct Changes {
 pub struct EndedSession {
     pub session: Arc<Session>,
     /// The keys that it held the locks of.
-    pub locks: OrdSet<Key>,
+    pub locks: OrdSet<KvKey>,
     pub cause: SessionEnd,
 }
 

@@ -9,16 +9,16 @@ use imbl::{OrdMap, OrdSet};
 use lictor_base::model::address::Address;
 use lictor_base::model::autopilot::AutopilotEntry;
 use lictor_base::model::check::Check;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::kv::KvPair;
-use lictor_base::model::name::{CheckId, Key, NodeName, ServiceId, ServiceName};
+use lictor_base::model::name::{CheckId, KvKey, NodeName, ServiceId, ServiceName};
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQueryId;
 use lictor_base::model::service::Service;
 use lictor_base::model::session::{Session, SessionId};
 use lictor_base::model::time::Now;
-use lictor_base::model::zone_update::{Receipt, UpdateOutcome};
+use lictor_base::model::zone_update::{UpdateOutcome, UpdateReceipt};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::acl::AclTables;
@@ -42,20 +42,20 @@ pub struct Catalog {
     pub(in crate::catalog) service_addresses: OrdSet<(IpAddr, ServiceName, NodeName, ServiceId)>,
     /// Where nodes are in the network.
     pub(in crate::catalog) coordinates: OrdMap<NodeName, Arc<NodeCoordinates>>,
-    pub(in crate::catalog) kv: OrdMap<Key, Arc<KvPair>>,
+    pub(in crate::catalog) kv: OrdMap<KvKey, Arc<KvPair>>,
     /// When keys that are gone were deleted, so that indexes of what is left do not go backwards.
-    pub(in crate::catalog) tombstones: OrdMap<Key, Revision>,
+    pub(in crate::catalog) tombstones: OrdMap<KvKey, Revision>,
     pub(in crate::catalog) sessions: OrdMap<SessionId, Arc<Session>>,
     /// Which sessions end with a node.
     pub(in crate::catalog) node_sessions: OrdSet<(NodeName, SessionId)>,
     /// Which sessions depend on a check.
     pub(in crate::catalog) check_sessions: OrdSet<(NodeName, CheckId, SessionId)>,
     /// Which locks a session holds; no entry for one that holds none.
-    pub(in crate::catalog) session_keys: OrdMap<SessionId, OrdSet<Key>>,
+    pub(in crate::catalog) session_keys: OrdMap<SessionId, OrdSet<KvKey>>,
     /// Until when nobody may have the lock of a key, whether that is there or not.
-    pub(in crate::catalog) lock_delays: OrdMap<Key, Now>,
+    pub(in crate::catalog) lock_delays: OrdMap<KvKey, Now>,
     /// The same in the order in which they end.
-    pub(in crate::catalog) lock_delay_ends: OrdSet<(Now, Key)>,
+    pub(in crate::catalog) lock_delay_ends: OrdSet<(Now, KvKey)>,
     /// What the leader does with servers by itself; nothing until the first leader says so.
     pub(in crate::catalog) autopilot: Option<Arc<AutopilotEntry>>,
     /// A backup that is about to be restored.
@@ -74,7 +74,7 @@ pub struct Catalog {
     /// Zones that take dynamic updates, by apex.
     pub(in crate::catalog) zones: OrdMap<String, DynamicZone>,
     /// The results of the updates whose signatures still count.
-    pub(in crate::catalog) receipts: OrdMap<Receipt, UpdateOutcome>,
+    pub(in crate::catalog) receipts: OrdMap<UpdateReceipt, UpdateOutcome>,
     /// When tables as a whole last changed.
     pub(in crate::catalog) tables: Tables,
 }
@@ -184,8 +184,8 @@ impl Instance {
 
     /// The worst word of all its checks.
     #[must_use]
-    pub fn status(&self) -> Status {
-        Status::worst(self.checks().map(|check| check.status))
+    pub fn status(&self) -> HealthStatus {
+        HealthStatus::worst(self.checks().map(|check| check.status))
     }
 
     /// The first of its checks that say what [`Instance::status`] says; nothing if it has none.
@@ -205,9 +205,9 @@ impl Instance {
     #[must_use]
     pub fn weight(&self) -> u16 {
         match self.status() {
-            Status::Passing => self.service.weights.passing,
-            Status::Warning => self.service.weights.warning,
-            Status::Critical => 0,
+            HealthStatus::Passing => self.service.weights.passing,
+            HealthStatus::Warning => self.service.weights.warning,
+            HealthStatus::Critical => 0,
         }
     }
 

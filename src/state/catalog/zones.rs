@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use lictor_base::model::zone_update::{Receipt, UpdateOutcome, ZoneRecord};
+use lictor_base::model::zone_update::{UpdateOutcome, UpdateReceipt, ZoneRecord};
 
 use crate::catalog::state::Catalog;
 
@@ -62,7 +62,7 @@ impl Catalog {
 
     /// What became of an update that came before.
     #[must_use]
-    pub fn update_outcome(&self, receipt: Receipt) -> Option<UpdateOutcome> {
+    pub fn update_outcome(&self, receipt: UpdateReceipt) -> Option<UpdateOutcome> {
         self.receipts.get(&receipt).copied()
     }
 }

@@ -1,6 +1,6 @@
 //! Cluster × Members → the health of each server, and the id by which clients know it.
 
-use lictor_base::model::autopilot::Autopilot;
+use lictor_base::model::autopilot::AutopilotConfig;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 
@@ -22,7 +22,12 @@ impl Cluster {
     /// The health of the servers, seen from the one on node `own`. A server is healthy if it works, is alive in the
     /// gossip, has heard the leader within the time that `settings` allow, and is not too far behind this one's log.
     #[must_use]
-    pub fn health(&self, own: &NodeName, members: &[Member], settings: &Autopilot) -> ServerHealth {
+    pub fn health(
+        &self,
+        own: &NodeName,
+        members: &[Member],
+        settings: &AutopilotConfig,
+    ) -> ServerHealth {
         // On a slow network the leader says something less often than the settings ask for.
         let contact_max = settings.last_contact_threshold.max(2 * self.heartbeat);
         let is_alive = |node: &NodeName| {
@@ -97,7 +102,7 @@ mod tests {
         let own = NodeName::new("n1").unwrap();
         let (address, port, tags) = ([127, 0, 0, 1].into(), 8301, Arc::default());
         let members = [Member { name: own.clone(), address, port, tags, status }];
-        let health = cluster.health(&own, &members, &Autopilot::default());
+        let health = cluster.health(&own, &members, &AutopilotConfig::default());
         let is_healthy = !healthy.is_empty() && !healthy.contains(&false);
         let expected = ServerHealth { peers: healthy.to_vec(), is_healthy, failure_tolerance };
         assert_eq!(health, expected, "{cluster:?}");
@@ -151,7 +156,7 @@ mod tests {
             (PeerReport { is_sound: false, ..report }, false),
         ] {
             let cluster = Cluster { last_log: 1_000, reports: vec![report], ..cluster(2) };
-            let health = cluster.health(&own, &members, &Autopilot::default());
+            let health = cluster.health(&own, &members, &AutopilotConfig::default());
             assert_eq!(health.peers, [true, is_healthy], "{cluster:?}");
         }
     }

@@ -6,8 +6,8 @@ use crate::catalog::View;
 use crate::catalog::reply::{Changes, EndedSession, Topic};
 use crate::publish::wait::{Waiter, Waiters};
 use arc_swap::{ArcSwap, Guard};
-use lictor_base::model::history::History;
-use lictor_base::model::limits::ENDED_SESSIONS_KEPT_MAX;
+use lictor_base::model::history::ChangeHistory;
+use lictor_base::model::limits::ENDED_SESSIONS_QUEUED_MAX;
 use lictor_base::model::lock::lock;
 
 /// Makes a connected [`Publisher`] and [`Reader`]. Until the first View is published, readers see one that is not ready.
@@ -17,7 +17,7 @@ pub fn publisher() -> (Publisher, Reader) {
         current: ArcSwap::from_pointee(View::unready()),
         waiters: Waiters::default(),
         ended: Mutex::default(),
-        history: History::default(),
+        history: ChangeHistory::default(),
     });
     (Publisher { shared: Arc::clone(&shared) }, Reader { shared })
 }
@@ -28,7 +28,7 @@ struct Publication {
     waiters: Waiters,
     /// Sessions that ended while they held locks, until the log reports them.
     ended: Mutex<Vec<EndedSession>>,
-    history: History,
+    history: ChangeHistory,
 }
 
 /// Publishes Views. There is one, and the part that applies commands owns it.
@@ -47,7 +47,7 @@ impl Publisher {
     pub fn publish_changes(&self, view: View, changes: &Changes) {
         if !changes.ended.is_empty() {
             let mut ended = lock(&self.shared.ended);
-            let room = ENDED_SESSIONS_KEPT_MAX.saturating_sub(ended.len());
+            let room = ENDED_SESSIONS_QUEUED_MAX.saturating_sub(ended.len());
             ended.extend(changes.ended.iter().take(room).cloned());
         }
         self.shared.history.extend(changes.history.iter().cloned());
@@ -94,7 +94,7 @@ impl Reader {
 
     /// The last changes of nodes, services and checks, where the whole catalog is published.
     #[must_use]
-    pub fn history(&self) -> &History {
+    pub fn history(&self) -> &ChangeHistory {
         &self.shared.history
     }
 

@@ -17,8 +17,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use lictor_base::accept::Clients;
-use lictor_base::tls::Tls;
+use lictor_base::accept::ConnectionLimiter;
+use lictor_base::tls::AgentTls;
 use lictor_cluster::rpc::{CLIENT_METRICS, Client, ClientOptions, ServeOptions, serve};
 use lictor_state::cluster::{Answered, Call, CallHandler, Method, Transport as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -77,11 +77,11 @@ async fn serve_echo(servers: &mut JoinSet<()>) -> io::Result<SocketAddr> {
 async fn serve_calls(servers: &mut JoinSet<()>) -> io::Result<(Arc<Client>, SocketAddr)> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let address = listener.local_addr()?;
-    let clients = Arc::new(Clients::new(CLIENT_METRICS, 10, 10));
+    let clients = Arc::new(ConnectionLimiter::new(CLIENT_METRICS, 10, 10));
     let options = ServeOptions { clients, lost: Arc::new(|_| {}), http: None };
     servers.spawn(serve(
         listener,
-        Tls::default(),
+        AgentTls::default(),
         Arc::new(Echo),
         options,
         CancellationToken::new(),

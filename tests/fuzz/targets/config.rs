@@ -18,7 +18,7 @@ pub(crate) fn config(bytes: &[u8]) {
         assert!(!refused.faults.is_empty() && !refused.to_string().is_empty());
         let lines = line_lengths(bytes);
         let path = path.display().to_string();
-        for place in refused.faults.iter().filter_map(|fault| fault.place.as_ref()) {
+        for place in refused.faults.iter().filter_map(|fault| fault.location.as_ref()) {
             // The whole file, or a flag's default.
             if place.line == 0 {
                 continue;

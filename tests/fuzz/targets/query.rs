@@ -8,7 +8,7 @@ use hickory_proto::rr::rdata::{A, CNAME, SOA, TXT};
 use hickory_proto::rr::{Name, RData, Record};
 use lictor_base::model::limits::UDP_ANSWER_BYTES_MAX;
 use lictor_dns::responder::outside::{Ask, Failure, Fetched, Outside, Told};
-use lictor_dns::responder::{Transport, Worker, text};
+use lictor_dns::responder::{DnsTransport, Worker, text};
 
 use super::world::{ODD, PLAIN, World};
 
@@ -22,7 +22,7 @@ fn check(world: &World, bytes: &[u8]) {
     let mut worker = Worker::new(fastrand::Rng::with_seed(0));
     // The same question in other letters comes first: what was kept for it has to serve this one too.
     let other = in_other_letters(bytes);
-    for transport in [Transport::Udp, Transport::Tcp, Transport::Tls] {
+    for transport in [DnsTransport::Udp, DnsTransport::Tcp, DnsTransport::Tls] {
         let _ = world.ask(&other, transport, &Somebody, &mut worker);
         let reply = world.ask(bytes, transport, &Somebody, &mut worker);
         let is_query = HEAD_BYTES <= bytes.len() && bytes[2] & QR == 0;
@@ -39,7 +39,7 @@ fn check(world: &World, bytes: &[u8]) {
 }
 
 /// Checks a reply against the query.
-fn check_reply(bytes: &[u8], transport: Transport, reply: &[u8]) {
+fn check_reply(bytes: &[u8], transport: DnsTransport, reply: &[u8]) {
     let shown = text::show(reply);
     assert!(shown.starts_with("status "), "{shown}");
     let sent = Sent::read(bytes);
@@ -55,10 +55,10 @@ fn check_reply(bytes: &[u8], transport: Transport, reply: &[u8]) {
     let may_lack = is_opt_due && sent.question.is_empty();
     assert!(message.edns.is_some() == is_opt_due || may_lack, "OPT\n{shown}");
     let size_max = match transport {
-        Transport::Tcp | Transport::Tls | Transport::Https | Transport::Quic => {
+        DnsTransport::Tcp | DnsTransport::Tls | DnsTransport::Https | DnsTransport::Quic => {
             usize::from(u16::MAX)
         }
-        Transport::Udp => sent.udp_size.unwrap_or(512).clamp(512, UDP_ANSWER_BYTES_MAX).into(),
+        DnsTransport::Udp => sent.udp_size.unwrap_or(512).clamp(512, UDP_ANSWER_BYTES_MAX).into(),
     };
     assert!(reply.len() <= size_max, "{} bytes, {size_max} are allowed\n{shown}", reply.len());
     if message.metadata.response_code == ResponseCode::NXDomain {

@@ -8,7 +8,7 @@ use hickory_proto::rr::{DNSClass, RecordType};
 use lictor_dns::forward::hear;
 use lictor_dns::responder::outside::{Ask, Fetched, Outside, Told};
 use lictor_dns::responder::query::EdnsOptions;
-use lictor_dns::responder::{QueryOptions, Transport, Worker, query, text};
+use lictor_dns::responder::{DnsTransport, QueryOptions, Worker, query, text};
 
 use super::world::ODD;
 
@@ -47,7 +47,7 @@ fn tell_on(told: Told) {
     for name in ["www.example.org", "outside.alias.test", "mx.alias.test", "named.service.consul"] {
         let bytes = query(name, "A", &secure, ID).unwrap();
         let mut worker = Worker::new(fastrand::Rng::with_seed(0));
-        for (transport, size_max) in [(Transport::Udp, 1_232), (Transport::Tcp, 65_535)] {
+        for (transport, size_max) in [(DnsTransport::Udp, 1_232), (DnsTransport::Tcp, 65_535)] {
             let reply = ODD.ask(&bytes, transport, &fetched, &mut worker).unwrap();
             let shown = text::show(&reply);
             assert!(shown.starts_with("status "), "{name}: {shown}");

@@ -23,7 +23,7 @@ pub(crate) fn template(bytes: &[u8]) {
     let kind = TemplateKind::NamePrefixMatch;
     let template = QueryTemplate { kind, regexp, remove_empty_tags: true };
     let query = PreparedQuery { template, ..query };
-    if let Err(fault) = query.check() {
+    if let Err(fault) = query.validate() {
         return assert!(!fault.to_string().is_empty());
     }
     if let Err(fault) = check_template(&query) {

@@ -5,15 +5,15 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use lictor_base::model::address::Address;
-use lictor_base::model::dns_config::{DnsConfig, Truncation};
-use lictor_base::model::health::Status;
+use lictor_base::model::dns_config::{DnsConfig, TruncationPolicy};
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId, ServiceName, Tag};
 use lictor_base::model::number::{Revision, Ttl, Weights};
 use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
 use lictor_dns::responder::outside::Outside;
 use lictor_dns::responder::{
-    CookieSecret, Incoming, Known, Outgoing, Setup, Transport, Worker, respond,
+    CookieSecret, DnsTransport, Incoming, Known, Outgoing, Setup, Worker, respond,
 };
 use lictor_dns::zone::{NoFiles, Zones, parse};
 use lictor_state::acl::{AclsDisabled, Authorizer};
@@ -46,7 +46,7 @@ pub(crate) static ODD: LazyLock<World> = LazyLock::new(|| {
     settings.only_passing = true;
     settings.udp_answer_limit = 8;
     settings.a_record_limit = 2;
-    settings.truncation = Truncation::Never;
+    settings.truncation = TruncationPolicy::Never;
     settings.disable_compression = true;
     settings.additional_node_meta_txt = false;
     World { view: view(), zones: zones(), config: Arc::new(Setup::new(config)) }
@@ -58,7 +58,7 @@ impl World {
     pub(crate) fn ask(
         &self,
         bytes: &[u8],
-        transport: Transport,
+        transport: DnsTransport,
         outside: &dyn Outside,
         worker: &mut Worker,
     ) -> Option<Vec<u8>> {
@@ -123,9 +123,9 @@ fn view() -> View {
     builder.service("n4", "named", &[], Some("elsewhere.example.org"));
     builder.service("n4", "ring", &[], Some("ring.service.consul"));
     builder.service("n1", "down", &["v1"], None);
-    builder.check("n1", "down", Status::Critical);
+    builder.check("n1", "down", HealthStatus::Critical);
     builder.service("n2", "warned", &[], None);
-    builder.check("n2", "warned", Status::Warning);
+    builder.check("n2", "warned", HealthStatus::Warning);
     for at in 0..60 {
         let meta = BTreeMap::from([("zone".to_owned(), "x".repeat(at * 3))]);
         builder.node(&format!("big{at}"), &format!("10.0.1.{at}"), meta);
@@ -173,7 +173,7 @@ impl Builder {
         self.register(node, |registration| registration.service = Some(service));
     }
 
-    fn check(&mut self, node: &str, service: &str, status: Status) {
+    fn check(&mut self, node: &str, service: &str, status: HealthStatus) {
         let check = CheckState {
             id: CheckId::new(service).unwrap(),
             name: service.to_owned(),

@@ -6,8 +6,8 @@ use std::fmt::Write;
 
 use hickory_proto::rr::{Name, RData, RecordType};
 use hickory_proto::serialize::binary::{BinEncodable, BinEncoder, NameEncoding};
-use lictor_base::model::fault::Fault;
-use lictor_base::model::limits::ZONE_CHAIN_MAX;
+use lictor_base::model::config_error::ConfigError;
+use lictor_base::model::limits::ZONE_CNAME_CHAIN_MAX;
 use lictor_dns::zone::{End, NoFiles, Set, StaticZone, ZoneAnswer, parse, spell_name, zone_name};
 
 use super::config::line_lengths;
@@ -41,10 +41,10 @@ fn makes_many_records(bytes: &[u8]) -> bool {
 }
 
 /// Every fault has a place, and that is in the file or right behind its end.
-fn check_places(bytes: &[u8], faults: &[Fault]) {
+fn check_places(bytes: &[u8], faults: &[ConfigError]) {
     let lines = line_lengths(bytes);
     for fault in faults {
-        let Some(place) = &fault.place else { panic!("nowhere: {fault}") };
+        let Some(place) = &fault.location else { panic!("nowhere: {fault}") };
         assert_eq!(&*place.source, "zone", "{fault}");
         let letters = (place.line as usize).checked_sub(1).and_then(|line| lines.get(line));
         let Some(letters) = letters else { panic!("not in {} lines: {fault}", lines.len()) };
@@ -227,7 +227,7 @@ impl<'z> Reference<'z> {
                     made
                 }
             };
-            if followed.len() == ZONE_CHAIN_MAX || followed.contains(&fold(&made)) {
+            if followed.len() == ZONE_CNAME_CHAIN_MAX || followed.contains(&fold(&made)) {
                 return text + &format!("that is all at {}", spell(&made));
             }
             name = made;

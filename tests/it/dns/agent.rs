@@ -10,7 +10,7 @@ use lictor_base::model::time::Now;
 use lictor_cluster::remote::Excerpts;
 use lictor_dns::forward::ServerQuery;
 use lictor_dns::responder::outside::{Ask, Failure, Fetched, Lack, NoExcerpt, Outside};
-use lictor_dns::responder::{Incoming, Known, Outgoing, Transport, Worker, respond, text};
+use lictor_dns::responder::{DnsTransport, Incoming, Known, Outgoing, Worker, respond, text};
 use lictor_state::catalog::{ExcerptKey, View};
 
 /// What the agent got for one question.
@@ -80,7 +80,7 @@ impl Agent<'_> {
         assert!(self.served.iter().all(|(asked, _)| *asked != ask), "{ask:?} is asked twice");
         let query = ServerQuery::new(&ask).unwrap();
         let source = (self.client, 53).into();
-        let incoming = Incoming { bytes: query.bytes(), transport: Transport::Tcp, source };
+        let incoming = Incoming { bytes: query.bytes(), transport: DnsTransport::Tcp, source };
         let mut worker = Worker::without_cache(fastrand::Rng::with_seed(1));
         let mut reply = Vec::new();
         let outgoing = respond(self.server, &incoming, &mut worker, &mut reply);

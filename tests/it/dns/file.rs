@@ -3,7 +3,7 @@
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, Record, RecordType};
 use lictor_dns::responder::outside::Ask;
-use lictor_dns::responder::{QueryOptions, Transport, query};
+use lictor_dns::responder::{DnsTransport, QueryOptions, query};
 use lictor_dns::zone::{End, NoFiles, Set, parse, zone_name};
 
 pub(super) struct File {
@@ -117,7 +117,7 @@ pub(super) struct QueryLine {
 pub(super) struct Question {
     pub(super) bytes: Vec<u8>,
     /// How it is sent.
-    pub(super) transport: Transport,
+    pub(super) transport: DnsTransport,
     /// Whether chance decides which records are told.
     pub(super) is_some: bool,
 }
@@ -330,7 +330,7 @@ fn parse_check(id: &str, node: &str, rest: &[&str], status: &str) -> Result<Step
         [word] => Some(word.strip_prefix("service=").ok_or(format!("a check has no `{word}`"))?),
         _ => return Err("a check needs `ID on NODE [service=ID] STATUS`".to_owned()),
     };
-    if lictor_base::model::health::Status::from_word(status).is_none() {
+    if lictor_base::model::health::HealthStatus::parse(status).is_none() {
         return Err(format!("`{status}` is no status"));
     }
     Ok(Step::Check {
@@ -368,11 +368,11 @@ fn parse_query(name: &str, service: &str, rest: &[&str]) -> Result<Step, String>
 }
 
 fn parse_raw(words: &[&str]) -> Result<Step, String> {
-    let mut transport = Transport::Udp;
+    let mut transport = DnsTransport::Udp;
     let mut bytes = Vec::new();
     for word in words {
         match *word {
-            "+tcp" => transport = Transport::Tcp,
+            "+tcp" => transport = DnsTransport::Tcp,
             hex => bytes.extend(parse_hex(hex)?),
         }
     }
@@ -391,13 +391,13 @@ fn parse_hex(hex: &str) -> Result<Vec<u8>, String> {
 
 fn parse_question(name: &str, kind: &str, words: &[&str]) -> Result<Step, String> {
     let mut options = QueryOptions::default();
-    let mut transport = Transport::Udp;
+    let mut transport = DnsTransport::Udp;
     let mut is_some = false;
     for word in words {
         let (key, value) = word.split_once('=').unwrap_or((word, ""));
         let edns = options.edns.clone().unwrap_or_default();
         match key {
-            "+tcp" => transport = Transport::Tcp,
+            "+tcp" => transport = DnsTransport::Tcp,
             "+some" => is_some = true,
             "+norec" => options.recursion_desired = false,
             "+cd" => options.checking_disabled = true,

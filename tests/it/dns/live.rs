@@ -7,7 +7,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
-use lictor_dns::responder::{Transport, text};
+use lictor_dns::responder::{DnsTransport, text};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -31,14 +31,14 @@ pub(super) fn differences(file: &File) -> Vec<String> {
             world.perform(step).unwrap();
         }
         let Step::Ask(question) = step else { continue };
-        for transport in [Transport::Udp, Transport::Tcp] {
+        for transport in [DnsTransport::Udp, DnsTransport::Tcp] {
             let expected = world.ask_over(question, transport);
             let came = match transport {
                 // What others are asked comes later than what stands behind it.
-                Transport::Udp if recursor.is_some() && expected != "ignored\n" => {
+                DnsTransport::Udp if recursor.is_some() && expected != "ignored\n" => {
                     Some(ask_udp_patiently(agent.dns, &question.bytes))
                 }
-                Transport::Udp => ask_udp(agent.dns, &question.bytes),
+                DnsTransport::Udp => ask_udp(agent.dns, &question.bytes),
                 _ => ask_tcp(agent.dns, &question.bytes),
             };
             let came =

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
-use lictor_dns::responder::Transport;
+use lictor_dns::responder::DnsTransport;
 use lictor_dns::responder::outside::Ask;
 
 use super::file::Script;
@@ -23,7 +23,7 @@ pub(super) struct Recursor {
 /// A query, and how it came.
 pub(super) struct Heard {
     pub(super) query: Message,
-    pub(super) transport: Transport,
+    pub(super) transport: DnsTransport,
 }
 
 impl Recursor {
@@ -90,7 +90,7 @@ fn serve_udp(socket: &UdpSocket, is_over: &AtomicBool, make: &dyn Fn(&Heard) -> 
             return;
         }
         let query = Message::from_vec(&buffer[..length]).expect("the agent sends queries");
-        let heard = Heard { query, transport: Transport::Udp };
+        let heard = Heard { query, transport: DnsTransport::Udp };
         if let Some(reply) = make(&heard) {
             // A client that gave up is no fault of the recursor's.
             let _ = socket.send_to(&reply, client);
@@ -112,7 +112,7 @@ fn serve_tcp(
         let mut buffer = vec![0; usize::from(u16::from_be_bytes(length))];
         stream.read_exact(&mut buffer).expect("a message");
         let query = Message::from_vec(&buffer).expect("the agent sends queries");
-        let heard = Heard { query, transport: Transport::Tcp };
+        let heard = Heard { query, transport: DnsTransport::Tcp };
         if let Some(reply) = make(&heard) {
             let length = u16::try_from(reply.len()).expect("a message");
             let _ = stream.write_all(&[&length.to_be_bytes()[..], &reply].concat());
@@ -159,7 +159,7 @@ pub(super) fn reply(query: &Message, rcode: ResponseCode) -> Message {
 fn bytes(message: &Message, heard: &Heard) -> Vec<u8> {
     let bytes = message.to_vec().unwrap();
     let size_max = usize::from(heard.query.max_payload());
-    if heard.transport == Transport::Tcp || bytes.len() <= size_max {
+    if heard.transport == DnsTransport::Tcp || bytes.len() <= size_max {
         return bytes;
     }
     let mut cut = reply(&heard.query, message.metadata.response_code);

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::address::Address;
-use lictor_base::model::dns_config::{DnsConfig, STALE_AGE_MIN, Truncation};
-use lictor_base::model::health::Status;
+use lictor_base::model::dns_config::{DnsConfig, STALE_AGE_MIN, TruncationPolicy};
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{
-    CheckId, Datacenter, NameFault, NodeName, ServiceId, ServiceName, Tag,
+    CheckId, Datacenter, NameError, NodeName, ServiceId, ServiceName, Tag,
 };
 use lictor_base::model::number::{Revision, Ttl, Weights};
 use lictor_base::model::prepared_query::{
@@ -22,7 +22,7 @@ use lictor_base::model::service::{Service, TaggedAddress};
 use lictor_base::model::time::Now;
 use lictor_dns::responder::outside::{Ask, Failure, Fetched, Lack, Outside, Told};
 use lictor_dns::responder::{
-    CookieSecret, Incoming, Known, Outgoing, Setup, Transport, Worker, respond, text,
+    CookieSecret, DnsTransport, Incoming, Known, Outgoing, Setup, Worker, respond, text,
 };
 use lictor_dns::zone::{NoFiles, Refused, StaticZone, Zones, parse, type_word, zone_name};
 use lictor_state::acl::{AclsDisabled, Authorizer};
@@ -52,7 +52,7 @@ pub(super) struct World {
 
 impl World {
     /// An empty catalog, and an agent called `agent` in `dc1`.
-    pub(super) fn new() -> Result<Self, NameFault> {
+    pub(super) fn new() -> Result<Self, NameError> {
         let config = DnsConfig::new(Datacenter::new("dc1")?, NodeName::new("agent")?);
         let worker = Worker::new(fastrand::Rng::with_seed(0));
         Ok(Self {
@@ -113,7 +113,7 @@ impl World {
                 let check = CheckState {
                     id: CheckId::new(id).map_err(|fault| fault.to_string())?,
                     name: id.clone(),
-                    status: Status::from_word(status).ok_or("no status")?,
+                    status: HealthStatus::parse(status).ok_or("no status")?,
                     notes: String::new(),
                     output: String::new(),
                     service_id: service
@@ -182,7 +182,7 @@ impl World {
             create_revision: Revision(0),
             modify_revision: Revision(0),
         };
-        query.check().map_err(|fault| fault.to_string())?;
+        query.validate().map_err(|fault| fault.to_string())?;
         check_template(&query).map_err(|fault| fault.to_string())?;
         self.apply(&Command::PreparedQueryCreate(Box::new(query)))
     }
@@ -204,7 +204,7 @@ impl World {
 
     /// What is answered to a question: by a worker that makes each answer anew, and to the letter the same
     /// by one that remembers them.
-    pub(super) fn ask_over(&mut self, question: &Question, transport: Transport) -> String {
+    pub(super) fn ask_over(&mut self, question: &Question, transport: DnsTransport) -> String {
         let source = SocketAddr::from(([192, 0, 2, 254], 5353));
         let incoming = Incoming { bytes: &question.bytes, transport, source };
         let view = View::new(self.catalog.clone());
@@ -282,7 +282,7 @@ impl World {
             ("only_passing", "") => config.settings.only_passing = flag()?,
             ("enable_truncate", "") => {
                 config.settings.truncation =
-                    if flag()? { Truncation::Always } else { Truncation::Never };
+                    if flag()? { TruncationPolicy::Always } else { TruncationPolicy::Never };
             }
             ("max_udp_size", "") => {
                 config.settings.max_udp_size = value.parse().map_err(|_| fault())?;
@@ -397,7 +397,7 @@ fn tagged(pairs: &Pairs, port: u16) -> BTreeMap<String, TaggedAddress> {
 }
 
 fn service(line: &ServiceLine) -> Result<Service, String> {
-    let fault = |fault: NameFault| fault.to_string();
+    let fault = |fault: NameError| fault.to_string();
     let address = line.address.as_deref().map(Address::new).transpose();
     let (passing, warning) = line.weights.unwrap_or((1, 1));
     Ok(Service {

@@ -10,7 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use hickory_proto::op::{Message, OpCode, Query};
 use hickory_proto::rr::rdata::{CNAME, SRV};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
-use lictor_base::model::primary_config::{DnsKey, DnsSecret, TSIG_ALGORITHMS};
+use lictor_base::model::primary_config::{TSIG_ALGORITHMS, TsigKeyConfig, TsigSecret};
 use lictor_base::model::time::Now;
 use lictor_dns::responder::primary::sign_request;
 use lictor_dns::responder::{QueryOptions, query, text};
@@ -270,9 +270,9 @@ fn signed_update(records: impl IntoIterator<Item = Record>) -> Vec<u8> {
     for record in records {
         message.add_authority(record);
     }
-    let key = DnsKey {
+    let key = TsigKeyConfig {
         algorithm: TSIG_ALGORITHMS[1],
-        secret: DnsSecret(vec![7; 32]),
+        secret: TsigSecret(vec![7; 32]),
         transfer: [].into(),
         notify: Vec::new(),
         update: [].into(),

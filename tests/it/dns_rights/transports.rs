@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use lictor_base::tls::{Trusted, client_config};
+use lictor_base::tls::{TrustRoots, client_config};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Endpoint};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -64,7 +64,8 @@ async fn connect(from: IpAddr, to: SocketAddr) -> TcpStream {
 }
 
 async fn connect_tls(from: IpAddr, to: SocketAddr) -> TlsStream<TcpStream> {
-    let connector = TlsConnector::from(Arc::new(client_config(Trusted::Anybody, None).unwrap()));
+    let connector =
+        TlsConnector::from(Arc::new(client_config(TrustRoots::SkipVerify, None).unwrap()));
     connector.connect("localhost".try_into().unwrap(), connect(from, to).await).await.unwrap()
 }
 
@@ -83,7 +84,7 @@ async fn over_stream(mut stream: impl AsyncRead + AsyncWrite + Unpin, message: &
 pub(super) async fn https_statuses(agent: &Agent, from: IpAddr, message: &[u8]) -> [u16; 2] {
     let to = Transport::Https.address(agent);
     let response = post(connect_tls(from, to).await, message).await;
-    let mut tls = client_config(Trusted::Anybody, None).unwrap();
+    let mut tls = client_config(TrustRoots::SkipVerify, None).unwrap();
     tls.alpn_protocols = vec![b"h2".to_vec()];
     let connector = TlsConnector::from(Arc::new(tls));
     let stream = connector.connect("localhost".try_into().unwrap(), connect(from, to).await);
@@ -121,7 +122,7 @@ async fn over_http(stream: TlsStream<TcpStream>, message: &[u8]) -> Vec<u8> {
 }
 
 async fn over_quic(from: IpAddr, to: SocketAddr, message: &[u8]) -> Vec<u8> {
-    let mut tls = client_config(Trusted::Anybody, None).unwrap();
+    let mut tls = client_config(TrustRoots::SkipVerify, None).unwrap();
     tls.alpn_protocols = vec![b"doq".to_vec()];
     let config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).unwrap()));
     let endpoint = Endpoint::client((from, 0).into()).unwrap();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use expect_test::{Expect, expect};
 use lictor_base::model::definition::Probe;
-use lictor_base::tls::Tls;
+use lictor_base::tls::AgentTls;
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, UnixListener};
@@ -139,7 +139,7 @@ fn socket(folder: &Path) -> PathBuf {
 }
 
 async fn run_at(host: &str, container: &str, timeout: Duration, bytes_max: usize) -> ProbeResult {
-    run_on(&NetworkProber::new(host, Tls::default()), container, timeout, bytes_max).await
+    run_on(&NetworkProber::new(host, AgentTls::default()), container, timeout, bytes_max).await
 }
 
 async fn run_on(
@@ -219,7 +219,7 @@ async fn no_program_is_started_beside_one_that_was_left_behind() {
     let mut answers = answers(&[&frame(1, "started\n")], r#"{"ExitCode":null,"Running":true}"#);
     answers.hangs = true;
     let docker = Docker::start(answers);
-    let network = NetworkProber::new(&docker.host(), Tls::default());
+    let network = NetworkProber::new(&docker.host(), AgentTls::default());
     let run = async |container: &str| run_on(&network, container, SHORT, 4096).await;
     let timed_out = expect![[r#"critical "Timed out (300ms) running check\n\nstarted\n""#]];
     check(&run("web").await, None, &timed_out);

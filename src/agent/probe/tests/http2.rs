@@ -8,7 +8,7 @@ use expect_test::{Expect, expect};
 use h2::server::SendResponse;
 use h2::{Reason, server};
 use hyper::{HeaderMap, Request, Response};
-use lictor_base::model::definition::{Probe, Tls};
+use lictor_base::model::definition::{Probe, ProbeTls};
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -149,18 +149,18 @@ async fn blurt(bytes: &'static [u8]) -> SocketAddr {
     address
 }
 
-fn grpc(address: SocketAddr, service: &str, tls: Option<Tls>) -> Probe {
+fn grpc(address: SocketAddr, service: &str, tls: Option<ProbeTls>) -> Probe {
     let timeout = if service == "hang" { SHORT } else { LONG };
     let (address, service) = (address.to_string(), service.to_owned());
     Probe::Grpc { address, service, tls, timing: timing(timeout) }
 }
 
-fn h2ping(address: SocketAddr, tls: Option<Tls>) -> Probe {
+fn h2ping(address: SocketAddr, tls: Option<ProbeTls>) -> Probe {
     Probe::H2Ping { address: address.to_string(), tls, timing: timing(LONG) }
 }
 
-fn tls(skip_verify: bool) -> Tls {
-    Tls { skip_verify, server_name: None }
+fn tls(skip_verify: bool) -> ProbeTls {
+    ProbeTls { skip_verify, server_name: None }
 }
 
 #[tokio::test]
@@ -300,7 +300,7 @@ async fn certificates_count_unless_that_was_said() {
         }
     }
     // A name that can be no server's.
-    let named = Some(Tls { skip_verify: true, server_name: Some("a b".to_owned()) });
+    let named = Some(ProbeTls { skip_verify: true, server_name: Some("a b".to_owned()) });
     check(
         &run(h2ping(server.address, named), 4096).await,
         Some(server.address),
@@ -313,7 +313,7 @@ async fn certificates_count_unless_that_was_said() {
 #[tokio::test]
 async fn servers_that_speak_something_else_are_critical() {
     let old = serve(Some(acceptor(&[b"http/1.1"]))).await;
-    let ping = async |address: SocketAddr, tls: Option<Tls>| -> ProbeResult {
+    let ping = async |address: SocketAddr, tls: Option<ProbeTls>| -> ProbeResult {
         run(h2ping(address, tls), 4096).await
     };
     check(

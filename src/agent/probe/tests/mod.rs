@@ -15,9 +15,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use expect_test::{Expect, expect};
-use lictor_base::model::definition::{Probe, Timing};
-use lictor_base::model::health::Status;
-use lictor_base::tls::Tls;
+use lictor_base::model::definition::{Probe, ProbeTiming};
+use lictor_base::model::health::HealthStatus;
+use lictor_base::tls::AgentTls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
@@ -32,7 +32,7 @@ const LONG: Duration = Duration::from_secs(20);
 const SHORT: Duration = Duration::from_millis(300);
 
 async fn run(probe: Probe, output_bytes_max: usize) -> ProbeResult {
-    run_in(&NetworkProber::new("", Tls::default()), probe, output_bytes_max).await
+    run_in(&NetworkProber::new("", AgentTls::default()), probe, output_bytes_max).await
 }
 
 async fn run_in(network: &NetworkProber, probe: Probe, output_bytes_max: usize) -> ProbeResult {
@@ -40,8 +40,8 @@ async fn run_in(network: &NetworkProber, probe: Probe, output_bytes_max: usize) 
     network.run(definition, output_bytes_max).await.unwrap()
 }
 
-fn timing(timeout: Duration) -> Timing {
-    Timing { interval: Duration::from_secs(60), timeout }
+fn timing(timeout: Duration) -> ProbeTiming {
+    ProbeTiming { interval: Duration::from_secs(60), timeout }
 }
 
 /// Shows a finding without what differs from run to run.
@@ -202,7 +202,7 @@ async fn a_redirect_is_followed_but_not_for_ever() {
         let _ = stream.write_all(head.as_bytes()).await;
     })
     .await;
-    assert_eq!(run(http(address, LONG), 4096).await.status, Status::Passing);
+    assert_eq!(run(http(address, LONG), 4096).await.status, HealthStatus::Passing);
     let mut staying = http(address, LONG);
     if let Probe::Http { disable_redirects, .. } = &mut staying {
         *disable_redirects = true;
@@ -290,7 +290,7 @@ async fn https_without_tls_is_critical_and_does_not_panic() {
             timing,
         };
         let finding = run(probe, 4096).await;
-        assert_eq!(finding.status, Status::Critical, "{finding:?}");
+        assert_eq!(finding.status, HealthStatus::Critical, "{finding:?}");
     }
 }
 
@@ -313,7 +313,7 @@ async fn http_checks_that_make_no_sense_say_so() {
             timing,
         };
         let finding = run(probe, 4096).await;
-        assert_eq!(finding.status, Status::Critical, "{finding:?}");
+        assert_eq!(finding.status, HealthStatus::Critical, "{finding:?}");
     }
 }
 
@@ -397,7 +397,7 @@ async fn a_script_that_prints_too_much_keeps_its_last_bytes() {
     );
     let finding = run(script("yes", SHORT), 100).await;
     assert!(finding.output.len() < 300, "{} bytes", finding.output.len());
-    assert_eq!(finding.status, Status::Critical);
+    assert_eq!(finding.status, HealthStatus::Critical);
 }
 
 #[tokio::test]
@@ -423,7 +423,7 @@ async fn a_run_that_is_dropped_leaves_no_process() {
     let pids = folder.path().join("pids");
     let text = format!("sleep 300 & echo $! >{0}; echo $$ >>{0}; wait", pids.display());
     let definition = std::sync::Arc::new(fixture::check("c", script(&text, LONG)));
-    let running = tokio::spawn(NetworkProber::new("", Tls::default()).run(definition, 4096));
+    let running = tokio::spawn(NetworkProber::new("", AgentTls::default()).run(definition, 4096));
     let written = || fs_err::read_to_string(&pids).unwrap_or_default();
     while written().lines().count() < 2 {
         tokio::task::yield_now().await;

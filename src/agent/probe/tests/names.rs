@@ -4,9 +4,9 @@ use std::sync::{Arc, Condvar, Mutex};
 
 use expect_test::expect;
 use lictor_base::model::definition::Probe;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::LOOKUPS_RUNNING_MAX;
-use lictor_base::tls::Tls;
+use lictor_base::tls::AgentTls;
 use tokio::task::JoinSet;
 
 use super::super::names::{AddressLookup, Hosts, split};
@@ -123,13 +123,13 @@ fn silent_name_servers_delay_only_checks_by_name() {
             let finding = run_in(&network, probe, 4096).await;
             // Nobody need listen for UDP there; what counts is that the probe got so far.
             if !shown.starts_with("Udp") {
-                assert_eq!(finding.status, Status::Passing, "{shown}: {finding:?}");
+                assert_eq!(finding.status, HealthStatus::Passing, "{shown}: {finding:?}");
             }
         }
         tokio::task::spawn_blocking(|| ()).await.unwrap();
         let findings: Vec<ProbeResult> = by_name.join_all().await;
         for finding in findings {
-            assert_eq!(finding.status, Status::Critical, "{finding:?}");
+            assert_eq!(finding.status, HealthStatus::Critical, "{finding:?}");
             let words = ["300ms", "DeadlineExceeded"];
             assert!(words.iter().any(|word| finding.output.contains(word)), "{finding:?}");
         }
@@ -139,7 +139,7 @@ fn silent_name_servers_delay_only_checks_by_name() {
             [tcp(format!("back.example:{port}"), LONG), http_at("back.example", port, LONG)]
         {
             let finding = run_in(&network, probe, 4096).await;
-            assert_eq!(finding.status, Status::Passing, "{finding:?}");
+            assert_eq!(finding.status, HealthStatus::Passing, "{finding:?}");
         }
         check(
             &run_in(&network, tcp("homeless.example:1".to_owned(), LONG), 4096).await,
@@ -155,20 +155,20 @@ fn silent_name_servers_delay_only_checks_by_name() {
 #[tokio::test]
 async fn a_port_without_a_host_is_one_of_this_machine() {
     let port = answer(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.port();
-    let network = NetworkProber::new("", Tls::default());
+    let network = NetworkProber::new("", AgentTls::default());
     for probe in [tcp(format!(":{port}"), LONG), http_at("", port, LONG)] {
         let finding = run_in(&network, probe, 4096).await;
-        assert_eq!(finding.status, Status::Passing, "{finding:?}");
+        assert_eq!(finding.status, HealthStatus::Passing, "{finding:?}");
     }
 }
 
 #[tokio::test]
 async fn an_address_may_be_refused_whatever_its_form() {
     let port = nobody().await.port();
-    let network = NetworkProber::new("", Tls::default());
+    let network = NetworkProber::new("", AgentTls::default());
     for address in [format!("127.0.0.1:{port}"), format!("localhost:{port}")] {
         let finding = run_in(&network, tcp(address, LONG), 4096).await;
-        assert_eq!(finding.status, Status::Critical);
+        assert_eq!(finding.status, HealthStatus::Critical);
     }
 }
 

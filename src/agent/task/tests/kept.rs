@@ -3,7 +3,7 @@
 use expect_test::{Expect, expect};
 use fs_err as fs;
 use lictor_base::model::definition::CheckDefinition;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::time::Now;
 
 use crate::FileDefinitions;
@@ -22,7 +22,7 @@ async fn a_restart_finds_registrations_and_what_checks_said() {
     bench.agent.deregister_service(&service_id("gone")).await.unwrap();
     bench.agent.register_check(ttl("n", 30)).await.unwrap();
     for id in ["c", "service:file"] {
-        bench.agent.update_ttl(&check_id(id), Status::Passing, "up".into()).await.unwrap();
+        bench.agent.update_ttl(&check_id(id), HealthStatus::Passing, "up".into()).await.unwrap();
     }
     bench.agent.set_service_maintenance(&service_id("a/b"), Some("why".into())).await.unwrap();
     let before = bench.local();
@@ -41,9 +41,9 @@ async fn a_restart_finds_registrations_and_what_checks_said() {
     );
     // No time passed by the wall's clock, so all of the TTL is left.
     pass(seconds(29)).await;
-    assert_eq!(status(&bench, "c"), Some(Status::Passing));
+    assert_eq!(status(&bench, "c"), Some(HealthStatus::Passing));
     pass(seconds(2)).await;
-    assert_eq!(status(&bench, "c"), Some(Status::Critical));
+    assert_eq!(status(&bench, "c"), Some(HealthStatus::Critical));
     bench.end().await;
 }
 
@@ -52,7 +52,7 @@ async fn what_checks_say_is_on_disk_moments_after_it_changed() {
     let folder = tempfile::tempdir().unwrap();
     let bench = Bench::start(Setup { data_dir: Some(folder.path()), ..Setup::default() });
     bench.agent.register_check(ttl("c", 99)).await.unwrap();
-    bench.agent.update_ttl(&check_id("c"), Status::Warning, "hm".into()).await.unwrap();
+    bench.agent.update_ttl(&check_id("c"), HealthStatus::Warning, "hm".into()).await.unwrap();
     let states = folder.path().join("agent/states.json");
     let took = bench.until("written", |_| states.exists()).await;
     assert!(took < seconds(2), "{took:?}");
@@ -72,7 +72,7 @@ async fn a_heartbeat_that_changes_nothing_is_on_disk_within_a_part_of_the_ttl() 
     bench.agent.register_check(ttl("c", 100)).await.unwrap();
     let states = folder.path().join("agent/states.json");
     for _ in 0..2 {
-        bench.agent.update_ttl(&check_id("c"), Status::Warning, "hm".into()).await.unwrap();
+        bench.agent.update_ttl(&check_id("c"), HealthStatus::Warning, "hm".into()).await.unwrap();
         let took = bench.until("written", |_| states.exists()).await;
         assert!(took < seconds(27), "{took:?}");
         fs::remove_file(&states).unwrap();

@@ -9,7 +9,7 @@ use expect_test::{Expect, expect};
 use fs_err as fs;
 use lictor_base::model::address::Address;
 use lictor_base::model::definition::CheckDefinition;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{CheckState, RegisteredMachine, Registration};
 
@@ -36,7 +36,7 @@ fn files(services: &[(&str, u16)]) -> FileDefinitions {
 }
 
 /// The status of a check, in the agent.
-fn status(bench: &Bench, id: &str) -> Option<Status> {
+fn status(bench: &Bench, id: &str) -> Option<HealthStatus> {
     bench.agent.local().checks.get(&check_id(id)).map(|check| check.status)
 }
 
@@ -50,7 +50,7 @@ async fn what_is_registered_is_in_the_catalog_when_the_call_returns() {
             service web:80
             check w critical """#]],
     );
-    bench.agent.update_ttl(&check_id("w"), Status::Passing, "fine".to_owned()).await.unwrap();
+    bench.agent.update_ttl(&check_id("w"), HealthStatus::Passing, "fine".to_owned()).await.unwrap();
     bench.agent.register_check(ttl("n", 10)).await.unwrap();
     check(
         &bench.catalog(),
@@ -69,7 +69,7 @@ async fn what_is_registered_is_in_the_catalog_when_the_call_returns() {
 async fn an_agent_that_discards_output_keeps_none() {
     let bench = Bench::start(Setup { discard_check_output: true, ..Setup::default() });
     bench.agent.register_check(ttl("n", 10)).await.unwrap();
-    bench.agent.update_ttl(&check_id("n"), Status::Passing, "fine".to_owned()).await.unwrap();
+    bench.agent.update_ttl(&check_id("n"), HealthStatus::Passing, "fine".to_owned()).await.unwrap();
     check(&bench.catalog(), &expect![[r#"check n passing """#]]);
     bench.end().await;
 }
@@ -126,8 +126,9 @@ async fn refusals_are_consuls() {
     let agent = &bench.agent;
     agent.register_check(timed("t", 10)).await.unwrap();
     let of_nobody = CheckDefinition { service_id: Some(service_id("no")), ..ttl("c", 1) };
-    let word =
-        async |id: &str| agent.update_ttl(&check_id(id), Status::Passing, String::new()).await;
+    let word = async |id: &str| {
+        agent.update_ttl(&check_id(id), HealthStatus::Passing, String::new()).await
+    };
     let results = [
         agent.deregister_service(&service_id("no")).await,
         agent.deregister_check(&check_id("no")).await,
@@ -159,11 +160,15 @@ async fn refusals_are_consuls() {
 #[tokio::test(start_paused = true)]
 async fn a_ttl_check_expires_once_and_says_what_it_last_heard() {
     let bench = Bench::start(Setup::default());
-    let quiet = CheckDefinition { initial_status: Some(Status::Passing), ..ttl("quiet", 3) };
+    let quiet = CheckDefinition { initial_status: Some(HealthStatus::Passing), ..ttl("quiet", 3) };
     bench.agent.register_check(quiet).await.unwrap();
     bench.agent.register_check(ttl("spoken", 3)).await.unwrap();
     for _ in 0..4 {
-        bench.agent.update_ttl(&check_id("spoken"), Status::Passing, "ok".into()).await.unwrap();
+        bench
+            .agent
+            .update_ttl(&check_id("spoken"), HealthStatus::Passing, "ok".into())
+            .await
+            .unwrap();
         pass(seconds(2)).await;
     }
     check(
@@ -190,7 +195,7 @@ async fn a_long_ttl_output_is_cut_as_consul_cuts_it() {
     let small = CheckDefinition { output_bytes_max: Some(10), ..ttl("c", 99) };
     bench.agent.register_check(small).await.unwrap();
     let text = "abcdefghijklmnopqrstuvwxyz".to_owned();
-    bench.agent.update_ttl(&check_id("c"), Status::Passing, text).await.unwrap();
+    bench.agent.update_ttl(&check_id("c"), HealthStatus::Passing, text).await.unwrap();
     check(
         &bench.local(),
         &expect![[r#"check c Http passing "abcdefghij ... (captured 10 of 26 bytes)""#]],
@@ -204,7 +209,7 @@ async fn a_client_cannot_have_more_output_kept_than_the_agent_allows() {
     let greedy = CheckDefinition { output_bytes_max: Some(usize::MAX), ..ttl("c", 99) };
     bench.agent.register_check(greedy).await.unwrap();
     let text = "x".repeat(5_000);
-    bench.agent.update_ttl(&check_id("c"), Status::Passing, text).await.unwrap();
+    bench.agent.update_ttl(&check_id("c"), HealthStatus::Passing, text).await.unwrap();
     let kept = bench.local();
     assert!(kept.ends_with("x ... (captured 4096 of 5000 bytes)\""), "{kept}");
     bench.end().await;
@@ -215,8 +220,8 @@ async fn registering_again_keeps_what_checks_say() {
     let bench = Bench::start(Setup::default());
     let agent = &bench.agent;
     agent.register_service(service("web", vec![ttl("a", 99), ttl("b", 99)]), false).await.unwrap();
-    agent.update_ttl(&check_id("a"), Status::Passing, "fine".into()).await.unwrap();
-    let stated = CheckDefinition { initial_status: Some(Status::Warning), ..ttl("a", 50) };
+    agent.update_ttl(&check_id("a"), HealthStatus::Passing, "fine".into()).await.unwrap();
+    let stated = CheckDefinition { initial_status: Some(HealthStatus::Warning), ..ttl("a", 50) };
     agent.register_service(service("web", vec![stated]), false).await.unwrap();
     check(
         &bench.local(),
@@ -253,7 +258,7 @@ async fn a_reload_applies_the_difference_and_files_win() {
     let setup = Setup { files: files(&[("a", 1), ("b", 1)]), ..Setup::default() };
     let bench = Bench::start(setup);
     let agent = &bench.agent;
-    agent.update_ttl(&check_id("service:a"), Status::Passing, "up".into()).await.unwrap();
+    agent.update_ttl(&check_id("service:a"), HealthStatus::Passing, "up".into()).await.unwrap();
     agent.register_service(service("b", Vec::new()), false).await.unwrap();
     agent.register_service(service("http", Vec::new()), false).await.unwrap();
     agent.set_node_maintenance(Some(String::new())).await.unwrap();
@@ -336,7 +341,7 @@ async fn a_service_that_is_critical_for_too_long_goes() {
     bench.agent.register_service(service("web", vec![reaped]), false).await.unwrap();
     bench.agent.register_service(service("stays", vec![ttl("d", 10)]), false).await.unwrap();
     pass(seconds(50)).await;
-    bench.agent.update_ttl(&check_id("c"), Status::Passing, String::new()).await.unwrap();
+    bench.agent.update_ttl(&check_id("c"), HealthStatus::Passing, String::new()).await.unwrap();
     pass(seconds(65)).await;
     assert!(bench.local().contains("service web"), "critical for 55 s only");
     let took = bench.until("reaped", |bench| !bench.local().contains("web")).await;
@@ -363,7 +368,7 @@ async fn a_probe_that_hangs_delays_nobody() {
         let id = format!("c{number}");
         let count = bench.prober.run_count(&id);
         assert!((9..=10).contains(&count), "{id} ran {count} times in 100 s");
-        assert_eq!(status(&bench, &id), Some(Status::Passing));
+        assert_eq!(status(&bench, &id), Some(HealthStatus::Passing));
     }
     assert_eq!(bench.prober.run_count("hang"), 1, "two runs of one check at once");
     bench.end().await;
@@ -387,14 +392,14 @@ async fn a_check_that_is_gone_or_changed_does_not_speak_any_more() {
 #[tokio::test(start_paused = true)]
 async fn an_output_alone_is_told_late_and_a_status_at_once() {
     let bench = Bench::start(Setup::default());
-    bench.prober.find("c", Status::Passing, "one");
+    bench.prober.find("c", HealthStatus::Passing, "one");
     bench.agent.register_check(timed("c", 10)).await.unwrap();
     bench.until("told", |bench| bench.catalog() == r#"check c passing "one""#).await;
-    bench.prober.find("c", Status::Passing, "two");
+    bench.prober.find("c", HealthStatus::Passing, "two");
     bench.until("seen here", |bench| bench.local().contains("two")).await;
     let took = bench.until("told", |bench| bench.catalog().contains("two")).await;
     assert!(seconds(150) <= took && took <= seconds(150 + 300 + 130), "{took:?}");
-    bench.prober.find("c", Status::Warning, "three");
+    bench.prober.find("c", HealthStatus::Warning, "three");
     let took = bench.until("told", |bench| bench.catalog().contains("three")).await;
     assert!(took <= seconds(11), "{took:?}");
     bench.end().await;
@@ -403,11 +408,11 @@ async fn an_output_alone_is_told_late_and_a_status_at_once() {
 #[tokio::test(start_paused = true)]
 async fn why_a_check_fails_is_told_at_once_but_not_each_time() {
     let bench = Bench::start(Setup::default());
-    bench.prober.find("c", Status::Critical, "refused");
+    bench.prober.find("c", HealthStatus::Critical, "refused");
     bench.agent.register_check(timed("c", 10)).await.unwrap();
     let took = bench.until("told", |bench| bench.catalog().contains("refused")).await;
     assert!(took <= seconds(11), "{took:?}");
-    bench.prober.find("c", Status::Critical, "timed out");
+    bench.prober.find("c", HealthStatus::Critical, "timed out");
     let took = bench.until("told", |bench| bench.catalog().contains("timed out")).await;
     assert!(seconds(130) <= took && took <= seconds(450), "{took:?}");
     bench.end().await;
@@ -418,7 +423,7 @@ async fn without_an_update_interval_an_output_is_told_at_once() {
     let bench = Bench::start(Setup { check_update_interval_s: Some(0), ..Setup::default() });
     bench.agent.register_check(timed("c", 10)).await.unwrap();
     bench.until("told", |bench| bench.catalog().contains("passing")).await;
-    bench.prober.find("c", Status::Passing, "two");
+    bench.prober.find("c", HealthStatus::Passing, "two");
     let took = bench.until("told", |bench| bench.catalog().contains("two")).await;
     assert!(took <= seconds(11), "{took:?}");
     bench.end().await;
@@ -429,7 +434,7 @@ fn foreign_check() -> CheckState {
     CheckState {
         id: check_id("foreign"),
         name: String::new(),
-        status: Status::Critical,
+        status: HealthStatus::Critical,
         notes: String::new(),
         output: String::new(),
         service_id: None,
@@ -471,11 +476,11 @@ async fn services_wait_while_another_machine_has_the_name_of_this_one() {
         };
         assert!(bench.cluster.apply(Command::Register(Box::new(registration))).is_done().unwrap());
     };
-    say(Status::Passing);
+    say(HealthStatus::Passing);
     bench.cluster.has_leader.store(true, Ordering::SeqCst);
     pass(seconds(600)).await;
     check(&bench.catalog(), &expect![[r#"check serfHealth passing """#]]);
-    say(Status::Critical);
+    say(HealthStatus::Critical);
     bench.until("told", |bench| bench.catalog().contains("service web:1")).await;
     bench.end().await;
 }
@@ -496,8 +501,8 @@ async fn aliases_follow_here_and_elsewhere() {
             check there Http critical "Node n2 could not be found"
             check w Http critical """#]],
     );
-    agent.update_ttl(&check_id("w"), Status::Passing, String::new()).await.unwrap();
-    assert_eq!(status(&bench, "here"), Some(Status::Passing));
+    agent.update_ttl(&check_id("w"), HealthStatus::Passing, String::new()).await.unwrap();
+    assert_eq!(status(&bench, "here"), Some(HealthStatus::Passing));
     bench.cluster.apply(Command::Register(Box::new(Registration {
         node: node("n2"),
         machine: Some(RegisteredMachine {

@@ -10,7 +10,7 @@ use std::sync::{LazyLock, Mutex};
 use axum::body::HttpBody as _;
 use axum::response::{IntoResponse as _, Response};
 use lictor_base::model::limits::{
-    HTTP_ANSWER_UNREAD_BYTES_FEW, HTTP_ANSWERS_UNREAD_BYTES_MAX, HTTP_CLIENT_UNREAD_BYTES_MAX,
+    HTTP_CLIENT_UNREAD_BYTES_MAX, HTTP_UNREAD_BYTES_MAX, HTTP_UNREAD_EXEMPT_BYTES,
 };
 use lictor_base::model::lock::lock;
 
@@ -24,7 +24,7 @@ pub(crate) fn count(client: IpAddr, response: Response) -> Response {
 
 fn count_in(unread: &'static Unread, client: IpAddr, response: Response) -> Response {
     let bytes = response.body().size_hint().exact().unwrap_or(0);
-    if bytes <= HTTP_ANSWER_UNREAD_BYTES_FEW {
+    if bytes <= HTTP_UNREAD_EXEMPT_BYTES {
         return response;
     }
     match unread.begin(client, bytes) {
@@ -65,7 +65,7 @@ impl Unread {
                 "Read the answers before this one first: they left no room".to_owned(),
             ));
         }
-        if HTTP_ANSWERS_UNREAD_BYTES_MAX < held.all + bytes {
+        if HTTP_UNREAD_BYTES_MAX < held.all + bytes {
             let text = "Answers that other clients have not read yet left no room for this one";
             return Err(Fault::Busy(text.to_owned()));
         }

@@ -44,7 +44,7 @@ fn one_client_leaves_room_for_others_and_all_together_are_bounded() {
     let unread = unread();
     let client = |last| IpAddr::V4(Ipv4Addr::new(192, 0, 2, last));
     let mut held = Vec::new();
-    for last in 1..=u8::try_from(HTTP_ANSWERS_UNREAD_BYTES_MAX / MOST).unwrap() {
+    for last in 1..=u8::try_from(HTTP_UNREAD_BYTES_MAX / MOST).unwrap() {
         held.push(count_in(unread, client(last), answer(MOST)));
         assert!(!is_taken(unread, client(last), 100_000));
     }
@@ -57,7 +57,7 @@ fn one_client_leaves_room_for_others_and_all_together_are_bounded() {
 #[test]
 fn small_answers_and_pieces_count_for_nothing() {
     let unread = unread();
-    let few = HTTP_ANSWER_UNREAD_BYTES_FEW;
+    let few = HTTP_UNREAD_EXEMPT_BYTES;
     let _all = count_in(unread, ONE, answer(MOST));
     assert!(is_taken(unread, ONE, few));
     assert!(!is_taken(unread, ONE, few + 1));

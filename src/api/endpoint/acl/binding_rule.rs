@@ -59,7 +59,7 @@ pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fa
     }
     let id = parse_id("binding rule", &path)?;
     let mut stated = read_binding_rule(body).await?;
-    if !stated.id.is_empty() && !id.is(&stated.id) {
+    if !stated.id.is_empty() && !id.eq_str(&stated.id) {
         return Err(Fault::Invalid(OTHER_ID.to_owned()));
     }
     let before = api.services.reader.load().binding_rule(&id).cloned();

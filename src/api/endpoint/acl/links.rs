@@ -1,6 +1,6 @@
 //! Policies, roles and identities that a client names → those that are there.
 
-use lictor_base::model::uuid_text::{UuidFault, UuidText};
+use lictor_base::model::uuid_text::{UuidError, UuidText};
 use lictor_state::acl::PolicyTemplate;
 use lictor_state::acl::stored::Identities;
 use lictor_state::catalog::View;
@@ -15,7 +15,7 @@ pub(super) fn new_id() -> Result<UuidText, Fault> {
 
 /// The id in a path, or what is wrong with it.
 pub(super) fn parse_id(kind: &str, text: &str) -> Result<UuidText, Fault> {
-    let refused = |fault: UuidFault| {
+    let refused = |fault: UuidError| {
         Fault::Refused(format!("failed acl {kind} lookup: index error: {fault}"))
     };
     UuidText::new(text).map_err(refused)
@@ -23,7 +23,7 @@ pub(super) fn parse_id(kind: &str, text: &str) -> Result<UuidText, Fault> {
 
 /// Refuses an id in a body that is not the one in the path. `kind` is `Policy`, `Role` or `Token Accessor`.
 pub(super) fn check_same_id(kind: &str, stated: &str, id: &UuidText) -> Result<(), Fault> {
-    if stated.is_empty() || id.is(stated) {
+    if stated.is_empty() || id.eq_str(stated) {
         return Ok(());
     }
     Err(Fault::Invalid(format!("Bad request: {kind} ID in URL and payload do not match")))

@@ -26,7 +26,7 @@ pub(super) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
     let (view, index) = read_acl(&api, &call).await?;
     let policy = call.params.stated("policy");
     let has_policy = |role: &&std::sync::Arc<AclRole>| {
-        policy.is_none_or(|policy| role.policies.iter().any(|id| id.is(policy)))
+        policy.is_none_or(|policy| role.policies.iter().any(|id| id.eq_str(policy)))
     };
     let shown: Vec<_> =
         view.acl_roles().filter(has_policy).map(|role| RoleJson::new(&view, role)).collect();

@@ -59,7 +59,7 @@ pub(super) async fn bootstrap(api: Api, call: Call, body: Body) -> Result<Respon
 
 pub(super) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
     let (view, index) = read_acl(&api, &call).await?;
-    let has = |ids: &[UuidText], wanted: &str| ids.iter().any(|id| id.is(wanted));
+    let has = |ids: &[UuidText], wanted: &str| ids.iter().any(|id| id.eq_str(wanted));
     let (policy, role) = (call.params.stated("policy"), call.params.stated("role"));
     let service = call.params.stated("servicename");
     let is_of =

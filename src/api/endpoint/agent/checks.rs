@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::response::Response;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::CheckId;
 
 use crate::Api;
@@ -64,17 +64,17 @@ pub(crate) async fn deregister(api: Api, call: Call) -> Result<Response, Fault> 
 
 /// Says that a TTL check passes.
 pub(crate) async fn pass(api: Api, call: Call) -> Result<Response, Fault> {
-    note(&api, &call, Status::Passing).await
+    note(&api, &call, HealthStatus::Passing).await
 }
 
 /// Says that a TTL check warns.
 pub(crate) async fn warn(api: Api, call: Call) -> Result<Response, Fault> {
-    note(&api, &call, Status::Warning).await
+    note(&api, &call, HealthStatus::Warning).await
 }
 
 /// Says that a TTL check is critical.
 pub(crate) async fn fail(api: Api, call: Call) -> Result<Response, Fault> {
-    note(&api, &call, Status::Critical).await
+    note(&api, &call, HealthStatus::Critical).await
 }
 
 /// Says what a TTL check is, with an output of any length.
@@ -85,11 +85,11 @@ pub(crate) async fn update(api: Api, call: Call, body: Body) -> Result<Response,
     let root = Object::root(&value, "checkUpdate")?.only(&["Status", "Output"])?;
     let word = root.text("Status")?;
     let invalid = || Fault::Invalid(format!("Invalid check status: '{word}'"));
-    let status = Status::from_word(word).ok_or_else(invalid)?;
+    let status = HealthStatus::parse(word).ok_or_else(invalid)?;
     speak(&api, &call, &id, status, root.text("Output")?).await
 }
 
-async fn note(api: &Api, call: &Call, status: Status) -> Result<Response, Fault> {
+async fn note(api: &Api, call: &Call, status: HealthStatus) -> Result<Response, Fault> {
     let note = call.params.first("note").unwrap_or_default();
     speak(api, call, &call.rest()?, status, note).await
 }
@@ -98,7 +98,7 @@ async fn speak(
     api: &Api,
     call: &Call,
     id: &str,
-    status: Status,
+    status: HealthStatus,
     output: &str,
 ) -> Result<Response, Fault> {
     // A check that is not there has no TTL either: that is what Consul says of it.

@@ -3,7 +3,7 @@
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{ServiceId, ServiceName};
 
 use crate::answer::{REASON, json_with, text};
@@ -20,7 +20,7 @@ use lictor_agent::{LocalService, LocalView};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Verdict {
     /// What its checks say.
-    Checked(Status),
+    Checked(HealthStatus),
     /// It, or its node, was taken out of the answers.
     Maintenance,
 }
@@ -35,9 +35,11 @@ impl Verdict {
 
     fn code(self) -> StatusCode {
         match self {
-            Self::Checked(Status::Passing) => StatusCode::OK,
-            Self::Checked(Status::Warning) => StatusCode::TOO_MANY_REQUESTS,
-            Self::Checked(Status::Critical) | Self::Maintenance => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Checked(HealthStatus::Passing) => StatusCode::OK,
+            Self::Checked(HealthStatus::Warning) => StatusCode::TOO_MANY_REQUESTS,
+            Self::Checked(HealthStatus::Critical) | Self::Maintenance => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
         }
     }
 }
@@ -99,7 +101,7 @@ fn judge<'a>(
     let verdict = if is_maintained {
         Verdict::Maintenance
     } else {
-        Verdict::Checked(Status::worst(checks.iter().map(|check| check.status)))
+        Verdict::Checked(HealthStatus::worst(checks.iter().map(|check| check.status)))
     };
     let (node, datacenter) = (options.node.as_str(), options.datacenter.folded());
     let shown = LocalHealthJson {

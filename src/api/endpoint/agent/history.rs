@@ -2,7 +2,7 @@
 
 use axum::response::Response;
 use lictor_base::model::check::SERF_HEALTH;
-use lictor_base::model::history::{HistoryEntry, sum_up};
+use lictor_base::model::history::{HistoryEntry, summarize_history};
 use lictor_base::model::time::parse_duration;
 use serde_json::{Value, json};
 
@@ -28,7 +28,7 @@ pub(super) async fn history(api: Api, call: Call) -> Result<Response, Fault> {
     let shown = json!({
         "KnownSince": (now.since(chronicle.since) < span).then(|| chronicle.since.to_string()),
         "Unanswered": silent.iter().filter(|name| call.shows_node(name)).collect::<Vec<_>>(),
-        "Summary": sum_up(&entries),
+        "Summary": summarize_history(&entries),
         "Changes": entries.iter().map(change).collect::<Vec<_>>(),
     });
     answer::list(&call, &shown)

@@ -16,7 +16,7 @@ use axum::response::Response;
 use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::node::Meta;
-use lictor_base::model::version::{CONSUL_VERSION, REVISION};
+use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_state::catalog::View;
 
 use crate::answer::{empty, json, list};
@@ -75,7 +75,7 @@ async fn own(api: Api, call: Call) -> Result<Response, Fault> {
             datacenter: options.datacenter.folded(),
             node_name: options.node.as_str(),
             node_id: &options.node_id,
-            revision: REVISION,
+            revision: BUILD_REVISION,
             server: options.is_server,
             version: CONSUL_VERSION,
         },

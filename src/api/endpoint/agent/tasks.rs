@@ -14,9 +14,9 @@ use crate::{Api, answer};
 
 pub(super) async fn tasks(api: Api, call: Call) -> Result<Response, Fault> {
     call.acl.agent_read(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
-    let parts = supervise::parts().into_iter().map(|part| {
+    let parts = supervise::supervised_tasks().into_iter().map(|part| {
         let (seconds, panics) =
-            (part.begun.elapsed().as_secs(), part.panics.load(Ordering::Relaxed));
+            (part.started_at.elapsed().as_secs(), part.panics.load(Ordering::Relaxed));
         json!({ "Name": part.name, "Seconds": seconds, "Panics": panics })
     });
     let threads = fs_err::read_dir("/proc/self/task").into_iter().flatten().flatten();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
-use lictor_base::model::autopilot::Autopilot;
+use lictor_base::model::autopilot::AutopilotConfig;
 use lictor_base::model::member::Member;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::{GoDuration, Now};
@@ -53,7 +53,7 @@ pub(crate) async fn set(api: Api, call: Call, body: Body) -> Result<Response, Fa
     json(call.pretty, &api.propose(&call, command).await?)
 }
 
-fn decode(body: &[u8]) -> Result<Autopilot, Fault> {
+fn decode(body: &[u8]) -> Result<AutopilotConfig, Fault> {
     let value = parse(body)?;
     let object = Object::root(&value, "AutopilotConfiguration")?.only(&[
         "CleanupDeadServers",
@@ -70,7 +70,7 @@ fn decode(body: &[u8]) -> Result<Autopilot, Fault> {
     for index in ["CreateIndex", "ModifyIndex"] {
         object.unsigned(index)?;
     }
-    Ok(Autopilot {
+    Ok(AutopilotConfig {
         cleanup_dead_servers: object.truth("CleanupDeadServers")?,
         last_contact_threshold: object.duration("LastContactThreshold")?,
         max_trailing_logs: object.unsigned("MaxTrailingLogs")?,

@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use axum::body::{Body, Bytes};
 use axum::http::Method;
 use axum::response::Response;
-use lictor_base::model::gossip_key::{GossipKey, KeyAnswer, KeyOrder};
+use lictor_base::model::gossip_key::{GossipKey, KeyringOperation, MemberKeyringReport};
 use serde_json::Value;
 
 use crate::Api;
@@ -29,7 +29,7 @@ pub(crate) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
     let mut errors = Errors::default();
     let mut pools = Vec::new();
     for is_wan in pools_asked(&call, is_local_only) {
-        let answers = api.services.program.order_keys(is_wan, KeyOrder::List).await;
+        let answers = api.services.program.order_keys(is_wan, KeyringOperation::List).await;
         errors.note(&api, is_wan, &answers);
         pools.push(serde_json::to_value(keyring(&api, is_wan, &answers)).unwrap_or_default());
     }
@@ -45,17 +45,17 @@ pub(crate) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
 
 /// Has all agents understand a further key.
 pub(crate) async fn install(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    change(&api, &call, body, &Method::POST, KeyOrder::Install).await
+    change(&api, &call, body, &Method::POST, KeyringOperation::Install).await
 }
 
 /// Has all agents encrypt with a key.
 pub(crate) async fn choose(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    change(&api, &call, body, &Method::PUT, KeyOrder::Use).await
+    change(&api, &call, body, &Method::PUT, KeyringOperation::Use).await
 }
 
 /// Has all agents forget a key.
 pub(crate) async fn remove(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    change(&api, &call, body, &Method::DELETE, KeyOrder::Remove).await
+    change(&api, &call, body, &Method::DELETE, KeyringOperation::Remove).await
 }
 
 async fn change(
@@ -63,7 +63,7 @@ async fn change(
     call: &Call,
     body: Body,
     method: &Method,
-    order: fn(GossipKey) -> KeyOrder,
+    order: fn(GossipKey) -> KeyringOperation,
 ) -> Result<Response, Fault> {
     call.acl.keyring_write().or_lack("keyring:write", "")?;
     if is_local_only(call)? {
@@ -142,9 +142,9 @@ async fn ask_abroad(
 }
 
 /// How many members have each key.
-fn keyring(api: &Api, is_wan: bool, answers: &[KeyAnswer]) -> KeyringJson {
+fn keyring(api: &Api, is_wan: bool, answers: &[MemberKeyringReport]) -> KeyringJson {
     let (mut keys, mut primary_keys) = (BTreeMap::new(), BTreeMap::new());
-    for KeyAnswer { report, .. } in answers {
+    for MemberKeyringReport { report, .. } in answers {
         for key in &report.keys {
             *keys.entry(key.to_string()).or_insert(0) += 1;
         }
@@ -193,7 +193,7 @@ struct Errors(Vec<String>);
 
 impl Errors {
     /// Notes the members of a pool that did not do what they were told.
-    fn note(&mut self, api: &Api, is_wan: bool, answers: &[KeyAnswer]) {
+    fn note(&mut self, api: &Api, is_wan: bool, answers: &[MemberKeyringReport]) {
         let refused = answers.iter().filter_map(|answer| {
             answer.report.refusal.as_ref().map(|reason| format!("{}: {reason}", answer.node))
         });

@@ -11,7 +11,7 @@ use lictor_base::model::name::ServiceName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::{PreparedQuery, PreparedQueryId};
 use lictor_base::model::principal::Principal;
-use lictor_base::model::uuid_text::UuidFault;
+use lictor_base::model::uuid_text::UuidError;
 use lictor_state::catalog::command::PreparedQueryDelete;
 use lictor_state::catalog::prepared::{FoundQuery, InstanceFilter, TemplateFault, check_template};
 use lictor_state::catalog::reply::Topic;
@@ -135,7 +135,7 @@ async fn one(api: &Api, call: &Call, id: &str) -> Result<Response, Fault> {
     let (view, index) = read(api, options, topics, revision).await?;
     let query = view.prepared_query(&id).ok_or_else(not_found)?;
     // Who knows the id of a query without a name may see it.
-    permit(query.ruled_name().is_none() || call.shows_query(query))?;
+    permit(query.acl_name().is_none() || call.shows_query(query))?;
     index.answer(call, &[PreparedQueryJson::new(query, call)])
 }
 
@@ -194,7 +194,7 @@ impl Execution<'_> {
     ) -> Result<ExecutedQuery, Fault> {
         let query = self.query;
         // A query's own token decides, if it has one.
-        let own = Principal::client(Some(&query.token));
+        let own = Principal::from_secret(Some(&query.token));
         let is_own = own != Principal::Anonymous;
         if let Some(looked_up) = api.services.tokens.look_up(&own).filter(|_| is_own) {
             looked_up.await?;
@@ -273,7 +273,7 @@ fn existing(api: &Api, id: &PreparedQueryId) -> Result<Arc<PreparedQuery>, Fault
 /// What must be true before a query is proposed.
 fn check(stated: StatedQuery) -> Result<PreparedQuery, Fault> {
     let query = stated.query;
-    query.check().map_err(|fault| Fault::Refused(format!("Invalid prepared query: {fault}")))?;
+    query.validate().map_err(|fault| Fault::Refused(format!("Invalid prepared query: {fault}")))?;
     let uncompiled = |why: String| Fault::Refused(format!("failed compiling template: {why}"));
     if let Some(kind) = stated.unknown_template {
         return Err(uncompiled(format!("Bad Template.Type '{kind}'")));
@@ -314,10 +314,10 @@ fn not_found() -> Fault {
     Fault::NotFound("Query not found".to_owned())
 }
 
-fn unreadable_id(fault: UuidFault) -> String {
+fn unreadable_id(fault: UuidError) -> String {
     format!("failed prepared query lookup: index error: {fault}")
 }
 
-fn modified_id(fault: UuidFault) -> Fault {
+fn modified_id(fault: UuidError) -> Fault {
     Fault::Refused(format!("Prepared Query lookup failed: {}", unreadable_id(fault)))
 }

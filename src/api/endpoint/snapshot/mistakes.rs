@@ -2,7 +2,7 @@
 //!
 //! lictor's own snapshots are not looked at: whoever restores a backup means to go back to it.
 
-use lictor_base::model::copies::COPIER_KEY;
+use lictor_base::model::imported_node::IMPORT_LOCK_KEY;
 use lictor_base::model::name::Datacenter;
 use lictor_state::acl::replication::replicated_revision;
 use lictor_state::catalog::archive::Archive;
@@ -47,7 +47,7 @@ fn would_be_lost(view: &View, incoming: &Catalog) -> Option<String> {
         let is_kept = incoming
             .key(pair.key.as_bytes())
             .is_some_and(|it| it.value == pair.value && it.flags == pair.flags);
-        pair.key.as_bytes() != COPIER_KEY.as_bytes() && (!is_kept || pair.session.is_some())
+        pair.key.as_bytes() != IMPORT_LOCK_KEY.as_bytes() && (!is_kept || pair.session.is_some())
     });
     let query = view.prepared_queries().find(|it| restored < it.modify_revision);
     // Before the first restore, rights were only given to get the new cluster going.

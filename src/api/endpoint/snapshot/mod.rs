@@ -12,7 +12,7 @@ mod mistakes;
 
 use std::sync::Arc;
 
-use lictor_base::model::limits::SNAPSHOTS_MADE_MAX;
+use lictor_base::model::limits::SNAPSHOTS_RUNNING_MAX;
 use tokio::sync::Semaphore;
 
 use crate::router::{Routes, get};
@@ -34,7 +34,7 @@ pub(crate) struct Gate {
 
 impl Default for Gate {
     fn default() -> Self {
-        let saves = Arc::new(Semaphore::new(SNAPSHOTS_MADE_MAX));
+        let saves = Arc::new(Semaphore::new(SNAPSHOTS_RUNNING_MAX));
         Self { saves, restores: Arc::new(Semaphore::new(1)) }
     }
 }

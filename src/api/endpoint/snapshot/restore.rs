@@ -8,7 +8,7 @@ use axum::body::{Body, Bytes};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
 use lictor_base::model::limits::{
-    RESTORE_PART_BYTES, SNAPSHOT_BODY_TIMEOUT, SNAPSHOT_PIECE_TIMEOUT, SNAPSHOT_STATE_BYTES_MAX,
+    RESTORE_CHUNK_BYTES, SNAPSHOT_BODY_TIMEOUT, SNAPSHOT_CHUNK_TIMEOUT, SNAPSHOT_STATE_BYTES_MAX,
 };
 use lictor_base::model::time::parse_duration;
 use lictor_config::RULE_PARSER;
@@ -101,8 +101,8 @@ fn look(
     let Archive { description, catalog, provenance } = archive;
     let (mut backup, mut parts) = (BackupWriter::new(&catalog), Vec::new());
     loop {
-        let mut part = Vec::with_capacity(RESTORE_PART_BYTES);
-        let read = backup.by_ref().take(RESTORE_PART_BYTES as u64).read_to_end(&mut part);
+        let mut part = Vec::with_capacity(RESTORE_CHUNK_BYTES);
+        let read = backup.by_ref().take(RESTORE_CHUNK_BYTES as u64).read_to_end(&mut part);
         if read.map_err(ArchiveFault::Data).map_err(refused)? == 0 {
             return Ok(ReadSnapshot { index: description.index, provenance, parts });
         }
@@ -116,7 +116,7 @@ async fn feed(api: &Api, body: Body, sender: mpsc::Sender<io::Result<Bytes>>) ->
     let deadline = Instant::now() + SNAPSHOT_BODY_TIMEOUT;
     let mut count: u64 = 0;
     let fault = loop {
-        let patience = deadline.min(Instant::now() + SNAPSHOT_PIECE_TIMEOUT);
+        let patience = deadline.min(Instant::now() + SNAPSHOT_CHUNK_TIMEOUT);
         let piece = tokio::select! {
             // A stop does not wait for a slow client.
             biased;

@@ -7,7 +7,7 @@ use axum::body::{Body, Bytes};
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
-use lictor_base::model::limits::{SNAPSHOT_PIECE_BYTES, SNAPSHOT_PIECE_TIMEOUT};
+use lictor_base::model::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_TIMEOUT};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::GoDuration;
 use lictor_state::catalog::archive::{self, ArchivedServer, Description};
@@ -57,7 +57,7 @@ pub(crate) async fn save(api: Api, call: Call) -> Result<Response, Fault> {
     let make = move || {
         let (begun, index) = (tokio::time::Instant::now(), view.revision().0);
         let _permit = permit;
-        let mut pipe = BufWriter::with_capacity(SNAPSHOT_PIECE_BYTES, pipe);
+        let mut pipe = BufWriter::with_capacity(SNAPSHOT_CHUNK_BYTES, pipe);
         let made = archive::write(&view, &api.options.datacenter, description, now, &mut pipe)
             .and_then(|()| pipe.flush());
         // Dropping the writer would write what it holds once more.
@@ -102,7 +102,7 @@ struct Pipe {
 
 impl Pipe {
     fn send(&mut self, piece: SentPart) -> io::Result<()> {
-        let sent = self.handle.block_on(self.sender.send_timeout(piece, SNAPSHOT_PIECE_TIMEOUT));
+        let sent = self.handle.block_on(self.sender.send_timeout(piece, SNAPSHOT_CHUNK_TIMEOUT));
         match sent {
             Ok(()) => Ok(()),
             Err(mpsc::error::SendTimeoutError::Closed(_)) => Err(io::ErrorKind::BrokenPipe.into()),

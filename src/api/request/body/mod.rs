@@ -3,7 +3,7 @@
 use axum::body::{Body, Bytes, HttpBody as _};
 use futures_util::StreamExt as _;
 use lictor_base::model::limits::{
-    HTTP_BODIES_HELD_BYTES_MAX, HTTP_BODY_BYTES_MAX, HTTP_BODY_HELD_BYTES_FEW, HTTP_BODY_TIMEOUT,
+    HTTP_BODIES_BUFFERED_BYTES_MAX, HTTP_BODY_BYTES_MAX, HTTP_BODY_EXEMPT_BYTES, HTTP_BODY_TIMEOUT,
 };
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -94,7 +94,7 @@ fn to_u64(bytes: usize) -> u64 {
 /// Waits until a body of so many bytes may be held. All of them at once, before the first is read: bodies that each
 /// held a part and waited for more would wait for each other.
 async fn reserve(room: &Semaphore, bytes: usize) -> Option<SemaphorePermit<'_>> {
-    if bytes <= HTTP_BODY_HELD_BYTES_FEW {
+    if bytes <= HTTP_BODY_EXEMPT_BYTES {
         return None;
     }
     // Nobody closes it.
@@ -103,7 +103,7 @@ async fn reserve(room: &Semaphore, bytes: usize) -> Option<SemaphorePermit<'_>> 
 
 /// What all bodies may hold together, until they are whole: from then on their commands count, which have a budget
 /// of their own.
-static HELD: Semaphore = Semaphore::const_new(HTTP_BODIES_HELD_BYTES_MAX);
+static HELD: Semaphore = Semaphore::const_new(HTTP_BODIES_BUFFERED_BYTES_MAX);
 
 #[cfg(test)]
 mod tests;

@@ -12,7 +12,7 @@ fn large_bodies_wait_for_each_other_and_small_ones_for_nobody() {
     let room = Semaphore::new(1_000_000);
     let first = reserve(&room, 600_000).now_or_never().unwrap();
     assert!(reserve(&room, 600_000).now_or_never().is_none());
-    assert!(reserve(&room, HTTP_BODY_HELD_BYTES_FEW).now_or_never().unwrap().is_none());
+    assert!(reserve(&room, HTTP_BODY_EXEMPT_BYTES).now_or_never().unwrap().is_none());
     drop(first);
     assert!(reserve(&room, 600_000).now_or_never().unwrap().is_some());
 }
@@ -20,7 +20,7 @@ fn large_bodies_wait_for_each_other_and_small_ones_for_nobody() {
 #[tokio::test(start_paused = true)]
 async fn a_body_that_never_ends_is_not_waited_for() {
     let body = Body::from_stream(futures_util::stream::pending::<Result<Bytes, std::io::Error>>());
-    let room = Semaphore::new(HTTP_BODIES_HELD_BYTES_MAX);
+    let room = Semaphore::new(HTTP_BODIES_BUFFERED_BYTES_MAX);
     let fault = read_all(&room, body).await.unwrap_err();
     assert_eq!(fault.to_string(), "Request body did not arrive within 60 seconds");
 }

@@ -20,7 +20,8 @@ pub enum Address {
     Ip(IpAddr),
     /// The same in another spelling than ours: `[::1]`, `2001:DB8::1`. One pointer, since each instance of a
     /// catalog holds an address.
-    Spelled(Arc<SpelledIp>),
+    #[serde(rename = "Spelled")]
+    NonCanonicalIp(Arc<NonCanonicalIp>),
     /// A host name: a CNAME record.
     Host(Arc<str>),
     /// What is neither, or nothing: only shown to clients.
@@ -29,31 +30,33 @@ pub enum Address {
 
 /// An IP address as somebody spelled it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SpelledIp {
+pub struct NonCanonicalIp {
     ip: IpAddr,
     text: Box<str>,
 }
 
 /// Why a text is no address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum AddressFault {
+pub enum AddressError {
     Empty,
     /// `0.0.0.0` or `::`, which nobody can connect to.
     Unspecified,
     /// Neither an IP address nor a host name of letters, digits, hyphens, underscores and dots.
-    NoHost(String),
+    InvalidHost(String),
     /// More than [`ADDRESS_BYTES_MAX`] bytes.
     TooLong(usize),
 }
 
-impl fmt::Display for AddressFault {
+impl fmt::Display for AddressError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Empty => out.write_str("an address must not be empty"),
             Self::Unspecified => {
                 out.write_str("`0.0.0.0` and `::` are no addresses that anybody could connect to")
             }
-            Self::NoHost(text) => write!(out, "`{text}` is neither an IP address nor a host name"),
+            Self::InvalidHost(text) => {
+                write!(out, "`{text}` is neither an IP address nor a host name")
+            }
             Self::TooLong(bytes) => {
                 write!(
                     out,
@@ -64,23 +67,25 @@ impl fmt::Display for AddressFault {
     }
 }
 
-impl std::error::Error for AddressFault {}
+impl std::error::Error for AddressError {}
 
 impl Address {
     /// Parses an address. An IPv6 address may stand in brackets.
     ///
     /// # Errors
-    /// [`AddressFault`], where the text is empty, an unspecified address or no host name.
-    pub fn new(text: &str) -> Result<Self, AddressFault> {
+    /// [`AddressError`], where the text is empty, an unspecified address or no host name.
+    pub fn new(text: &str) -> Result<Self, AddressError> {
         if text.is_empty() {
-            return Err(AddressFault::Empty);
+            return Err(AddressError::Empty);
         }
         let bare = text.strip_prefix('[').and_then(|t| t.strip_suffix(']')).unwrap_or(text);
         if let Ok(ip) = bare.parse::<IpAddr>() {
             return match ip {
-                ip if ip.is_unspecified() => Err(AddressFault::Unspecified),
+                ip if ip.is_unspecified() => Err(AddressError::Unspecified),
                 ip if ip.to_string() == text => Ok(Self::Ip(ip)),
-                ip => Ok(Self::Spelled(Arc::new(SpelledIp { ip, text: Box::from(text) }))),
+                ip => {
+                    Ok(Self::NonCanonicalIp(Arc::new(NonCanonicalIp { ip, text: Box::from(text) })))
+                }
             };
         }
         let is_host = text.len() <= 253
@@ -90,17 +95,17 @@ impl Address {
         if is_host {
             Ok(Self::Host(Arc::from(text)))
         } else {
-            Err(AddressFault::NoHost(text.to_owned()))
+            Err(AddressError::InvalidHost(text.to_owned()))
         }
     }
 
     /// Takes what a client of the API states as an address, whatever it is.
     ///
     /// # Errors
-    /// [`AddressFault::TooLong`].
-    pub fn foreign(text: &str) -> Result<Self, AddressFault> {
+    /// [`AddressError::TooLong`].
+    pub fn parse_lenient(text: &str) -> Result<Self, AddressError> {
         if ADDRESS_BYTES_MAX < text.len() {
-            return Err(AddressFault::TooLong(text.len()));
+            return Err(AddressError::TooLong(text.len()));
         }
         Ok(Self::from(text.to_owned()))
     }
@@ -109,7 +114,7 @@ impl Address {
     ///
     /// # Errors
     /// As [`Address::new`].
-    pub fn stated(text: &str) -> Result<Option<Self>, AddressFault> {
+    pub fn parse_optional(text: &str) -> Result<Option<Self>, AddressError> {
         if text.is_empty() { Ok(None) } else { Self::new(text).map(Some) }
     }
 
@@ -118,7 +123,7 @@ impl Address {
     pub fn ip(&self) -> Option<IpAddr> {
         match self {
             Self::Ip(ip) => Some(*ip),
-            Self::Spelled(spelled) => Some(spelled.ip),
+            Self::NonCanonicalIp(original) => Some(original.ip),
             Self::Host(_) | Self::Text(_) => None,
         }
     }
@@ -144,7 +149,7 @@ impl fmt::Display for Address {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Ip(ip) => ip.fmt(out),
-            Self::Spelled(spelled) => out.write_str(&spelled.text),
+            Self::NonCanonicalIp(original) => out.write_str(&original.text),
             Self::Host(text) | Self::Text(text) => out.write_str(text),
         }
     }
@@ -158,7 +163,7 @@ impl fmt::Debug for Address {
 
 /// What to bind a socket to that sends to `peer`: any address of the same family, and any port.
 #[must_use]
-pub fn any_source_for(peer: SocketAddr) -> SocketAddr {
+pub fn wildcard_bind_address(peer: SocketAddr) -> SocketAddr {
     match peer {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),

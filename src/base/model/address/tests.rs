@@ -1,14 +1,14 @@
 use super::*;
 
 fn check(text: &str, expected: &str) {
-    let found = match Address::new(text) {
+    let actual = match Address::new(text) {
         Ok(Address::Ip(ip)) => format!("ip {ip}"),
-        Ok(Address::Spelled(spelled)) => format!("ip {} as {}", spelled.ip, spelled.text),
+        Ok(Address::NonCanonicalIp(original)) => format!("ip {} as {}", original.ip, original.text),
         Ok(Address::Host(host)) => format!("host {host}"),
         Ok(Address::Text(text)) => format!("text {text}"),
-        Err(fault) => fault.to_string(),
+        Err(error) => error.to_string(),
     };
-    assert_eq!(found, expected, "{text}");
+    assert_eq!(actual, expected, "{text}");
 }
 
 #[test]
@@ -27,23 +27,23 @@ fn addresses_are_ips_or_hosts() {
 }
 
 #[test]
-fn what_clients_state_is_kept_whatever_it_is() {
-    let kind = |text: &str| match Address::foreign(text) {
+fn lenient_parsing_accepts_any_string() {
+    let kind = |text: &str| match Address::parse_lenient(text) {
         Ok(address @ Address::Text(_)) => format!("text {address}"),
         Ok(address) => format!("address {address}"),
-        Err(fault) => fault.to_string(),
+        Err(error) => error.to_string(),
     };
     assert_eq!(kind("10.0.0.1"), "address 10.0.0.1");
     assert_eq!(kind("0.0.0.0"), "text 0.0.0.0");
     assert_eq!(kind("http://db/"), "text http://db/");
     assert_eq!(kind(""), "text ");
     assert_eq!(kind(&"x".repeat(1025)), "an address of 1025 bytes is too long, 1024 are allowed");
-    let stored = rmp_serde::to_vec_named(&Address::foreign("").unwrap()).unwrap();
+    let stored = rmp_serde::to_vec_named(&Address::parse_lenient("").unwrap()).unwrap();
     assert_eq!(rmp_serde::from_slice::<Address>(&stored).unwrap(), Address::Text(Arc::from("")));
 }
 
 #[test]
-fn spellings_are_stored_as_text_and_take_no_room_in_others() {
+fn non_canonical_ip_round_trips_and_adds_no_size() {
     let stored = rmp_serde::to_vec_named(&Address::new("[::1]").unwrap()).unwrap();
     assert_eq!(stored, rmp_serde::to_vec_named("[::1]").unwrap());
     assert_eq!(rmp_serde::from_slice::<Address>(&stored).unwrap().to_string(), "[::1]");

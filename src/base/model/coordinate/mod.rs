@@ -11,23 +11,23 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coordinate {
     /// Position in Euclidean space.
-    vec: [Bits; COORDINATE_DIMENSIONS],
+    vec: [FloatBits; COORDINATE_DIMENSIONS],
     /// How unsure the position is; no length.
-    error: Bits,
+    error: FloatBits,
     /// What measurements differ from the estimate on average.
-    adjustment: Bits,
+    adjustment: FloatBits,
     /// The way to where the space begins: an access link, which every path of the node takes.
-    height: Bits,
+    height: FloatBits,
 }
 
 /// The bits of a number that is finite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-struct Bits(u64);
+struct FloatBits(u64);
 
 /// The numbers of a coordinate, for those who read or write them.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct CoordinateNumbers {
+pub struct CoordinateValues {
     /// Position, in seconds.
     pub vec: [f64; COORDINATE_DIMENSIONS],
     /// How unsure it is.
@@ -41,56 +41,56 @@ pub struct CoordinateNumbers {
 /// A number of a coordinate that is not finite: nothing could be compared with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid coordinate")]
-pub struct CoordinateFault;
+pub struct CoordinateError;
 
 impl Coordinate {
     /// Keeps numbers.
     ///
     /// # Errors
-    /// [`CoordinateFault`], where one of them is not finite.
-    pub fn new(numbers: &CoordinateNumbers) -> Result<Self, CoordinateFault> {
-        let CoordinateNumbers { vec, error, adjustment, height } = numbers;
+    /// [`CoordinateError`], where one of them is not finite.
+    pub fn new(values: &CoordinateValues) -> Result<Self, CoordinateError> {
+        let CoordinateValues { vec, error, adjustment, height } = values;
         let is_finite = vec.iter().chain([error, adjustment, height]).all(|n| n.is_finite());
         if !is_finite {
-            return Err(CoordinateFault);
+            return Err(CoordinateError);
         }
         Ok(Self {
-            vec: vec.map(Bits::of),
-            error: Bits::of(*error),
-            adjustment: Bits::of(*adjustment),
-            height: Bits::of(*height),
+            vec: vec.map(FloatBits::from_f64),
+            error: FloatBits::from_f64(*error),
+            adjustment: FloatBits::from_f64(*adjustment),
+            height: FloatBits::from_f64(*height),
         })
     }
 
     /// Where a node is that has measured nothing yet (Serf's defaults).
     #[must_use]
     pub fn origin() -> Self {
-        let zero = Bits::of(0.0);
+        let zero = FloatBits::from_f64(0.0);
         Self {
             vec: [zero; COORDINATE_DIMENSIONS],
-            error: Bits::of(1.5),
+            error: FloatBits::from_f64(1.5),
             adjustment: zero,
-            height: Bits::of(1e-5),
+            height: FloatBits::from_f64(1e-5),
         }
     }
 
     #[must_use]
-    pub fn numbers(&self) -> CoordinateNumbers {
-        CoordinateNumbers {
-            vec: self.vec.map(Bits::number),
-            error: self.error.number(),
-            adjustment: self.adjustment.number(),
-            height: self.height.number(),
+    pub fn values(&self) -> CoordinateValues {
+        CoordinateValues {
+            vec: self.vec.map(FloatBits::to_f64),
+            error: self.error.to_f64(),
+            adjustment: self.adjustment.to_f64(),
+            height: self.height.to_f64(),
         }
     }
 
     /// How long a packet takes to another node and back, estimated. Adjustments count only while the result stays
     /// positive, as in Serf.
     #[must_use]
-    pub fn round_trip(&self, other: &Self) -> Duration {
-        let (own, other) = (self.numbers(), other.numbers());
-        let raw = own.distance(&other);
-        let adjusted = raw + own.adjustment + other.adjustment;
+    pub fn estimate_rtt(&self, other: &Self) -> Duration {
+        let (this, other) = (self.values(), other.values());
+        let raw = this.distance(&other);
+        let adjusted = raw + this.adjustment + other.adjustment;
         let seconds = if 0.0 < adjusted { adjusted } else { raw };
         // Far beyond any network, or less than nothing: clients may send any numbers.
         let seconds = if seconds.is_nan() { f64::MAX } else { seconds.max(0.0) };
@@ -98,7 +98,7 @@ impl Coordinate {
     }
 }
 
-impl CoordinateNumbers {
+impl CoordinateValues {
     /// The way to another place and back in seconds, as the space has it: without adjustments.
     #[must_use]
     pub fn distance(&self, other: &Self) -> f64 {
@@ -107,12 +107,12 @@ impl CoordinateNumbers {
     }
 }
 
-impl Bits {
-    fn of(number: f64) -> Self {
+impl FloatBits {
+    fn from_f64(number: f64) -> Self {
         Self(number.to_bits())
     }
 
-    fn number(self) -> f64 {
+    fn to_f64(self) -> f64 {
         f64::from_bits(self.0)
     }
 }

@@ -25,11 +25,11 @@ pub struct DnsConfig {
     pub is_recursive: bool,
     /// Whether clients get addresses of other datacenters that can be reached from here (`translate_wan_addrs`).
     pub translate_wan_addrs: bool,
-    pub access: Access,
+    pub access: DnsAccessList,
     /// Empty at an agent that is no server.
     pub primary: PrimaryConfig,
     /// At an agent that is no server: the zones of `dns_zones`, whose names it asks servers for.
-    pub zones_of_servers: BTreeSet<String>,
+    pub server_zones: BTreeSet<String>,
     /// What `dns_config` sets.
     pub settings: DnsSettings,
 }
@@ -52,7 +52,7 @@ pub struct DnsSettings {
     /// Addresses of an A, AAAA or ANY answer; 0 for no limit.
     pub a_record_limit: u16,
     /// When an answer says that records are missing (TC).
-    pub truncation: Truncation,
+    pub truncation: TruncationPolicy,
     /// Whether names are written in full.
     pub disable_compression: bool,
     /// Whether a node's metadata is added as TXT.
@@ -72,12 +72,12 @@ pub struct DnsSettings {
 
 /// Which missing records set TC: `enable_truncate`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Truncation {
+pub enum TruncationPolicy {
     /// None; a client never asks again over TCP.
     Never,
     /// Those for which there was no room (RFC 2181 §9). Consul's limits leave out others without a word, so that a
     /// client that cannot use TCP still gets an answer.
-    NoRoom,
+    WhenFull,
     /// Those for which there was no room, and those beyond `udp_answer_limit`.
     Always,
 }
@@ -99,12 +99,12 @@ impl<T: Copy + Default> PerService<T> {
 
     /// The value of a service: its own, else that of the longest prefix, else 0.
     #[must_use]
-    pub fn of(&self, folded_name: &str) -> T {
+    pub fn lookup(&self, folded_name: &str) -> T {
         let by_prefix = || {
             let prefixes =
                 self.iter().filter_map(|(name, value)| Some((name.strip_suffix('*')?, value)));
-            let fitting = prefixes.filter(|(prefix, _)| folded_name.starts_with(prefix));
-            fitting.max_by_key(|(prefix, _)| prefix.len()).map(|(_, value)| value)
+            let matching = prefixes.filter(|(prefix, _)| folded_name.starts_with(prefix));
+            matching.max_by_key(|(prefix, _)| prefix.len()).map(|(_, value)| value)
         };
         self.0.get(folded_name).copied().or_else(by_prefix).unwrap_or_default()
     }
@@ -144,7 +144,7 @@ impl Default for DnsSettings {
             udp_answer_limit: 3,
             max_udp_size: UDP_ANSWER_BYTES_MAX,
             a_record_limit: 0,
-            truncation: Truncation::NoRoom,
+            truncation: TruncationPolicy::WhenFull,
             disable_compression: false,
             additional_node_meta_txt: true,
             enable_identity: true,
@@ -169,9 +169,9 @@ impl DnsConfig {
             node,
             is_recursive: false,
             translate_wan_addrs: false,
-            access: Access::default(),
+            access: DnsAccessList::default(),
             primary: PrimaryConfig::default(),
-            zones_of_servers: BTreeSet::new(),
+            server_zones: BTreeSet::new(),
             settings,
         }
     }
@@ -179,14 +179,14 @@ impl DnsConfig {
 
 /// Which clients may ask: the longest prefix that holds a client decides, and a refusal between equals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Access {
+pub struct DnsAccessList {
     /// Clients that may; where there are any, others may not.
     pub allowed: Vec<IpNet>,
     /// Clients that may not.
     pub denied: Vec<IpNet>,
 }
 
-impl Access {
+impl DnsAccessList {
     /// Whether a client may ask. An IPv4 address inside an IPv6 one counts as what it is.
     #[must_use]
     pub fn allows(&self, client: IpAddr) -> bool {

@@ -2,12 +2,12 @@ use super::*;
 
 fn check(allowed: &[&str], denied: &[&str], client: &str, expected: bool) {
     let nets = |nets: &[&str]| nets.iter().map(|net| net.parse().unwrap()).collect();
-    let access = Access { allowed: nets(allowed), denied: nets(denied) };
+    let access = DnsAccessList { allowed: nets(allowed), denied: nets(denied) };
     assert_eq!(access.allows(client.parse().unwrap()), expected, "{access:?} {client}");
 }
 
 #[test]
-fn the_longest_prefix_decides_who_may_ask() {
+fn longest_prefix_decides_access() {
     check(&[], &[], "192.0.2.1", true);
     check(&["192.0.2.0/24"], &[], "192.0.2.1", true);
     check(&["192.0.2.0/24"], &[], "198.51.100.1", false);

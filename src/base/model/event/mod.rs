@@ -15,14 +15,14 @@ pub struct UserEvent {
     /// Anything; empty for nothing.
     pub payload: Vec<u8>,
     /// Whom it is for.
-    pub audience: Audience,
+    pub filter: EventFilter,
     /// When it was fired, in Lamport's time: what was fired after it was seen has a greater one. 0 before it is fired.
     pub lamport_time: u64,
 }
 
 /// Whom an event is for: all conditions that are stated hold. Patterns match anywhere in a text.
 #[derive(Clone, Debug, Default)]
-pub struct Audience {
+pub struct EventFilter {
     node: Option<Regex>,
     /// One of the agent's services.
     service: Option<Regex>,
@@ -32,30 +32,30 @@ pub struct Audience {
 
 /// Why an event cannot be fired. The texts are Consul's.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum EventFault {
+pub enum EventError {
     /// It has no name.
     NoName,
     /// A tag of no service.
     TagWithoutService,
     /// A condition is no regular expression.
-    Pattern {
+    InvalidPattern {
         /// Which condition: `node`.
-        of: &'static str,
+        field: &'static str,
         reason: String,
     },
     /// It would not fit into a datagram of the gossip, where it has to share one.
     TooLarge,
 }
 
-impl fmt::Display for EventFault {
+impl fmt::Display for EventError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoName => out.write_str("Missing name"),
             Self::TagWithoutService => {
                 out.write_str("Cannot provide tag filter without service filter")
             }
-            Self::Pattern { of, reason } => {
-                write!(out, "Invalid {of} filter: error parsing regexp: {reason}")
+            Self::InvalidPattern { field, reason } => {
+                write!(out, "Invalid {field} filter: error parsing regexp: {reason}")
             }
             Self::TooLarge => write!(
                 out,
@@ -65,55 +65,59 @@ impl fmt::Display for EventFault {
     }
 }
 
-impl std::error::Error for EventFault {}
+impl std::error::Error for EventError {}
 
-impl Audience {
+impl EventFilter {
     /// Parses conditions; an empty text states none.
     ///
     /// # Errors
-    /// [`EventFault`].
-    pub fn new(node: &str, service: &str, tag: &str) -> Result<Self, EventFault> {
+    /// [`EventError`].
+    pub fn new(node: &str, service: &str, tag: &str) -> Result<Self, EventError> {
         if !tag.is_empty() && service.is_empty() {
-            return Err(EventFault::TagWithoutService);
+            return Err(EventError::TagWithoutService);
         }
-        let (node, service) = (pattern("node", node)?, pattern("service", service)?);
-        Ok(Self { node, service, tag: pattern("tag", tag)? })
+        let (node, service) =
+            (compile_pattern("node", node)?, compile_pattern("service", service)?);
+        Ok(Self { node, service, tag: compile_pattern("tag", tag)? })
     }
 
     /// The condition on the node, as it was stated; empty for none.
     #[must_use]
     pub fn node(&self) -> &str {
-        shown(self.node.as_ref())
+        pattern_str(self.node.as_ref())
     }
 
     /// The condition on services, as it was stated; empty for none.
     #[must_use]
     pub fn service(&self) -> &str {
-        shown(self.service.as_ref())
+        pattern_str(self.service.as_ref())
     }
 
     /// The condition on tags, as it was stated; empty for none.
     #[must_use]
     pub fn tag(&self) -> &str {
-        shown(self.tag.as_ref())
+        pattern_str(self.tag.as_ref())
     }
 
     /// Whether a node is meant, as far as its name decides.
     #[must_use]
-    pub fn admits_node(&self, name: &str) -> bool {
+    pub fn matches_node(&self, name: &str) -> bool {
         self.node.as_ref().is_none_or(|pattern| pattern.is_match(name))
     }
 
     /// Whether a service has to be there.
     #[must_use]
-    pub fn wants_service(&self) -> bool {
+    pub fn requires_service(&self) -> bool {
         self.service.is_some()
     }
 
     /// Whether a service is one of those that are wanted.
-    pub fn admits_service<'a>(&self, name: &str, tags: impl IntoIterator<Item = &'a str>) -> bool {
+    pub fn matches_service<'a>(&self, name: &str, tags: impl IntoIterator<Item = &'a str>) -> bool {
         self.service.as_ref().is_none_or(|pattern| pattern.is_match(name))
-            && self.tag.as_ref().is_none_or(|tag| tags.into_iter().any(|found| tag.is_match(found)))
+            && self
+                .tag
+                .as_ref()
+                .is_none_or(|tag| tags.into_iter().any(|candidate| tag.is_match(candidate)))
     }
 }
 
@@ -121,19 +125,19 @@ impl UserEvent {
     /// Makes an event that was not fired yet.
     ///
     /// # Errors
-    /// [`EventFault`], where nobody could be told of it.
+    /// [`EventError`], where nobody could be told of it.
     pub fn new(
         id: u128,
         name: &str,
         payload: Vec<u8>,
-        audience: Audience,
-    ) -> Result<Self, EventFault> {
+        filter: EventFilter,
+    ) -> Result<Self, EventError> {
         if name.is_empty() {
-            return Err(EventFault::NoName);
+            return Err(EventError::NoName);
         }
-        let event = Self { id, name: name.to_owned(), payload, audience, lamport_time: 0 };
+        let event = Self { id, name: name.to_owned(), payload, filter, lamport_time: 0 };
         if EVENT_BYTES_MAX < event.gossip_bytes() {
-            return Err(EventFault::TooLarge);
+            return Err(EventError::TooLarge);
         }
         Ok(event)
     }
@@ -149,27 +153,27 @@ impl UserEvent {
     /// What Serf counts of it: its name stands in its own message and in Consul's, whose other parts take
     /// [`FRAME_BYTES`].
     fn gossip_bytes(&self) -> usize {
-        let audience = [self.audience.node(), self.audience.service(), self.audience.tag()];
-        let stated = audience.iter().filter(|text| !text.is_empty());
-        let filters: usize = stated.map(|text| text.len() + FILTER_FRAME_BYTES).sum();
+        let filter = [self.filter.node(), self.filter.service(), self.filter.tag()];
+        let non_empty = filter.iter().filter(|text| !text.is_empty());
+        let filters: usize = non_empty.map(|text| text.len() + FILTER_FRAME_BYTES).sum();
         self.name.len() * 2 + self.payload.len() + filters + FRAME_BYTES
     }
 }
 
-fn pattern(of: &'static str, text: &str) -> Result<Option<Regex>, EventFault> {
+fn compile_pattern(field: &'static str, text: &str) -> Result<Option<Regex>, EventError> {
     if text.is_empty() {
         return Ok(None);
     }
     let built = RegexBuilder::new(text).size_limit(EVENT_REGEX_BYTES_MAX).build();
-    built.map(Some).map_err(|fault| {
+    built.map(Some).map_err(|error| {
         // The first lines draw where it is; the last one says what it is.
-        let text = fault.to_string();
+        let text = error.to_string();
         let reason = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
-        EventFault::Pattern { of, reason: reason.to_owned() }
+        EventError::InvalidPattern { field, reason: reason.to_owned() }
     })
 }
 
-fn shown(pattern: Option<&Regex>) -> &str {
+fn pattern_str(pattern: Option<&Regex>) -> &str {
     pattern.map_or("", Regex::as_str)
 }
 

@@ -1,21 +1,21 @@
-use crate::model::event::{Audience, EventFault, UserEvent};
+use crate::model::event::{EventError, EventFilter, UserEvent};
 
-fn event(name: &str, payload_bytes: usize) -> Result<UserEvent, EventFault> {
-    UserEvent::new(1, name, vec![b'a'; payload_bytes], Audience::default())
+fn event(name: &str, payload_bytes: usize) -> Result<UserEvent, EventError> {
+    UserEvent::new(1, name, vec![b'a'; payload_bytes], EventFilter::default())
 }
 
 #[test]
-fn an_event_is_as_large_as_consul_allows() {
+fn event_size_limit_matches_consul() {
     assert!(event("e", 414).is_ok());
-    assert_eq!(event("e", 415).unwrap_err(), EventFault::TooLarge);
-    assert_eq!(event(&"e".repeat(209), 0).unwrap_err(), EventFault::TooLarge);
-    let audience = Audience::new(&"n".repeat(100), "", "").unwrap();
-    assert_eq!(UserEvent::new(1, "e", vec![0; 311], audience).unwrap_err(), EventFault::TooLarge);
-    assert_eq!(event("", 0).unwrap_err(), EventFault::NoName);
+    assert_eq!(event("e", 415).unwrap_err(), EventError::TooLarge);
+    assert_eq!(event(&"e".repeat(209), 0).unwrap_err(), EventError::TooLarge);
+    let filter = EventFilter::new(&"n".repeat(100), "", "").unwrap();
+    assert_eq!(UserEvent::new(1, "e", vec![0; 311], filter).unwrap_err(), EventError::TooLarge);
+    assert_eq!(event("", 0).unwrap_err(), EventError::NoName);
 }
 
 #[test]
-fn an_index_is_one_half_of_the_id_upon_the_other() {
+fn index_is_xor_of_id_halves() {
     let mut event = event("e", 0).unwrap();
     event.id = 0xed26_b387_bb55_16ba_b840_e88f_027d_1671;
     assert_eq!(event.index(), 6_153_706_033_872_634_059);
@@ -23,15 +23,15 @@ fn an_index_is_one_half_of_the_id_upon_the_other() {
     assert_eq!(event.index(), 1, "never 0, which would make a blocking query spin");
 }
 
-fn check(audience: (&str, &str, &str), node: &str, service: (&str, &[&str]), expected: bool) {
-    let audience = Audience::new(audience.0, audience.1, audience.2).unwrap();
-    let is_for =
-        audience.admits_node(node) && audience.admits_service(service.0, service.1.iter().copied());
-    assert_eq!(is_for, expected, "{audience:?} {node} {service:?}");
+fn check(filter: (&str, &str, &str), node: &str, service: (&str, &[&str]), expected: bool) {
+    let filter = EventFilter::new(filter.0, filter.1, filter.2).unwrap();
+    let is_match =
+        filter.matches_node(node) && filter.matches_service(service.0, service.1.iter().copied());
+    assert_eq!(is_match, expected, "{filter:?} {node} {service:?}");
 }
 
 #[test]
-fn conditions_match_anywhere_in_a_text() {
+fn filters_are_unanchored() {
     check(("", "", ""), "n1", ("web", &[]), true);
     check(("1", "", ""), "n1", ("web", &[]), true);
     check(("^1", "", ""), "n1", ("web", &[]), false);
@@ -43,14 +43,14 @@ fn conditions_match_anywhere_in_a_text() {
 }
 
 #[test]
-fn bad_conditions_are_named() {
-    let fault = |node, service, tag| Audience::new(node, service, tag).unwrap_err().to_string();
+fn invalid_filter_is_named_in_error() {
+    let error = |node, service, tag| EventFilter::new(node, service, tag).unwrap_err().to_string();
     assert_eq!(
-        fault("[bad", "", ""),
+        error("[bad", "", ""),
         "Invalid node filter: error parsing regexp: unclosed character class"
     );
-    assert!(fault("", "(", "").starts_with("Invalid service filter: "));
-    assert!(fault("", "x", "*").starts_with("Invalid tag filter: "));
-    assert!(fault("", "(a{1000}){1000}{1000}", "").starts_with("Invalid service filter: "));
-    assert_eq!(fault("", "", "t"), "Cannot provide tag filter without service filter");
+    assert!(error("", "(", "").starts_with("Invalid service filter: "));
+    assert!(error("", "x", "*").starts_with("Invalid tag filter: "));
+    assert!(error("", "(a{1000}){1000}{1000}", "").starts_with("Invalid service filter: "));
+    assert_eq!(error("", "", "t"), "Cannot provide tag filter without service filter");
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::summary::{HistoryLine, sum_up};
-use crate::model::check::{Check, headline, maintenance_reason};
-use crate::model::health::Status;
+pub use self::summary::{HistoryLine, summarize_history};
+use crate::model::check::{Check, maintenance_reason, output_headline};
+use crate::model::health::HealthStatus;
 use crate::model::limits::HISTORY_ENTRIES_MAX;
 use crate::model::lock::lock;
 use crate::model::name::{NodeName, ServiceName};
@@ -20,11 +20,11 @@ use crate::model::time::Now;
 
 /// The last [`HISTORY_ENTRIES_MAX`] changes; clones are the same ones.
 #[derive(Clone, Debug, Default)]
-pub struct History(Arc<Mutex<Chronicle>>);
+pub struct ChangeHistory(Arc<Mutex<HistoryLog>>);
 
 /// Changes, the oldest first.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Chronicle {
+pub struct HistoryLog {
     /// Changes before this moment may be missing.
     pub since: Now,
     pub entries: VecDeque<HistoryEntry>,
@@ -58,32 +58,32 @@ pub enum HistoryKind {
     Service,
 }
 
-impl History {
+impl ChangeHistory {
     /// Adds changes, and forgets the oldest ones.
     pub fn extend(&self, entries: impl IntoIterator<Item = HistoryEntry>) {
         for entry in entries {
-            let mut kept = lock(&self.0);
-            if kept.entries.len() == HISTORY_ENTRIES_MAX
-                && let Some(oldest) = kept.entries.pop_front()
+            let mut log = lock(&self.0);
+            if log.entries.len() == HISTORY_ENTRIES_MAX
+                && let Some(oldest) = log.entries.pop_front()
             {
-                kept.since = oldest.time;
+                log.since = oldest.time;
             }
-            kept.entries.push_back(entry);
+            log.entries.push_back(entry);
         }
     }
 
     /// All that is remembered by an agent that runs since `begun`.
     #[must_use]
-    pub fn read(&self, begun: Now) -> Chronicle {
-        let kept = lock(&self.0).clone();
-        Chronicle { since: kept.since.max(begun), ..kept }
+    pub fn snapshot(&self, started_at: Now) -> HistoryLog {
+        let log = lock(&self.0).clone();
+        HistoryLog { since: log.since.max(started_at), ..log }
     }
 }
 
 impl HistoryEntry {
     /// A change without its time and revision, which whoever records it fills in.
     #[must_use]
-    pub fn of_node(node: &NodeName, state: &str) -> Self {
+    pub fn for_node(node: &NodeName, state: &str) -> Self {
         Self {
             revision: Revision(0),
             time: Now(0),
@@ -97,28 +97,28 @@ impl HistoryEntry {
     }
 
     #[must_use]
-    pub fn of_service(node: &NodeName, service: &Service, state: &str) -> Self {
+    pub fn for_service(node: &NodeName, service: &Service, state: &str) -> Self {
         let (id, service) = (service.id.to_string(), Some(service.name.clone()));
-        Self { kind: HistoryKind::Service, id, service, ..Self::of_node(node, state) }
+        Self { kind: HistoryKind::Service, id, service, ..Self::for_node(node, state) }
     }
 
     /// A check that has another status.
     #[must_use]
-    pub fn of_check(check: &Check) -> Self {
+    pub fn for_check(check: &Check) -> Self {
         Self {
             kind: HistoryKind::Check,
             service: check.service.as_ref().map(|service| service.name.clone()),
             id: check.id.to_string(),
-            output: headline(&check.output),
-            ..Self::of_node(&check.node, check.status.as_str())
+            output: output_headline(&check.output),
+            ..Self::for_node(&check.node, check.status.as_str())
         }
     }
 
     /// The beginning or end of a maintenance, as a change of its node or instance.
     #[must_use]
-    pub fn of_maintenance(check: &Check, state: &str) -> Self {
-        let output = headline(maintenance_reason(&check.notes).unwrap_or_default());
-        let entry = Self { output, ..Self::of_node(&check.node, state) };
+    pub fn for_maintenance(check: &Check, state: &str) -> Self {
+        let output = output_headline(maintenance_reason(&check.notes).unwrap_or_default());
+        let entry = Self { output, ..Self::for_node(&check.node, state) };
         let Some(checked) = &check.service else { return entry };
         let (id, service) = (checked.id.to_string(), Some(checked.name.clone()));
         Self { kind: HistoryKind::Service, id, service, ..entry }
@@ -127,13 +127,13 @@ impl HistoryEntry {
     /// Whether a check turned critical.
     #[must_use]
     pub fn is_failure(&self) -> bool {
-        self.state == Status::Critical.as_str()
+        self.state == HealthStatus::Critical.as_str()
     }
 }
 
 /// Whether a check flaps that turned critical at these moments, the oldest first.
 #[must_use]
-pub fn flaps(failures: &[Now]) -> bool {
+pub fn is_flapping(failures: &[Now]) -> bool {
     let mut pairs = failures.iter().zip(failures.iter().skip(FLAP_FAILURES - 1));
     pairs.any(|(first, last)| last.since(*first) <= FLAP_WINDOW)
 }

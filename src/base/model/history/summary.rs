@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::health::Status;
-use crate::model::history::{HistoryEntry, HistoryKind, flaps};
+use crate::model::health::HealthStatus;
+use crate::model::history::{HistoryEntry, HistoryKind, is_flapping};
 use crate::model::name::ServiceName;
 use crate::model::service::CONSUL_SERVICE;
 use crate::model::time::Now;
@@ -25,7 +25,7 @@ pub struct HistoryLine {
 
 /// Sums up changes that are in the order of time. The lines are in the order of their first changes.
 #[must_use]
-pub fn sum_up(entries: &[HistoryEntry]) -> Vec<HistoryLine> {
+pub fn summarize_history(entries: &[HistoryEntry]) -> Vec<HistoryLine> {
     let mut groups: BTreeMap<_, Vec<&HistoryEntry>> = BTreeMap::new();
     let mut registered = BTreeSet::new();
     for entry in entries {
@@ -44,23 +44,23 @@ pub fn sum_up(entries: &[HistoryEntry]) -> Vec<HistoryLine> {
         }
         // A new check is critical until it has run.
         let is_new = registered.contains(&(&entry.node, service)) && !groups.contains_key(&key);
-        if !(is_new && entry.state == Status::Passing.as_str()) {
+        if !(is_new && entry.state == HealthStatus::Passing.as_str()) {
             groups.entry(key).or_default().push(entry);
         }
     }
     let mut groups: Vec<_> = groups.into_values().collect();
     groups.sort_by_key(|group| group.first().map(|entry| entry.time));
-    groups.iter().filter_map(|group| line(group)).collect()
+    groups.iter().filter_map(|group| summarize_group(group)).collect()
 }
 
-fn line(group: &[&HistoryEntry]) -> Option<HistoryLine> {
+fn summarize_group(group: &[&HistoryEntry]) -> Option<HistoryLine> {
     let (first, last) = (group.first()?, group.last()?);
     let failures: Vec<Now> = group.iter().filter(|it| it.is_failure()).map(|it| it.time).collect();
-    let (node, kind, flaps) = (&first.node, first.kind, flaps(&failures));
-    let states = sequence(group.iter().map(|entry| entry.state.as_str()));
+    let (node, kind, flaps) = (&first.node, first.kind, is_flapping(&failures));
+    let states = format_sequence(group.iter().map(|entry| entry.state.as_str()));
     let text = match kind {
         HistoryKind::Leader => {
-            format!("leader: {}", sequence(group.iter().map(|entry| entry.node.as_str())))
+            format!("leader: {}", format_sequence(group.iter().map(|entry| entry.node.as_str())))
         }
         HistoryKind::Node => format!("node {node}: {states}"),
         HistoryKind::Service => {
@@ -72,10 +72,11 @@ fn line(group: &[&HistoryEntry]) -> Option<HistoryLine> {
             }
         }
         HistoryKind::Check => {
-            let bad = group
+            let last_failure = group
                 .iter()
-                .rfind(|it| it.state != Status::Passing.as_str() && !it.output.is_empty());
-            let output = bad.map(|entry| format!(" ({})", entry.output)).unwrap_or_default();
+                .rfind(|it| it.state != HealthStatus::Passing.as_str() && !it.output.is_empty());
+            let output =
+                last_failure.map(|entry| format!(" ({})", entry.output)).unwrap_or_default();
             let (id, count, now) = (&first.id, failures.len(), &last.state);
             if flaps {
                 format!("check `{id}` on {node} flaps: critical {count} times, now {now}{output}")
@@ -94,18 +95,17 @@ fn line(group: &[&HistoryEntry]) -> Option<HistoryLine> {
 }
 
 /// A few words in their order; of more, how often each came, and the last one.
-fn sequence<'a>(words: impl Iterator<Item = &'a str>) -> String {
-    let words: Vec<&str> = words.collect();
-    let mut changes = words.clone();
+fn format_sequence<'a>(values: impl Iterator<Item = &'a str>) -> String {
+    let values: Vec<&str> = values.collect();
+    let mut changes = values.clone();
     changes.dedup();
-    if changes.len() <= WORDS_LISTED_MAX {
+    if changes.len() <= VALUES_LISTED_MAX {
         return changes.join(", ");
     }
-    let counted =
-        words.iter().collect::<BTreeSet<_>>().into_iter().map(|word| {
-            format!("{} × {word}", words.iter().filter(|other| *other == word).count())
-        });
-    format!("{}; last {}", counted.collect::<Vec<_>>().join(", "), words.last().unwrap_or(&""))
+    let counted = values.iter().collect::<BTreeSet<_>>().into_iter().map(|value| {
+        format!("{} × {value}", values.iter().filter(|other| *other == value).count())
+    });
+    format!("{}; last {}", counted.collect::<Vec<_>>().join(", "), values.last().unwrap_or(&""))
 }
 
-const WORDS_LISTED_MAX: usize = 6;
+const VALUES_LISTED_MAX: usize = 6;

@@ -9,22 +9,22 @@ fn entry(minute: u64, kind: HistoryKind, id: &str, state: &str) -> HistoryEntry 
         kind,
         id: id.to_owned(),
         service,
-        ..HistoryEntry::of_node(&NodeName::new("n1").unwrap(), state)
+        ..HistoryEntry::for_node(&NodeName::new("n1").unwrap(), state)
     }
 }
 
 #[test]
-fn a_full_history_says_since_when_it_is_whole() {
-    let history = History::default();
+fn full_history_advances_its_start_time() {
+    let history = ChangeHistory::default();
     history.extend((1..=1_000).map(|minute| entry(minute, HistoryKind::Node, "", "alive")));
-    assert_eq!(history.read(Now(7)).since, Now(7));
+    assert_eq!(history.snapshot(Now(7)).since, Now(7));
     history.extend([entry(1_001, HistoryKind::Node, "", "alive")]);
-    let read = history.read(Now(7));
-    assert_eq!((read.since, read.entries.len()), (Now(60_000), HISTORY_ENTRIES_MAX));
+    let snapshot = history.snapshot(Now(7));
+    assert_eq!((snapshot.since, snapshot.entries.len()), (Now(60_000), HISTORY_ENTRIES_MAX));
 }
 
 #[test]
-fn each_thing_has_one_line() {
+fn summary_has_one_line_per_subject() {
     let mut entries = vec![
         entry(0, HistoryKind::Service, "web-1", "registered"),
         entry(1, HistoryKind::Check, "first-run", "passing"),
@@ -40,7 +40,8 @@ fn each_thing_has_one_line() {
         }
     }
     entries.sort();
-    let lines: Vec<String> = sum_up(&entries).into_iter().map(|line| line.text).collect();
+    let lines: Vec<String> =
+        summarize_history(&entries).into_iter().map(|line| line.text).collect();
     expect![[r"
         service `web` on n1: registered
         check `often` on n1 flaps: critical 4 times, now passing (HTTP 500 at 120)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Secrets whose rights an agent remembers. Beyond that it forgets all, and works them out again.
-pub const TOKENS_KNOWN_MAX: usize = 20_000;
+pub const TOKENS_CACHED_MAX: usize = 20_000;
 
 /// Longest bearer token that somebody may log in with, in bytes. Those of large companies have a few thousand.
 pub const BEARER_BYTES_MAX: usize = 64 * 1024;

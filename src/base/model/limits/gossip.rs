@@ -9,7 +9,7 @@ pub const MEMBERS_MAX: usize = 32_768;
 pub const MEMBER_TAGS_BYTES_MAX: usize = 512;
 
 /// Members that an agent writes down, to find one of them when it starts again.
-pub const MEMBERS_REMEMBERED_MAX: usize = 512;
+pub const MEMBERS_PERSISTED_MAX: usize = 512;
 
 /// The file in which they stand, in bytes.
 pub const MEMBER_FILE_BYTES_MAX: u64 = 256 * 1024;
@@ -24,7 +24,7 @@ pub const GOSSIP_FRAME_BYTES_MAX: usize = 64 * 1024;
 pub const EVENTS_SEEN_MAX: usize = 4_096;
 
 /// User events that an agent passes on at one time. Of more, the latest ones spread.
-pub const EVENTS_SPREADING_MAX: usize = 512;
+pub const EVENT_BROADCASTS_MAX: usize = 512;
 
 /// User events of other agents that wait to be looked at; one beyond them is lost.
 pub const EVENTS_WAITING_MAX: usize = 1_024;

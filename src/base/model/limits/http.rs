@@ -23,7 +23,7 @@ pub const HTTP_HEAD_SETTING_MAX: i64 = 1024 * 1024;
 
 /// Time that a client has to send the rest of a request's head once some of it is there; [`HTTP_IDLE_TIMEOUT`], where that
 /// came together with the request before it.
-pub const HTTP_HEAD_REST_TIMEOUT: Duration = Duration::from_secs(20);
+pub const HTTP_HEAD_READ_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Time that a client has to hang up, or to send what it is about to, after an answer that ends its connection.
 pub const HTTP_LINGER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,30 +36,30 @@ pub const HTTP_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Bytes of request bodies that are held at one time, those with few left out; beyond it the next piece of one
 /// waits for its turn.
-pub const HTTP_BODIES_HELD_BYTES_MAX: usize = 128 * 1024 * 1024;
+pub const HTTP_BODIES_BUFFERED_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// Bytes of one body that do not count as held: most registrations and values are less.
-pub const HTTP_BODY_HELD_BYTES_FEW: usize = 16 * 1024;
+pub const HTTP_BODY_EXEMPT_BYTES: usize = 16 * 1024;
 
 /// Bytes of answers that are held at one time until their clients have read them, small ones left out; beyond it one
 /// more is refused.
-pub const HTTP_ANSWERS_UNREAD_BYTES_MAX: u64 = 512 * 1024 * 1024;
+pub const HTTP_UNREAD_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
 /// The part of it that one client's address may take.
-pub const HTTP_CLIENT_UNREAD_BYTES_MAX: u64 = HTTP_ANSWERS_UNREAD_BYTES_MAX / 4;
+pub const HTTP_CLIENT_UNREAD_BYTES_MAX: u64 = HTTP_UNREAD_BYTES_MAX / 4;
 
 /// Bytes of one answer that do not count as unread.
-pub const HTTP_ANSWER_UNREAD_BYTES_FEW: u64 = 64 * 1024;
+pub const HTTP_UNREAD_EXEMPT_BYTES: u64 = 64 * 1024;
 
 /// Connections of one protocol that are being refused, with an answer that says why; one beyond them is closed without
 /// a word.
 pub const CONNECTIONS_REFUSED_MAX: usize = 64;
 
 /// Beginnings of paths in `http_config.block_endpoints`.
-pub const HTTP_BLOCKED_MAX: usize = 1_000;
+pub const HTTP_BLOCKED_ENDPOINTS_MAX: usize = 1_000;
 
 /// Networks in `http_config.allow_write_http_from`.
-pub const HTTP_WRITERS_MAX: usize = 1_000;
+pub const HTTP_WRITE_NETWORKS_MAX: usize = 1_000;
 
 /// Longest path of a socket in the file system, in bytes (unix(7): 108 with the zero at its end).
 pub const SOCKET_PATH_BYTES_MAX: usize = 107;
@@ -90,7 +90,7 @@ pub const FILTER_PATTERN_DEPTH_MAX: u32 = 64;
 
 /// Texts that clients chose, such as tags and names of services that are not there, as parts of metrics: each is kept
 /// for the life of the program. Others are counted together.
-pub const METRIC_TEXTS_MAX: usize = 1_024;
+pub const METRIC_LABEL_VALUES_MAX: usize = 1_024;
 
 /// Largest file that is served from `ui_config.dir`.
-pub const PAGE_FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
+pub const UI_FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;

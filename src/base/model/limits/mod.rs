@@ -72,7 +72,7 @@ pub const CHECK_OUTPUT_BYTES_MAX: usize = 4 * 1024;
 
 /// Kept output of one check, in bytes, whatever a client or the configuration asks for: it is part of a
 /// replicated command.
-pub const CHECK_OUTPUT_KEPT_BYTES_MAX: usize = 1024 * 1024;
+pub const CHECK_OUTPUT_STORED_BYTES_MAX: usize = 1024 * 1024;
 
 /// Longest name of a check for people, and longest notes, in bytes: with its output they share one
 /// replicated command.
@@ -113,7 +113,7 @@ pub const DOCUMENT_DEPTH_MAX: usize = 128;
 
 /// UDP size that our own queries and answers offer (EDNS), in bytes: what crosses any path without fragments (DNS
 /// flag day 2020).
-pub const UDP_SIZE_OFFERED: u16 = 1_232;
+pub const EDNS_UDP_SIZE: u16 = 1_232;
 
 /// Largest UDP answer, in bytes, unless `dns_config.max_udp_size` says less: what one datagram of IPv4 holds.
 pub const UDP_ANSWER_BYTES_MAX: u16 = 65_507;
@@ -129,29 +129,29 @@ pub const DNS_CACHE_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// How long one thread tells the same part of a service that has more instances than a message holds, while nothing
 /// about the service changes.
-pub const DNS_DRAW_TIME_MAX: Duration = Duration::from_secs(1);
+pub const DNS_SAMPLE_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// Queries that wait for what others say; one beyond it fails at once.
 pub const DNS_QUERIES_WAITING_MAX: usize = 8_192;
 
 /// Names of one chain of aliases that are looked up (Consul: 3).
-pub const DNS_CHAIN_MAX: usize = 8;
+pub const DNS_CNAME_CHAIN_MAX: usize = 8;
 
 /// Hosts that one answer points at whose addresses are looked up to be told beside it, and addresses of each.
-pub const DNS_HOSTS_HELPED_MAX: usize = 8;
+pub const DNS_GLUE_HOSTS_MAX: usize = 8;
 
 /// Connections of DNS over TCP, where the process may open files enough. Half of them may be one client's: an IPv4
 /// address, or an IPv6 network of 64 bits, which a whole machine or everybody behind an address translation may share.
 pub const DNS_TCP_CONNECTIONS_MAX: usize = 16_384;
 
 /// Connections beyond them, for a moment: each has been told to give its place to a new one.
-pub const DNS_TCP_LEAVING_MAX: usize = 64;
+pub const DNS_TCP_EVICTING_MAX: usize = 64;
 
 /// How long a connection of DNS over TCP may be idle (RFC 7766 §6.2.3: some seconds).
 pub const DNS_TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The same while three quarters of all places are taken.
-pub const DNS_TCP_IDLE_TIMEOUT_CROWDED: Duration = Duration::from_secs(2);
+pub const DNS_TCP_BUSY_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time that a client of HTTPS or of encrypted DNS has to agree on TLS.
 pub const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -168,16 +168,16 @@ pub const DNS_TCP_QUEUED_BYTES_MAX: usize = 16 * 1024;
 
 /// Bytes that all connections of DNS over TCP may hold together, of messages that are not whole and of
 /// replies that are not written; beyond it those that hold many are closed.
-pub const DNS_TCP_HELD_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub const DNS_TCP_BUFFERED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Bytes of one connection that do not count as held: a usual query or reply is less.
-pub const DNS_TCP_HELD_BYTES_FEW: usize = 2 * 1024;
+pub const DNS_TCP_BUFFER_EXEMPT_BYTES: usize = 2 * 1024;
 
 /// The head of a request for DNS over HTTP/2, in bytes; a longer query comes by POST.
 pub const DNS_HTTP2_HEAD_BYTES_MAX: u32 = 8 * 1024;
 
 /// Answers of one connection that may be under way; beyond it no further query is read.
-pub const DNS_TCP_ANSWERS_UNDER_WAY_MAX: usize = 64;
+pub const DNS_TCP_IN_FLIGHT_MAX: usize = 64;
 
 /// Bytes of commands that wait for Raft at one time; beyond it a write waits for its turn.
 pub const PROPOSED_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -186,17 +186,17 @@ pub const PROPOSED_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const COMMAND_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// How long restored nodes keep what they have without their agents.
-pub const RESTORED_NODES_KEPT: Duration = Duration::from_secs(3_600);
+pub const RESTORED_NODE_GRACE: Duration = Duration::from_secs(3_600);
 
 /// A part of a backup that is restored, in bytes: one goes into a replicated command, and a few of them into one
 /// replication.
-pub const RESTORE_PART_BYTES: usize = 512 * 1024;
+pub const RESTORE_CHUNK_BYTES: usize = 512 * 1024;
 
 /// Largest state in a snapshot that is restored, in bytes, before it was packed.
 pub const SNAPSHOT_STATE_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
 
 /// What stands in a snapshot beside the state, in bytes each: its description, its list of checksums.
-pub const SNAPSHOT_TEXT_BYTES_MAX: u64 = 64 * 1024;
+pub const SNAPSHOT_META_BYTES_MAX: u64 = 64 * 1024;
 
 /// One record of a snapshot, in bytes: several times the largest value of a key.
 pub const SNAPSHOT_RECORD_BYTES_MAX: u64 = 16 * 1024 * 1024;
@@ -205,20 +205,20 @@ pub const SNAPSHOT_RECORD_BYTES_MAX: u64 = 16 * 1024 * 1024;
 pub const SNAPSHOT_PADDING_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Snapshots that are made at one time; one beyond it waits for its turn.
-pub const SNAPSHOTS_MADE_MAX: usize = 4;
+pub const SNAPSHOTS_RUNNING_MAX: usize = 4;
 
-/// Time that a client has to take a piece of a snapshot of [`SNAPSHOT_PIECE_BYTES`], or to send the next bytes of
+/// Time that a client has to take a piece of a snapshot of [`SNAPSHOT_CHUNK_BYTES`], or to send the next bytes of
 /// one.
-pub const SNAPSHOT_PIECE_TIMEOUT: Duration = Duration::from_secs(60);
+pub const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Time that a client has to send all of a snapshot.
 pub const SNAPSHOT_BODY_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// A piece of a snapshot on its way to a client or from one, in bytes; a few of them are held.
-pub const SNAPSHOT_PIECE_BYTES: usize = 64 * 1024;
+pub const SNAPSHOT_CHUNK_BYTES: usize = 64 * 1024;
 
 /// How long parts of a restore are kept with which nobody goes on.
-pub const STAGED_IDLE_MAX: Duration = Duration::from_secs(120);
+pub const STAGED_RESTORE_IDLE_MAX: Duration = Duration::from_secs(120);
 
 /// Log entries that are read, replicated or applied at a time, in bytes; one larger entry goes alone.
 pub const RAFT_APPEND_BYTES_MAX: usize = 1024 * 1024;
@@ -240,10 +240,10 @@ pub const SCRIPTS_RUNNING_MAX: usize = 128;
 
 /// Probes other than programs that one agent runs at one time, where the process may open files enough.
 /// It takes so many hung targets to delay others, by at most their timeout.
-pub const SOCKETS_RUNNING_MAX: usize = 1_024;
+pub const NETWORK_PROBES_RUNNING_MAX: usize = 1_024;
 
 /// All probes that one agent runs at one time.
-pub const PROBES_RUNNING_MAX: usize = SCRIPTS_RUNNING_MAX + SOCKETS_RUNNING_MAX;
+pub const PROBES_RUNNING_MAX: usize = SCRIPTS_RUNNING_MAX + NETWORK_PROBES_RUNNING_MAX;
 
 /// Host names of checks that are looked up at one time, each on a thread of its own; one beyond it waits
 /// for as long as its probe may take.
@@ -265,7 +265,7 @@ pub const UNIT_NAME_BYTES_MAX: usize = 255;
 pub const CHECK_REDIRECTS_MAX: usize = 10;
 
 /// Largest file that the agent keeps for itself: a definition, or the states of all checks.
-pub const KEPT_FILE_BYTES_MAX: u64 = 512 * 1024 * 1024;
+pub const PERSISTED_FILE_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
 /// Registrations and deregistrations that an agent's synchronisation has under way at one time.
 pub const SYNC_COMMANDS_MAX: usize = 64;
@@ -282,22 +282,22 @@ pub const AGENT_CALLS_MAX: usize = 64;
 pub const CLIENT_BODY_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// Faults of a configuration that are printed; nobody reads more.
-pub const FAULTS_SHOWN_MAX: usize = 100;
+pub const ERRORS_PRINTED_MAX: usize = 100;
 
 /// Faults of one document that are kept.
-pub const FAULTS_KEPT_MAX: usize = 1_000;
+pub const ERRORS_COLLECTED_MAX: usize = 1_000;
 
 /// Entries of one map in a configuration or request document.
 pub const MAP_ENTRIES_MAX: usize = 4_096;
 
 /// HCL blocks that are merged into one object.
-pub const BLOCKS_MAX: usize = 1_024;
+pub const HCL_BLOCKS_MAX: usize = 1_024;
 
 /// Characters of an unknown key that are compared with known ones.
 pub const KEY_COMPARED_CHARS_MAX: usize = 64;
 
 /// Characters of an unknown key that an error repeats.
-pub const KEY_SHOWN_CHARS_MAX: usize = 256;
+pub const KEY_PRINTED_CHARS_MAX: usize = 256;
 
 /// Addresses of one configuration key.
 pub const ADDRESSES_MAX: usize = 64;
@@ -310,7 +310,7 @@ pub const TRANSACTION_OPERATIONS_MAX: usize = 128;
 
 /// What one transaction may find, keys and values together, in bytes: 128 operations could each ask for the whole
 /// store.
-pub const TRANSACTION_FOUND_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub const TRANSACTION_RESULT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Largest `check_output_max_size`, in bytes: output is part of a replicated command.
 pub const CHECK_OUTPUT_SETTING_MAX: i64 = 1024 * 1024;
@@ -348,9 +348,9 @@ pub const FORWARD_STALE_MAX: Duration = Duration::from_secs(86_400);
 
 /// Replies that are no answer to our question, after which one recursor is asked over TCP instead: somebody
 /// guesses.
-pub const WRONG_REPLIES_MAX: usize = 16;
+pub const MISMATCHED_REPLIES_MAX: usize = 16;
 
-/// Largest reply over UDP that is read, in bytes; we ask for [`UDP_SIZE_OFFERED`], and a recursor that
+/// Largest reply over UDP that is read, in bytes; we ask for [`EDNS_UDP_SIZE`], and a recursor that
 /// sends more is heard too.
 pub const UDP_REPLY_BYTES_MAX: usize = 4_096;
 
@@ -358,7 +358,7 @@ pub const UDP_REPLY_BYTES_MAX: usize = 4_096;
 pub const LOG_LINES_QUEUED_MAX: usize = 8_192;
 
 /// User events that an agent keeps (Consul: 256).
-pub const EVENTS_KEPT_MAX: usize = 256;
+pub const EVENTS_RETAINED_MAX: usize = 256;
 
 /// A user event with all that is said of it, in bytes, as Serf counts them: it has to share a datagram.
 pub const EVENT_BYTES_MAX: usize = 512;
@@ -388,7 +388,7 @@ pub const TEMPLATE_REGEXP_COMPILED_BYTES_MAX: usize = 256 * 1024;
 pub const INTERFACE_ADDRESSES_MAX: usize = 2_048;
 
 /// Those that an error names.
-pub const INTERFACE_ADDRESSES_SHOWN_MAX: usize = 24;
+pub const INTERFACE_ADDRESSES_LISTED_MAX: usize = 24;
 
 /// Addresses that `dns_config.answers` may ask for: each is drawn by a walk over all weights.
 pub const WEIGHTED_ANSWERS_MAX: u16 = 64;

@@ -23,7 +23,7 @@ pub const EXCERPTS_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const EXCERPT_IDLE_MAX: Duration = Duration::from_secs(4 * 3_600);
 
 /// How long a server waits for a change before it tells an agent that there was none.
-pub const FOLLOW_PATIENCE_MAX: Duration = Duration::from_secs(300);
+pub const SUBSCRIPTION_WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// How long a server that knows less than the agent waits for the leader's news.
 pub const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,16 +32,16 @@ pub const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 pub const FIRST_EXCERPT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Services and nodes that an agent asks about for the first time at one moment; one beyond it fails at once.
-pub const EXCERPTS_ASKED_MAX: usize = 1_024;
+pub const EXCERPTS_PENDING_MAX: usize = 1_024;
 
 /// The file in which an agent keeps its excerpts, in bytes.
 pub const EXCERPT_FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// Changes of excerpts that are kept beside that file before it is written anew, in bytes, however small it is.
-pub const EXCERPT_LOG_BYTES_FEW: u64 = 256 * 1024;
+pub const EXCERPT_LOG_COMPACT_BYTES_MIN: u64 = 256 * 1024;
 
 /// Replies of servers to DNS questions that an agent keeps for times without servers, in bytes.
-pub const SERVED_ANSWERS_BYTES_MAX: usize = 1024 * 1024;
+pub const SERVER_ANSWER_CACHE_BYTES_MAX: usize = 1024 * 1024;
 
 /// Default of `dns_config.prefetch_limit`: the number of instances up to which a client agent prefetches all services.
 pub const PREFETCH_INSTANCES_DEFAULT: u32 = 10_000;

@@ -10,7 +10,7 @@ pub const RPC_BODY_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub const RPC_REASON_BYTES_MAX: usize = 4 * 1024;
 
 /// What a call costs beside its body where calls are bounded by bytes.
-pub const RPC_CALL_BYTES: usize = 1_024;
+pub const RPC_CALL_OVERHEAD_BYTES: usize = 1_024;
 
 /// Bytes of calls under way on one connection; beyond it no further call is read. One call is always taken.
 pub const RPC_CONNECTION_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -37,7 +37,7 @@ pub const RELAYED_REQUESTS_MAX: u32 = 1_000;
 pub const RELAY_CONNECTIONS_MAX: usize = 10;
 
 /// Bytes of one body that an agent or a server may have sent before the other side has taken some.
-pub const RELAY_BODY_WINDOW_BYTES: u32 = 128 * 1024;
+pub const RELAY_STREAM_WINDOW_BYTES: u32 = 128 * 1024;
 
 /// The same of all bodies that a server takes on one connection.
-pub const RELAY_BODIES_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
+pub const RELAY_CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;

@@ -18,16 +18,16 @@ pub const ZONE_RECORDS_MAX: usize = 8_000_000;
 pub const ZONE_NAME_TYPES_MAX: usize = 256;
 
 /// Records that a warning names of those that are odd in the same way; it counts the others.
-pub const ODD_RECORDS_NAMED_MAX: usize = 3;
+pub const WARNING_RECORDS_LISTED_MAX: usize = 3;
 
 /// How often a signed zone may hash a name again (RFC 9276 asks for 0; validators ignore more).
 pub const NSEC3_ITERATIONS_MAX: u16 = 150;
 
 /// Words of one record or directive of a zone file: every byte of the longest data as a word.
-pub const ZONE_ENTRY_WORDS_MAX: usize = 65_536;
+pub const ZONE_ENTRY_TOKENS_MAX: usize = 65_536;
 
 /// Aliases that a lookup in a zone follows (BIND: 16).
-pub const ZONE_CHAIN_MAX: usize = 16;
+pub const ZONE_CNAME_CHAIN_MAX: usize = 16;
 
 /// Steps of one `$GENERATE`.
 pub const GENERATE_STEPS_MAX: u32 = 1_048_576;
@@ -67,10 +67,10 @@ pub const PRIMARY_REQUESTS_MAX: usize = 1_024;
 pub const TRANSFERS_MAX: usize = 8;
 
 /// Those of them that go to one address.
-pub const TRANSFERS_OF_CLIENT_MAX: usize = 2;
+pub const TRANSFERS_PER_CLIENT_MAX: usize = 2;
 
 /// A set of the catalog's zone in a transfer, in bytes: BIND refuses a whole zone for one set beyond 64 KiB.
-pub const TRANSFER_SET_BYTES_MAX: usize = 60 * 1024;
+pub const TRANSFER_RRSET_BYTES_MAX: usize = 60 * 1024;
 
 /// Time in which a secondary has to read a whole zone.
 pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);

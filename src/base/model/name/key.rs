@@ -10,43 +10,43 @@ use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::model::limits::KV_KEY_BYTES_MAX;
-use crate::model::name::NameFault;
+use crate::model::name::NameError;
 
 /// A key: any bytes but none at all.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key(Arc<[u8]>);
+pub struct KvKey(Arc<[u8]>);
 
 /// What keys begin with: any bytes, none for all keys.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct KeyPrefix(Arc<[u8]>);
+pub struct KvPrefix(Arc<[u8]>);
 
 /// A path of keys as Consul's commands clean it, so that both mean the same keys: without empty steps and `.`, and `..`
 /// undoes the step before it.
 #[must_use]
 pub fn clean_path(path: &str) -> String {
-    let mut steps = Vec::new();
-    for step in path.split('/') {
-        match step {
+    let mut segments = Vec::new();
+    for segment in path.split('/') {
+        match segment {
             "" | "." => {}
-            ".." if steps.last().is_some_and(|last| *last != "..") => drop(steps.pop()),
-            _ => steps.push(step),
+            ".." if segments.last().is_some_and(|last| *last != "..") => drop(segments.pop()),
+            _ => segments.push(segment),
         }
     }
-    steps.join("/")
+    segments.join("/")
 }
 
-impl Key {
+impl KvKey {
     /// Parses a key.
     ///
     /// # Errors
-    /// [`NameFault`], where there are no bytes or more than [`KV_KEY_BYTES_MAX`].
-    pub fn new(bytes: impl AsRef<[u8]>) -> Result<Self, NameFault> {
+    /// [`NameError`], where there are no bytes or more than [`KV_KEY_BYTES_MAX`].
+    pub fn new(bytes: impl AsRef<[u8]>) -> Result<Self, NameError> {
         let bytes = bytes.as_ref();
         if bytes.is_empty() {
-            return Err(NameFault::Empty);
+            return Err(NameError::Empty);
         }
         if KV_KEY_BYTES_MAX < bytes.len() {
-            return Err(NameFault::TooLong { bytes: bytes.len(), bytes_max: KV_KEY_BYTES_MAX });
+            return Err(NameError::TooLong { bytes: bytes.len(), bytes_max: KV_KEY_BYTES_MAX });
         }
         Ok(Self(Arc::from(bytes)))
     }
@@ -64,7 +64,7 @@ impl Key {
     }
 }
 
-impl KeyPrefix {
+impl KvPrefix {
     /// Takes bytes as they are.
     #[must_use]
     pub fn new(bytes: impl AsRef<[u8]>) -> Self {
@@ -78,68 +78,68 @@ impl KeyPrefix {
     }
 }
 
-impl AsRef<[u8]> for Key {
+impl AsRef<[u8]> for KvKey {
     fn as_ref(&self) -> &[u8] {
         &self.0
     }
 }
 
-impl AsRef<[u8]> for KeyPrefix {
+impl AsRef<[u8]> for KvPrefix {
     fn as_ref(&self) -> &[u8] {
         &self.0
     }
 }
 
-impl Borrow<[u8]> for Key {
+impl Borrow<[u8]> for KvKey {
     fn borrow(&self) -> &[u8] {
         &self.0
     }
 }
 
-impl fmt::Display for Key {
+impl fmt::Display for KvKey {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&String::from_utf8_lossy(&self.0))
     }
 }
 
-impl fmt::Debug for Key {
+impl fmt::Debug for KvKey {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "\"{}\"", self.0.escape_ascii())
     }
 }
 
-impl fmt::Debug for KeyPrefix {
+impl fmt::Debug for KvPrefix {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "\"{}\"", self.0.escape_ascii())
     }
 }
 
-impl Serialize for Key {
+impl Serialize for KvKey {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serialize(&self.0, serializer)
+        serialize_str_or_bytes(&self.0, serializer)
     }
 }
 
-impl Serialize for KeyPrefix {
+impl Serialize for KvPrefix {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serialize(&self.0, serializer)
+        serialize_str_or_bytes(&self.0, serializer)
     }
 }
 
-impl<'de> Deserialize<'de> for Key {
+impl<'de> Deserialize<'de> for KvKey {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Self::new(deserializer.deserialize_any(Either)?).map_err(de::Error::custom)
+        Self::new(deserializer.deserialize_any(StrOrBytesVisitor)?).map_err(de::Error::custom)
     }
 }
 
-impl<'de> Deserialize<'de> for KeyPrefix {
+impl<'de> Deserialize<'de> for KvPrefix {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(Either).map(Self::new)
+        deserializer.deserialize_any(StrOrBytesVisitor).map(Self::new)
     }
 }
 
 /// Text where it is text, as the first versions wrote all keys.
-fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_str_or_bytes<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
     match std::str::from_utf8(bytes) {
         Ok(text) => serializer.serialize_str(text),
         Err(_) => serializer.serialize_bytes(bytes),
@@ -147,9 +147,9 @@ fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Err
 }
 
 /// Takes text or bytes.
-struct Either;
+struct StrOrBytesVisitor;
 
-impl Visitor<'_> for Either {
+impl Visitor<'_> for StrOrBytesVisitor {
     type Value = Vec<u8>;
 
     fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {

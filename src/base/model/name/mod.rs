@@ -17,11 +17,11 @@ use serde::{Deserialize, Serialize};
 use crate::model::limits::{
     CHECK_ID_BYTES_MAX, NAME_BYTES_MAX, SERVICE_ID_BYTES_MAX, TAG_BYTES_MAX,
 };
-pub use crate::model::name::key::{Key, KeyPrefix, clean_path};
+pub use crate::model::name::key::{KvKey, KvPrefix, clean_path};
 
 /// Why a text is no name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NameFault {
+pub enum NameError {
     Empty,
     /// More than the bytes that are allowed.
     TooLong {
@@ -31,33 +31,33 @@ pub enum NameFault {
         bytes_max: usize,
     },
     /// A control character, which no client could type or print.
-    Control,
+    ControlCharacter,
 }
 
-impl fmt::Display for NameFault {
+impl fmt::Display for NameError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Empty => out.write_str("a name must not be empty"),
             Self::TooLong { bytes, bytes_max } => {
                 write!(out, "a name of {bytes} bytes is too long, {bytes_max} are allowed")
             }
-            Self::Control => out.write_str("a name must not hold control characters"),
+            Self::ControlCharacter => out.write_str("a name must not hold control characters"),
         }
     }
 }
 
-impl std::error::Error for NameFault {}
+impl std::error::Error for NameError {}
 
 /// The shared body of all names: the spelling to show and the form to compare.
 #[derive(Clone)]
-struct Folded {
+struct FoldedName {
     /// As it was registered.
-    shown: Arc<str>,
+    original: Arc<str>,
     /// Lower case; the same allocation as `shown` where nothing had to be folded.
     folded: Arc<str>,
 }
 
-impl Folded {
+impl FoldedName {
     fn new(text: &str) -> Self {
         let shown: Arc<str> = Arc::from(text);
         let folded = if text.chars().any(char::is_uppercase) {
@@ -65,30 +65,30 @@ impl Folded {
         } else {
             Arc::clone(&shown)
         };
-        Self { shown, folded }
+        Self { original: shown, folded }
     }
 }
 
 /// Which characters a name may hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Characters {
+enum AllowedChars {
     /// All that can be typed and printed.
     Printable,
     /// Any: what only clients of the API read is theirs.
     Any,
     /// Any, and none at all.
-    AnyOrNone,
+    AnyOrEmpty,
 }
 
-fn check(text: &str, bytes_max: usize, characters: Characters) -> Result<(), NameFault> {
-    if text.is_empty() && characters != Characters::AnyOrNone {
-        return Err(NameFault::Empty);
+fn validate_name(text: &str, bytes_max: usize, allowed: AllowedChars) -> Result<(), NameError> {
+    if text.is_empty() && allowed != AllowedChars::AnyOrEmpty {
+        return Err(NameError::Empty);
     }
     if bytes_max < text.len() {
-        return Err(NameFault::TooLong { bytes: text.len(), bytes_max });
+        return Err(NameError::TooLong { bytes: text.len(), bytes_max });
     }
-    if characters == Characters::Printable && text.chars().any(char::is_control) {
-        return Err(NameFault::Control);
+    if allowed == AllowedChars::Printable && text.chars().any(char::is_control) {
+        return Err(NameError::ControlCharacter);
     }
     Ok(())
 }
@@ -98,23 +98,23 @@ macro_rules! names {
         $(#[$doc])*
         #[derive(Clone, Serialize, Deserialize)]
         #[serde(try_from = "String", into = "String")]
-        pub struct $name(Folded);
+        pub struct $name(FoldedName);
 
         impl $name {
             /// Parses a name.
             ///
             /// # Errors
-            /// [`NameFault`], where the text is empty, longer than this kind of name may be, or holds control
+            /// [`NameError`], where the text is empty, longer than this kind of name may be, or holds control
             /// characters that it may not hold.
-            pub fn new(text: &str) -> Result<Self, NameFault> {
-                check(text, $bytes_max, $characters)?;
-                Ok(Self(Folded::new(text)))
+            pub fn new(text: &str) -> Result<Self, NameError> {
+                validate_name(text, $bytes_max, $characters)?;
+                Ok(Self(FoldedName::new(text)))
             }
 
             /// The spelling that was registered.
             #[must_use]
             pub fn as_str(&self) -> &str {
-                &self.0.shown
+                &self.0.original
             }
 
             /// The form that names are compared by.
@@ -125,8 +125,8 @@ macro_rules! names {
         }
 
         impl TryFrom<String> for $name {
-            type Error = NameFault;
-            fn try_from(text: String) -> Result<Self, NameFault> {
+            type Error = NameError;
+            fn try_from(text: String) -> Result<Self, NameError> {
                 Self::new(&text)
             }
         }
@@ -197,19 +197,19 @@ macro_rules! compared_folded {
 
 names! {
     /// A machine's name in the catalog.
-    NodeName(NAME_BYTES_MAX, Characters::Printable);
+    NodeName(NAME_BYTES_MAX, AllowedChars::Printable);
     /// What is asked for: `web` in `web.service.consul`.
-    ServiceName(NAME_BYTES_MAX, Characters::Printable);
+    ServiceName(NAME_BYTES_MAX, AllowedChars::Printable);
     /// One instance of a service, unique on its node; the service's name unless stated.
-    ServiceId(SERVICE_ID_BYTES_MAX, Characters::Any);
+    ServiceId(SERVICE_ID_BYTES_MAX, AllowedChars::Any);
     /// One check, unique on its node.
-    CheckId(CHECK_ID_BYTES_MAX, Characters::Any);
+    CheckId(CHECK_ID_BYTES_MAX, AllowedChars::Any);
     /// A label of a service instance: `v1` in `v1.web.service.consul`. Asked for in any case of letters, but filters
     /// and clients see the spelling: equal is what is spelled alike. Many are no labels but what proxies are to do.
     /// Scripts that split an empty list state an empty one, and compare what they read with that.
-    Tag(TAG_BYTES_MAX, Characters::AnyOrNone);
+    Tag(TAG_BYTES_MAX, AllowedChars::AnyOrEmpty);
     /// A datacenter: `dc1` in `web.service.dc1.consul`.
-    Datacenter(NAME_BYTES_MAX, Characters::Printable);
+    Datacenter(NAME_BYTES_MAX, AllowedChars::Printable);
 }
 
 compared_folded! { NodeName ServiceName ServiceId CheckId Datacenter }
@@ -226,7 +226,7 @@ impl Datacenter {
     /// What stands in the place of a datacenter where all of them are meant. No datacenter may be called so.
     #[must_use]
     pub fn all() -> Self {
-        Self(Folded::new("*"))
+        Self(FoldedName::new("*"))
     }
 }
 

@@ -1,34 +1,34 @@
 use super::*;
 
 #[test]
-fn names_keep_their_spelling_and_compare_folded() {
-    let shown = ServiceName::new("Web").unwrap();
-    assert_eq!(shown.as_str(), "Web");
-    assert_eq!(shown, ServiceName::new("wEB").unwrap());
-    assert_ne!(shown, ServiceName::new("web2").unwrap());
+fn names_preserve_case_and_compare_case_insensitively() {
+    let name = ServiceName::new("Web").unwrap();
+    assert_eq!(name.as_str(), "Web");
+    assert_eq!(name, ServiceName::new("wEB").unwrap());
+    assert_ne!(name, ServiceName::new("web2").unwrap());
 }
 
 #[test]
-fn tags_that_are_spelled_otherwise_are_others() {
+fn tags_are_case_sensitive() {
     let tag = |text| Tag::new(text).unwrap();
     assert_ne!(tag("V1"), tag("v1"));
     assert_eq!(tag("V1").folded(), tag("v1").folded());
 }
 
 #[test]
-fn bad_names_say_why() {
-    assert_eq!(NodeName::new(""), Err(NameFault::Empty));
-    assert_eq!(NodeName::new("a\nb"), Err(NameFault::Control));
+fn invalid_names_report_the_reason() {
+    assert_eq!(NodeName::new(""), Err(NameError::Empty));
+    assert_eq!(NodeName::new("a\nb"), Err(NameError::ControlCharacter));
     let long = "x".repeat(256);
-    assert_eq!(NodeName::new(&long), Err(NameFault::TooLong { bytes: 256, bytes_max: 255 }));
+    assert_eq!(NodeName::new(&long), Err(NameError::TooLong { bytes: 256, bytes_max: 255 }));
 }
 
 #[test]
-fn what_no_name_of_dns_is_made_of_may_be_long_and_hold_anything() {
+fn tags_and_ids_allow_long_arbitrary_strings() {
     let rule = format!("rule=Host(`a`)\n{}", "x".repeat(TAG_BYTES_MAX - 15));
     assert_eq!(Tag::new(&rule).unwrap().as_str(), rule);
     let (bytes, bytes_max) = (TAG_BYTES_MAX + 1, TAG_BYTES_MAX);
-    assert_eq!(Tag::new(&format!("{rule}x")), Err(NameFault::TooLong { bytes, bytes_max }));
+    assert_eq!(Tag::new(&format!("{rule}x")), Err(NameError::TooLong { bytes, bytes_max }));
     let id = ServiceId::new(&"\t".repeat(SERVICE_ID_BYTES_MAX)).unwrap();
     assert_eq!(
         ServiceId::new(&format!("{id}x")).unwrap_err().to_string(),
@@ -39,9 +39,9 @@ fn what_no_name_of_dns_is_made_of_may_be_long_and_hold_anything() {
 }
 
 #[test]
-fn keys_are_compared_as_they_are() {
-    assert_ne!(Key::new("A").unwrap(), Key::new("a").unwrap());
-    assert_eq!(Key::new(""), Err(NameFault::Empty));
+fn kv_keys_are_case_sensitive() {
+    assert_ne!(KvKey::new("A").unwrap(), KvKey::new("a").unwrap());
+    assert_eq!(KvKey::new(""), Err(NameError::Empty));
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn host_labels_are_letters_digits_and_hyphens() {
 }
 
 #[test]
-fn dns_asks_for_names_of_any_letters() {
+fn dns_labels_allow_any_characters() {
     let (long, longest) = ("x".repeat(64), "x".repeat(63));
     for (name, is_label, is_name) in [
         ("web_1", true, true),
@@ -69,13 +69,13 @@ fn dns_asks_for_names_of_any_letters() {
 }
 
 #[test]
-fn keys_are_stored_as_text_where_they_are_text() {
-    let store = |bytes: &[u8]| rmp_serde::to_vec_named(&Key::new(bytes).unwrap()).unwrap();
+fn utf8_keys_are_serialized_as_strings() {
+    let store = |bytes: &[u8]| rmp_serde::to_vec_named(&KvKey::new(bytes).unwrap()).unwrap();
     assert_eq!(store(b"a/b"), rmp_serde::to_vec_named("a/b").unwrap());
     for bytes in [&b"a/b"[..], "é".as_bytes(), b"a\xff\x00b", b"\xe2\x82"] {
-        assert_eq!(rmp_serde::from_slice::<Key>(&store(bytes)).unwrap().as_bytes(), bytes);
-        let prefix = rmp_serde::to_vec_named(&KeyPrefix::new(bytes)).unwrap();
-        assert_eq!(rmp_serde::from_slice::<KeyPrefix>(&prefix).unwrap(), KeyPrefix::new(bytes));
+        assert_eq!(rmp_serde::from_slice::<KvKey>(&store(bytes)).unwrap().as_bytes(), bytes);
+        let prefix = rmp_serde::to_vec_named(&KvPrefix::new(bytes)).unwrap();
+        assert_eq!(rmp_serde::from_slice::<KvPrefix>(&prefix).unwrap(), KvPrefix::new(bytes));
     }
-    assert!(rmp_serde::from_slice::<Key>(&rmp_serde::to_vec_named("").unwrap()).is_err());
+    assert!(rmp_serde::from_slice::<KvKey>(&rmp_serde::to_vec_named("").unwrap()).is_err());
 }

@@ -11,11 +11,11 @@ use crate::model::name::Datacenter;
 use crate::model::number::{Revision, Ttl};
 use crate::model::session::SessionId;
 use crate::model::time::parse_duration;
-use crate::model::uuid_text::{UuidFault, UuidText};
+use crate::model::uuid_text::{UuidError, UuidText};
 
-mod check;
+mod validate;
 
-pub use self::check::{PreparedQueryFault, REDACTED_TOKEN};
+pub use self::validate::{PreparedQueryError, REDACTED_TOKEN};
 
 /// A prepared query's UUID, in lower case.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -26,8 +26,8 @@ impl PreparedQueryId {
     /// Parses a UUID in any case of letters.
     ///
     /// # Errors
-    /// [`UuidFault`], where it is none.
-    pub fn new(text: &str) -> Result<Self, UuidFault> {
+    /// [`UuidError`], where it is none.
+    pub fn new(text: &str) -> Result<Self, UuidError> {
         UuidText::new(&text.to_ascii_lowercase()).map(Self)
     }
 
@@ -109,7 +109,7 @@ pub struct ServiceQuery {
     pub service: String,
     /// Where else to look if there is no instance here.
     #[serde(default)]
-    pub failover: Failover,
+    pub failover: QueryFailover,
     /// Whether instances that warn are left out too.
     #[serde(default)]
     pub only_passing: bool,
@@ -136,7 +136,7 @@ pub struct ServiceQuery {
 
 /// Where else to look for instances.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failover {
+pub struct QueryFailover {
     /// In so many of the nearest datacenters. Negative numbers are refused.
     #[serde(default)]
     pub nearest_n: i64,
@@ -148,15 +148,15 @@ pub struct Failover {
     pub targets: Vec<FailoverTarget>,
 }
 
-impl Failover {
+impl QueryFailover {
     /// Which of the other datacenters are asked, in this order. `known` has the nearest first.
     #[must_use]
-    pub fn candidates(&self, known: &[Datacenter]) -> Vec<Datacenter> {
+    pub fn candidates(&self, by_distance: &[Datacenter]) -> Vec<Datacenter> {
         let nearest = usize::try_from(self.nearest_n).unwrap_or(0);
-        let mut chosen: Vec<Datacenter> = known.iter().take(nearest).cloned().collect();
+        let mut chosen: Vec<Datacenter> = by_distance.iter().take(nearest).cloned().collect();
         let listed = self.datacenters.iter();
         for name in listed.chain(self.targets.iter().map(|target| &target.datacenter)) {
-            let found = known.iter().find(|known| known.folded() == name);
+            let found = by_distance.iter().find(|by_distance| by_distance.folded() == name);
             chosen.extend(found.filter(|found| !chosen.contains(found)).cloned());
         }
         chosen
@@ -182,9 +182,9 @@ impl PreparedQuery {
 
     /// The name that rules about queries speak of, if it has one: a template's may be empty.
     #[must_use]
-    pub fn ruled_name(&self) -> Option<&str> {
-        let is_ruled = self.is_template() || !self.name.is_empty();
-        is_ruled.then_some(self.name.as_str())
+    pub fn acl_name(&self) -> Option<&str> {
+        let has_acl_name = self.is_template() || !self.name.is_empty();
+        has_acl_name.then_some(self.name.as_str())
     }
 
     /// Its name as names are compared.
@@ -207,25 +207,25 @@ impl ServiceQuery {
     ///
     /// # Errors
     /// The first that a visit returns.
-    pub fn walk<E>(
+    pub fn visit_strings<E>(
         &mut self,
         visit: &mut impl FnMut(&str, &mut String) -> Result<(), E>,
     ) -> Result<(), E> {
         visit(".Service", &mut self.service)?;
-        let Failover { datacenters, targets, .. } = &mut self.failover;
-        for (at, datacenter) in datacenters.iter_mut().enumerate() {
-            visit(&format!(".Failover.Datacenters[{at}]"), datacenter)?;
+        let QueryFailover { datacenters, targets, .. } = &mut self.failover;
+        for (index, datacenter) in datacenters.iter_mut().enumerate() {
+            visit(&format!(".Failover.Datacenters[{index}]"), datacenter)?;
         }
-        for (at, target) in targets.iter_mut().enumerate() {
-            visit(&format!(".Failover.Targets[{at}].Datacenter"), &mut target.datacenter)?;
-            visit(&format!(".Failover.Targets[{at}].Peer"), &mut target.peer)?;
+        for (index, target) in targets.iter_mut().enumerate() {
+            visit(&format!(".Failover.Targets[{index}].Datacenter"), &mut target.datacenter)?;
+            visit(&format!(".Failover.Targets[{index}].Peer"), &mut target.peer)?;
         }
-        for (at, id) in self.ignore_check_ids.iter_mut().enumerate() {
-            visit(&format!(".IgnoreCheckIDs[{at}]"), id)?;
+        for (index, id) in self.ignore_check_ids.iter_mut().enumerate() {
+            visit(&format!(".IgnoreCheckIDs[{index}]"), id)?;
         }
         visit(".Near", &mut self.near)?;
-        for (at, tag) in self.tags.iter_mut().enumerate() {
-            visit(&format!(".Tags[{at}]"), tag)?;
+        for (index, tag) in self.tags.iter_mut().enumerate() {
+            visit(&format!(".Tags[{index}]"), tag)?;
         }
         for (key, value) in &mut self.node_meta {
             visit(&format!(".NodeMeta[{key}]"), value)?;

@@ -16,12 +16,12 @@ fn check(change: impl FnOnce(&mut PreparedQuery), expected: &Expect) {
         modify_revision: Revision(0),
     };
     change(&mut query);
-    let found = query.check().map_or_else(|fault| fault.to_string(), |()| "fine".to_owned());
-    expected.assert_eq(&found);
+    let actual = query.validate().map_or_else(|error| error.to_string(), |()| "fine".to_owned());
+    expected.assert_eq(&actual);
 }
 
 #[test]
-fn a_query_has_a_name_a_template_or_a_session() {
+fn query_needs_a_name_template_or_session() {
     check(|query| query.name.clear(), &expect!["Must be bound to a session"]);
     let template = |query: &mut PreparedQuery| {
         query.name.clear();
@@ -47,7 +47,7 @@ fn ttls_are_durations() {
 }
 
 #[test]
-fn failover_is_stated_in_one_way() {
+fn failover_options_are_mutually_exclusive() {
     check(|q| q.service.failover.nearest_n = -1, &expect!["Bad NearestN '-1', must be >= 0"]);
     let both = |query: &mut PreparedQuery| {
         query.service.failover.nearest_n = 1;
@@ -57,7 +57,7 @@ fn failover_is_stated_in_one_way() {
 }
 
 #[test]
-fn everything_has_a_limit() {
+fn oversized_fields_are_rejected() {
     check(|q| q.name = "n".repeat(256), &expect!["Name is too long: 255 bytes are allowed"]);
     check(
         |q| q.template.regexp = "n".repeat(1025),
@@ -74,7 +74,7 @@ fn everything_has_a_limit() {
 }
 
 #[test]
-fn what_is_shown_of_a_token_is_none() {
+fn redacted_token_is_rejected() {
     check(
         |q| q.token = "<hidden>".to_owned(),
         &expect![
@@ -85,35 +85,35 @@ fn what_is_shown_of_a_token_is_none() {
 
 #[test]
 fn ids_are_uuids() {
-    let show = |text| {
+    let parse = |text| {
         let id = PreparedQueryId::new(text);
-        id.map_or_else(|fault| fault.to_string(), |id| id.to_string())
+        id.map_or_else(|error| error.to_string(), |id| id.to_string())
     };
     let upper = "F23A1EAF-39F8-47A9-A1A5-8A6A4A6BB8EF";
-    assert_eq!(show(upper), upper.to_ascii_lowercase());
-    assert_eq!(show("q1"), "UUID must be 36 characters");
+    assert_eq!(parse(upper), upper.to_ascii_lowercase());
+    assert_eq!(parse("q1"), "UUID must be 36 characters");
     assert_eq!(
-        show("zz3a1eaf-39f8-47a9-a1a5-8a6a4a6bb8ef"),
+        parse("zz3a1eaf-39f8-47a9-a1a5-8a6a4a6bb8ef"),
         "Invalid UUID: encoding/hex: invalid byte: U+007A 'z'"
     );
     assert_eq!(
-        show("f23a1eaf39f8-47a9-a1a5-8a6a4a6bb8ef-"),
+        parse("f23a1eaf39f8-47a9-a1a5-8a6a4a6bb8ef-"),
         "Invalid UUID: hyphens must stand behind 8, 12, 16 and 20 digits"
     );
 }
 
 #[test]
-fn ttls_end_where_dns_ends() {
+fn ttl_is_capped_at_dns_maximum() {
     let ttl = |text: &str| {
-        let mut found = None;
+        let mut actual = None;
         check(
             |query| {
                 query.dns_ttl = text.to_owned();
-                found = query.ttl();
+                actual = query.ttl();
             },
             &expect!["fine"],
         );
-        found
+        actual
     };
     assert_eq!(ttl(""), None);
     assert_eq!(ttl("1m30.9s"), Some(Ttl(90)));

@@ -19,23 +19,23 @@ pub fn redact(text: &str) -> Cow<'_, str> {
         return Cow::Borrowed(text);
     }
     secrets.sort_by_key(|secret| secret.start);
-    let (mut redacted, mut done) = (String::new(), 0);
+    let (mut redacted, mut copied_to) = (String::new(), 0);
     for secret in secrets {
-        if done < secret.start {
-            redacted.extend([text.get(done..secret.start).unwrap_or_default(), HIDDEN]);
+        if copied_to < secret.start {
+            redacted.extend([text.get(copied_to..secret.start).unwrap_or_default(), HIDDEN]);
         }
-        done = done.max(secret.end);
+        copied_to = copied_to.max(secret.end);
     }
-    Cow::Owned(redacted + text.get(done..).unwrap_or_default())
+    Cow::Owned(redacted + text.get(copied_to..).unwrap_or_default())
 }
 
 /// The ranges may overlap. Each begins and ends next to an ASCII character, or ends with the text.
 fn find_secrets(text: &[u8], decodings: usize) -> Vec<Range<usize>> {
     let (mut secrets, mut at) = (Vec::new(), 0);
     while let Some(rest @ [_, ..]) = text.get(at..) {
-        let (name, after) = rest.split_at(span(rest, is_name_byte));
+        let (name, after) = rest.split_at(prefix_len(rest, is_name_byte));
         let before = at.checked_sub(1).and_then(|at| text.get(at)).copied();
-        let secret = user_information(after).or_else(|| secret_value(before, name, after));
+        let secret = find_userinfo(after).or_else(|| find_secret_value(before, name, after));
         match secret.filter(|secret| !secret.is_empty()) {
             Some(Range { start, end }) => {
                 at += name.len();
@@ -55,33 +55,37 @@ fn find_secrets(text: &[u8], decodings: usize) -> Vec<Range<usize>> {
 }
 
 /// Finds `user:password` in `://user:password@host`. A user name alone may be a token.
-fn user_information(text: &[u8]) -> Option<Range<usize>> {
+fn find_userinfo(text: &[u8]) -> Option<Range<usize>> {
     let url = text.strip_prefix(b"://")?;
-    let authority = take(url, |byte| byte != b'/' && !ends_word(byte));
+    let authority = take_while(url, |byte| byte != b'/' && !is_word_terminator(byte));
     let last_at_sign = |text: &[u8]| text.iter().rposition(|byte| *byte == b'@');
     let end = last_at_sign(authority).or_else(|| {
         // If no port follows the colon, it begins a password that contains a slash.
         let port = authority.split(|byte| *byte == b':').skip(1).last()?;
         let is_host = authority.starts_with(b"[") || port.iter().all(u8::is_ascii_digit);
         let near = url.get(..PASSWORD_BYTES_MAX).unwrap_or(url);
-        if is_host { None } else { last_at_sign(take(near, |byte| !ends_word(byte))) }
+        if is_host {
+            None
+        } else {
+            last_at_sign(take_while(near, |byte| !is_word_terminator(byte)))
+        }
     })?;
     Some("://".len().."://".len() + end)
 }
 
 /// Finds the value in the text `after` a name: `name=value`, `"name": "value"`, `Name: value`, `--name value`.
-fn secret_value(before: Option<u8>, name: &[u8], after: &[u8]) -> Option<Range<usize>> {
+fn find_secret_value(before: Option<u8>, name: &[u8], after: &[u8]) -> Option<Range<usize>> {
     if is_any_of(name, &["bearer", "basic"]) {
-        return credentials(after);
+        return find_auth_credentials(after);
     }
     if !is_secret_name(name) {
         return None;
     }
-    let closing_quote = quote(after).map_or(0, |(backslashes, _)| backslashes + 1);
-    let separator = take(after.get(closing_quote..)?, |byte| b" \t=:".contains(&byte));
+    let closing_quote = leading_quote(after).map_or(0, |(backslashes, _)| backslashes + 1);
+    let separator = take_while(after.get(closing_quote..)?, |byte| b" \t=:".contains(&byte));
     let start = closing_quote + separator.len();
     let value = after.get(start..)?;
-    let is_delimited = quote(value).is_some() || value.starts_with(b"[");
+    let is_delimited = leading_quote(value).is_some() || value.starts_with(b"[");
     let has_colon = separator.contains(&b':');
     // `key: not found` and `auth:8080` are no assignments.
     let is_header = separator.starts_with(b": ") && closing_quote == 0 && is_header_name(name);
@@ -89,27 +93,29 @@ fn secret_value(before: Option<u8>, name: &[u8], after: &[u8]) -> Option<Range<u
     if !(separator.contains(&b'=') || (has_colon && is_delimited) || is_header || is_flag) {
         return None;
     }
-    if let Some((backslashes, mark)) = quote(value) {
+    if let Some((backslashes, mark)) = leading_quote(value) {
         let start = start + backslashes + 1;
         return Some(start..start + quoted_length(after.get(start..)?, backslashes, mark));
     }
     if let Some(list) = value.strip_prefix(b"[") {
-        return Some(start + 1..start + 1 + span(list, |byte| byte != b']'));
+        return Some(start + 1..start + 1 + prefix_len(list, |byte| byte != b']'));
     }
     let is_parameter = matches!(before, Some(b'?' | b'&' | b';'));
-    let is_whole_line = is_header || is_any_of(take(value, is_name_byte), &["bearer", "basic"]);
-    let value = take(value, |byte| match byte {
+    let is_whole_line =
+        is_header || is_any_of(take_while(value, is_name_byte), &["bearer", "basic"]);
+    let value = take_while(value, |byte| match byte {
         b'&' => !is_parameter,
         b' ' => is_whole_line,
-        _ => !ends_word(byte),
+        _ => !is_word_terminator(byte),
     });
     // Backslashes at the end escape the quote that follows.
     Some(start..start + value.iter().rposition(|byte| *byte != b'\\')? + 1)
 }
 
 /// Finds the credentials after an authentication scheme (RFC 9110 §11.4), but not a word as in "bearer token".
-fn credentials(after: &[u8]) -> Option<Range<usize>> {
-    let value = take(after.strip_prefix(b" ")?, |byte| byte != b'\\' && !ends_word(byte));
+fn find_auth_credentials(after: &[u8]) -> Option<Range<usize>> {
+    let value =
+        take_while(after.strip_prefix(b" ")?, |byte| byte != b'\\' && !is_word_terminator(byte));
     let is_encoded = |byte: &u8| byte.is_ascii_digit() || byte.is_ascii_uppercase();
     value.iter().skip(1).any(is_encoded).then_some(1..1 + value.len())
 }
@@ -121,8 +127,8 @@ fn is_header_name(name: &[u8]) -> bool {
 }
 
 /// The number of backslashes before the quotation mark that begins the text, and that mark.
-fn quote(text: &[u8]) -> Option<(usize, u8)> {
-    let backslashes = span(text, |byte| byte == b'\\');
+fn leading_quote(text: &[u8]) -> Option<(usize, u8)> {
+    let backslashes = prefix_len(text, |byte| byte == b'\\');
     text.get(backslashes).filter(|mark| b"\"'".contains(mark)).map(|mark| (backslashes, *mark))
 }
 
@@ -164,16 +170,16 @@ fn is_name_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-'
 }
 
-fn ends_word(byte: u8) -> bool {
+fn is_word_terminator(byte: u8) -> bool {
     byte.is_ascii_whitespace() || byte == b'"' || byte == b'`'
 }
 
-fn span(text: &[u8], fits: impl Fn(u8) -> bool) -> usize {
-    text.iter().position(|byte| !fits(*byte)).unwrap_or(text.len())
+fn prefix_len(text: &[u8], predicate: impl Fn(u8) -> bool) -> usize {
+    text.iter().position(|byte| !predicate(*byte)).unwrap_or(text.len())
 }
 
-fn take(text: &[u8], fits: impl Fn(u8) -> bool) -> &[u8] {
-    text.split_at(span(text, fits)).0
+fn take_while(text: &[u8], predicate: impl Fn(u8) -> bool) -> &[u8] {
+    text.split_at(prefix_len(text, predicate)).0
 }
 
 /// A parameter may contain a URL whose own parameters are encoded.

@@ -18,7 +18,7 @@ use crate::model::session::SessionId;
 /// The payload of the event [`REMOTE_JOB_EVENT`], as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct RemoteJobCall {
+pub struct RemoteJobEvent {
     /// What the keys begin with.
     pub prefix: String,
     pub session: SessionId,
@@ -51,7 +51,7 @@ pub struct RemoteJobKeys {
 
 /// What a key says of a job on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum RemoteJobNews {
+pub enum RemoteJobUpdate {
     /// The agent runs it.
     Acknowledged,
     /// A piece of its output: the first one is 0.
@@ -62,8 +62,8 @@ pub enum RemoteJobNews {
 impl RemoteJobKeys {
     /// The keys of the job that a call announces.
     #[must_use]
-    pub fn new(call: &RemoteJobCall) -> Self {
-        Self { root: clean_path(&format!("{}/{}", call.prefix, call.session)) }
+    pub fn new(event: &RemoteJobEvent) -> Self {
+        Self { root: clean_path(&format!("{}/{}", event.prefix, event.session)) }
     }
 
     /// What all keys of the job begin with.
@@ -74,31 +74,31 @@ impl RemoteJobKeys {
 
     /// Where the job stands.
     #[must_use]
-    pub fn job(&self) -> String {
+    pub fn job_key(&self) -> String {
         format!("{}/job", self.root)
     }
 
     /// Where the agent of a node writes.
     #[must_use]
-    pub fn of_node(&self, node: &str, news: RemoteJobNews) -> String {
+    pub fn node_key(&self, node: &str, update: RemoteJobUpdate) -> String {
         let root = &self.root;
-        match news {
-            RemoteJobNews::Acknowledged => format!("{root}/{node}/ack"),
-            RemoteJobNews::Output(number) => format!("{root}/{node}/out/{number:05x}"),
-            RemoteJobNews::Exited => format!("{root}/{node}/exit"),
+        match update {
+            RemoteJobUpdate::Acknowledged => format!("{root}/{node}/ack"),
+            RemoteJobUpdate::Output(number) => format!("{root}/{node}/out/{number:05x}"),
+            RemoteJobUpdate::Exited => format!("{root}/{node}/exit"),
         }
     }
 
     /// The node that a key is about, and what it says; `None` for the job itself and for keys of others.
     #[must_use]
-    pub fn parse<'k>(&self, key: &'k str) -> Option<(&'k str, RemoteJobNews)> {
+    pub fn parse<'k>(&self, key: &'k str) -> Option<(&'k str, RemoteJobUpdate)> {
         let (node, last) = key.strip_prefix(&self.root)?.strip_prefix('/')?.rsplit_once('/')?;
         if let Some(node) = node.strip_suffix("/out") {
-            return Some((node, RemoteJobNews::Output(u32::from_str_radix(last, 16).ok()?)));
+            return Some((node, RemoteJobUpdate::Output(u32::from_str_radix(last, 16).ok()?)));
         }
         match last {
-            "ack" => Some((node, RemoteJobNews::Acknowledged)),
-            "exit" => Some((node, RemoteJobNews::Exited)),
+            "ack" => Some((node, RemoteJobUpdate::Acknowledged)),
+            "exit" => Some((node, RemoteJobUpdate::Exited)),
             _ => None,
         }
     }

@@ -1,42 +1,42 @@
-use crate::model::remote_job::{RemoteJob, RemoteJobCall, RemoteJobKeys, RemoteJobNews};
+use crate::model::remote_job::{RemoteJob, RemoteJobEvent, RemoteJobKeys, RemoteJobUpdate};
 use crate::model::session::SessionId;
 
 const SESSION: &str = "0fe9d668-53d9-ee7d-1f09-76ae4c72cc19";
 
 fn keys(prefix: &str) -> RemoteJobKeys {
     let session = SessionId::try_from(SESSION.to_owned()).unwrap();
-    RemoteJobKeys::new(&RemoteJobCall { prefix: prefix.to_owned(), session })
+    RemoteJobKeys::new(&RemoteJobEvent { prefix: prefix.to_owned(), session })
 }
 
 #[test]
-fn keys_are_those_of_consul() {
+fn keys_match_consul() {
     let keys = keys("_rexec");
-    assert_eq!(keys.job(), format!("_rexec/{SESSION}/job"));
-    for (news, end) in [
-        (RemoteJobNews::Acknowledged, "ack"),
-        (RemoteJobNews::Output(0), "out/00000"),
-        (RemoteJobNews::Output(26), "out/0001a"),
-        (RemoteJobNews::Exited, "exit"),
+    assert_eq!(keys.job_key(), format!("_rexec/{SESSION}/job"));
+    for (update, end) in [
+        (RemoteJobUpdate::Acknowledged, "ack"),
+        (RemoteJobUpdate::Output(0), "out/00000"),
+        (RemoteJobUpdate::Output(26), "out/0001a"),
+        (RemoteJobUpdate::Exited, "exit"),
     ] {
-        let key = keys.of_node("one", news);
+        let key = keys.node_key("one", update);
         assert_eq!(key, format!("_rexec/{SESSION}/one/{end}"));
-        assert_eq!(keys.parse(&key), Some(("one", news)));
+        assert_eq!(keys.parse(&key), Some(("one", update)));
     }
 }
 
 #[test]
-fn prefixes_are_cleaned_as_consul_does_it() {
+fn prefixes_are_normalized_like_consul() {
     for (prefix, job) in [
         ("a//b/./", format!("a/b/{SESSION}/job")),
         ("", format!("{SESSION}/job")),
         ("a/..", format!("{SESSION}/job")),
     ] {
-        assert_eq!(keys(prefix).job(), job, "{prefix}");
+        assert_eq!(keys(prefix).job_key(), job, "{prefix}");
     }
 }
 
 #[test]
-fn other_keys_say_nothing() {
+fn unrelated_keys_are_ignored() {
     let keys = keys("_rexec");
     for key in ["job", "one/other", "one/out/xyz", "one", ""] {
         assert_eq!(keys.parse(&format!("_rexec/{SESSION}/{key}")), None, "{key}");
@@ -45,10 +45,10 @@ fn other_keys_say_nothing() {
 }
 
 #[test]
-fn json_is_that_of_consul() {
-    let call = format!(r#"{{"Prefix":"_rexec","Session":"{SESSION}"}}"#);
-    let parsed: RemoteJobCall = serde_json::from_str(&call).unwrap();
-    assert_eq!(serde_json::to_string(&parsed).unwrap(), call);
+fn json_matches_consul() {
+    let event = format!(r#"{{"Prefix":"_rexec","Session":"{SESSION}"}}"#);
+    let parsed: RemoteJobEvent = serde_json::from_str(&event).unwrap();
+    assert_eq!(serde_json::to_string(&parsed).unwrap(), event);
     for (job, json) in [
         (
             RemoteJob { command: "uptime".to_owned(), ..RemoteJob::default() },

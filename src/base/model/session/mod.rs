@@ -23,7 +23,7 @@ pub struct Session {
     pub node_checks: Vec<CheckId>,
     /// The same for checks of services on its node.
     #[serde(default)]
-    pub service_checks: Vec<ServiceCheck>,
+    pub service_checks: Vec<SessionServiceCheck>,
     /// The same, as clients of before node and service checks were told apart state them.
     #[serde(default)]
     pub checks: Vec<CheckId>,
@@ -33,7 +33,7 @@ pub struct Session {
     pub lock_delay_ns: u64,
     /// What becomes of its keys when it ends.
     #[serde(default)]
-    pub behavior: Behavior,
+    pub behavior: SessionBehavior,
     /// How long it lives without being renewed, in Go's spelling, as it was stated; empty or zero for ever.
     #[serde(default)]
     pub ttl: String,
@@ -47,7 +47,7 @@ pub struct Session {
 
 /// A check of a service, as sessions name it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ServiceCheck {
+pub struct SessionServiceCheck {
     /// The check, unique on its node.
     pub id: CheckId,
     /// Consul Enterprise's namespace, kept and ignored.
@@ -58,7 +58,7 @@ pub struct ServiceCheck {
 /// What becomes of a session's keys when it ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Behavior {
+pub enum SessionBehavior {
     /// Their locks are released.
     #[default]
     Release,
@@ -68,8 +68,8 @@ pub enum Behavior {
 impl Session {
     /// All checks that it depends on; the same one may come twice.
     pub fn check_ids(&self) -> impl Iterator<Item = &CheckId> {
-        let of_services = self.service_checks.iter().map(|check| &check.id);
-        self.checks.iter().chain(&self.node_checks).chain(of_services)
+        let service_checks = self.service_checks.iter().map(|check| &check.id);
+        self.checks.iter().chain(&self.node_checks).chain(service_checks)
     }
 
     /// How long it lives without being renewed; nothing for ever.
@@ -79,7 +79,7 @@ impl Session {
     }
 }
 
-impl Behavior {
+impl SessionBehavior {
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -90,8 +90,8 @@ impl Behavior {
 
     /// Parses Consul's word; an empty one is the default.
     #[must_use]
-    pub fn from_word(word: &str) -> Option<Self> {
-        match word {
+    pub fn parse(name: &str) -> Option<Self> {
+        match name {
             "" | "release" => Some(Self::Release),
             "delete" => Some(Self::Delete),
             _ => None,
@@ -106,41 +106,41 @@ pub struct SessionId(u128);
 
 /// Why a text is no UUID. Display is Consul's text, which clients search for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SessionIdFault {
+pub enum SessionIdError {
     /// Not 36 characters.
     Length,
     /// More hyphens than a UUID has.
-    Hyphens(usize),
+    TooManyHyphens(usize),
     /// An odd number of digits.
-    Odd,
+    OddLength,
     /// A character that is no hexadecimal digit.
-    Digit(char),
+    InvalidDigit(char),
     /// Fewer hyphens than a UUID has, and more digits: Consul takes it for an id, which no session has.
-    Nobodys,
+    TooFewHyphens,
 }
 
-impl fmt::Display for SessionIdFault {
+impl fmt::Display for SessionIdError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Length => out.write_str("UUID must be 36 characters"),
-            Self::Digit(found) => {
-                let code = u32::from(*found);
-                write!(out, "Invalid UUID: encoding/hex: invalid byte: U+{code:04X} {found:?}")
+            Self::InvalidDigit(character) => {
+                let code = u32::from(*character);
+                write!(out, "Invalid UUID: encoding/hex: invalid byte: U+{code:04X} {character:?}")
             }
-            Self::Hyphens(count) => {
+            Self::TooManyHyphens(count) => {
                 write!(out, "UUID should have maximum of 4 \"-\"; got {count}")
             }
-            Self::Odd => out.write_str("Input (without hyphens) must be even length"),
-            Self::Nobodys => out.write_str("no session has this id"),
+            Self::OddLength => out.write_str("Input (without hyphens) must be even length"),
+            Self::TooFewHyphens => out.write_str("no session has this id"),
         }
     }
 }
 
-impl std::error::Error for SessionIdFault {}
+impl std::error::Error for SessionIdError {}
 
 impl SessionId {
     /// Sorts before every other one.
-    pub const LEAST: Self = Self(0);
+    pub const MIN: Self = Self(0);
 
     /// Makes one of bits that were drawn.
     #[must_use]
@@ -151,33 +151,34 @@ impl SessionId {
     /// Parses a UUID (RFC 9562 §4), in either case and, as Consul does, with its hyphens anywhere.
     ///
     /// # Errors
-    /// [`SessionIdFault`], where it is none.
-    pub fn parse(text: &str) -> Result<Self, SessionIdFault> {
+    /// [`SessionIdError`], where it is none.
+    pub fn parse(text: &str) -> Result<Self, SessionIdError> {
         if text.len() != UUID_CHARS {
-            return Err(SessionIdFault::Length);
+            return Err(SessionIdError::Length);
         }
         let hyphens = text.bytes().filter(|byte| *byte == b'-').count();
-        if HYPHENS < hyphens {
-            return Err(SessionIdFault::Hyphens(hyphens));
+        if UUID_HYPHENS < hyphens {
+            return Err(SessionIdError::TooManyHyphens(hyphens));
         }
         if !(UUID_CHARS - hyphens).is_multiple_of(2) {
-            return Err(SessionIdFault::Odd);
+            return Err(SessionIdError::OddLength);
         }
-        if let Some(found) = text.chars().find(|found| *found != '-' && !found.is_ascii_hexdigit())
+        if let Some(character) =
+            text.chars().find(|character| *character != '-' && !character.is_ascii_hexdigit())
         {
-            return Err(SessionIdFault::Digit(found));
+            return Err(SessionIdError::InvalidDigit(character));
         }
-        if hyphens < HYPHENS {
-            return Err(SessionIdFault::Nobodys);
+        if hyphens < UUID_HYPHENS {
+            return Err(SessionIdError::TooFewHyphens);
         }
-        let digits = text.chars().filter_map(|found| found.to_digit(16));
+        let digits = text.chars().filter_map(|character| character.to_digit(16));
         Ok(Self(digits.fold(0, |bits, digit| (bits << 4) | u128::from(digit))))
     }
 }
 
 impl TryFrom<String> for SessionId {
-    type Error = SessionIdFault;
-    fn try_from(text: String) -> Result<Self, SessionIdFault> {
+    type Error = SessionIdError;
+    fn try_from(text: String) -> Result<Self, SessionIdError> {
         Self::parse(&text)
     }
 }
@@ -205,7 +206,7 @@ impl fmt::Debug for SessionId {
 /// Characters of a UUID.
 const UUID_CHARS: usize = 36;
 
-const HYPHENS: usize = 4;
+const UUID_HYPHENS: usize = 4;
 
 #[cfg(test)]
 mod tests;

@@ -1,9 +1,9 @@
-use super::{SessionId, SessionIdFault};
+use super::{SessionId, SessionIdError};
 
 fn check(text: &str, expected: Result<&str, &str>) {
-    let found = SessionId::parse(text).map(|id| id.to_string());
+    let actual = SessionId::parse(text).map(|id| id.to_string());
     let expected = expected.map(str::to_owned).map_err(str::to_owned);
-    assert_eq!(found.map_err(|fault: SessionIdFault| fault.to_string()), expected, "{text:?}");
+    assert_eq!(actual.map_err(|error: SessionIdError| error.to_string()), expected, "{text:?}");
 }
 
 #[test]
@@ -17,7 +17,7 @@ fn ids_are_uuids_in_either_case() {
 }
 
 #[test]
-fn what_is_no_uuid_is_refused_in_the_words_of_consul() {
+fn invalid_uuids_get_consul_error_messages() {
     check("", Err("UUID must be 36 characters"));
     check("abc", Err("UUID must be 36 characters"));
     check("111111111111111111111111111111111111", Err("no session has this id"));

@@ -2,15 +2,15 @@
 
 use expect_test::{Expect, expect};
 
-use crate::model::terminal::escaped;
+use crate::model::terminal::escape_for_terminal;
 
 #[test]
-fn controls_are_shown() {
+fn control_characters_are_escaped() {
     check(b"x\nFORGED\x1b[31m\x07\t\r\x7f", &expect![r"x\nFORGED\u001b[31m\u0007\t\r\u007f"]);
 }
 
 #[test]
-fn so_are_eight_bit_controls_and_those_that_turn_the_direction() {
+fn c1_and_bidi_controls_are_escaped() {
     check(
         "\u{9b}31m \u{202e}txt.exe \u{2028}".as_bytes(),
         &expect![r"\u009b31m \u202etxt.exe \u2028"],
@@ -18,15 +18,15 @@ fn so_are_eight_bit_controls_and_those_that_turn_the_direction() {
 }
 
 #[test]
-fn letters_of_all_scripts_stay_and_other_bytes_do_not() {
+fn only_invalid_utf8_is_hex_escaped() {
     check(b"\xc3\xa9t\xc3\xa9 \xff\xfe \xe6\x9d", &expect![r"été \xff\xfe \xe6\x9d"]);
 }
 
 #[test]
-fn what_is_kept_is_kept() {
-    assert_eq!(escaped(b"a\n\tb\x1b", &['\n', '\t']), "a\n\tb\\u001b");
+fn exempt_characters_are_not_escaped() {
+    assert_eq!(escape_for_terminal(b"a\n\tb\x1b", &['\n', '\t']), "a\n\tb\\u001b");
 }
 
-fn check(bytes: &[u8], shown: &Expect) {
-    shown.assert_eq(&escaped(bytes, &[]));
+fn check(bytes: &[u8], expected: &Expect) {
+    expected.assert_eq(&escape_for_terminal(bytes, &[]));
 }

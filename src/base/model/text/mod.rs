@@ -3,56 +3,56 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use crate::model::fault::Place;
+use crate::model::config_error::SourceLocation;
 
 /// Why bytes are no text. The text before the flaw tells its line and column.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{flaw}")]
-pub struct NotText {
+#[error("{kind}")]
+pub struct TextDecodeError {
     /// What stands before the flaw; what is no character there is a replacement character.
     pub before: String,
-    pub flaw: Flaw,
+    pub kind: TextErrorKind,
 }
 
-impl NotText {
+impl TextDecodeError {
     /// Where the flaw is.
     #[must_use]
-    pub fn place(&self, source: &str) -> Place {
+    pub fn location(&self, source: &str) -> SourceLocation {
         let line = self.before.split('\n').count();
-        let beside = self.before.rsplit('\n').next().unwrap_or_default();
-        Place {
+        let last_line = self.before.rsplit('\n').next().unwrap_or_default();
+        SourceLocation {
             source: Arc::from(source),
             line: u32::try_from(line).unwrap_or(u32::MAX),
-            column: u32::try_from(beside.chars().count() + 1).unwrap_or(u32::MAX),
+            column: u32::try_from(last_line.chars().count() + 1).unwrap_or(u32::MAX),
         }
     }
 }
 
 /// What keeps bytes from being text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Flaw {
+pub enum TextErrorKind {
     /// No text holds a character zero.
     #[error("a binary file: it holds a zero byte")]
-    Zero,
+    NulByte,
     /// Bytes that are no character, as in files of Latin-1 or Windows-1252.
     #[error("not UTF-8")]
     NotUtf8,
     /// Half a character, or an odd number of bytes.
     #[error("UTF-16 that is damaged or cut off")]
-    DamagedUtf16,
+    InvalidUtf16,
     /// Four bytes for each character.
     #[error("UTF-32, which is not read")]
     Utf32,
 }
 
-impl Flaw {
+impl TextErrorKind {
     /// What to do about it.
     #[must_use]
     pub fn hint(self) -> &'static str {
         match self {
             // PowerShell's `>>` does this to files of UTF-8.
-            Self::Zero => "if it is a text, part of it is UTF-16: save all of it as UTF-8",
-            Self::NotUtf8 | Self::DamagedUtf16 | Self::Utf32 => "save it as UTF-8",
+            Self::NulByte => "if it is a text, part of it is UTF-16: save all of it as UTF-8",
+            Self::NotUtf8 | Self::InvalidUtf16 | Self::Utf32 => "save it as UTF-8",
         }
     }
 }
@@ -60,16 +60,20 @@ impl Flaw {
 /// Reads bytes as text. UTF-16 is known by its byte order mark, or by the zero bytes beside its first two letters.
 ///
 /// # Errors
-/// [`NotText`] for binary files and other encodings.
-pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
-    let text = match Encoding::of(bytes) {
-        Encoding::Utf8 => decode_utf8(bytes)?,
-        Encoding::Utf16(unit) => Cow::Owned(decode_utf16(bytes, unit)?),
-        Encoding::Utf32 => return Err(NotText { before: String::new(), flaw: Flaw::Utf32 }),
+/// [`TextDecodeError`] for binary files and other encodings.
+pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextDecodeError> {
+    let text = match TextEncoding::detect(bytes) {
+        TextEncoding::Utf8 => decode_utf8(bytes)?,
+        TextEncoding::Utf16(unit) => Cow::Owned(decode_utf16(bytes, unit)?),
+        TextEncoding::Utf32 => {
+            return Err(TextDecodeError { before: String::new(), kind: TextErrorKind::Utf32 });
+        }
     };
-    let text = with_line_ends(without_mark(text));
+    let text = normalize_line_endings(strip_bom(text));
     match text.split_once('\0') {
-        Some((before, _)) => Err(NotText { before: before.to_owned(), flaw: Flaw::Zero }),
+        Some((before, _)) => {
+            Err(TextDecodeError { before: before.to_owned(), kind: TextErrorKind::NulByte })
+        }
         None => Ok(text),
     }
 }
@@ -83,13 +87,13 @@ pub fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
             text.push_str(chunk.valid());
             text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
         }
-        without_mark(Cow::Owned(text))
+        strip_bom(Cow::Owned(text))
     })
 }
 
 /// How characters are written as bytes.
 #[derive(Clone, Copy)]
-enum Encoding {
+enum TextEncoding {
     /// One to four bytes each.
     Utf8,
     /// Units of two bytes, in the order that the function reads.
@@ -98,8 +102,8 @@ enum Encoding {
     Utf32,
 }
 
-impl Encoding {
-    fn of(bytes: &[u8]) -> Self {
+impl TextEncoding {
+    fn detect(bytes: &[u8]) -> Self {
         // Behind the marks: a text begins with two characters of ASCII, and has no character zero (RFC 4627 §3).
         match bytes {
             [0xff, 0xfe, 0, 0, ..]
@@ -113,53 +117,53 @@ impl Encoding {
     }
 }
 
-fn decode_utf8(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
-    let fault = match std::str::from_utf8(bytes) {
+fn decode_utf8(bytes: &[u8]) -> Result<Cow<'_, str>, TextDecodeError> {
+    let error = match std::str::from_utf8(bytes) {
         Ok(text) => return Ok(Cow::Borrowed(text)),
-        Err(fault) => fault,
+        Err(error) => error,
     };
     // Other encodings than UTF-8 have no zero bytes either: what holds one is binary, wherever it stands.
-    let (at, flaw) = match bytes.iter().position(|byte| *byte == 0) {
-        Some(at) => (at, Flaw::Zero),
-        None => (fault.valid_up_to(), Flaw::NotUtf8),
+    let (at, kind) = match bytes.iter().position(|byte| *byte == 0) {
+        Some(at) => (at, TextErrorKind::NulByte),
+        None => (error.valid_up_to(), TextErrorKind::NotUtf8),
     };
     let mut before =
-        without_mark(String::from_utf8_lossy(bytes.get(..at).unwrap_or_default())).into_owned();
+        strip_bom(String::from_utf8_lossy(bytes.get(..at).unwrap_or_default())).into_owned();
     if !bytes.contains(&b'\n') {
         // Only `\r` ends its lines.
         before = before.replace('\r', "\n");
     }
-    Err(NotText { before, flaw })
+    Err(TextDecodeError { before, kind })
 }
 
-fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
+fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, TextDecodeError> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     let mut text = String::with_capacity(bytes.len());
-    for letter in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
-        let Ok(letter) = letter else { return Err(damaged(text)) };
-        text.push(letter);
+    for character in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
+        let Ok(character) = character else { return Err(invalid_utf16_error(text)) };
+        text.push(character);
     }
-    if rest.is_empty() { Ok(text) } else { Err(damaged(text)) }
+    if rest.is_empty() { Ok(text) } else { Err(invalid_utf16_error(text)) }
 }
 
-fn damaged(before: String) -> NotText {
-    let before = without_mark(Cow::Owned(before)).into_owned();
-    NotText { before, flaw: Flaw::DamagedUtf16 }
+fn invalid_utf16_error(before: String) -> TextDecodeError {
+    let before = strip_bom(Cow::Owned(before)).into_owned();
+    TextDecodeError { before, kind: TextErrorKind::InvalidUtf16 }
 }
 
 /// The text after its byte order marks: some programs put one before a text that has one.
-fn without_mark(text: Cow<'_, str>) -> Cow<'_, str> {
+fn strip_bom(text: Cow<'_, str>) -> Cow<'_, str> {
     match text {
-        Cow::Borrowed(text) => Cow::Borrowed(text.trim_start_matches(MARK)),
-        Cow::Owned(text) if text.starts_with(MARK) => {
-            Cow::Owned(text.trim_start_matches(MARK).to_owned())
+        Cow::Borrowed(text) => Cow::Borrowed(text.trim_start_matches(BOM)),
+        Cow::Owned(text) if text.starts_with(BOM) => {
+            Cow::Owned(text.trim_start_matches(BOM).to_owned())
         }
         Cow::Owned(text) => Cow::Owned(text),
     }
 }
 
 /// The text with `\n` where only `\r` ends its lines, as in files of old Macs: to readers, all would be one line.
-fn with_line_ends(text: Cow<'_, str>) -> Cow<'_, str> {
+fn normalize_line_endings(text: Cow<'_, str>) -> Cow<'_, str> {
     if text.contains('\r') && !text.contains('\n') {
         return Cow::Owned(text.replace('\r', "\n"));
     }
@@ -167,10 +171,10 @@ fn with_line_ends(text: Cow<'_, str>) -> Cow<'_, str> {
 }
 
 /// The byte order mark.
-const MARK: char = '\u{feff}';
+const BOM: char = '\u{feff}';
 
 /// The same in UTF-8.
-pub const MARK_UTF8: &[u8] = b"\xef\xbb\xbf";
+pub const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 
 #[cfg(test)]
 mod tests;

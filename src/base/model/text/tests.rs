@@ -3,11 +3,11 @@ use super::*;
 /// What bytes are read as; a flaw with the text before it.
 fn check(bytes: impl AsRef<[u8]>, expected: &str) {
     let bytes = bytes.as_ref();
-    let found = match decode(bytes) {
+    let actual = match decode(bytes) {
         Ok(text) => text.into_owned(),
-        Err(fault) => format!("{:?}, then {fault}", fault.before),
+        Err(error) => format!("{:?}, then {error}", error.before),
     };
-    assert_eq!(found, expected, "{bytes:02x?}");
+    assert_eq!(actual, expected, "{bytes:02x?}");
 }
 
 fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
@@ -15,7 +15,7 @@ fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
 }
 
 #[test]
-fn a_byte_order_mark_is_no_part_of_the_text() {
+fn bom_is_stripped() {
     check("", "");
     check("a\u{feff}b", "a\u{feff}b");
     check("\u{feff}", "");
@@ -25,13 +25,13 @@ fn a_byte_order_mark_is_no_part_of_the_text() {
 }
 
 #[test]
-fn lines_that_end_as_on_old_macs_are_lines() {
+fn cr_only_line_endings_are_normalized() {
     check("# a\rb\r", "# a\nb\n");
     check("# a\r\nb\rc", "# a\r\nb\rc");
 }
 
 #[test]
-fn utf_16_is_read_with_a_mark_and_where_it_is_plain_without_one() {
+fn utf16_is_decoded_with_or_without_bom() {
     for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
         check(utf16("\u{feff}{\"a\": \"ü𝄞\"}\r\n", bytes), "{\"a\": \"ü𝄞\"}\r\n");
         check(utf16("# ü𝄞", bytes), "# ü𝄞");
@@ -40,7 +40,7 @@ fn utf_16_is_read_with_a_mark_and_where_it_is_plain_without_one() {
 }
 
 #[test]
-fn what_is_no_text_is_named_with_what_stands_before_it() {
+fn decode_error_includes_preceding_text() {
     let latin1 = b"a\nm\xfcnchen";
     check(latin1, r#""a\nm", then not UTF-8"#);
     check([&b"\xef\xbb\xbf"[..], latin1].concat(), r#""a\nm", then not UTF-8"#);
@@ -64,7 +64,7 @@ fn what_is_no_text_is_named_with_what_stands_before_it() {
 }
 
 #[test]
-fn a_lossy_text_has_a_replacement_character_for_each_byte() {
+fn lossy_decoding_replaces_each_invalid_byte() {
     assert_eq!(decode_lossy(b"\xef\xbb\xbfm\xfc\xfcn\0"), "m\u{fffd}\u{fffd}n\0");
     assert_eq!(decode_lossy(b"\xe7\x8b"), "\u{fffd}\u{fffd}");
     assert_eq!(decode_lossy(&utf16("\u{feff}ü", u16::to_le_bytes)), "ü");

@@ -32,9 +32,9 @@ impl Now {
     #[must_use]
     pub fn date_and_time(self) -> (String, String) {
         let seconds = i64::try_from(self.0 / 1_000).unwrap_or(i64::MAX);
-        let moment = UtcDateTime::from_unix_timestamp(seconds).unwrap_or(UtcDateTime::MAX);
-        let (year, month, day) = (moment.year(), u8::from(moment.month()), moment.day());
-        let (hour, minute, second) = moment.as_hms();
+        let date_time = UtcDateTime::from_unix_timestamp(seconds).unwrap_or(UtcDateTime::MAX);
+        let (year, month, day) = (date_time.year(), u8::from(date_time.month()), date_time.day());
+        let (hour, minute, second) = date_time.as_hms();
         (format!("{year:04}-{month:02}-{day:02}"), format!("{hour:02}:{minute:02}:{second:02}"))
     }
 }
@@ -49,28 +49,30 @@ impl fmt::Display for Now {
 
 /// Why a text is no duration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DurationFault {
+pub enum DurationError {
     Empty,
     /// Something that is no number stands where a number must.
-    Number(String),
+    InvalidNumber(String),
     /// A number without a unit.
-    NoUnit(String),
+    MissingUnit(String),
     /// A unit other than `ns us ms s m h`.
-    Unit(String),
+    UnknownUnit(String),
     Negative,
     /// More than 2^64 nanoseconds.
     TooLong,
 }
 
-impl fmt::Display for DurationFault {
+impl fmt::Display for DurationError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Empty => out.write_str("a duration must not be empty; write `10s` or `1m30s`"),
-            Self::Number(text) => write!(out, "`{text}` is no duration; write `10s` or `1m30s`"),
-            Self::NoUnit(text) => {
+            Self::InvalidNumber(text) => {
+                write!(out, "`{text}` is no duration; write `10s` or `1m30s`")
+            }
+            Self::MissingUnit(text) => {
                 write!(out, "missing unit in duration `{text}`; write `{text}s` for seconds")
             }
-            Self::Unit(unit) => {
+            Self::UnknownUnit(unit) => {
                 write!(out, "unknown unit `{unit}` in duration; known are ns, us, ms, s, m, h")
             }
             Self::Negative => out.write_str("a duration must not be negative"),
@@ -79,19 +81,19 @@ impl fmt::Display for DurationFault {
     }
 }
 
-impl std::error::Error for DurationFault {}
+impl std::error::Error for DurationError {}
 
 /// Parses a duration in Go's spelling: `300ms`, `1.5h`, `2h45m`, `0`.
 ///
 /// # Errors
-/// [`DurationFault`], which names the part that is wrong.
-pub fn parse_duration(text: &str) -> Result<Duration, DurationFault> {
+/// [`DurationError`], which names the part that is wrong.
+pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
     let mut rest = text.trim();
     if rest.is_empty() {
-        return Err(DurationFault::Empty);
+        return Err(DurationError::Empty);
     }
     if rest.starts_with('-') {
-        return Err(DurationFault::Negative);
+        return Err(DurationError::Negative);
     }
     rest = rest.strip_prefix('+').unwrap_or(rest);
     if rest == "0" {
@@ -101,20 +103,20 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationFault> {
     while !rest.is_empty() {
         let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
         let (number, tail) = rest.split_at(digits);
-        let letters = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
-        let (unit, tail) = tail.split_at(letters);
+        let unit_len = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
+        let (unit, tail) = tail.split_at(unit_len);
         nanos = nanos
-            .checked_add(scale(text, number, unit)?)
+            .checked_add(component_nanos(text, number, unit)?)
             .filter(|sum| *sum <= u128::from(u64::MAX))
-            .ok_or(DurationFault::TooLong)?;
+            .ok_or(DurationError::TooLong)?;
         rest = tail;
     }
-    Ok(Duration::from_nanos(u64::try_from(nanos).map_err(|_| DurationFault::TooLong)?))
+    Ok(Duration::from_nanos(u64::try_from(nanos).map_err(|_| DurationError::TooLong)?))
 }
 
 /// One `number unit` pair in nanoseconds.
-fn scale(text: &str, number: &str, unit: &str) -> Result<u128, DurationFault> {
-    let no_number = || DurationFault::Number(text.to_owned());
+fn component_nanos(text: &str, number: &str, unit: &str) -> Result<u128, DurationError> {
+    let invalid_number = || DurationError::InvalidNumber(text.to_owned());
     let unit_nanos: u128 = match unit {
         "ns" => 1,
         "us" | "µs" | "μs" => 1_000,
@@ -122,25 +124,25 @@ fn scale(text: &str, number: &str, unit: &str) -> Result<u128, DurationFault> {
         "s" => 1_000_000_000,
         "m" => 60_000_000_000,
         "h" => 3_600_000_000_000,
-        "" if number.is_empty() => return Err(no_number()),
-        "" => return Err(DurationFault::NoUnit(text.to_owned())),
-        _ if number.is_empty() => return Err(no_number()),
-        _ => return Err(DurationFault::Unit(unit.to_owned())),
+        "" if number.is_empty() => return Err(invalid_number()),
+        "" => return Err(DurationError::MissingUnit(text.to_owned())),
+        _ if number.is_empty() => return Err(invalid_number()),
+        _ => return Err(DurationError::UnknownUnit(unit.to_owned())),
     };
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if whole.is_empty() && fraction.is_empty() {
-        return Err(no_number());
+        return Err(invalid_number());
     }
-    let parse = |digits: &str| -> Result<u128, DurationFault> {
+    let parse = |digits: &str| -> Result<u128, DurationError> {
         if digits.is_empty() {
             return Ok(0);
         }
-        digits.parse::<u64>().map(u128::from).map_err(|_| no_number())
+        digits.parse::<u64>().map(u128::from).map_err(|_| invalid_number())
     };
     // Digits beyond the twelfth are below a nanosecond of an hour.
     let fraction = fraction.get(..fraction.len().min(12)).unwrap_or_default();
     let divisor = 10u128.pow(u32::try_from(fraction.len()).unwrap_or(0));
-    let whole_nanos = parse(whole)?.checked_mul(unit_nanos).ok_or(DurationFault::TooLong)?;
+    let whole_nanos = parse(whole)?.checked_mul(unit_nanos).ok_or(DurationError::TooLong)?;
     let fraction_nanos = parse(fraction)? * unit_nanos / divisor;
     Ok(whole_nanos + fraction_nanos)
 }

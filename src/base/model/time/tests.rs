@@ -1,15 +1,15 @@
 use super::*;
 
 fn check(text: &str, expected: &str) {
-    let found = match parse_duration(text) {
+    let actual = match parse_duration(text) {
         Ok(duration) => GoDuration(duration).to_string(),
-        Err(fault) => fault.to_string(),
+        Err(error) => error.to_string(),
     };
-    assert_eq!(found, expected, "{text}");
+    assert_eq!(actual, expected, "{text}");
 }
 
 #[test]
-fn durations_are_read_and_shown_as_go_does() {
+fn durations_parse_and_format_like_go() {
     check("10s", "10s");
     check("1m30s", "1m30s");
     check("90s", "1m30s");
@@ -22,7 +22,7 @@ fn durations_are_read_and_shown_as_go_does() {
 }
 
 #[test]
-fn bad_durations_say_what_to_write() {
+fn invalid_durations_suggest_a_fix() {
     check("", "a duration must not be empty; write `10s` or `1m30s`");
     check("10", "missing unit in duration `10`; write `10s` for seconds");
     check("10x", "unknown unit `x` in duration; known are ns, us, ms, s, m, h");

@@ -4,7 +4,7 @@ use std::io::BufReader;
 
 use data_encoding::HEXLOWER;
 use lictor_base::model::check::SERF_HEALTH;
-use lictor_base::model::copies::{COPIER_KEY, COPY_CHECK};
+use lictor_base::model::imported_node::{IMPORT_LOCK_KEY, IMPORTED_CHECK_ID};
 use lictor_base::model::service::CONSUL_SERVICE;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
@@ -47,7 +47,7 @@ pub(super) fn catalog(dump: &Dump, only: Option<&str>, survey: &mut Survey) {
             let service = service.map(|service| text(service, "Service").to_lowercase());
             if only.is_none() || only == service.as_deref() {
                 let id = text(check, "CheckID");
-                let excuse = [SERF_HEALTH, COPY_CHECK]
+                let excuse = [SERF_HEALTH, IMPORTED_CHECK_ID]
                     .contains(&id)
                     .then_some("each cluster sees its own agents");
                 *survey
@@ -91,7 +91,8 @@ pub(super) fn keys(cluster: &ComparedCluster, survey: &mut Survey) -> Result<(),
         let fact = survey
             .answer(format!("key {key}"))
             .add(format!("value with hash {value}, flags {flags}"));
-        fact.excuse = (key == COPIER_KEY).then_some("it is the lock of `lictor import -follow`");
+        fact.excuse =
+            (key == IMPORT_LOCK_KEY).then_some("it is the lock of `lictor import -follow`");
     }
     Ok(())
 }

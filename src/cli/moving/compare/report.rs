@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lictor_base::model::check::{AGENT_AWAITED, SERF_HEALTH};
+use lictor_base::model::check::{AWAITING_AGENT_PREFIX, SERF_HEALTH};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -41,7 +41,8 @@ impl ComparisonReport {
         let agents =
             new.dump.0.iter().filter_map(|(key, node)| Some((key, node.checks.get(&serf_health)?)));
         let machines = agents.clone().count();
-        let awaited = agents.filter(|(_, check)| text(check, "Output").starts_with(AGENT_AWAITED));
+        let awaited =
+            agents.filter(|(_, check)| text(check, "Output").starts_with(AWAITING_AGENT_PREFIX));
         let awaited: BTreeSet<&String> = awaited.map(|(key, _)| key).collect();
         let (none, mut differences) = (Facts::default(), BTreeMap::new());
         for &question in &questions {

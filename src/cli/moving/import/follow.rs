@@ -4,14 +4,14 @@
 //! - Each round compares all that the two clusters have, so whatever one of them lost comes back.
 //! - Only a whole list from a cluster with a leader is believed, and nothing is removed while its index is lower than it
 //!   once was.
-//! - One copier writes at a time: each round begins by taking the lock of [`COPIER_KEY`].
+//! - One copier writes at a time: each round begins by taking the lock of [`IMPORT_LOCK_KEY`].
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use lictor_base::model::copies::COPIER_KEY;
-use lictor_base::model::session::Behavior;
+use lictor_base::model::imported_node::IMPORT_LOCK_KEY;
+use lictor_base::model::session::SessionBehavior;
 use serde_json::Value;
 use time::OffsetDateTime;
 use tokio::time::sleep;
@@ -184,7 +184,7 @@ impl<'a> Copier<'a> {
 }
 
 async fn open_session(new: &AgentClient) -> Result<OwnSession<'_>, Fault> {
-    OwnSession::create(new, ASKING_NEW, "lictor import", Behavior::Release).await
+    OwnSession::create(new, ASKING_NEW, "lictor import", SessionBehavior::Release).await
 }
 
 /// Takes or keeps the lock, and notes the time. Returns the highest index that any copier has seen, which the key holds.
@@ -239,7 +239,7 @@ async fn write(new: &AgentClient, path: &str, body: &Value) -> Result<(), Fault>
 }
 
 fn key_path() -> String {
-    format!("/v1/kv/{COPIER_KEY}")
+    format!("/v1/kv/{IMPORT_LOCK_KEY}")
 }
 
 const REGISTER: &str = "/v1/catalog/register";

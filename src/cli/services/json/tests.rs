@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use expect_test::expect;
-use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition, Timing, Tls};
-use lictor_base::model::health::Status;
+use lictor_base::model::definition::{
+    CheckDefinition, Probe, ProbeTiming, ProbeTls, ServiceDefinition,
+};
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, ServiceId, ServiceName, Tag};
 use lictor_base::model::number::Weights;
 
@@ -14,7 +16,7 @@ use crate::cli::services::json::service;
 #[test]
 fn a_definition_is_told_in_consuls_spelling() {
     let timing =
-        Timing { interval: Duration::from_secs(90), timeout: Duration::from_millis(1_500) };
+        ProbeTiming { interval: Duration::from_secs(90), timeout: Duration::from_millis(1_500) };
     let definition = ServiceDefinition {
         id: ServiceId::new("web1").expect("legal"),
         name: ServiceName::new("web").expect("legal"),
@@ -33,7 +35,7 @@ fn a_definition_is_told_in_consuls_spelling() {
             check(Probe::Grpc {
                 address: "a:1".to_owned(),
                 service: "s".to_owned(),
-                tls: Some(Tls { skip_verify: true, server_name: Some("b".to_owned()) }),
+                tls: Some(ProbeTls { skip_verify: true, server_name: Some("b".to_owned()) }),
                 timing,
             }),
             check(Probe::Grpc {
@@ -73,7 +75,7 @@ fn check(probe: Probe) -> CheckDefinition {
         name: "C".to_owned(),
         notes: String::new(),
         service_id: None,
-        initial_status: Some(Status::Passing),
+        initial_status: Some(HealthStatus::Passing),
         probe,
         success_before_passing: 0,
         failures_before_warning: 0,

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use lictor_base::model::coordinate::{Coordinate, CoordinateNumbers};
+use lictor_base::model::coordinate::{Coordinate, CoordinateValues};
 use lictor_base::model::name::NodeName;
 
 use crate::gossip::coordinates::vivaldi::Vivaldi;
@@ -27,7 +27,7 @@ fn error_of(count: u8, way: impl Fn(u8, u8) -> f64, noise: f64) -> f64 {
         for other in 0..one {
             let [from, to] = [one, other].map(|agent| agents[usize::from(agent)].coordinate());
             let way = way(one, other);
-            errors.push((from.round_trip(&to).as_secs_f64() - way).abs() / way);
+            errors.push((from.estimate_rtt(&to).as_secs_f64() - way).abs() / way);
         }
     }
     errors.sort_by(f64::total_cmp);
@@ -54,11 +54,11 @@ fn estimates_come_near_to_what_is_measured() {
 
 #[test]
 fn nonsense_moves_nobody() {
-    let origin = Coordinate::origin().numbers();
+    let origin = Coordinate::origin().values();
     let far = |secs: f64| [secs, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0];
     let mut agent = Vivaldi::new(1);
     let name = NodeName::new("n2").unwrap();
-    let mut measure = |numbers: CoordinateNumbers, millis| {
+    let mut measure = |numbers: CoordinateValues, millis| {
         let other = Coordinate::new(&numbers).unwrap();
         let before = agent.coordinate();
         let is_taken = agent.measure(&name, &other, Duration::from_millis(millis));
@@ -66,13 +66,13 @@ fn nonsense_moves_nobody() {
         is_taken
     };
     for numbers in [
-        CoordinateNumbers { vec: far(1e9), ..origin },
-        CoordinateNumbers { vec: far(f64::MAX), ..origin },
-        CoordinateNumbers { error: -1.0, ..origin },
-        CoordinateNumbers { error: 1e9, ..origin },
-        CoordinateNumbers { adjustment: -1e9, ..origin },
-        CoordinateNumbers { height: -1.0, ..origin },
-        CoordinateNumbers { height: 1e9, ..origin },
+        CoordinateValues { vec: far(1e9), ..origin },
+        CoordinateValues { vec: far(f64::MAX), ..origin },
+        CoordinateValues { error: -1.0, ..origin },
+        CoordinateValues { error: 1e9, ..origin },
+        CoordinateValues { adjustment: -1e9, ..origin },
+        CoordinateValues { height: -1.0, ..origin },
+        CoordinateValues { height: 1e9, ..origin },
     ] {
         assert!(!measure(numbers, 10));
     }

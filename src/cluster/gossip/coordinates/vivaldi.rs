@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use lictor_base::model::coordinate::{COORDINATE_DIMENSIONS, Coordinate, CoordinateNumbers};
+use lictor_base::model::coordinate::{COORDINATE_DIMENSIONS, Coordinate, CoordinateValues};
 use lictor_base::model::name::NodeName;
 
 /// Where this agent is, as far as it has measured.
@@ -43,13 +43,13 @@ impl Vivaldi {
         other: &Coordinate,
         round_trip: Duration,
     ) -> bool {
-        if ROUND_TRIP_MAX < round_trip || !is_possible(&other.numbers()) {
+        if ROUND_TRIP_MAX < round_trip || !is_possible(&other.values()) {
             return false;
         }
         let secs = self.filter(agent, round_trip.as_secs_f64()).max(SMALLEST);
-        let mut own = self.own.numbers();
+        let mut own = self.own.values();
         self.attract(&mut own, other, secs);
-        own.adjustment = self.adjust(&own, &other.numbers(), secs);
+        own.adjustment = self.adjust(&own, &other.values(), secs);
         self.weigh_down(&mut own);
         // Numbers that went astray would never come back.
         self.own = Coordinate::new(&own).unwrap_or_else(|_| Coordinate::origin());
@@ -71,9 +71,9 @@ impl Vivaldi {
     }
 
     /// Moves this agent so that its distance to another one comes nearer to what was measured.
-    fn attract(&mut self, own: &mut CoordinateNumbers, other: &Coordinate, secs: f64) {
-        let estimate = self.own.round_trip(other).as_secs_f64();
-        let other = other.numbers();
+    fn attract(&mut self, own: &mut CoordinateValues, other: &Coordinate, secs: f64) {
+        let estimate = self.own.estimate_rtt(other).as_secs_f64();
+        let other = other.values();
         // Whoever is less sure of its place moves more.
         let weight = own.error / (own.error + other.error).max(SMALLEST);
         let wrongness = (estimate - secs).abs() / secs;
@@ -83,21 +83,21 @@ impl Vivaldi {
     }
 
     /// Half of what measurements differ from the space on average: the other agent adds its half.
-    fn adjust(&mut self, own: &CoordinateNumbers, other: &CoordinateNumbers, secs: f64) -> f64 {
+    fn adjust(&mut self, own: &CoordinateValues, other: &CoordinateValues, secs: f64) -> f64 {
         push(&mut self.errors, secs - own.distance(other), ERRORS_MAX.into());
         self.errors.iter().sum::<f64>() / (2.0 * f64::from(ERRORS_MAX))
     }
 
     /// Pulls this agent to the origin, so that the pool as a whole does not drift away.
-    fn weigh_down(&mut self, own: &mut CoordinateNumbers) {
+    fn weigh_down(&mut self, own: &mut CoordinateValues) {
         let origin = Coordinate::origin();
         let distance =
-            Coordinate::new(own).map_or(0.0, |own| own.round_trip(&origin).as_secs_f64());
-        self.push_away(own, &origin.numbers(), -(distance / GRAVITY_DISTANCE).powi(2));
+            Coordinate::new(own).map_or(0.0, |own| own.estimate_rtt(&origin).as_secs_f64());
+        self.push_away(own, &origin.values(), -(distance / GRAVITY_DISTANCE).powi(2));
     }
 
     /// Moves this agent away from another place, or nearer where the force is less than nothing.
-    fn push_away(&mut self, own: &mut CoordinateNumbers, from: &CoordinateNumbers, force: f64) {
+    fn push_away(&mut self, own: &mut CoordinateValues, from: &CoordinateValues, force: f64) {
         let mut direction = own.vec;
         direction.iter_mut().zip(&from.vec).for_each(|(own, from)| *own -= from);
         let distance = length(&direction);
@@ -120,8 +120,8 @@ impl Vivaldi {
 }
 
 /// Whether an agent can be there. Others would be pulled along by one that says nonsense.
-fn is_possible(numbers: &CoordinateNumbers) -> bool {
-    let CoordinateNumbers { vec, error, adjustment, height } = numbers;
+fn is_possible(numbers: &CoordinateValues) -> bool {
+    let CoordinateValues { vec, error, adjustment, height } = numbers;
     let farthest = ROUND_TRIP_MAX.as_secs_f64();
     length(vec) <= farthest
         && adjustment.abs() <= farthest

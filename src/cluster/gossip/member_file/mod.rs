@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use fs_err::File;
 use lictor_base::durable;
-use lictor_base::model::limits::{MEMBER_FILE_BYTES_MAX, MEMBERS_REMEMBERED_MAX};
+use lictor_base::model::limits::{MEMBER_FILE_BYTES_MAX, MEMBERS_PERSISTED_MAX};
 use lictor_base::model::name::Datacenter;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -72,7 +72,7 @@ impl MemberFileWriter {
         let path = self.file.path.clone();
         self.writing.spawn_blocking(move || {
             let bytes = serde_json::to_vec_pretty(&content).map_err(io::Error::from);
-            if let Err(fault) = bytes.and_then(|bytes| durable::replace(&path, &bytes)) {
+            if let Err(fault) = bytes.and_then(|bytes| durable::write_atomically(&path, &bytes)) {
                 tracing::warn!(error = %fault, "the members of the pool cannot be remembered");
             }
         });
@@ -97,7 +97,7 @@ fn read(path: &Path) -> io::Result<Option<MemberFileJson>> {
     file.take(MEMBER_FILE_BYTES_MAX).read_to_end(&mut bytes)?;
     let mut content: MemberFileJson = serde_json::from_slice(&bytes)
         .map_err(|fault| io::Error::other(format!("`{}` is damaged: {fault}", path.display())))?;
-    content.members.truncate(MEMBERS_REMEMBERED_MAX);
+    content.members.truncate(MEMBERS_PERSISTED_MAX);
     Ok(Some(content))
 }
 

@@ -54,8 +54,8 @@ fn a_file_of_any_length_takes_bounded_memory() {
     let content = |count| {
         format!(r#"{{"datacenter":"dc1","members":[{}]}}"#, vec![text.as_str(); count].join(","))
     };
-    fs::write(&path, content(MEMBERS_REMEMBERED_MAX + 1)).unwrap();
-    assert_eq!(open(&path, "dc1").1.len(), MEMBERS_REMEMBERED_MAX);
+    fs::write(&path, content(MEMBERS_PERSISTED_MAX + 1)).unwrap();
+    assert_eq!(open(&path, "dc1").1.len(), MEMBERS_PERSISTED_MAX);
     fs::write(&path, content(100_000)).unwrap();
     assert!(read(&path).is_err());
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lictor_base::model::limits::MEMBERS_REMEMBERED_MAX;
+use lictor_base::model::limits::MEMBERS_PERSISTED_MAX;
 use lictor_base::model::member::MemberStatus;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
@@ -71,7 +71,7 @@ impl PreviousMembers {
         let known = of_status(MemberStatus::Alive).chain(of_status(MemberStatus::Failed));
         let known = known.map(|identity| (&identity.name, &identity.address));
         let missed = self.members.iter().filter(|(name, _)| roster.get(name).is_none());
-        let all = known.chain(missed).take(MEMBERS_REMEMBERED_MAX);
+        let all = known.chain(missed).take(MEMBERS_PERSISTED_MAX);
         let mut acquaintances: Vec<_> = all
             .map(|(name, address)| Acquaintance { name: name.clone(), address: *address })
             .collect();

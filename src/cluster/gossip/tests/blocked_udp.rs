@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lictor_base::model::event::{Audience, UserEvent};
+use lictor_base::model::event::{EventFilter, UserEvent};
 use lictor_base::model::limits::{
     GOSSIP_FALLBACK_STREAMS_MAX, GOSSIP_FALLBACK_STREAMS_PER_MEMBER_MAX,
 };
@@ -158,7 +158,7 @@ fn joins_tags_events_and_leaves_spread() {
             let has_tags = |it: &Network| it.running().all(|it| *it.members[&name].tags == tags);
             expect_within(&mut network, 3, &case("tags"), has_tags);
 
-            let event = UserEvent::new(7, "deploy", vec![1], Audience::default()).unwrap();
+            let event = UserEvent::new(7, "deploy", vec![1], EventFilter::default()).unwrap();
             network
                 .call(0, |membership, now| membership.fire(EventItem::new(&event), now))
                 .unwrap();

@@ -1,6 +1,6 @@
 //! Orders about the keys of a pool, from agents with a key and without.
 
-use lictor_base::model::gossip_key::{GossipKey, KeyOrder};
+use lictor_base::model::gossip_key::{GossipKey, KeyringOperation};
 use lictor_base::model::name::{Datacenter, NodeName};
 
 use crate::gossip::identity::MemberIdentity;
@@ -15,8 +15,8 @@ async fn an_order_about_keys_counts_only_from_who_has_one() {
     let address = ([127, 0, 0, 1], 8301).into();
     let sender = MemberIdentity::new(NodeName::new("n1").unwrap(), address, 1);
     let part = StatePart::of(sender, Datacenter::new("dc1").unwrap());
-    let part = StatePart { key_order: Some(KeyOrder::List), ..part };
-    for (sender, expected) in [(&seal, Some(KeyOrder::List)), (&Seal::default(), None)] {
+    let part = StatePart { key_order: Some(KeyringOperation::List), ..part };
+    for (sender, expected) in [(&seal, Some(KeyringOperation::List)), (&Seal::default(), None)] {
         let mut bytes = Vec::new();
         write(&mut bytes, &part, sender).await.unwrap();
         assert_eq!(read(&mut &*bytes, &seal).await.unwrap().key_order, expected, "{sender:?}");

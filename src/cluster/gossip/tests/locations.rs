@@ -18,7 +18,7 @@ fn agents_learn_how_far_they_are_from_each_other() {
     network.run(Duration::from_secs(300));
     for one in &network.agents {
         for other in network.agents.iter().filter(|other| other.name != one.name) {
-            let estimate = one.locator.coordinate().round_trip(&other.locator.coordinate());
+            let estimate = one.locator.coordinate().estimate_rtt(&other.locator.coordinate());
             // Each way takes 2 ms more on average.
             let way = Duration::from_millis(2 * one.place.abs_diff(other.place) + 4);
             let difference = estimate.abs_diff(way);

@@ -8,8 +8,8 @@ use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lictor_base::accept::TcpListeners;
-use lictor_base::model::event::{Audience, UserEvent};
-use lictor_base::model::gossip_key::{GossipKey, KeyOrder};
+use lictor_base::model::event::{EventFilter, UserEvent};
+use lictor_base::model::gossip_key::{GossipKey, KeyringOperation};
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use tokio::net::{TcpListener, UdpSocket};
@@ -153,7 +153,7 @@ async fn an_agent_that_leaves_counts_as_left() {
 async fn an_event_comes_to_the_others_as_it_was_fired() {
     let [a, b] = [start("a", "dc1").await, start("b", "dc1").await];
     b.pool.join(&[a.address]).await;
-    let audience = Audience::new("^a", "web", "v1").unwrap();
+    let audience = EventFilter::new("^a", "web", "v1").unwrap();
     let fired = UserEvent::new(7, "deploy", vec![0, 255], audience).unwrap();
     assert_eq!(b.pool.fire(&fired).await.unwrap(), 1);
     let event = timeout(Duration::from_secs(20), a.pool.next_event()).await.unwrap().unwrap();
@@ -235,9 +235,13 @@ async fn the_key_changes_on_all_agents_while_they_talk() {
         expect(agent, &both).await;
     }
     let key = |byte| GossipKey::from_bytes(&[byte; 16]).unwrap();
-    let answers = a.pool.order_keys(&KeyOrder::Use(key(2))).await;
+    let answers = a.pool.order_keys(&KeyringOperation::Use(key(2))).await;
     assert!(answers.iter().all(|answer| answer.report.refusal.is_some()), "{answers:?}");
-    for order in [KeyOrder::Install(key(2)), KeyOrder::Use(key(2)), KeyOrder::Remove(key(1))] {
+    for order in [
+        KeyringOperation::Install(key(2)),
+        KeyringOperation::Use(key(2)),
+        KeyringOperation::Remove(key(1)),
+    ] {
         let answers = a.pool.order_keys(&order).await;
         let names: Vec<&str> = answers.iter().map(|answer| answer.node.as_str()).collect();
         assert_eq!(names, ["a", "b"], "{order:?}");
@@ -247,7 +251,7 @@ async fn the_key_changes_on_all_agents_while_they_talk() {
     assert_eq!(c.pool.join(&[b.address]).await.answered.len(), 1);
     // Whoever has no key is not asked for its own, and cannot ask.
     let plain = start("d", "dc1").await;
-    let answers = plain.pool.order_keys(&KeyOrder::List).await;
+    let answers = plain.pool.order_keys(&KeyringOperation::List).await;
     assert!(answers.len() == 1 && answers[0].report.refusal.is_some(), "{answers:?}");
 }
 
@@ -277,7 +281,10 @@ async fn encrypted_pool_falls_back_to_tcp_and_logs_the_blocked_port() {
     assert_eq!(a.pool.blocked_udp().borrow().as_ref().unwrap().members, [b.address]);
 
     // Only datagrams carry user events.
-    b.pool.fire(&UserEvent::new(7, "deploy", vec![], Audience::default()).unwrap()).await.unwrap();
+    b.pool
+        .fire(&UserEvent::new(7, "deploy", vec![], EventFilter::default()).unwrap())
+        .await
+        .unwrap();
     timeout(Duration::from_secs(20), a.pool.next_event()).await.unwrap().unwrap();
 
     is_blocked.store(false, Ordering::Relaxed);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use foca::{Codec as _, Header, Message};
-use lictor_base::model::event::{Audience, UserEvent};
-use lictor_base::model::limits::{EVENTS_SEEN_MAX, EVENTS_SPREADING_MAX};
+use lictor_base::model::event::{EventFilter, UserEvent};
+use lictor_base::model::limits::{EVENT_BROADCASTS_MAX, EVENTS_SEEN_MAX};
 use lictor_base::model::name::Datacenter;
 
 use crate::gossip::tests::network::{Condition, Network};
@@ -12,7 +12,7 @@ use crate::gossip::tests::pool;
 use crate::gossip::wire::{EventItem, Mark, News, SwimCodec};
 
 fn event(id: u128) -> EventItem {
-    EventItem::new(&UserEvent::new(id, "deploy", vec![1], Audience::default()).unwrap())
+    EventItem::new(&UserEvent::new(id, "deploy", vec![1], EventFilter::default()).unwrap())
 }
 
 fn fire(network: &mut Network, agent: usize, id: u128) -> u64 {
@@ -83,7 +83,7 @@ fn an_agent_that_starts_again_is_heard() {
 #[test]
 fn of_too_many_events_none_comes_twice() {
     let mut network = pool(1, 3);
-    let count = EVENTS_SEEN_MAX + EVENTS_SPREADING_MAX;
+    let count = EVENTS_SEEN_MAX + EVENT_BROADCASTS_MAX;
     for id in 0..count {
         fire(&mut network, id % 2, id as u128);
         if id % 64 == 0 {
@@ -95,7 +95,7 @@ fn of_too_many_events_none_comes_twice() {
     let all = seen.len();
     seen.dedup();
     assert_eq!(seen.len(), all, "some came twice");
-    assert!(EVENTS_SPREADING_MAX <= all, "only {all} came");
+    assert!(EVENT_BROADCASTS_MAX <= all, "only {all} came");
     assert_eq!(seen.last(), Some(&(count as u128 - 1)), "the last one is missing");
 }
 

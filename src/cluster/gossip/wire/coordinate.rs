@@ -1,6 +1,6 @@
 //! Coordinates ⇄ the items that carry them in answers to probes.
 
-use lictor_base::model::coordinate::{COORDINATE_DIMENSIONS, Coordinate, CoordinateNumbers};
+use lictor_base::model::coordinate::{COORDINATE_DIMENSIONS, Coordinate, CoordinateValues};
 use serde::{Deserialize, Serialize};
 
 use crate::gossip::wire::datagram::DATAGRAM_BYTES_MAX;
@@ -23,7 +23,7 @@ pub(in crate::gossip) struct CoordinateItem {
 impl CoordinateItem {
     #[expect(clippy::cast_possible_truncation, reason = "nobody measures as exactly")]
     pub(in crate::gossip) fn new(coordinate: &Coordinate) -> Self {
-        let CoordinateNumbers { vec, error, adjustment, height } = coordinate.numbers();
+        let CoordinateValues { vec, error, adjustment, height } = coordinate.values();
         Self {
             vec: vec.map(|part| part as f32),
             error: error as f32,
@@ -34,7 +34,7 @@ impl CoordinateItem {
 
     /// The coordinate; nothing where a number is not finite.
     pub(in crate::gossip) fn to_coordinate(&self) -> Option<Coordinate> {
-        let numbers = CoordinateNumbers {
+        let numbers = CoordinateValues {
             vec: self.vec.map(f64::from),
             error: f64::from(self.error),
             adjustment: f64::from(self.adjustment),

@@ -1,7 +1,7 @@
 //! User events ⇄ the items that carry them from agent to agent.
 
 use bytes::Bytes;
-use lictor_base::model::event::{Audience, EventFault, UserEvent};
+use lictor_base::model::event::{EventError, EventFilter, UserEvent};
 use serde::{Deserialize, Serialize};
 
 /// A [`UserEvent`] as it travels. Its conditions stay text: an agent passes on events without compiling them.
@@ -27,7 +27,7 @@ pub(in crate::gossip) struct EventItem {
 
 impl EventItem {
     pub(in crate::gossip) fn new(event: &UserEvent) -> Self {
-        let UserEvent { id, name, payload, audience, lamport_time } = event;
+        let UserEvent { id, name, payload, filter: audience, lamport_time } = event;
         Self {
             id: *id,
             lamport_time: *lamport_time,
@@ -40,8 +40,8 @@ impl EventItem {
     }
 
     /// The event, with its conditions compiled, which may take milliseconds.
-    pub(in crate::gossip) fn to_event(&self) -> Result<UserEvent, EventFault> {
-        let audience = Audience::new(&self.node, &self.service, &self.tag)?;
+    pub(in crate::gossip) fn to_event(&self) -> Result<UserEvent, EventError> {
+        let audience = EventFilter::new(&self.node, &self.service, &self.tag)?;
         let event = UserEvent::new(self.id, &self.name, self.payload.to_vec(), audience)?;
         Ok(UserEvent { lamport_time: self.lamport_time, ..event })
     }

@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use lictor_base::model::gossip_key::{KeyOrder, KeyReport};
+use lictor_base::model::gossip_key::{KeyringOperation, KeyringReport};
 use lictor_base::model::limits::{
     GOSSIP_DATAGRAM_BYTES_MAX, GOSSIP_FALLBACK_REPLIES_MAX, GOSSIP_FRAME_BYTES_MAX,
 };
@@ -35,10 +35,10 @@ pub(in crate::gossip) struct StatePart {
     pub(in crate::gossip) refusal: Option<String>,
     /// What to do with the keys; the part says nothing else then.
     #[serde(rename = "k", default, skip_serializing_if = "Option::is_none")]
-    pub(in crate::gossip) key_order: Option<KeyOrder>,
+    pub(in crate::gossip) key_order: Option<KeyringOperation>,
     /// The answer to that.
     #[serde(rename = "y", default, skip_serializing_if = "Option::is_none")]
-    pub(in crate::gossip) key_report: Option<KeyReport>,
+    pub(in crate::gossip) key_report: Option<KeyringReport>,
     /// A datagram of the TCP fallback, or the replies to it. An agent that supports the fallback ignores the other fields
     /// then, and always sets this one in its response.
     #[serde(rename = "u", default, skip_serializing_if = "Option::is_none")]

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 use foca::{BroadcastHandler, Invalidates};
-use lictor_base::model::limits::EVENTS_SPREADING_MAX;
+use lictor_base::model::limits::EVENT_BROADCASTS_MAX;
 use lictor_base::model::name::NodeName;
 use serde::{Deserialize, Serialize};
 
@@ -58,7 +58,7 @@ pub(in crate::gossip) struct NewsKeys {
 pub(in crate::gossip) enum NewsKey {
     Tags(NodeName),
     Leave(NodeName),
-    /// A user event, by its number modulo [`EVENTS_SPREADING_MAX`]: so many wait at most, and a new one replaces the
+    /// A user event, by its number modulo [`EVENT_BROADCASTS_MAX`]: so many wait at most, and a new one replaces the
     /// oldest.
     Event(usize),
 }
@@ -82,7 +82,7 @@ impl BroadcastHandler<MemberIdentity> for NewsKeys {
             Ok(News { name, tags: Some(_), .. }) => NewsKey::Tags(name),
             Ok(News { name, tags: None, .. }) => NewsKey::Leave(name),
             Err(_) => {
-                self.events = (self.events + 1) % EVENTS_SPREADING_MAX;
+                self.events = (self.events + 1) % EVENT_BROADCASTS_MAX;
                 NewsKey::Event(self.events)
             }
         }))

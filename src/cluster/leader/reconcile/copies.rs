@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use lictor_base::model::copies::{COPIER_KEY, COPY_CHECK, COPY_OUTPUT};
+use lictor_base::model::imported_node::{
+    IMPORT_LOCK_KEY, IMPORTED_CHECK_ID, IMPORTED_CHECK_OUTPUT,
+};
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::CheckState;
 use lictor_state::catalog::{Command, View};
@@ -13,13 +15,13 @@ use crate::leader::reconcile::{serf_health, state_health};
 /// works. The copies stay, and keep their health.
 #[must_use]
 pub fn date_copies(view: &View, now: Now) -> Option<(Now, Vec<Command>)> {
-    let lock = view.key(COPIER_KEY)?;
+    let lock = view.key(IMPORT_LOCK_KEY)?;
     let updated = Now(lock.flags);
     if lock.session.is_some() && now.since(updated) < SILENCE_MAX {
         return None;
     }
-    let output = format!("{COPY_OUTPUT}, not updated since {updated}");
-    let checks = view.nodes().filter_map(|entry| entry.checks.get(COPY_CHECK));
+    let output = format!("{IMPORTED_CHECK_OUTPUT}, not updated since {updated}");
+    let checks = view.nodes().filter_map(|entry| entry.checks.get(IMPORTED_CHECK_ID));
     let commands = checks.filter(|check| check.output != output).filter_map(|check| {
         let (id, name) = (check.id.clone(), check.name.clone());
         Some(state_health(

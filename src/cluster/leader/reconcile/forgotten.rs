@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use lictor_base::model::check::agent_awaited;
-use lictor_base::model::health::Status;
-use lictor_base::model::limits::RESTORED_NODES_KEPT;
+use lictor_base::model::check::awaiting_agent_output;
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::limits::RESTORED_NODE_GRACE;
 use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
@@ -18,7 +18,7 @@ use crate::leader::reconcile::{CONSUL, has_check, remove_node, serf_health, stat
 /// Takes nodes away that once had an agent whom the gossip knows no more: renamed, or failed for so long
 /// that it was given up. Nodes that somebody registered by hand never had `serfHealth`, and stay.
 ///
-/// Nodes that came with a restored snapshot keep what they have for [`RESTORED_NODES_KEPT`] or as long as the restore
+/// Nodes that came with a restored snapshot keep what they have for [`RESTORED_NODE_GRACE`] or as long as the restore
 /// said, so that their agents can join this cluster.
 ///
 /// `known_for` is how long this server has been in the pool: after a restart it first has to find the others again.
@@ -52,21 +52,23 @@ pub fn remove_forgotten(
 fn awaited_until(tables: &Tables, entry: &NodeEntry) -> Option<Now> {
     let is_restored = entry.node.create_revision <= tables.restored;
     is_restored
-        .then(|| tables.restored_at.after(tables.restored_grace.unwrap_or(RESTORED_NODES_KEPT)))
+        .then(|| tables.restored_at.after(tables.restored_grace.unwrap_or(RESTORED_NODE_GRACE)))
 }
 
 /// Has the catalog say that a node waits for its agent. It was no server of this cluster.
 fn await_agent(entry: &NodeEntry, until: Now, commands: &mut Vec<Command>) {
     let name = &entry.node.name;
-    if let Some(service) = entry.services.get(CONSUL).filter(|service| service.is_leaders()) {
+    if let Some(service) = entry.services.get(CONSUL).filter(|service| service.is_leader_managed())
+    {
         let target = DeregistrationTarget::Service(service.id.clone());
         commands.push(Command::Deregister(Deregistration { node: name.clone(), target }));
     }
-    let health = entry.checks.values().find(|check| check.is_leaders());
-    let Some(status) = health.map(|check| check.status).filter(|it| *it != Status::Critical) else {
+    let health = entry.checks.values().find(|check| check.is_leader_managed());
+    let Some(status) = health.map(|check| check.status).filter(|it| *it != HealthStatus::Critical)
+    else {
         return;
     };
-    if let Ok(awaited) = serf_health(status, &agent_awaited(until))
+    if let Ok(awaited) = serf_health(status, &awaiting_agent_output(until))
         && !has_check(entry, &awaited)
     {
         commands.push(state_health(name, awaited));

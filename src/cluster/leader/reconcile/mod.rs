@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use lictor_base::model::address::Address;
 use lictor_base::model::check::SERF_HEALTH;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::member::{Member, MemberStatus};
-use lictor_base::model::name::{CheckId, Datacenter, NameFault, NodeName, ServiceId, ServiceName};
+use lictor_base::model::name::{CheckId, Datacenter, NameError, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::{Revision, Weights};
 use lictor_base::model::service::Service;
 use lictor_state::catalog::command::{
@@ -41,7 +41,7 @@ pub fn reconcile(view: &View, members: &[Member], datacenter: &Datacenter) -> Ve
 }
 
 fn welcome(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Command>) {
-    let Ok(alive) = serf_health(Status::Passing, "Agent alive and reachable") else { return };
+    let Ok(alive) = serf_health(HealthStatus::Passing, "Agent alive and reachable") else { return };
     let id = member.tags.get("id").map(String::as_str).unwrap_or_default();
     let mut machine = entry.is_none().then(|| machine_of(member, id));
     if let Some(entry) = entry
@@ -60,7 +60,7 @@ fn welcome(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Comman
         (None, _) => true,
         (Some(_), None) => false,
         // Its agent states a service of this id: two writers would change it back and forth.
-        (Some(_), Some(before)) if !before.is_leaders() => true,
+        (Some(_), Some(before)) if !before.is_leader_managed() => true,
         (Some(service), Some(before)) => {
             let (create_revision, modify_revision) =
                 (before.create_revision, before.modify_revision);
@@ -69,7 +69,7 @@ fn welcome(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Comman
     };
     // The same of its check.
     let says_so = |entry: &NodeEntry| {
-        let is_agents = entry.checks.get(&alive.id).is_some_and(|check| !check.is_leaders());
+        let is_agents = entry.checks.get(&alive.id).is_some_and(|check| !check.is_leader_managed());
         is_agents || has_check(entry, &alive)
     };
     let is_known = machine.is_none() && entry.is_some_and(says_so);
@@ -85,7 +85,7 @@ fn welcome(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Comman
         let command = if is_new { Command::Welcome } else { Command::Register };
         commands.push(command(registration));
     }
-    if let Some(before) = before.filter(|before| service.is_none() && before.is_leaders()) {
+    if let Some(before) = before.filter(|before| service.is_none() && before.is_leader_managed()) {
         // It was a server and is a client now.
         let target = DeregistrationTarget::Service(before.id.clone());
         commands.push(Command::Deregister(Deregistration { node: member.name.clone(), target }));
@@ -95,7 +95,9 @@ fn welcome(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Comman
 fn mark_failed(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Command>) {
     // Nobody has to be told that a node which is not there does not answer.
     let Some(entry) = entry else { return };
-    let Ok(failed) = serf_health(Status::Critical, "Agent not live or unreachable") else { return };
+    let Ok(failed) = serf_health(HealthStatus::Critical, "Agent not live or unreachable") else {
+        return;
+    };
     if !has_check(entry, &failed) {
         commands.push(state_health(&member.name, failed));
     }
@@ -136,7 +138,7 @@ fn consul_service(member: &Member) -> Option<Service> {
     let mut meta = BTreeMap::new();
     let is_non_voter = member.tags.contains_key("nonvoter");
     meta.insert("non_voter".to_owned(), is_non_voter.to_string());
-    // `build` is `VERSION:REVISION`.
+    // `build` is `VERSION:BUILD_REVISION`.
     let version = tag("build").and_then(|build| build.split(':').next().map(str::to_owned));
     let numbers = [
         ("version", version),
@@ -166,7 +168,7 @@ fn consul_service(member: &Member) -> Option<Service> {
     })
 }
 
-fn serf_health(status: Status, output: &str) -> Result<CheckState, NameFault> {
+fn serf_health(status: HealthStatus, output: &str) -> Result<CheckState, NameError> {
     Ok(CheckState {
         id: CheckId::new(SERF_HEALTH)?,
         name: "Serf Health Status".to_owned(),

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use expect_test::{Expect, expect};
 use lictor_base::model::address::Address;
-use lictor_base::model::health::Status;
-use lictor_base::model::limits::RESTORED_NODES_KEPT;
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::limits::RESTORED_NODE_GRACE;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{CheckId, Datacenter, NodeName};
 use lictor_base::model::number::Revision;
@@ -51,7 +51,7 @@ fn register(catalog: &mut Catalog, name: &str, id: &str, checks: &[&str]) {
     let checks = checks.iter().map(|id| CheckState {
         id: CheckId::new(id).unwrap(),
         name: "Serf Health Status".to_owned(),
-        status: Status::Passing,
+        status: HealthStatus::Passing,
         notes: String::new(),
         output: "Agent alive and reachable".to_owned(),
         service_id: None,
@@ -244,7 +244,7 @@ fn restored_nodes_wait_for_their_agents_and_not_for_ever() {
     let mut with_agent = catalog.clone();
     check(&mut with_agent, &joined, &expect!["register web1 serfHealth passing"]);
     assert_eq!(output(&with_agent), "Agent alive and reachable");
-    let over = restored.after(RESTORED_NODES_KEPT);
+    let over = restored.after(RESTORED_NODE_GRACE);
     assert_eq!(look_for_agents(&mut catalog, Now(over.0 - 1)), Vec::<String>::new());
     assert_eq!(
         look_for_agents(&mut catalog, over),
@@ -262,7 +262,7 @@ fn after_the_grace_of_a_restore_only_nodes_whose_agents_stayed_away_go() {
     let commands = reconcile(&View::new(saved.clone()), &members, &datacenter);
     tell(&mut saved, &commands);
     register(&mut saved, "external", "", &["ping"]);
-    let (restored, grace) = (Now(1_797_971_206_000), 8 * RESTORED_NODES_KEPT);
+    let (restored, grace) = (Now(1_797_971_206_000), 8 * RESTORED_NODE_GRACE);
     let mut catalog = restore(&saved, restored, Some(grace));
     let mut nodes_at = |now, members: &[Member]| {
         let view = View::new(catalog.clone());

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lictor_base::model::autopilot::Autopilot;
+use lictor_base::model::autopilot::AutopilotConfig;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::Now;
@@ -41,7 +41,7 @@ impl ServerClock {
         cluster: &Cluster,
         own: (&NodeName, &Datacenter),
         members: &[Member],
-        settings: &Autopilot,
+        settings: &AutopilotConfig,
     ) -> Option<PeerChange> {
         let (own, datacenter) = own;
         // A leader that was removed stays in office for a moment, and would add itself again.
@@ -85,7 +85,7 @@ impl ServerClock {
         now: Now,
         cluster: &Cluster,
         servers: &[TaggedServer],
-        settings: &Autopilot,
+        settings: &AutopilotConfig,
     ) -> Option<PeerChange> {
         cluster.peers.iter().find_map(|peer| {
             let server = servers.iter().find(|server| server.peer.id == peer.id)?;
@@ -100,7 +100,7 @@ impl ServerClock {
     }
 
     /// A server that has failed for a while, where the others are enough.
-    fn dead(&self, now: Now, cluster: &Cluster, settings: &Autopilot) -> Option<PeerChange> {
+    fn dead(&self, now: Now, cluster: &Cluster, settings: &AutopilotConfig) -> Option<PeerChange> {
         let (all, failed) = (cluster.peers.len(), self.failed_since.len());
         let is_few = failed < all / 2;
         let is_enough = settings.min_quorum <= u64::try_from(all - failed).unwrap_or(u64::MAX);

@@ -57,7 +57,13 @@ fn check(cluster: &Cluster, members: &[Member], seconds: &[u64], expected: &[Opt
     let (own, dc) = (NodeName::new("n1").unwrap(), Datacenter::new("dc1").unwrap());
     let mut clock = ServerClock::default();
     let changes = seconds.iter().map(|second| {
-        clock.sample(Now(second * 1_000), cluster, (&own, &dc), members, &Autopilot::default())
+        clock.sample(
+            Now(second * 1_000),
+            cluster,
+            (&own, &dc),
+            members,
+            &AutopilotConfig::default(),
+        )
     });
     assert_eq!(changes.collect::<Vec<_>>(), expected, "{members:?}");
 }
@@ -98,7 +104,13 @@ fn a_server_that_does_not_fit_is_asked_again_later_and_holds_up_nothing() {
     let grown = cluster(&[1], &[3]);
     let mut clock = ServerClock::default();
     let sample = |second: u64, clock: &mut ServerClock| {
-        clock.sample(Now(second * 1_000), &grown, (&own, &dc), &members, &Autopilot::default())
+        clock.sample(
+            Now(second * 1_000),
+            &grown,
+            (&own, &dc),
+            &members,
+            &AutopilotConfig::default(),
+        )
     };
     let added = Some(PeerChange::Add(server(&members[1]).unwrap().peer));
     assert_eq!(sample(0, &mut clock), added);
@@ -138,7 +150,7 @@ fn the_settings_say_how_many_servers_have_to_stay() {
         (1..=5).map(|id| member(id, if id == 5 { FAILED } else { ALIVE }, &[])).collect();
     let (own, dc) = (NodeName::new("n1").unwrap(), Datacenter::new("dc1").unwrap());
     for (min_quorum, expected) in [(4, Some(PeerChange::Remove(5))), (5, None)] {
-        let settings = Autopilot { min_quorum, ..Autopilot::default() };
+        let settings = AutopilotConfig { min_quorum, ..AutopilotConfig::default() };
         let (mut clock, cluster) = (ServerClock::default(), cluster(&[1, 2, 3, 4, 5], &[]));
         let mut look = |now| clock.sample(Now(now), &cluster, (&own, &dc), &members, &settings);
         assert_eq!((look(0), look(100_000)), (None, expected), "{min_quorum}");

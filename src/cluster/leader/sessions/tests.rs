@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use lictor_base::model::address::Address;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
-use lictor_base::model::session::{Behavior, Session, SessionId};
+use lictor_base::model::session::{Session, SessionBehavior, SessionId};
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::{RegisteredMachine, Registration, SessionDestroy};
 use lictor_state::catalog::{Catalog, Command, Reply, View, apply};
@@ -43,7 +43,7 @@ fn create(catalog: &mut Catalog, number: u128, ttl: &str) {
         service_checks: Vec::new(),
         checks: Vec::new(),
         lock_delay_ns: 0,
-        behavior: Behavior::Release,
+        behavior: SessionBehavior::Release,
         ttl: ttl.to_owned(),
         create_revision: Revision(0),
         modify_revision: Revision(0),

@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use lictor_base::model::name::Key;
+use lictor_base::model::name::KvKey;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::{KvDelete, KvSet, ReapTombstones};
@@ -13,12 +13,12 @@ fn tell(catalog: &mut Catalog, command: &Command) {
 }
 
 fn set(catalog: &mut Catalog, key: &str) {
-    let (key, value) = (Key::new(key).unwrap(), Bytes::new());
+    let (key, value) = (KvKey::new(key).unwrap(), Bytes::new());
     tell(catalog, &Command::KvSet(KvSet { key, value, flags: 1, cas: None }));
 }
 
 fn delete(catalog: &mut Catalog, key: &str) {
-    tell(catalog, &Command::KvDelete(KvDelete { key: Key::new(key).unwrap(), cas: None }));
+    tell(catalog, &Command::KvDelete(KvDelete { key: KvKey::new(key).unwrap(), cas: None }));
 }
 
 /// Samples every 30 s until a minute; what was proposed, and when. It is applied at once.

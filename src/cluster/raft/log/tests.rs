@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, mpsc};
 
 use lictor_base::model::limits::RAFT_APPEND_BYTES_MAX;
 use lictor_base::model::lock::lock;
-use lictor_base::model::name::Key;
+use lictor_base::model::name::KvKey;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::KvSet;
@@ -225,7 +225,7 @@ async fn one_message_carries_a_few_large_entries() {
     let mut log = LogStore::in_memory();
     let (flushed, _written) = TypeConfig::oneshot();
     let large = |index| {
-        let (key, value) = (Key::new("a").unwrap(), vec![7_u8; RAFT_APPEND_BYTES_MAX / 3].into());
+        let (key, value) = (KvKey::new("a").unwrap(), vec![7_u8; RAFT_APPEND_BYTES_MAX / 3].into());
         let set = Command::KvSet(KvSet { key, value, flags: 0, cas: None });
         let payload = EntryPayload::Normal(Proposal::new(set, Now(7)).unwrap());
         Entry { payload, ..command_entry(index) }
@@ -289,7 +289,7 @@ async fn a_write_to_a_stalled_disk_completes_when_the_disk_does() {
 
 /// An entry that carries a command.
 fn command_entry(index: u64) -> Entry {
-    let set = KvSet { key: Key::new("a").unwrap(), value: "x".into(), flags: 0, cas: None };
+    let set = KvSet { key: KvKey::new("a").unwrap(), value: "x".into(), flags: 0, cas: None };
     let proposal = Proposal::new(Command::KvSet(set), Now(7)).unwrap();
     let log_id = LogId { leader_id: LeaderId { term: 3, node_id: 9 }, index };
     Entry { log_id, payload: EntryPayload::Normal(proposal) }

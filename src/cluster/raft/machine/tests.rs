@@ -4,7 +4,7 @@ use std::io::Read as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use lictor_base::model::name::Key;
+use lictor_base::model::name::KvKey;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::apply::apply;
@@ -26,7 +26,7 @@ use crate::raft::types::{Entry, LeaderId, LogId, Membership, Proposal, StoredMem
 
 fn saved() -> Saved {
     let mut catalog = Catalog::default();
-    let key = Key::new("a").unwrap();
+    let key = KvKey::new("a").unwrap();
     let set = KvSet { key, value: "x".into(), flags: 7, cas: None };
     apply(&mut catalog, Revision(3), Now(0), &Command::KvSet(set));
     Saved { catalog, index_base: 1 << 40 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use lictor_base::model::lock::lock;
-use lictor_base::supervise::{Part, in_process};
+use lictor_base::supervise::{TaskSupervisor, in_current_process};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, sleep};
@@ -44,10 +44,10 @@ impl RaftNode {
     /// Starts what belongs to the server rather than to one run of the consensus.
     pub(super) fn watch(&self) {
         let mut tasks = lock(&self.inner.tasks);
-        tasks.spawn(in_process(restart_when_ended(Arc::downgrade(&self.inner))));
-        tasks.spawn(in_process(gather_reports(Arc::downgrade(&self.inner))));
-        tasks.spawn(in_process(replace_lost_leaders(Arc::downgrade(&self.inner))));
-        tasks.spawn(in_process(shed_while_impaired(Arc::downgrade(&self.inner))));
+        tasks.spawn(in_current_process(restart_when_ended(Arc::downgrade(&self.inner))));
+        tasks.spawn(in_current_process(gather_reports(Arc::downgrade(&self.inner))));
+        tasks.spawn(in_current_process(replace_lost_leaders(Arc::downgrade(&self.inner))));
+        tasks.spawn(in_current_process(shed_while_impaired(Arc::downgrade(&self.inner))));
     }
 
     /// Ends what is left of the consensus, and starts it again from the disk. What a bug left half-done in memory is not
@@ -125,7 +125,7 @@ impl RaftNode {
         }
         running.take_part(&self.inner.changing);
         let node = self.clone();
-        lock(&self.inner.tasks).spawn(in_process(async move {
+        lock(&self.inner.tasks).spawn(in_current_process(async move {
             let (vote, heard) = (node.metrics().vote, node.inner.contact.heard());
             // Time for the others to be back, and for a leader to be heard.
             let delay = election_delay(&node.consensus(), node.inner.id);
@@ -224,22 +224,23 @@ pub(super) fn work_beside(
     let health = Arc::clone(keeper.health());
     let mut tasks = JoinSet::new();
     let (consensus, keeper, mut part) =
-        (raft.clone(), Arc::clone(keeper), Part::new("state", ended));
-    tasks.spawn(in_process(async move {
-        while part.has_panicked(Arc::clone(&keeper).run(consensus.clone())).await {}
+        (raft.clone(), Arc::clone(keeper), TaskSupervisor::new("state", ended));
+    tasks.spawn(in_current_process(async move {
+        while part.should_restart_after(Arc::clone(&keeper).run(consensus.clone())).await {}
     }));
-    let (consensus, mut part) = (raft.clone(), Part::new("proposals", ended));
-    tasks.spawn(in_process(async move {
-        while part.has_panicked(hand_on(&consensus, &mut offered)).await {}
+    let (consensus, mut part) = (raft.clone(), TaskSupervisor::new("proposals", ended));
+    tasks.spawn(in_current_process(async move {
+        while part.should_restart_after(hand_on(&consensus, &mut offered)).await {}
     }));
-    tasks.spawn(in_process(rest_when_removed(raft.clone(), is_removed)));
-    let (consensus, ended, mut part) = (raft.clone(), ended.clone(), Part::new("consensus", ended));
-    tasks.spawn(in_process(async move {
+    tasks.spawn(in_current_process(rest_when_removed(raft.clone(), is_removed)));
+    let (consensus, ended, mut part) =
+        (raft.clone(), ended.clone(), TaskSupervisor::new("consensus", ended));
+    tasks.spawn(in_current_process(async move {
         tokio::select! {
             // A leader that cannot write must not keep the others from electing one that can.
             biased;
             () = health.failed() => drop(consensus.shutdown().await),
-            () = async { while part.has_panicked(until_ended(&consensus)).await {} } => {}
+            () = async { while part.should_restart_after(until_ended(&consensus)).await {} } => {}
         }
         ended.cancel();
     }));

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use lictor_base::model::lock::lock;
-use lictor_base::supervise::in_process;
+use lictor_base::supervise::in_current_process;
 use lictor_state::publish::Publisher;
 use openraft::StorageHelper;
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -77,8 +77,12 @@ impl Consensus {
         let (offers, offered) = Offers::new();
         let ended = CancellationToken::new();
         let mut tasks = work_beside(&raft, &keeper, offered, is_removed, &ended);
-        tasks.spawn(in_process(log.clone().watch()));
-        tasks.spawn(in_process(forget_entries(raft.clone(), Arc::clone(&keeper), transfers)));
+        tasks.spawn(in_current_process(log.clone().watch()));
+        tasks.spawn(in_current_process(forget_entries(
+            raft.clone(),
+            Arc::clone(&keeper),
+            transfers,
+        )));
         let (watched, tasks) = (raft.metrics(), Mutex::new(tasks));
         Ok(Self { raft, watched, log, keeper, offers, shown, voters, pace, tasks, ended })
     }
@@ -116,7 +120,7 @@ impl Consensus {
 
     /// Runs something for as long as this consensus does.
     pub(super) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        lock(&self.tasks).spawn(in_process(work));
+        lock(&self.tasks).spawn(in_current_process(work));
     }
 
     /// Whether this server leads, and who does as far as openraft knows.

@@ -88,7 +88,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 #[cfg(test)]
 mod tests {
     use lictor_base::model::time::Now;
-    use lictor_base::model::zone_update::{Receipt, ZoneChange, ZoneRecord, ZoneUpdate};
+    use lictor_base::model::zone_update::{UpdateReceipt, ZoneChange, ZoneRecord, ZoneUpdate};
     use lictor_state::catalog::Command;
 
     use super::*;
@@ -100,7 +100,7 @@ mod tests {
             seed: Vec::new(),
             prerequisites: Vec::new(),
             changes: vec![("p.test.".to_owned(), ZoneChange::Add(record))],
-            receipt: Receipt::new(1, 1, 1),
+            receipt: UpdateReceipt::new(1, 1, 1),
         }))
     }
 

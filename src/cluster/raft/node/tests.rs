@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use fs_err as fs;
 use lictor_base::model::limits::{COMMAND_BYTES_MAX, PROPOSED_BYTES_MAX};
-use lictor_base::model::name::{Key, NodeName};
+use lictor_base::model::name::{KvKey, NodeName};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
@@ -48,7 +48,7 @@ pub(super) async fn start_in(data_dir: Option<&Path>) -> (RaftNode, Reader) {
 }
 
 pub(super) fn set(key: &str, value: &str) -> Command {
-    let (key, value) = (Key::new(key).unwrap(), value.to_owned().into());
+    let (key, value) = (KvKey::new(key).unwrap(), value.to_owned().into());
     Command::KvSet(KvSet { key, value, flags: 0, cas: None })
 }
 

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lictor_base::accept::Clients;
-use lictor_base::model::name::{Key, NodeName};
+use lictor_base::accept::ConnectionLimiter;
+use lictor_base::model::name::{KvKey, NodeName};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::Command;
@@ -84,7 +84,7 @@ struct Net {
 
 impl Net {
     fn listen(&self, address: SocketAddr, answer: Arc<dyn CallHandler>) {
-        let clients = Arc::new(Clients::new(CLIENT_METRICS, 100, 0));
+        let clients = Arc::new(ConnectionLimiter::new(CLIENT_METRICS, 100, 0));
         let options = ServeOptions { clients, lost: Arc::new(|_| {}), http: None };
         let serving =
             serve_streams(self.network.listen(address), answer, options, CancellationToken::new());
@@ -123,7 +123,7 @@ async fn start_in(data_dir: &Path) -> Result<(RaftNode, Reader), RaftFault> {
 }
 
 async fn write(node: &RaftNode, key: &str) -> Result<(), ProposeFault> {
-    let key = Key::new(key).unwrap();
+    let key = KvKey::new(key).unwrap();
     let command = Command::KvSet(KvSet { key, value: "v".into(), flags: 0, cas: None });
     node.propose(&Principal::Agent, command).await.map(|_| ())
 }

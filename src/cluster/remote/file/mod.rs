@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use fs_err::os::unix::fs::OpenOptionsExt as _;
 use fs_err::{File, OpenOptions};
 use lictor_base::durable;
-use lictor_base::model::limits::{EXCERPT_FILE_BYTES_MAX, EXCERPT_LOG_BYTES_FEW};
+use lictor_base::model::limits::{EXCERPT_FILE_BYTES_MAX, EXCERPT_LOG_COMPACT_BYTES_MIN};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::{Excerpt, ExcerptKey};
@@ -102,7 +102,7 @@ impl ExcerptFile {
     /// Whether the next write has to be of everything.
     pub(super) fn is_outgrown(&self) -> bool {
         let log_bytes = self.log.as_ref().map_or(0, |(_, bytes)| *bytes);
-        self.whole.is_none_or(|(_, bytes)| bytes.max(EXCERPT_LOG_BYTES_FEW) < log_bytes)
+        self.whole.is_none_or(|(_, bytes)| bytes.max(EXCERPT_LOG_COMPACT_BYTES_MIN) < log_bytes)
     }
 
     /// Writes, and returns once that is on disk. After a fault, everything has to be written.
@@ -159,7 +159,7 @@ impl ExcerptFile {
         rmp_serde::encode::write_named(&mut bytes, kept).map_err(io::Error::other)?;
         let sum = crc32fast::hash(bytes.split_at(header).1);
         bytes.splice(MAGIC.len()..header, sum.to_le_bytes());
-        durable::replace(&self.path, &bytes)?;
+        durable::write_atomically(&self.path, &bytes)?;
         (self.whole, self.log) = (Some((sum, length(&bytes))), None);
         Ok(())
     }

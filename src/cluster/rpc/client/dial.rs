@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use lictor_base::model::limits::RPC_HANDSHAKE_TIMEOUT;
-use lictor_base::tls::{AgentConnection, Tls};
+use lictor_base::tls::{AgentConnection, AgentTls};
 use lictor_state::cluster::Lane;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -40,7 +40,7 @@ pub trait Dial: Send + Sync + 'static {
 /// Opens TCP connections, and encrypts them as these settings say.
 #[derive(Clone, Default)]
 pub struct Tcp {
-    pub tls: Tls,
+    pub tls: AgentTls,
     /// The preferred source address: `bind_addr`.
     pub bound: Option<IpAddr>,
 }

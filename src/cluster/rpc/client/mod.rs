@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use lictor_base::model::limits::RPC_BODY_BYTES_MAX;
 use lictor_base::model::lock::lock;
-use lictor_base::supervise::{Part, in_process};
+use lictor_base::supervise::{TaskSupervisor, in_current_process};
 use lictor_state::cluster::{Answered, Call, CallFault, Lane, Transport};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
@@ -89,9 +89,9 @@ impl<D: Dial> Client<D> {
         let shared = Arc::clone(&self.shared);
         let mut tasks = lock(&self.tasks);
         while tasks.try_join_next().is_some() {}
-        tasks.spawn(in_process(async move {
-            let mut part = Part::new("RPC client", &CancellationToken::new());
-            while part.has_panicked(shared.keep(to, lane, &link)).await {
+        tasks.spawn(in_current_process(async move {
+            let mut part = TaskSupervisor::new("RPC client", &CancellationToken::new());
+            while part.should_restart_after(shared.keep(to, lane, &link)).await {
                 link.lose("the connection met a bug");
             }
         }));

@@ -11,7 +11,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::FuturesUnordered;
 use lictor_base::model::limits::{RPC_BODY_BYTES_MAX, RPC_REASON_BYTES_MAX};
-use lictor_base::supervise::{Panic, catch};
+use lictor_base::supervise::{CaughtPanic, catch_panic};
 use lictor_state::cluster::{Answered, CallFault, CallHandler, Method};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -77,7 +77,7 @@ impl<'a> Calls<'a> {
         if self.known.contains_key(&id) {
             return Some(refusal(id, "the id of this call is in use"));
         }
-        let answered = match catch(|| self.answer.answer(method, body)) {
+        let answered = match catch_panic(|| self.answer.answer(method, body)) {
             Ok(answered) => answered,
             Err(panic) => return Some(bug(id, &panic)),
         };
@@ -125,10 +125,10 @@ impl<'a> Calls<'a> {
 }
 
 impl Future for RunningCall<'_> {
-    type Output = (u64, Result<Result<Bytes, CallFault>, Panic>);
+    type Output = (u64, Result<Result<Bytes, CallFault>, CaughtPanic>);
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let result = match catch(|| self.answered.as_mut().poll(context)) {
+        let result = match catch_panic(|| self.answered.as_mut().poll(context)) {
             Ok(Poll::Pending) => return Poll::Pending,
             Ok(Poll::Ready(result)) => Ok(result),
             Err(panic) => Err(panic),
@@ -141,7 +141,7 @@ pub(super) fn refusal(id: u64, reason: &str) -> Frame {
     frame(id, Err(CallFault::Refused(reason.to_owned())))
 }
 
-fn bug(id: u64, panic: &Panic) -> Frame {
+fn bug(id: u64, panic: &CaughtPanic) -> Frame {
     tracing::error!(%panic, "a call of another agent met a bug; please report it with this line");
     Frame::Failure { id, reason: reason(format!("a bug ended it: {panic}")) }
 }

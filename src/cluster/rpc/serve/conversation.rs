@@ -4,7 +4,7 @@ use std::error::Error;
 use std::future::poll_fn;
 use std::sync::Arc;
 
-use lictor_base::model::limits::{RPC_CALL_BYTES, RPC_CONNECTION_BYTES_MAX};
+use lictor_base::model::limits::{RPC_CALL_OVERHEAD_BYTES, RPC_CONNECTION_BYTES_MAX};
 use lictor_state::cluster::{CallHandler, Method};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -109,7 +109,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> CallConversation<'a, S> {
     ) -> Result<Arrived, Box<dyn Error + Send + Sync>> {
         while let Some(head) = self.wire.head()? {
             if head.kind == FrameKind::Call && self.room.is_none() {
-                return Ok(Arrived::Call { bytes: head.body_bytes + RPC_CALL_BYTES });
+                return Ok(Arrived::Call { bytes: head.body_bytes + RPC_CALL_OVERHEAD_BYTES });
             }
             let Some(frame) = self.wire.next()? else { break };
             match (frame, self.room.take()) {

@@ -11,11 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::accept::{
-    Accept, ByteStream, ClientMetrics, Clients, Whose, accept_all, drain, linger,
+    Accept, ByteStream, ConnectionLimiter, ConnectionMetrics, PeerAddress, accept_until_stopped,
+    drain_connections, lingering_close,
 };
 use lictor_base::model::limits::{RPC_HANDSHAKE_TIMEOUT, RPC_LANE_BYTES_MAX};
-use lictor_base::supervise::in_process;
-use lictor_base::tls::{self, AgentConnection, Restriction, Tls};
+use lictor_base::supervise::in_current_process;
+use lictor_base::tls::{self, AgentConnection, AgentTls, PeerRestriction};
 use lictor_state::cluster::{CallHandler, Lane, Method};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -32,7 +33,7 @@ use crate::rpc::{LogThrottle, Lost};
 #[derive(Clone)]
 pub struct ServeOptions {
     /// Open connections, bounded per address and in all. Made with [`CLIENT_METRICS`].
-    pub clients: Arc<Clients>,
+    pub clients: Arc<ConnectionLimiter>,
     /// Hears of each connection that breaks, if the agent at its other end serves an RPC too.
     pub lost: Lost,
     /// Answers the requests that agents pass on for their clients; nothing at an agent that is no server.
@@ -69,16 +70,16 @@ pub trait Arrival: Send + 'static {
     type Stream: ByteStream + 'static;
 
     /// Encrypts it, if the client does, and finds out what the client may not do.
-    fn open(self) -> impl Future<Output = io::Result<(Self::Stream, Restriction)>> + Send;
+    fn open(self) -> impl Future<Output = io::Result<(Self::Stream, PeerRestriction)>> + Send;
 }
 
 /// A listener whose connections are [prepared](prepare).
-struct PreparedListener<L>(L, Tls);
+struct PreparedListener<L>(L, AgentTls);
 
 /// Answers the calls of other agents until the stop, then finishes those that are under way.
 pub async fn serve(
     listener: impl Accept<Stream = TcpStream, Peer = SocketAddr> + Sync,
-    tls: Tls,
+    tls: AgentTls,
     answer: Arc<dyn CallHandler>,
     options: ServeOptions,
     stop: CancellationToken,
@@ -97,11 +98,11 @@ pub async fn serve_streams<L>(
 {
     let shared = Arc::new(ListenerContext::new(answer, options, stop.clone()));
     let (mut connections, over_limit) = (JoinSet::new(), LogThrottle::default());
-    accept_all(&listener, "RPC", &mut connections, &stop, |connections, stream, peer| {
+    accept_until_stopped(&listener, "RPC", &mut connections, &stop, |connections, stream, peer| {
         let shared = Arc::clone(&shared);
         let clients = &shared.options.clients;
-        if let Some(admission) = clients.enter(Whose::Address(peer.ip())) {
-            connections.spawn(in_process(async move {
+        if let Some(admission) = clients.try_acquire(PeerAddress::Ip(peer.ip())) {
+            connections.spawn(in_current_process(async move {
                 shared.open(stream, peer).await;
                 drop(admission);
             }));
@@ -113,13 +114,13 @@ pub async fn serve_streams<L>(
                 "refused an RPC connection: too many are open from this address (limits.rpc_max_conns_per_client), or in total (the limit of open files)"
             );
         }
-        if let Some(place) = clients.refuse() {
-            connections.spawn(in_process(turn_away(stream, place, stop.clone())));
+        if let Some(place) = clients.try_acquire_refusal() {
+            connections.spawn(in_current_process(turn_away(stream, place, stop.clone())));
         }
     })
     .await;
     drop(listener);
-    if !drain(&mut connections).await {
+    if !drain_connections(&mut connections).await {
         tracing::info!("open calls of other agents were cut off");
     }
 }
@@ -131,25 +132,25 @@ async fn turn_away(arrival: impl Arrival, _place: OwnedSemaphorePermit, stop: Ca
         hello::refuse(&mut stream, TOO_MANY_CONNECTIONS).await.map(|()| stream)
     });
     if let Some(Ok(Ok(stream))) = stop.run_until_cancelled(refuse).await {
-        linger(stream, LINGER_TIMEOUT, &stop).await;
+        lingering_close(stream, LINGER_TIMEOUT, &stop).await;
     }
 }
 
 impl<L: Accept<Stream = TcpStream, Peer = SocketAddr> + Sync> Accept for PreparedListener<L> {
-    type Stream = (TcpStream, Tls);
+    type Stream = (TcpStream, AgentTls);
     type Peer = SocketAddr;
 
-    async fn accept(&self) -> io::Result<((TcpStream, Tls), SocketAddr)> {
+    async fn accept(&self) -> io::Result<((TcpStream, AgentTls), SocketAddr)> {
         let (stream, peer) = self.0.accept().await?;
         prepare(&stream)?;
         Ok(((stream, self.1.clone()), peer))
     }
 }
 
-impl Arrival for (TcpStream, Tls) {
+impl Arrival for (TcpStream, AgentTls) {
     type Stream = AgentConnection;
 
-    async fn open(self) -> io::Result<(AgentConnection, Restriction)> {
+    async fn open(self) -> io::Result<(AgentConnection, PeerRestriction)> {
         self.1.accept(self.0).await
     }
 }
@@ -165,7 +166,7 @@ impl ListenerContext {
         let opening = timeout(RPC_HANDSHAKE_TIMEOUT, arrival.open());
         match self.stop.run_until_cancelled(opening).await {
             Some(Ok(Ok((stream, restriction)))) => self.converse(stream, &restriction, peer).await,
-            Some(Ok(Err(fault))) if tls::is_to_blame(&fault) => {
+            Some(Ok(Err(fault))) if tls::is_tls_error(&fault) => {
                 self.tell(peer, &HelloFault::Refused(format!("TLS: {fault}")));
             }
             Some(Ok(Err(_)) | Err(_)) | None => {
@@ -178,14 +179,14 @@ impl ListenerContext {
     async fn converse(
         &self,
         mut stream: impl ByteStream + 'static,
-        restriction: &Restriction,
+        restriction: &PeerRestriction,
         peer: SocketAddr,
     ) {
         let answers_http = self.options.http.as_ref().is_some_and(|http| http.is_open());
         let accept = Hello::accept(&mut stream, |lane| {
             let is_for_servers = matches!(lane, Lane::Urgent | Lane::Log | Lane::State);
             let has_none = (lane == Lane::Http && !answers_http).then_some(NO_HTTP);
-            restriction.refusal(is_for_servers).or(has_none).map(str::to_owned)
+            restriction.refusal_reason(is_for_servers).or(has_none).map(str::to_owned)
         });
         let accept = timeout(RPC_HANDSHAKE_TIMEOUT, accept);
         let hello = match self.stop.run_until_cancelled(accept).await {
@@ -193,7 +194,7 @@ impl ListenerContext {
             Some(Ok(Ok(hello))) => hello,
             Some(Ok(Err(fault))) => {
                 self.tell(peer, &fault);
-                return linger(stream, LINGER_TIMEOUT, &self.stop).await;
+                return lingering_close(stream, LINGER_TIMEOUT, &self.stop).await;
             }
             Some(Err(_)) => {
                 tracing::debug!(%peer, "an RPC connection without a first message was closed");
@@ -213,7 +214,7 @@ impl ListenerContext {
                 return;
             }
         };
-        let is_restricted = restriction.refusal(true).is_some();
+        let is_restricted = restriction.refusal_reason(true).is_some();
         let may_call = |method: Method| {
             method.lane() == hello.lane && (!is_restricted || method.is_for_agents())
         };
@@ -239,8 +240,8 @@ impl ListenerContext {
 }
 
 /// What metrics call the connections.
-pub const CLIENT_METRICS: ClientMetrics =
-    ClientMetrics { connections: "lictor.rpc.connections", refused: "lictor.rpc.refused" };
+pub const CLIENT_METRICS: ConnectionMetrics =
+    ConnectionMetrics { connections: "lictor.rpc.connections", refused: "lictor.rpc.refused" };
 
 /// How long a client that was refused may take to read why.
 const LINGER_TIMEOUT: Duration = Duration::from_millis(500);

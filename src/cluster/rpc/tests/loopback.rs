@@ -3,8 +3,8 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use lictor_base::accept::Clients;
-use lictor_base::tls::Tls;
+use lictor_base::accept::ConnectionLimiter;
+use lictor_base::tls::AgentTls;
 use lictor_state::cluster::Transport as _;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, TcpSocket};
@@ -28,12 +28,12 @@ async fn an_agent_that_restarts_is_found_again() {
         socket.bind(address).unwrap();
         let listener = socket.listen(16).unwrap();
         address = listener.local_addr().unwrap();
-        let clients = Arc::new(Clients::new(CLIENT_METRICS, 10, 10));
+        let clients = Arc::new(ConnectionLimiter::new(CLIENT_METRICS, 10, 10));
         let options = ServeOptions { clients, lost: heard.clone(), http: None };
         let (stop, mut server) = (CancellationToken::new(), JoinSet::new());
         server.spawn(serve(
             listener,
-            Tls::default(),
+            AgentTls::default(),
             Arc::new(Log::default()),
             options,
             stop.clone(),

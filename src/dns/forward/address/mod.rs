@@ -37,9 +37,11 @@ pub(in crate::forward) fn addresses(
     let mut found = Vec::new();
     for recursor in stated {
         match recursor {
-            Recursor::At(address) if place.is_ours(*address) => return Err(Fault::Own(*address)),
-            Recursor::At(address) => found.push(*address),
-            Recursor::Named(host, port) => {
+            Recursor::Address(address) if place.is_ours(*address) => {
+                return Err(Fault::Own(*address));
+            }
+            Recursor::Address(address) => found.push(*address),
+            Recursor::Host(host, port) => {
                 let addresses = place.hosts.get(&(host.clone(), *port)).into_iter().flatten();
                 found.extend(addresses.filter(|address| !place.is_ours(**address)));
             }

@@ -39,7 +39,7 @@ fn own_address_is_no_recursor() {
         ("10.0.0.5:53", "127.0.0.1:53", false),
     ];
     for (listener, recursor, is_ours) in cases {
-        let found = addresses(&[Recursor::At(at(recursor))], &place(&[listener], &[]));
+        let found = addresses(&[Recursor::Address(at(recursor))], &place(&[listener], &[]));
         let expected = if is_ours { Err(Fault::Own(at(recursor))) } else { Ok(vec![at(recursor)]) };
         assert_eq!(found, expected, "{listener} {recursor}");
         // The system may name us, since programs on it ask us.
@@ -52,15 +52,18 @@ fn own_address_is_no_recursor() {
 #[test]
 fn the_system_stands_where_it_is_stated_and_each_one_once() {
     let place = place(&[], &["192.0.2.2:53", "192.0.2.1:53"]);
-    let stated =
-        [Recursor::At(at("192.0.2.1:53")), Recursor::System, Recursor::At(at("192.0.2.3:53"))];
+    let stated = [
+        Recursor::Address(at("192.0.2.1:53")),
+        Recursor::System,
+        Recursor::Address(at("192.0.2.3:53")),
+    ];
     let expected = ["192.0.2.1:53", "192.0.2.2:53", "192.0.2.3:53"].map(at);
     assert_eq!(addresses(&stated, &place), Ok(expected.to_vec()));
 }
 
 #[test]
 fn a_name_stands_for_its_addresses_and_never_for_ours() {
-    let stated = [Recursor::Named("dns".to_owned(), 53), Recursor::Named("none".to_owned(), 53)];
+    let stated = [Recursor::Host("dns".to_owned(), 53), Recursor::Host("none".to_owned(), 53)];
     let found = |listeners| addresses(&stated, &place(listeners, &[]));
     assert_eq!(found(&[]), Ok(vec![at("127.0.0.1:53"), at("192.0.2.9:53")]));
     assert_eq!(found(&["127.0.0.1:53"]), Ok(vec![at("192.0.2.9:53")]));

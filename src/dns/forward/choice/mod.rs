@@ -6,7 +6,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lictor_base::model::forward_config::Strategy;
+use lictor_base::model::forward_config::RecursorStrategy;
 use lictor_base::model::time::Now;
 
 use crate::forward::question::{By, Extension, Form, Letters};
@@ -17,7 +17,7 @@ pub(in crate::forward) struct Choice {
     /// In the order stated.
     peers: Vec<RecursorState>,
     /// Who is asked first.
-    strategy: Strategy,
+    strategy: RecursorStrategy,
 }
 
 #[derive(Clone, Debug)]
@@ -73,7 +73,7 @@ impl RecursorState {
 
 impl Choice {
     /// Recursors of whom nothing is known yet.
-    pub(in crate::forward) fn new(addresses: &[SocketAddr], strategy: Strategy) -> Self {
+    pub(in crate::forward) fn new(addresses: &[SocketAddr], strategy: RecursorStrategy) -> Self {
         let peer = |address: &SocketAddr| RecursorState {
             address: *address,
             form: FIRST_FORM,
@@ -91,8 +91,8 @@ impl Choice {
         let mut peers: Vec<&RecursorState> =
             self.peers.iter().filter(|peer| peer.path == Path::Onward).collect();
         let first = match self.strategy {
-            Strategy::Sequential => peers.first().map(|peer| peer.address),
-            Strategy::Random => {
+            RecursorStrategy::Sequential => peers.first().map(|peer| peer.address),
+            RecursorStrategy::Random => {
                 rng.shuffle(&mut peers);
                 None
             }

@@ -1,7 +1,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lictor_base::model::forward_config::Strategy;
+use lictor_base::model::forward_config::RecursorStrategy;
 use lictor_base::model::time::Now;
 
 use super::{Choice, Path, RecursorStanding};
@@ -11,7 +11,7 @@ fn address(number: u16) -> SocketAddr {
     SocketAddr::from(([192, 0, 2, 1], number))
 }
 
-fn three(strategy: Strategy) -> Choice {
+fn three(strategy: RecursorStrategy) -> Choice {
     Choice::new(&[address(1), address(2), address(3)], strategy)
 }
 
@@ -23,7 +23,7 @@ fn order(choice: &Choice, seconds: u64) -> Vec<u16> {
 
 #[test]
 fn failed_recursor_is_asked_last_for_longer_each_time() {
-    let mut choice = three(Strategy::Sequential);
+    let mut choice = three(RecursorStrategy::Sequential);
     assert_eq!(order(&choice, 0), [1, 2, 3]);
     choice.failed(address(1), Now(0));
     choice.failed(address(2), Now(1_000));
@@ -47,7 +47,7 @@ fn failed_recursor_is_asked_last_for_longer_each_time() {
 
 #[test]
 fn at_random_all_are_first_and_nobody_who_failed() {
-    let mut choice = three(Strategy::Random);
+    let mut choice = three(RecursorStrategy::Random);
     choice.failed(address(2), Now(0));
     let mut first = [0; 4];
     for seed in 0..300 {
@@ -61,7 +61,7 @@ fn at_random_all_are_first_and_nobody_who_failed() {
 
 #[test]
 fn recursor_that_forwards_to_us_is_left_out_until_it_does_not() {
-    let mut choice = three(Strategy::Sequential);
+    let mut choice = three(RecursorStrategy::Sequential);
     assert!(!choice.is_loop());
     assert!(choice.leads(address(2), Path::Loop), "this is news");
     assert!(!choice.leads(address(2), Path::Loop), "this is not");
@@ -73,13 +73,13 @@ fn recursor_that_forwards_to_us_is_left_out_until_it_does_not() {
     assert!(choice.leads(address(3), Path::Onward));
     assert_eq!(order(&choice, 0), [3]);
     assert!(!choice.leads(address(9), Path::Loop), "who is not there forwards nothing");
-    assert!(!Choice::new(&[], Strategy::Random).is_loop());
-    assert_eq!(order(&Choice::new(&[], Strategy::Random), 0), [0_u16; 0]);
+    assert!(!Choice::new(&[], RecursorStrategy::Random).is_loop());
+    assert_eq!(order(&Choice::new(&[], RecursorStrategy::Random), 0), [0_u16; 0]);
 }
 
 #[test]
 fn what_a_recursor_understands_is_remembered() {
-    let mut choice = three(Strategy::Sequential);
+    let mut choice = three(RecursorStrategy::Sequential);
     choice.folds(address(1));
     choice.lacks_edns(address(2));
     let order = choice.order(Now(0), &mut fastrand::Rng::with_seed(0));
@@ -94,7 +94,7 @@ fn what_a_recursor_understands_is_remembered() {
 
 #[test]
 fn a_probe_shows_that_a_recursor_is_back() {
-    let mut choice = three(Strategy::Sequential);
+    let mut choice = three(RecursorStrategy::Sequential);
     for _ in 0..10 {
         choice.failed(address(1), Now(0));
     }
@@ -115,7 +115,7 @@ fn a_probe_shows_that_a_recursor_is_back() {
 
 #[test]
 fn standings_say_how_each_one_does() {
-    let mut choice = three(Strategy::Sequential);
+    let mut choice = three(RecursorStrategy::Sequential);
     choice.failed(address(1), Now(0));
     choice.leads(address(2), Path::Loop);
     let standing = |now| choice.standings(now).into_iter().map(|(_, s)| s).collect::<Vec<_>>();

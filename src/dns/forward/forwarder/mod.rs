@@ -10,7 +10,7 @@ use hickory_proto::rr::Name;
 use lictor_base::model::forward_config::ForwardConfig;
 use lictor_base::model::limits::FORWARD_CACHE_BYTES_MAX;
 use lictor_base::model::lock::lock;
-use lictor_base::supervise::Part;
+use lictor_base::supervise::TaskSupervisor;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -113,10 +113,12 @@ impl Forwarder {
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
         });
-        let (patrolling, mut part) =
-            (Arc::clone(&shared), Part::new("search for loops of recursors", &shared.stop));
+        let (patrolling, mut part) = (
+            Arc::clone(&shared),
+            TaskSupervisor::new("search for loops of recursors", &shared.stop),
+        );
         shared.spawn(async move {
-            while part.has_panicked(patrol::patrol(Arc::clone(&patrolling))).await {}
+            while part.should_restart_after(patrol::patrol(Arc::clone(&patrolling))).await {}
         });
         Ok(Self { shared })
     }

@@ -8,7 +8,7 @@ use hickory_proto::ProtoError;
 use hickory_proto::op::{Edns, Header, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder, BinEncodable};
-use lictor_base::model::limits::UDP_SIZE_OFFERED;
+use lictor_base::model::limits::EDNS_UDP_SIZE;
 
 use crate::responder::outside::{Ask, Told};
 use crate::zone::decode_message;
@@ -140,7 +140,7 @@ pub(in crate::forward) fn write(
     message.add_query(Query::query(name.clone(), ask.kind));
     if form.edns == Extension::Edns {
         let mut edns = Edns::new();
-        edns.set_max_payload(UDP_SIZE_OFFERED).set_dnssec_ok(ask.dnssec_ok);
+        edns.set_max_payload(EDNS_UDP_SIZE).set_dnssec_ok(ask.dnssec_ok);
         message.set_edns(edns);
     }
     let bytes = message.to_bytes()?;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::check::{Check, headline, maintenance_reason};
-use lictor_base::model::copies::COPY_CHECK;
-use lictor_base::model::explanation::{InstanceReport, Verdict};
-use lictor_base::model::health::Status;
+use lictor_base::model::check::{Check, maintenance_reason, output_headline};
+use lictor_base::model::explanation::{InstanceReport, InstanceVerdict};
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::imported_node::IMPORTED_CHECK_ID;
 use lictor_base::model::name::Tag;
 use lictor_base::model::time::Now;
 use lictor_state::acl::Authorizer;
@@ -42,13 +42,13 @@ pub(super) fn judge_all(
     };
     judge_by(scene, kept, (name, viewer), |instance| {
         let (verdict, reason) = match judge(instance, tag, scene.config(), scene.known.acl) {
-            verdict::Verdict::Hidden => (Verdict::Hidden, why_hidden()),
-            verdict::Verdict::Kept => (Verdict::Kept, why_kept(instance)),
-            verdict::Verdict::OtherTag => (Verdict::OtherTag, why_other_tag(instance)),
-            verdict::Verdict::Critical => (Verdict::Critical, show_check(instance)),
+            verdict::Verdict::Hidden => (InstanceVerdict::Hidden, why_hidden()),
+            verdict::Verdict::Kept => (InstanceVerdict::Eligible, why_kept(instance)),
+            verdict::Verdict::OtherTag => (InstanceVerdict::OtherTag, why_other_tag(instance)),
+            verdict::Verdict::Critical => (InstanceVerdict::Critical, show_check(instance)),
             verdict::Verdict::Warning => {
                 let reason = format!("{}, and `only_passing` is set", show_check(instance));
-                (Verdict::Warning, reason)
+                (InstanceVerdict::Warning, reason)
             }
         };
         JudgedInstance { verdict, reason }
@@ -58,7 +58,7 @@ pub(super) fn judge_all(
 /// What the rules say of an instance before there is an answer.
 pub(super) struct JudgedInstance {
     /// `Kept`, or the rule that drops it.
-    pub(super) verdict: Verdict,
+    pub(super) verdict: InstanceVerdict,
     pub(super) reason: String,
 }
 
@@ -87,7 +87,7 @@ pub(super) fn judge_by(
             status: instance.status(),
             check: instance
                 .deciding_check()
-                .filter(|_| verdict == Verdict::Critical)
+                .filter(|_| verdict == InstanceVerdict::Critical)
                 .map(|check| check.id.to_string()),
             verdict,
             reason,
@@ -108,11 +108,11 @@ pub(super) struct KeptInstance<'k> {
     /// The records that tell it.
     records: Vec<String>,
     /// The rule that dropped it, or one of its addresses.
-    dropped: Option<(Verdict, String)>,
+    dropped: Option<(InstanceVerdict, String)>,
 }
 
 impl KeptInstance<'_> {
-    fn decide(self, judged: JudgedInstance) -> (Verdict, String, Vec<String>) {
+    fn decide(self, judged: JudgedInstance) -> (InstanceVerdict, String, Vec<String>) {
         match self.dropped {
             Some((verdict, reason)) if self.records.is_empty() => (verdict, reason, self.records),
             Some(_) | None => (judged.verdict, judged.reason, self.records),
@@ -154,16 +154,16 @@ pub(super) fn fates<'k>(
                 InstanceFate::Duplicate(number) => {
                     let teller = tellers.get(number).map(String::as_str).unwrap_or_default();
                     let reason = format!("{teller} has the same record, which is told once");
-                    dropped = Some((Verdict::Duplicate, reason));
+                    dropped = Some((InstanceVerdict::Duplicate, reason));
                 }
                 InstanceFate::OtherType(ip) => {
                     let kind = text::type_word(scene.kind());
                     let reason = format!("it is reached at {ip}, which is no {kind} record");
-                    dropped = dropped.or(Some((Verdict::OtherType, reason)));
+                    dropped = dropped.or(Some((InstanceVerdict::OtherType, reason)));
                 }
                 InstanceFate::Unspellable => {
                     let reason = "DNS cannot spell where it is reached".to_owned();
-                    dropped = Some((Verdict::Unspellable, reason));
+                    dropped = Some((InstanceVerdict::Unspellable, reason));
                 }
             }
         }
@@ -172,10 +172,10 @@ pub(super) fn fates<'k>(
     kept
 }
 
-fn beside_addresses(instance: &Instance) -> (Verdict, String) {
+fn beside_addresses(instance: &Instance) -> (InstanceVerdict, String) {
     let host = instance.address();
     let reason = format!("`{host}` would be an alias, and others have addresses");
-    (Verdict::AliasBesideAddresses, reason)
+    (InstanceVerdict::AliasBesideAddresses, reason)
 }
 
 pub(super) fn why_hidden() -> String {
@@ -185,16 +185,17 @@ pub(super) fn why_hidden() -> String {
 fn why_kept(instance: &Instance) -> String {
     // Nothing in this cluster runs the checks of such a node.
     let mut checks = instance.node_checks.iter();
-    let caveat = checks.find(|check| check.awaits_agent() || check.id.folded() == COPY_CHECK);
+    let caveat =
+        checks.find(|check| check.is_awaiting_agent() || check.id.folded() == IMPORTED_CHECK_ID);
     why_healthy(instance) + &caveat.map(|check| format!("; {}", check.output)).unwrap_or_default()
 }
 
 fn why_healthy(instance: &Instance) -> String {
     match (instance.status(), instance.checks().count()) {
         (_, 0) => "it has no checks".to_owned(),
-        (Status::Passing, 1) => "its check passes".to_owned(),
-        (Status::Passing, count) => format!("its {count} checks pass"),
-        (Status::Warning | Status::Critical, _) => {
+        (HealthStatus::Passing, 1) => "its check passes".to_owned(),
+        (HealthStatus::Passing, count) => format!("its {count} checks pass"),
+        (HealthStatus::Warning | HealthStatus::Critical, _) => {
             format!("{}, and `only_passing` is not set", show_check(instance))
         }
     }
@@ -240,7 +241,7 @@ pub(super) fn show_check_of(check: Option<&Arc<Check>>) -> String {
     let since = Some(check.status_since).filter(|since| *since != Now::default());
     let since = since.map(|since| format!(" since {since}")).unwrap_or_default();
     let quote = |text: &str| {
-        let text: String = headline(text).chars().map(printable).collect();
+        let text: String = output_headline(text).chars().map(printable).collect();
         if text.is_empty() { text } else { format!(": \"{text}\"") }
     };
     let id = check.id.as_str();

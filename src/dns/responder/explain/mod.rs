@@ -22,7 +22,7 @@ mod show;
 pub use self::show::show;
 
 use lictor_base::model::explanation::{
-    AnswerReport, EdnsReport, Explanation, ExtendedError, MessageReport, QuestionReport,
+    AnswerReport, DnsExplanation, EdnsReport, ExtendedErrorReport, MessageReport, QuestionReport,
 };
 use lictor_state::acl::Authorizer;
 
@@ -34,7 +34,7 @@ use crate::responder::outside::{Ask, Lack};
 use crate::responder::question::{Asked, CLASS_CHAOS, Edns, Unanswered};
 use crate::responder::record::{Data, Owner, Rr, Set};
 use crate::responder::sheet::Sheet;
-use crate::responder::{Incoming, Known, Transport, chain, fit, question, sheet, text};
+use crate::responder::{DnsTransport, Incoming, Known, chain, fit, question, sheet, text};
 use crate::zone;
 
 /// Says why a query is answered as it is; nothing of what is not answered at all. Instances that the `viewer` may
@@ -45,7 +45,7 @@ pub fn explain(
     incoming: &Incoming<'_>,
     rng: &mut fastrand::Rng,
     viewer: &Authorizer,
-) -> Option<Explanation> {
+) -> Option<DnsExplanation> {
     let question = match question::read(incoming, false) {
         Ok(question) => question,
         Err(Unanswered::Ignored) => return None,
@@ -81,7 +81,7 @@ struct ExplainedStations {
 
 impl ExplainedStations {
     /// Goes on to the message, and tells of all stations.
-    fn explain(self, envelope: &AnswerEnvelope<'_>, rng: &mut fastrand::Rng) -> Explanation {
+    fn explain(self, envelope: &AnswerEnvelope<'_>, rng: &mut fastrand::Rng) -> DnsExplanation {
         let Self { answer, basis, names } = self;
         let question = question_report(envelope);
         if !answer.missing.is_empty() {
@@ -94,14 +94,14 @@ impl ExplainedStations {
             });
             let asks = asks.collect();
             let names = names.without_message();
-            return Explanation { question, names, asks, answer: None, message: None };
+            return DnsExplanation { question, names, asks, answer: None, message: None };
         }
         let is_compressed = envelope.known.config.compresses();
         let sheet = sheet::write(&answer, envelope.asked, is_compressed);
         let report = Some(answer_report(&answer, basis.as_ref(), envelope));
         let Ok(sheet) = sheet else {
             let (names, message) = (names.without_message(), Some(unwritable(envelope)));
-            return Explanation { question, names, asks: Vec::new(), answer: report, message };
+            return DnsExplanation { question, names, asks: Vec::new(), answer: report, message };
         };
         let mut out = Vec::new();
         let is_truncated = fit::fit(envelope, &sheet, &mut Scratch::default(), rng, &mut out);
@@ -109,7 +109,7 @@ impl ExplainedStations {
         let (message, told) = page.report();
         let limit = page.limit(message.answers);
         let names = names.with_message(&told, &limit);
-        Explanation { question, names, asks: Vec::new(), answer: report, message: Some(message) }
+        DnsExplanation { question, names, asks: Vec::new(), answer: report, message: Some(message) }
     }
 }
 
@@ -166,7 +166,9 @@ fn answer_report(
         answers_max: Some(answer.told_max).filter(|max| *max != usize::MAX),
         authorities: answer.authorities.iter().map(|offer| line(&offer.record)).collect(),
         additionals: answer.sets.iter().flat_map(set).collect(),
-        errors: whys.map(|why| ExtendedError { code: why.code(), text: why.to_string() }).collect(),
+        errors: whys
+            .map(|why| ExtendedErrorReport { code: why.code(), text: why.to_string() })
+            .collect(),
         cache: words::of_basis(basis, answer.is_drawn),
     }
 }
@@ -270,7 +272,7 @@ impl Page<'_> {
         }
         if written != budget.records {
             format!("{} bytes are the most", budget.bytes)
-        } else if self.envelope.incoming.transport == Transport::Udp {
+        } else if self.envelope.incoming.transport == DnsTransport::Udp {
             let cnames = self.sheet.limit_offset.map_or(0, usize::from);
             format!("`udp_answer_limit` is {}", written - cnames)
         } else {

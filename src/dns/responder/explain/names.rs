@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use lictor_base::model::explanation::{NameReport, Verdict};
+use lictor_base::model::explanation::{InstanceVerdict, NameReport};
 use lictor_state::acl::Authorizer;
 
 use crate::responder::answer::Scene;
@@ -84,13 +84,13 @@ impl Names {
     /// The reports, where a message has these records, and this limit left out others.
     pub(super) fn with_message(self, told: &BTreeSet<String>, limit: &str) -> Vec<NameReport> {
         self.settle(|draft| {
-            if draft.report.verdict != Verdict::Kept {
+            if draft.report.verdict != InstanceVerdict::Eligible {
                 return;
             }
             if draft.records.iter().any(|record| told.contains(record)) {
-                draft.report.verdict = Verdict::Told;
+                draft.report.verdict = InstanceVerdict::Included;
             } else {
-                draft.report.verdict = Verdict::OverLimit;
+                draft.report.verdict = InstanceVerdict::OverLimit;
                 draft.report.reason = format!("{limit}; each message draws anew");
             }
         })

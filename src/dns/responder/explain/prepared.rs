@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use lictor_base::model::check::Check;
-use lictor_base::model::explanation::Verdict;
-use lictor_base::model::health::Status;
+use lictor_base::model::explanation::InstanceVerdict;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::number::Revision;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::prepared::{FoundQuery, InstanceFilter, Ruling};
@@ -40,7 +40,7 @@ pub(super) fn judge_all(
     let service = filter.service.clone();
     instances::judge_by(scene, kept, (&service, viewer), |instance| {
         if !is_seen(instance, &acl) {
-            return JudgedInstance { verdict: Verdict::Hidden, reason: why_hidden() };
+            return JudgedInstance { verdict: InstanceVerdict::Hidden, reason: why_hidden() };
         }
         judge(instance, &filter)
     })
@@ -59,7 +59,7 @@ pub(super) fn revision(view: &View, name: &str) -> Revision {
 pub(super) fn show(executed: &Executed<'_>, viewer: &Authorizer) -> String {
     let query = &executed.found.query;
     // One without a name is asked by its id: who asks knows it.
-    let is_seen = query.ruled_name().is_none_or(|name| viewer.query_read(name));
+    let is_seen = query.acl_name().is_none_or(|name| viewer.query_read(name));
     if !is_seen {
         return "a query that you may not see".to_owned();
     }
@@ -73,20 +73,20 @@ pub(super) fn show(executed: &Executed<'_>, viewer: &Authorizer) -> String {
 
 fn judge(instance: &Instance, filter: &InstanceFilter) -> JudgedInstance {
     let (verdict, reason) = match filter.judge(instance) {
-        Ruling::Kept => (Verdict::Kept, why_kept(instance, filter)),
-        Ruling::Critical => (Verdict::Critical, deciding_check(instance, filter)),
+        Ruling::Kept => (InstanceVerdict::Eligible, why_kept(instance, filter)),
+        Ruling::Critical => (InstanceVerdict::Critical, deciding_check(instance, filter)),
         Ruling::Warning => {
             let check = deciding_check(instance, filter);
-            (Verdict::Warning, format!("{check}, and `OnlyPassing` is set"))
+            (InstanceVerdict::Warning, format!("{check}, and `OnlyPassing` is set"))
         }
         Ruling::NodeMeta => {
-            (Verdict::OtherMeta, format!("its node's metadata is {:?}", instance.node.meta))
+            (InstanceVerdict::OtherMeta, format!("its node's metadata is {:?}", instance.node.meta))
         }
         Ruling::ServiceMeta => {
-            (Verdict::OtherMeta, format!("its metadata is {:?}", instance.service.meta))
+            (InstanceVerdict::OtherMeta, format!("its metadata is {:?}", instance.service.meta))
         }
-        Ruling::Tags => (Verdict::OtherTag, show_tags(&instance.service.tags)),
-        Ruling::Mesh => (Verdict::Mesh, "it is no proxy of a service mesh".to_owned()),
+        Ruling::Tags => (InstanceVerdict::OtherTag, show_tags(&instance.service.tags)),
+        Ruling::Mesh => (InstanceVerdict::Mesh, "it is no proxy of a service mesh".to_owned()),
     };
     JudgedInstance { verdict, reason }
 }
@@ -96,9 +96,9 @@ fn why_kept(instance: &Instance, filter: &InstanceFilter) -> String {
     let counted = instance.checks().count() - ignored;
     let checks = match (filter.status(instance), counted) {
         (_, 0) => "it has no checks that count".to_owned(),
-        (Status::Passing, 1) => "its check passes".to_owned(),
-        (Status::Passing, count) => format!("its {count} checks pass"),
-        (Status::Warning | Status::Critical, _) => {
+        (HealthStatus::Passing, 1) => "its check passes".to_owned(),
+        (HealthStatus::Passing, count) => format!("its {count} checks pass"),
+        (HealthStatus::Warning | HealthStatus::Critical, _) => {
             format!("{}, and `OnlyPassing` is not set", deciding_check(instance, filter))
         }
     };

@@ -16,7 +16,7 @@
 use std::fmt::Write;
 
 use lictor_base::model::explanation::{
-    AnswerReport, Explanation, ExtendedError, InstanceReport, MessageReport, NameReport,
+    AnswerReport, DnsExplanation, ExtendedErrorReport, InstanceReport, MessageReport, NameReport,
     QuestionReport, ZoneKind,
 };
 
@@ -24,7 +24,7 @@ use crate::responder::explain::instances::shorten;
 
 /// The text, without a newline at its end.
 #[must_use]
-pub fn show(explanation: &Explanation) -> String {
+pub fn show(explanation: &DnsExplanation) -> String {
     let mut lines = question(&explanation.question);
     for (number, name) in explanation.names.iter().enumerate() {
         if 0 < number {
@@ -110,7 +110,8 @@ fn answer(answer: &AnswerReport) -> Vec<String> {
     let section = |word: &'static str| move |record: &String| line("", &format!("{word} {record}"));
     lines.extend(answer.authorities.iter().map(section("authority")));
     lines.extend(answer.additionals.iter().map(section("additional")));
-    let error = |error: &ExtendedError| line("", &format!("ede {}: {}", error.code, error.text));
+    let error =
+        |error: &ExtendedErrorReport| line("", &format!("ede {}: {}", error.code, error.text));
     lines.extend(answer.errors.iter().map(error));
     lines.push(line("", &answer.cache));
     lines

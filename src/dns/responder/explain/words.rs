@@ -1,7 +1,7 @@
 //! Targets, outcomes and what they rest on → words.
 
-use lictor_base::model::explanation::{Verdict, ZoneKind, ZoneReport};
-use lictor_base::model::limits::DNS_DRAW_TIME_MAX;
+use lictor_base::model::explanation::{InstanceVerdict, ZoneKind, ZoneReport};
+use lictor_base::model::limits::DNS_SAMPLE_AGE_MAX;
 use lictor_base::model::name::Datacenter;
 use lictor_state::acl::Authorizer;
 
@@ -96,13 +96,14 @@ pub(super) fn of_outcome(
 }
 
 fn of_instances(drafts: &[ReportDraft]) -> String {
-    let count = |verdict: Verdict| drafts.iter().filter(|d| d.report.verdict == verdict).count();
+    let count =
+        |verdict: InstanceVerdict| drafts.iter().filter(|d| d.report.verdict == verdict).count();
     let dropped = [
-        (count(Verdict::Hidden), "hidden"),
-        (count(Verdict::OtherTag), "with another tag"),
-        (count(Verdict::OtherMeta), "with other metadata"),
-        (count(Verdict::Critical), "critical"),
-        (count(Verdict::Warning), "warning"),
+        (count(InstanceVerdict::Hidden), "hidden"),
+        (count(InstanceVerdict::OtherTag), "with another tag"),
+        (count(InstanceVerdict::OtherMeta), "with other metadata"),
+        (count(InstanceVerdict::Critical), "critical"),
+        (count(InstanceVerdict::Warning), "warning"),
     ];
     let kept = drafts.len() - dropped.iter().map(|(count, _)| count).sum::<usize>();
     let text = format!("{kept} of {} may be told", counted(drafts.len(), "instance"));
@@ -149,7 +150,7 @@ fn of_fetched(fetched: &Fetched, who: &str) -> String {
 
 /// Until when an answer is kept.
 pub(super) fn of_basis(basis: Option<&Basis>, is_drawn: bool) -> String {
-    let time_max = is_drawn.then(|| format!(", for {} s at most", DNS_DRAW_TIME_MAX.as_secs()));
+    let time_max = is_drawn.then(|| format!(", for {} s at most", DNS_SAMPLE_AGE_MAX.as_secs()));
     let time_max = time_max.unwrap_or_default();
     match basis {
         Some(Basis::Service(name, revision)) => {

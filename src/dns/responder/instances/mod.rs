@@ -1,10 +1,10 @@
 //! Instances → records: which instances an answer names, in which order, and where each is reached.
 //!
 //! Of a large service only as many records are made as the largest message holds, so that the first answer after a
-//! change costs the same for 2,000 instances and for 100,000. Chance draws them, and after [`DNS_DRAW_TIME_MAX`] it
+//! change costs the same for 2,000 instances and for 100,000. Chance draws them, and after [`DNS_SAMPLE_AGE_MAX`] it
 //! draws anew.
 //!
-//! [`DNS_DRAW_TIME_MAX`]: lictor_base::model::limits::DNS_DRAW_TIME_MAX
+//! [`DNS_SAMPLE_AGE_MAX`]: lictor_base::model::limits::DNS_DRAW_TIME_MAX
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -71,7 +71,10 @@ impl Scene<'_> {
 
     pub(super) fn terms(&self, service: &ServiceEntry) -> ServiceTerms {
         let (settings, name) = (&self.config().settings, service.name.folded());
-        ServiceTerms { ttl: settings.service_ttl.of(name), answers: settings.answers.of(name) }
+        ServiceTerms {
+            ttl: settings.service_ttl.lookup(name),
+            answers: settings.answers.lookup(name),
+        }
     }
 
     /// The records of instances, until there are more than any message holds.

@@ -12,7 +12,7 @@ use lictor_state::catalog::{Catalog, Command, View};
 use super::*;
 use crate::responder::tests::{config, known, service, source};
 use crate::responder::{
-    Incoming, Known, Outgoing, QueryOptions, Setup, Transport, Worker, query, respond, text,
+    DnsTransport, Incoming, Known, Outgoing, QueryOptions, Setup, Worker, query, respond, text,
 };
 
 /// So many machines with an instance of `web` each, which share so many addresses.
@@ -37,7 +37,7 @@ fn view(instances: u32, addresses: u32) -> View {
 fn ask(
     known: &Known<'_>,
     kind: &str,
-    transport: Transport,
+    transport: DnsTransport,
     worker: &mut Worker,
 ) -> (BTreeSet<String>, bool) {
     let bytes = query("web.service.consul", kind, &QueryOptions::default(), 7).unwrap();
@@ -57,7 +57,7 @@ fn of_a_large_service_others_have_their_turn_each_second() {
     for kind in ["A", "SRV"] {
         let mut ask = |now| {
             let known = Known { now: Now(now), ..known(&view, &config) };
-            let (answers, is_truncated) = ask(&known, kind, Transport::Tcp, &mut worker);
+            let (answers, is_truncated) = ask(&known, kind, DnsTransport::Tcp, &mut worker);
             assert!(is_truncated && 1_000 < answers.len(), "{kind} {}", answers.len());
             answers
         };
@@ -81,7 +81,7 @@ fn instances_that_share_addresses_are_told_whole_however_many_they_are() {
     let known = known(&view, &config);
     for seed in 0..10 {
         let mut worker = Worker::without_cache(fastrand::Rng::with_seed(seed));
-        let (answers, is_truncated) = ask(&known, "A", Transport::Udp, &mut worker);
+        let (answers, is_truncated) = ask(&known, "A", DnsTransport::Udp, &mut worker);
         assert_eq!((answers.len(), is_truncated), (50, false));
     }
 }

@@ -112,7 +112,7 @@ pub(super) fn authorizer(
 ) -> Result<Authorizer, TokenFault> {
     match query.token.as_str() {
         "" => Ok(known.acl.clone()),
-        own => known.tokens.authorizer(&Principal::client(Some(own))),
+        own => known.tokens.authorizer(&Principal::from_secret(Some(own))),
     }
 }
 

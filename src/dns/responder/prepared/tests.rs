@@ -2,7 +2,7 @@ use std::fmt::Write as _;
 
 use expect_test::{Expect, expect};
 use lictor_base::model::address::Address;
-use lictor_base::model::coordinate::{Coordinate, CoordinateNumbers};
+use lictor_base::model::coordinate::{Coordinate, CoordinateValues};
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQueryId;
 use lictor_base::model::time::Now;
@@ -16,7 +16,7 @@ use serde_json::json;
 use super::*;
 use crate::responder::tests::{config, known, service, source};
 use crate::responder::{
-    Incoming, Outgoing, QueryOptions, Setup, Transport, Worker, query, respond, text,
+    DnsTransport, Incoming, Outgoing, QueryOptions, Setup, Worker, query, respond, text,
 };
 
 /// `SERVICE on NODE ADDRESS`, `place NODE SECONDS`, `query SERVICE [NEAR]` stores or changes the query `q`, and
@@ -26,7 +26,7 @@ fn parse(line: &str, has_query: bool) -> Command {
     match *line.split(' ').collect::<Vec<&str>>() {
         ["place", node, seconds] => {
             let vec = [seconds.parse().unwrap(), 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0];
-            let numbers = CoordinateNumbers { vec, error: 1.5, adjustment: 0.0, height: 0.0 };
+            let numbers = CoordinateValues { vec, error: 1.5, adjustment: 0.0, height: 0.0 };
             let coordinate = Coordinate::new(&numbers).unwrap();
             let (node, segment) = (NodeName::new(node).unwrap(), String::new());
             Command::UpdateCoordinate(Box::new(CoordinateUpdate { node, segment, coordinate }))
@@ -66,7 +66,7 @@ fn check(lines: &str, expected: &Expect) {
     let config = Arc::new(Setup::new(config()));
     let mut worker = Worker::new(fastrand::Rng::with_seed(1));
     let bytes = query("q.query.consul", "A", &QueryOptions::default(), 7).unwrap();
-    let incoming = Incoming { bytes: &bytes, transport: Transport::Udp, source: source(5353) };
+    let incoming = Incoming { bytes: &bytes, transport: DnsTransport::Udp, source: source(5353) };
     for (revision, line) in (1..).zip(lines.lines().map(str::trim)) {
         let command = parse(line, catalog.prepared_queries().next().is_some());
         let _ = apply(&mut catalog, Revision(revision), Now(0), &command);
@@ -165,7 +165,7 @@ fn a_large_service_is_ranked_once_a_second() {
     let (view, config) = (View::new(catalog), Arc::new(Setup::new(config())));
     let mut worker = Worker::new(fastrand::Rng::with_seed(1));
     let bytes = query("q.query.consul", "A", &QueryOptions::default(), 7).unwrap();
-    let incoming = Incoming { bytes: &bytes, transport: Transport::Udp, source: source(5353) };
+    let incoming = Incoming { bytes: &bytes, transport: DnsTransport::Udp, source: source(5353) };
     for (now, is_kept) in [(1_000, false), (1_999, true), (2_000, false), (2_001, true)] {
         let (known, mut reply) = (Known { now: Now(now), ..known(&view, &config) }, Vec::new());
         let outgoing = respond(&known, &incoming, &mut worker, &mut reply);

@@ -9,7 +9,9 @@ use lictor_base::model::limits::{
     DYNAMIC_NAME_BYTES_MAX, DYNAMIC_NAME_RECORDS_MAX, IMPORT_BYTES_MAX,
     IMPORT_RECORD_OVERHEAD_BYTES,
 };
-use lictor_base::model::zone_update::{Prerequisite, Receipt, ZoneChange, ZoneRecord, ZoneUpdate};
+use lictor_base::model::zone_update::{
+    UpdatePrerequisite, UpdateReceipt, ZoneChange, ZoneRecord, ZoneUpdate,
+};
 use lictor_state::catalog::apply::is_newer;
 use lictor_state::catalog::zones::DynamicZone;
 
@@ -65,7 +67,7 @@ impl ZoneImport {
     /// Builds the command for a zone that the catalog lacks, or for one that is [reset](DynamicZone::is_reset). Its
     /// outcome is `Done`, or `SetAbsent` if another command changed the zone first.
     #[must_use]
-    pub fn into_update(self, reset: Option<&DynamicZone>, receipt: Receipt) -> ZoneUpdate {
+    pub fn into_update(self, reset: Option<&DynamicZone>, receipt: UpdateReceipt) -> ZoneUpdate {
         match reset {
             Some(zone) => self.refill(zone, receipt),
             None => self.create(receipt),
@@ -73,7 +75,7 @@ impl ZoneImport {
     }
 
     /// Replaces the SOA and NS records that a reset zone retains, on condition that its serial is unchanged.
-    fn refill(self, reset: &DynamicZone, receipt: Receipt) -> ZoneUpdate {
+    fn refill(self, reset: &DynamicZone, receipt: UpdateReceipt) -> ZoneUpdate {
         let Self { apex, mut records } = self;
         let (mut prerequisites, mut deletions) = (Vec::new(), Vec::new());
         for old in reset.at(&apex) {
@@ -81,8 +83,10 @@ impl ZoneImport {
                 *owner == apex && new.kind == old.kind && new.data == old.data
             };
             if let Some(serial) = old.serial() {
-                prerequisites
-                    .push((apex.clone(), Prerequisite::Equal(old.kind, vec![old.data.clone()])));
+                prerequisites.push((
+                    apex.clone(),
+                    UpdatePrerequisite::Equal(old.kind, vec![old.data.clone()]),
+                ));
                 // RFC 2136 §3.4.2.2: an SOA record with an older serial would be ignored.
                 for (_, new) in &mut records {
                     if new.serial().is_some_and(|own| !is_newer(own, serial)) {
@@ -100,7 +104,7 @@ impl ZoneImport {
         ZoneUpdate { zone: apex, seed: Vec::new(), prerequisites, changes, receipt }
     }
 
-    fn create(self, receipt: Receipt) -> ZoneUpdate {
+    fn create(self, receipt: UpdateReceipt) -> ZoneUpdate {
         let Self { apex, records } = self;
         let (at_apex, below): (Vec<_>, Vec<_>) =
             records.into_iter().partition(|(owner, _)| *owner == apex);
@@ -111,7 +115,7 @@ impl ZoneImport {
         let additions = below.into_iter().map(|(owner, record)| (owner, ZoneChange::Add(record)));
         ZoneUpdate {
             seed: at_apex.into_iter().map(|(_, record)| record).chain([marker]).collect(),
-            prerequisites: vec![(apex.clone(), Prerequisite::Present(Some(MARKER_TYPE)))],
+            prerequisites: vec![(apex.clone(), UpdatePrerequisite::Present(Some(MARKER_TYPE)))],
             changes: std::iter::once(remove_marker).chain(additions).collect(),
             zone: apex,
             receipt,

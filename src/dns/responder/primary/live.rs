@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use hickory_proto::rr::rdata::NS;
 use hickory_proto::rr::{RData, RecordType};
-use lictor_base::model::limits::TRANSFER_SET_BYTES_MAX;
+use lictor_base::model::limits::TRANSFER_RRSET_BYTES_MAX;
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Ttl;
@@ -125,7 +125,7 @@ impl LiveZone<'_> {
                 scene.answer_seen(
                     instances.iter().copied(),
                     scene.terms(service),
-                    TRANSFER_SET_BYTES_MAX,
+                    TRANSFER_RRSET_BYTES_MAX,
                     &mut |_, _| {},
                 )
             };

@@ -35,7 +35,7 @@ pub use self::served::{ServedChange, ServedZones};
 pub use self::transfer::{Transfer, notification, serial_of, transfer};
 pub use self::tsig::sign_request;
 pub use self::update::judge_outcome;
-use crate::responder::{Incoming, Known, Transport, question};
+use crate::responder::{DnsTransport, Incoming, Known, question};
 
 /// What a message that was admitted asks for.
 pub enum PrimaryTask {
@@ -108,8 +108,8 @@ fn check_client(known: &Known<'_>, incoming: &Incoming<'_>) -> Result<(), Refusa
 #[must_use]
 pub fn needs_nonce(incoming: &Incoming<'_>) -> bool {
     let is_encrypted = match incoming.transport {
-        Transport::Udp | Transport::Tcp => false,
-        Transport::Tls | Transport::Https | Transport::Quic => true,
+        DnsTransport::Udp | DnsTransport::Tcp => false,
+        DnsTransport::Tls | DnsTransport::Https | DnsTransport::Quic => true,
     };
     let signed_id =
         || tsig::signed_id(incoming.bytes, question::read(incoming, true).ok()?.signature_at?);

@@ -1,13 +1,13 @@
 //! Codes, answers and records → the signed messages that a request gets back.
 
 use hickory_proto::op::ResponseCode;
-use lictor_base::model::limits::UDP_SIZE_OFFERED;
+use lictor_base::model::limits::EDNS_UDP_SIZE;
 use lictor_base::model::time::Now;
 
 use crate::responder::fit::{AnswerEnvelope, Budget, FLAG_AA, FLAG_QR, FLAG_RD, FLAG_TC};
 use crate::responder::primary::tsig::Signer;
 use crate::responder::question::{AnswerHead, Question};
-use crate::responder::{Incoming, Known, Transport, opt};
+use crate::responder::{DnsTransport, Incoming, Known, opt};
 
 /// What the replies to one request need of it.
 pub struct Replier {
@@ -39,10 +39,11 @@ impl Replier {
             has_edns: edns.is_some(),
             wants_padding: opt::wants_padding(&envelope),
             bytes_max: match incoming.transport {
-                Transport::Udp => Budget::new(&envelope, None).bytes,
-                Transport::Tcp | Transport::Tls | Transport::Https | Transport::Quic => {
-                    u16::MAX.into()
-                }
+                DnsTransport::Udp => Budget::new(&envelope, None).bytes,
+                DnsTransport::Tcp
+                | DnsTransport::Tls
+                | DnsTransport::Https
+                | DnsTransport::Quic => u16::MAX.into(),
             },
             signer: None,
         }
@@ -71,7 +72,7 @@ impl Replier {
             | u16::from(u8::from(opcode)) << 11
             | if recursion_desired { FLAG_RD } else { 0 };
         let header = [id, flags, 1, count, 0, self.has_edns.into()].map(u16::to_be_bytes);
-        let [high, low] = UDP_SIZE_OFFERED.to_be_bytes();
+        let [high, low] = EDNS_UDP_SIZE.to_be_bytes();
         let opt: &[u8] = if self.has_edns { &[0, 0, 41, high, low, 0, 0, 0, 0, 0, 0] } else { &[] };
         let mut message = [header.as_flattened(), &self.question, records, opt].concat();
         if self.wants_padding {

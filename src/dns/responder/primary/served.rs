@@ -133,7 +133,7 @@ impl ServedZones {
 }
 
 fn is_dynamic(apex: &str, config: &Setup) -> bool {
-    config.primary.zones.contains(apex) || config.zones_of_servers.contains(apex)
+    config.primary.zones.contains(apex) || config.server_zones.contains(apex)
 }
 
 impl ZoneCopy {

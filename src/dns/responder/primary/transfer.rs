@@ -16,7 +16,7 @@ use crate::responder::qname::QName;
 use crate::responder::question::{self, Asked, CLASS_IN};
 use crate::responder::record::{Owner, Rr};
 use crate::responder::target::Zone;
-use crate::responder::{Incoming, Known, Transport};
+use crate::responder::{DnsTransport, Incoming, Known};
 use crate::zone::{Set, StaticZone, folded_name, spell_name, type_word, zone_name};
 
 /// A transfer that is ready to be sent.
@@ -151,7 +151,7 @@ pub fn transfer(
 }
 
 fn has_one_reply(incoming: &Incoming<'_>) -> bool {
-    matches!(incoming.transport, Transport::Udp | Transport::Https)
+    matches!(incoming.transport, DnsTransport::Udp | DnsTransport::Https)
 }
 
 /// The serial in the SOA record that follows the question of an IXFR.

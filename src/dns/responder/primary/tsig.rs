@@ -4,9 +4,9 @@
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RecordType};
 use lictor_base::model::limits::TSIG_FUDGE_SECONDS;
-use lictor_base::model::primary_config::DnsKey;
+use lictor_base::model::primary_config::TsigKeyConfig;
 use lictor_base::model::time::Now;
-use lictor_base::model::zone_update::Receipt;
+use lictor_base::model::zone_update::UpdateReceipt;
 use ring::hmac;
 
 use crate::responder::Known;
@@ -19,10 +19,10 @@ use crate::zone::{folded_name, zone_name};
 /// A message whose signature is good.
 pub(super) struct Signed<'k> {
     pub(super) key_name: String,
-    pub(super) key: &'k DnsKey,
+    pub(super) key: &'k TsigKeyConfig,
     /// The message without the signature.
     pub(super) message: Vec<u8>,
-    pub(super) receipt: Receipt,
+    pub(super) receipt: UpdateReceipt,
 }
 
 /// Signs the messages of one exchange, each behind the one before.
@@ -59,7 +59,7 @@ pub(super) fn verify<'k>(
     let record = TsigRecord::read(Cursor { bytes, at })
         .ok_or_else(|| Refusal::new(ResponseCode::FormErr, "the TSIG record cannot be read"))?;
     let (key_name, algorithm) = (folded_name(&record.key_name), folded_name(&record.algorithm));
-    let mut reply_with = |key: Option<&DnsKey>, error: ResponseCode| {
+    let mut reply_with = |key: Option<&TsigKeyConfig>, error: ResponseCode| {
         let last = TsigRecord { error: error.into(), other: Vec::new(), ..record.clone() };
         *signer = Some(Signer { key: key.map(hmac_key), last, is_first: true });
     };
@@ -110,7 +110,7 @@ pub(super) fn verify<'k>(
     }
     reply_with(Some(key), ResponseCode::NoError);
     let mac = expected.first_chunk().copied().map_or(0, u64::from_be_bytes);
-    Ok(Signed { key_name, key, message, receipt: Receipt::new(record.time, fudge, mac) })
+    Ok(Signed { key_name, key, message, receipt: UpdateReceipt::new(record.time, fudge, mac) })
 }
 
 /// The message id that the signature at offset `at` covers. Unlike the id in the header, it cannot be forged.
@@ -120,7 +120,12 @@ pub(super) fn signed_id(bytes: &[u8], at: usize) -> Option<u16> {
 
 /// Signs a request of ours; nothing where it has no id, or the key's name is no name.
 #[must_use]
-pub fn sign_request(mut message: Vec<u8>, name: &str, key: &DnsKey, now: Now) -> Option<Vec<u8>> {
+pub fn sign_request(
+    mut message: Vec<u8>,
+    name: &str,
+    key: &TsigKeyConfig,
+    now: Now,
+) -> Option<Vec<u8>> {
     let last = TsigRecord {
         key_name: zone_name(name)?,
         algorithm: zone_name(key.algorithm.0)?,
@@ -220,7 +225,7 @@ impl TsigRecord {
     }
 }
 
-fn hmac_key(key: &DnsKey) -> hmac::Key {
+fn hmac_key(key: &TsigKeyConfig) -> hmac::Key {
     hmac::Key::new(key.algorithm.1, &key.secret.0)
 }
 

@@ -8,9 +8,9 @@ use lictor_base::model::limits::{
     DYNAMIC_NAME_BYTES_MAX, DYNAMIC_NAME_RECORDS_MAX, DYNAMIC_ZONE_BYTES_MAX,
     DYNAMIC_ZONE_RECORDS_MAX,
 };
-use lictor_base::model::primary_config::UpdateRight;
+use lictor_base::model::primary_config::UpdatePermission;
 use lictor_base::model::zone_update::{
-    Prerequisite, UpdateOutcome, ZoneChange, ZoneRecord, ZoneUpdate,
+    UpdateOutcome, UpdatePrerequisite, ZoneChange, ZoneRecord, ZoneUpdate,
 };
 use lictor_state::catalog::zones::DynamicZone;
 
@@ -162,7 +162,7 @@ fn match_unfolded(section: Vec<Stated>, zone: Option<&DynamicZone>) -> Vec<State
             forms.push(record.data.clone());
         }
         matched.extend(forms.into_iter().map(|data| {
-            let record = ZoneRecord::new(record.kind, record.ttl, data, record.spelled_data());
+            let record = ZoneRecord::new(record.kind, record.ttl, data, record.original_data());
             Stated { name: name.clone(), class, record }
         }));
     }
@@ -170,12 +170,12 @@ fn match_unfolded(section: Vec<Stated>, zone: Option<&DynamicZone>) -> Vec<State
 }
 
 /// Reads what has to hold. Records with data are gathered, since they state whole sets (§3.2).
-fn prerequisites(section: Vec<Stated>) -> Result<Vec<(String, Prerequisite)>, Refusal> {
+fn prerequisites(section: Vec<Stated>) -> Result<Vec<(String, UpdatePrerequisite)>, Refusal> {
     let (mut all, mut sets) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
     for Stated { name, class, record: ZoneRecord { kind, ttl, data, .. } } in section {
         match (class, ttl, data.is_empty()) {
-            (CLASS_ANY, 0, true) => all.push((name, Prerequisite::Present(unless_any(kind)))),
-            (CLASS_NONE, 0, true) => all.push((name, Prerequisite::Absent(unless_any(kind)))),
+            (CLASS_ANY, 0, true) => all.push((name, UpdatePrerequisite::Present(unless_any(kind)))),
+            (CLASS_NONE, 0, true) => all.push((name, UpdatePrerequisite::Absent(unless_any(kind)))),
             (CLASS_IN, 0, _) => sets.entry((name, kind)).or_default().extend([data]),
             _ => {
                 return Err(malformed(format!(
@@ -184,18 +184,16 @@ fn prerequisites(section: Vec<Stated>) -> Result<Vec<(String, Prerequisite)>, Re
             }
         }
     }
-    all.extend(
-        sets.into_iter().map(|((name, kind), data)| {
-            (name, Prerequisite::Equal(kind, data.into_iter().collect()))
-        }),
-    );
+    all.extend(sets.into_iter().map(|((name, kind), data)| {
+        (name, UpdatePrerequisite::Equal(kind, data.into_iter().collect()))
+    }));
     Ok(all)
 }
 
 /// Reads a record of the update section, whose class says whether it adds or deletes (§3.4.1).
 fn change(Stated { name, class, record }: &Stated) -> Result<ZoneChange, Refusal> {
     let ZoneRecord { kind, ttl, data, spelling } = record.clone();
-    let is_data = read_data(kind, record.spelled_data()).is_some();
+    let is_data = read_data(kind, record.original_data()).is_some();
     // RFC 4592 §4.2: a delegation at a wildcard has no defined meaning.
     let is_wild_cut = RecordType::from(kind) == RecordType::NS && name.starts_with("*.");
     match (*class, ttl) {
@@ -227,13 +225,13 @@ fn change(Stated { name, class, record }: &Stated) -> Result<ZoneChange, Refusal
 }
 
 /// Whether the key may change `name`.
-fn covers(right: &UpdateRight, zone: &str, name: &str) -> bool {
+fn covers(right: &UpdatePermission, zone: &str, name: &str) -> bool {
     let patterns = right.names.as_ref();
     patterns.is_none_or(|patterns| patterns.iter().any(|it| pattern::is_match(it, zone, name)))
 }
 
 /// A change as far as the key's types go. DHCP servers end a lease by deleting all sets, which then means all of theirs.
-fn within(right: &UpdateRight, change: ZoneChange) -> Option<Vec<ZoneChange>> {
+fn within(right: &UpdatePermission, change: ZoneChange) -> Option<Vec<ZoneChange>> {
     let Some(types) = &right.types else { return Some(vec![change]) };
     match change {
         ZoneChange::DeleteSets(None) => {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use hickory_proto::rr::{RData, RecordType};
 use ipnet::IpNet;
-use lictor_base::model::name::{NameFault, NodeName, ServiceName};
+use lictor_base::model::name::{NameError, NodeName, ServiceName};
 use lictor_base::model::node::Node;
 use lictor_base::model::service::CONSUL_SERVICE;
 use lictor_state::acl::Authorizer;
@@ -165,7 +165,7 @@ fn resolve_in_place<'k>(
             }
             reverse_zone::add_catalog(zone, found, asked, asker, known)
         }
-        Zone::Unloaded(_) if known.config.zones_of_servers.is_empty() => {
+        Zone::Unloaded(_) if known.config.server_zones.is_empty() => {
             Outcome::NotReady(Why::NotReady)
         }
         Zone::Unloaded(_) => held::resolve_in_dynamic_zone(asked, asker, known),
@@ -304,7 +304,7 @@ pub(super) fn resolve_outside<'k>(
 /// Whether a name may not be seen, be it there or not: who asks must not find out which.
 pub(super) fn is_hidden<N>(
     acl: &Authorizer,
-    name: impl Fn() -> Result<N, NameFault>,
+    name: impl Fn() -> Result<N, NameError>,
     may_see: impl Fn(&Authorizer, &N) -> bool,
 ) -> bool {
     !acl.allows_all() && name().is_ok_and(|name| !may_see(acl, &name))

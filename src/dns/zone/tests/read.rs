@@ -7,8 +7,8 @@ use expect_test::{Expect, expect};
 use hickory_proto::rr::RData;
 use hickory_proto::rr::rdata::A;
 use lictor_base::model::limits::{
-    FAULTS_KEPT_MAX, ZONE_BYTES_MAX, ZONE_ENTRY_WORDS_MAX, ZONE_FILES_MAX, ZONE_NAME_TYPES_MAX,
-    ZONE_RECORDS_MAX,
+    ERRORS_COLLECTED_MAX, ZONE_BYTES_MAX, ZONE_ENTRY_TOKENS_MAX, ZONE_FILES_MAX,
+    ZONE_NAME_TYPES_MAX, ZONE_RECORDS_MAX,
 };
 use lictor_base::model::number::Ttl;
 
@@ -65,7 +65,7 @@ fn too_many_files_are_refused() {
 
 #[test]
 fn a_record_of_too_many_words_is_refused() {
-    let text = format!("@ 1 TXT {}\n@ 1 A x", "x ".repeat(ZONE_ENTRY_WORDS_MAX));
+    let text = format!("@ 1 TXT {}\n@ 1 A x", "x ".repeat(ZONE_ENTRY_TOKENS_MAX));
     check(
         text.as_bytes(),
         &[],
@@ -113,12 +113,12 @@ fn too_many_types_of_a_name_are_refused() {
 
 #[test]
 fn faults_beyond_the_first_thousand_are_dropped() {
-    let text = "x y z\n".repeat(FAULTS_KEPT_MAX * 3);
+    let text = "x y z\n".repeat(ERRORS_COLLECTED_MAX * 3);
     let refused = parse("zone", text.as_bytes(), zone_name("test").as_ref(), &mut NoFiles);
     let faults = refused.unwrap_err().faults;
-    assert_eq!(faults.len(), FAULTS_KEPT_MAX);
-    let last = faults.last().unwrap().place.clone().unwrap();
-    assert_eq!(usize::try_from(last.line).unwrap(), FAULTS_KEPT_MAX);
+    assert_eq!(faults.len(), ERRORS_COLLECTED_MAX);
+    let last = faults.last().unwrap().location.clone().unwrap();
+    assert_eq!(usize::try_from(last.line).unwrap(), ERRORS_COLLECTED_MAX);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use lictor_api::relay::{Area, Datacenters, Relay};
 use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
-use lictor_base::tls::Tls;
+use lictor_base::tls::AgentTls;
 use lictor_cluster::leader::alive_servers;
 use lictor_cluster::remote::{FollowFault, ResolveRequest, ServerRoute};
 use lictor_cluster::rpc::Tcp;
@@ -30,7 +30,7 @@ pub(in crate::server) struct KnownDatacenters(Arc<DatacentersInner>);
 struct DatacentersInner {
     own: Datacenter,
     transport: Arc<dyn Transport>,
-    tls: Tls,
+    tls: AgentTls,
     bind_addr: IpAddr,
     /// How long a request waits for a server.
     hold: Duration,
@@ -56,7 +56,7 @@ impl KnownDatacenters {
     pub(in crate::server) fn new(
         config: &Config,
         transport: Arc<dyn Transport>,
-        tls: Tls,
+        tls: AgentTls,
         stop: CancellationToken,
     ) -> Self {
         let (own, hold) = (config.datacenter.clone(), config.settings.leader_hold);
@@ -179,7 +179,7 @@ impl KnownDatacenters {
             let is_other = place.area.datacenter != self.0.own;
             (is_other, place.distance(&own), place.area.datacenter.clone())
         });
-        self.0.tls.know(addresses);
+        self.0.tls.set_server_datacenters(addresses);
         self.0.places.store(Arc::new(places));
     }
 
@@ -207,7 +207,7 @@ impl KnownDatacenter {
     /// The usual round trip to its servers; the longest where nothing was measured.
     fn distance(&self, own: &Coordinate) -> Duration {
         let measured = self.area.servers.iter().filter_map(|(_, at)| at.as_ref());
-        let mut times: Vec<Duration> = measured.map(|at| own.round_trip(at)).collect();
+        let mut times: Vec<Duration> = measured.map(|at| own.estimate_rtt(at)).collect();
         times.sort_unstable();
         times.get(times.len() / 2).copied().unwrap_or(Duration::MAX)
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use expect_test::expect;
-use lictor_base::model::coordinate::CoordinateNumbers;
+use lictor_base::model::coordinate::CoordinateValues;
 use lictor_state::cluster::NoTransport;
 
 use super::*;
@@ -22,15 +22,15 @@ fn server(node: &str, datacenter: &str, last: u8, status: MemberStatus) -> Membe
 
 /// A place so many milliseconds from the origin.
 fn at(milliseconds: f64) -> Coordinate {
-    let mut numbers = Coordinate::origin().numbers();
+    let mut numbers = Coordinate::origin().values();
     numbers.vec[0] = milliseconds / 1_000.0;
-    Coordinate::new(&CoordinateNumbers { ..numbers }).unwrap()
+    Coordinate::new(&CoordinateValues { ..numbers }).unwrap()
 }
 
 #[test]
 fn the_nearest_datacenter_with_a_living_server_comes_first() {
     let (config, stop) = (Config::new(false), CancellationToken::new());
-    let known = KnownDatacenters::new(&config, Arc::new(NoTransport), Tls::default(), stop);
+    let known = KnownDatacenters::new(&config, Arc::new(NoTransport), AgentTls::default(), stop);
     let names = |known: &KnownDatacenters| -> Vec<String> {
         known.list().iter().map(|area| area.datacenter.to_string()).collect()
     };

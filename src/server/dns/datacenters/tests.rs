@@ -10,7 +10,7 @@ use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::dns_config::DnsConfig;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
-use lictor_base::tls::Tls;
+use lictor_base::tls::AgentTls;
 use lictor_config::Config;
 use lictor_state::cluster::{Answered, Call, Transport};
 use tokio::time::sleep;
@@ -51,7 +51,7 @@ impl World {
             let config = Config { datacenter, ..Config::new(false) };
             let stop = CancellationToken::new();
             let known =
-                KnownDatacenters::new(&config, Arc::new(self.clone()), Tls::default(), stop);
+                KnownDatacenters::new(&config, Arc::new(self.clone()), AgentTls::default(), stop);
             known.update(&members, Coordinate::origin(), &BTreeMap::new());
             let server = Server::knowing(&name, Some(known));
             let address = SocketAddr::from(([10, number, 0, 1], 8300));

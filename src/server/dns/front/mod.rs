@@ -12,12 +12,12 @@ use hickory_proto::op::ResponseCode;
 use lictor_base::model::dns_config::DnsConfig;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
-use lictor_base::supervise::{Panic, catch, catch_async};
+use lictor_base::supervise::{CaughtPanic, catch_panic, catch_panic_async};
 use lictor_cluster::remote::ResolveRequest;
 use lictor_dns::forward::Forwarder;
 use lictor_dns::responder::outside::{Lack, Outside};
 use lictor_dns::responder::{
-    self, CookieSecret, Incoming, Known, Outgoing, Said, Setup, Transport, Worker,
+    self, CookieSecret, DnsTransport, Incoming, Known, Outgoing, Said, Setup, Worker,
 };
 use lictor_dns::zone::Zones;
 use lictor_state::acl::{Authorizer, Tokens};
@@ -158,12 +158,12 @@ impl Front {
         self: Arc<Self>,
         lacks: Vec<Lack>,
         bytes: Vec<u8>,
-        transport: Transport,
+        transport: DnsTransport,
         source: SocketAddr,
     ) -> Option<Vec<u8>> {
         let caller = Caller::new(source.ip(), self.config.load().translate_wan_addrs, None);
         let waiting = WaitingQuery { lacks, bytes: bytes.clone(), transport, source, caller };
-        catch_async(self.fetcher.complete(&self, waiting)).await.unwrap_or_else(|panic| {
+        catch_panic_async(self.fetcher.complete(&self, waiting)).await.unwrap_or_else(|panic| {
             let mut reply = Vec::new();
             let is_due = matches!(tell_bug(&panic, &bytes, &mut reply), Outgoing::Reply(_));
             is_due.then_some(reply)
@@ -183,7 +183,7 @@ impl Front {
         let (query, nonce) = (request.query.clone(), request.nonce);
         self.token.look_up().await;
         let caller = Caller::of_request(request, self.token.tokens()).await;
-        let (source, transport) = (SocketAddr::new(caller.client, UNKNOWN_PORT), Transport::Tcp);
+        let (source, transport) = (SocketAddr::new(caller.client, UNKNOWN_PORT), DnsTransport::Tcp);
         let outside = self.fetcher.heard(FetchedFacts::NONE, Some(&caller));
         let incoming = Incoming { bytes: &query, transport, source };
         // No transfer comes this way: the agent could name any client.
@@ -221,7 +221,7 @@ impl Front {
     ) -> Outgoing {
         let known = self.known(moment, outside);
         // A bug that one query finds must not take the thread that others are answered by.
-        match catch(|| responder::respond(&known, incoming, worker, out)) {
+        match catch_panic(|| responder::respond(&known, incoming, worker, out)) {
             Ok(outgoing) => {
                 if let Outgoing::Reply(said) = &outgoing
                     && found_nothing(said, out)
@@ -263,7 +263,7 @@ impl Front {
     }
 
     /// Counts what a listener answers.
-    pub(in crate::server) fn meter(&self, transport: Transport) -> Meter {
+    pub(in crate::server) fn meter(&self, transport: DnsTransport) -> Meter {
         Meter::new(transport, &self.node)
     }
 
@@ -296,9 +296,9 @@ fn effective(config: DnsConfig, forwarder: &Forwarder) -> Setup {
 pub(in crate::server::dns) const UNKNOWN_PORT: u16 = 53;
 
 /// Counts and tells of a query that met a bug, and answers it.
-fn tell_bug(panic: &Panic, query: &[u8], out: &mut Vec<u8>) -> Outgoing {
+fn tell_bug(panic: &CaughtPanic, query: &[u8], out: &mut Vec<u8>) -> Outgoing {
     metrics::counter!("lictor.dns.panics").increment(1);
-    let Panic { reason, place } = panic;
+    let CaughtPanic { reason, location: place } = panic;
     tracing::error!(
         reason,
         place,

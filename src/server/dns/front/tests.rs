@@ -23,7 +23,7 @@ impl Outside for Broken {
 async fn a_query_that_meets_a_bug_is_answered_with_servfail() {
     // Somebody has to be there who could be asked.
     let recursor = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let recursors = vec![Recursor::At(recursor.local_addr().unwrap())];
+    let recursors = vec![Recursor::Address(recursor.local_addr().unwrap())];
     let forward = ForwardConfig { recursors, ..ForwardConfig::default() };
     let forwarder = Arc::new(Forwarder::new(&forward, Vec::new(), 1, 1).await.unwrap());
     let (publisher, reader) = publisher();
@@ -36,7 +36,7 @@ async fn a_query_that_meets_a_bug_is_answered_with_servfail() {
 
     let bytes = responder::query("example.com", "A", &QueryOptions::default(), 7).unwrap();
     let source = SocketAddr::from(([127, 0, 0, 1], 53));
-    let incoming = Incoming { bytes: &bytes, transport: Transport::Udp, source };
+    let incoming = Incoming { bytes: &bytes, transport: DnsTransport::Udp, source };
     let (mut worker, mut reply) = (front.worker(), Vec::new());
     let outgoing = front.respond_with(&front.moment(), &Broken, &incoming, &mut worker, &mut reply);
     assert!(matches!(outgoing, Outgoing::Reply(_)));

@@ -10,7 +10,7 @@ use foldhash::fast::FixedState;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::Record;
 use lictor_base::model::dns_config::STALE_AGE_MIN;
-use lictor_base::model::limits::{FIRST_EXCERPT_TIMEOUT, SERVED_ANSWERS_BYTES_MAX};
+use lictor_base::model::limits::{FIRST_EXCERPT_TIMEOUT, SERVER_ANSWER_CACHE_BYTES_MAX};
 use lictor_base::model::number::Revision;
 use lictor_cluster::remote::{Followed, HeldCatalog, ResolveRequest, encode};
 use lictor_dns::forward::ServerQuery;
@@ -42,8 +42,8 @@ struct ReplyWeight;
 
 impl DnsServers {
     pub(in crate::server::dns) fn new(held: HeldCatalog) -> Self {
-        let usual = SERVED_ANSWERS_BYTES_MAX / REPLY_BYTES_USUAL;
-        let weight = u64::try_from(SERVED_ANSWERS_BYTES_MAX).unwrap_or(u64::MAX);
+        let usual = SERVER_ANSWER_CACHE_BYTES_MAX / REPLY_BYTES_USUAL;
+        let weight = u64::try_from(SERVER_ANSWER_CACHE_BYTES_MAX).unwrap_or(u64::MAX);
         Self { held, kept: Cache::with_weighter(usual, weight, ReplyWeight) }
     }
 

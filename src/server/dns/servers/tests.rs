@@ -16,7 +16,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_cluster::remote::{Audience, HeldCatalog, HeldOptions, ServerRoute, answer_follower};
 use lictor_dns::forward::Forwarder;
-use lictor_dns::responder::{self, Incoming, Outgoing, QueryOptions, Transport, text};
+use lictor_dns::responder::{self, DnsTransport, Incoming, Outgoing, QueryOptions, text};
 use lictor_dns::zone::Zones;
 use lictor_state::acl::AclsDisabled;
 use lictor_state::catalog::apply::apply;
@@ -168,7 +168,7 @@ impl Agent {
 
     async fn ask(&self, name: &str, kind: &str) -> (&'static str, Vec<u8>) {
         let bytes = responder::query(name, kind, &QueryOptions::default(), 7).unwrap();
-        let (transport, source) = (Transport::Udp, SocketAddr::from(([127, 0, 0, 1], 5353)));
+        let (transport, source) = (DnsTransport::Udp, SocketAddr::from(([127, 0, 0, 1], 5353)));
         let incoming = Incoming { bytes: &bytes, transport, source };
         let (mut worker, mut reply) = (self.front.worker(), Vec::new());
         let outgoing = self.front.respond(&self.front.moment(), &incoming, &mut worker, &mut reply);

@@ -21,10 +21,10 @@ use hickory_proto::op::Message;
 use hickory_proto::rr::{RData, Record};
 use lictor_base::accept::ByteStream;
 use lictor_base::model::limits::{
-    DNS_HTTP2_HEAD_BYTES_MAX, DNS_TCP_ANSWERS_UNDER_WAY_MAX, DNS_TCP_HELD_BYTES_FEW,
+    DNS_HTTP2_HEAD_BYTES_MAX, DNS_TCP_BUFFER_EXEMPT_BYTES, DNS_TCP_IN_FLIGHT_MAX,
     DNS_TCP_MESSAGE_TIMEOUT, DNS_TCP_WRITE_TIMEOUT,
 };
-use lictor_dns::responder::Transport;
+use lictor_dns::responder::DnsTransport;
 use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
 
@@ -69,10 +69,10 @@ impl StreamService {
     ) {
         let Some(seat) = self.admit(client) else { return };
         let handshake = Builder::new()
-            .max_concurrent_streams(DNS_TCP_ANSWERS_UNDER_WAY_MAX.try_into().unwrap_or(u32::MAX))
+            .max_concurrent_streams(DNS_TCP_IN_FLIGHT_MAX.try_into().unwrap_or(u32::MAX))
             .max_header_list_size(DNS_HTTP2_HEAD_BYTES_MAX)
             // The rest of a reply waits in its exchange, where it is counted and timed.
-            .max_send_buffer_size(DNS_TCP_HELD_BYTES_FEW)
+            .max_send_buffer_size(DNS_TCP_BUFFER_EXEMPT_BYTES)
             .handshake(stream);
         let mut connection =
             match self.shake_hands(handshake.map_err(ConnectionEnd::failed), &seat).await {
@@ -109,7 +109,7 @@ impl StreamService {
             Ok(query) => query,
             Err(fault) => return refusal(fault),
         };
-        let Some(reply) = self.answer(&query, Transport::Https, client).await.next() else {
+        let Some(reply) = self.answer(&query, DnsTransport::Https, client).await.next() else {
             return refusal((StatusCode::BAD_REQUEST, "this is no DNS query"));
         };
         // §5.1. Rights and nearness go by the client, so no shared cache may keep it.

@@ -35,9 +35,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use futures_util::TryFutureExt as _;
-use lictor_base::accept::{accept_all, drain};
-use lictor_base::tls::Tls;
-use lictor_dns::responder::Transport;
+use lictor_base::accept::{accept_until_stopped, drain_connections};
+use lictor_base::tls::AgentTls;
+use lictor_dns::responder::DnsTransport;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -51,7 +51,7 @@ use crate::server::dns::front::Front;
 
 /// A port of its own for encrypted DNS.
 pub(in crate::server) enum EncryptedListener {
-    Tls(TcpListener, Tls),
+    Tls(TcpListener, AgentTls),
     Quic(QuicListener),
 }
 
@@ -115,31 +115,37 @@ impl StreamServer {
 }
 
 /// Serves one listener until the stop, then its connections to their end.
-async fn serve(listener: TcpListener, tls: Option<Tls>, service: Arc<StreamService>) {
+async fn serve(listener: TcpListener, tls: Option<AgentTls>, service: Arc<StreamService>) {
     let mut connections = JoinSet::new();
-    accept_all(&listener, "DNS", &mut connections, &service.stop, |connections, stream, client| {
-        // Without a place the connection is closed here, and the client may try again.
-        if let Some(seat) = service.admit(client) {
-            let (tls, service) = (tls.clone(), Arc::clone(&service));
-            connections.spawn(async move {
-                converse(stream, tls, client, &service, &seat).await.report(client);
-            });
-        }
-    })
+    accept_until_stopped(
+        &listener,
+        "DNS",
+        &mut connections,
+        &service.stop,
+        |connections, stream, client| {
+            // Without a place the connection is closed here, and the client may try again.
+            if let Some(seat) = service.admit(client) {
+                let (tls, service) = (tls.clone(), Arc::clone(&service));
+                connections.spawn(async move {
+                    converse(stream, tls, client, &service, &seat).await.report(client);
+                });
+            }
+        },
+    )
     .await;
     drop(listener);
     finish(connections).await;
 }
 
 async fn finish(mut connections: JoinSet<()>) {
-    if !drain(&mut connections).await {
+    if !drain_connections(&mut connections).await {
         tracing::info!("DNS connections were cut off that did not take their answers");
     }
 }
 
 async fn converse(
     stream: TcpStream,
-    tls: Option<Tls>,
+    tls: Option<AgentTls>,
     client: SocketAddr,
     service: &StreamService,
     seat: &Seat,
@@ -148,13 +154,13 @@ async fn converse(
     let _ = stream.set_nodelay(true);
     let answer = |transport| move |bytes: &[u8]| service.answer(bytes, transport, client);
     let Some(tls) = tls else {
-        return connection::serve(stream, answer(Transport::Tcp), seat, &service.stop).await;
+        return connection::serve(stream, answer(DnsTransport::Tcp), seat, &service.stop).await;
     };
     // In a box, so that connections in clear text keep no room for TLS.
     Box::pin(async {
         match service.shake_hands(tls.accept_dns(stream).err_into(), seat).await {
             Ok(stream) => {
-                connection::serve(stream, answer(Transport::Tls), seat, &service.stop).await
+                connection::serve(stream, answer(DnsTransport::Tls), seat, &service.stop).await
             }
             Err(end) => end,
         }

@@ -1,12 +1,12 @@
 //! A connection that has a stream for each query → the same bounds as a connection of TCP has.
 //!
-//! HTTP/2 and QUIC let a client open [`DNS_TCP_ANSWERS_UNDER_WAY_MAX`] streams at a time. A stream that is late or holds
+//! HTTP/2 and QUIC let a client open [`DNS_TCP_IN_FLIGHT_MAX`] streams at a time. A stream that is late or holds
 //! too much ends its whole connection; one that the client cancels does not.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use lictor_base::model::limits::DNS_TCP_ANSWERS_UNDER_WAY_MAX;
+use lictor_base::model::limits::DNS_TCP_IN_FLIGHT_MAX;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -48,7 +48,7 @@ pub(super) async fn serve<S: Streams, F: Future<Output = Result<(), ConnectionEn
             stream = streams.accept() => match stream {
                 Err(end) => return end,
                 // Cancelled streams make room for new ones while their answers are still being made.
-                Ok(_) if 2 * DNS_TCP_ANSWERS_UNDER_WAY_MAX <= under_way.len() => return ConnectionEnd::Burden,
+                Ok(_) if 2 * DNS_TCP_IN_FLIGHT_MAX <= under_way.len() => return ConnectionEnd::Burden,
                 Ok(_) if end.is_some() => {}
                 Ok(stream) => {
                     seat.work();

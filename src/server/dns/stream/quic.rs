@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use futures_util::TryFutureExt as _;
 use lictor_base::model::limits::{
-    DNS_TCP_ANSWERS_UNDER_WAY_MAX, DNS_TCP_MESSAGE_TIMEOUT, DNS_TCP_QUEUED_BYTES_MAX,
+    DNS_TCP_IN_FLIGHT_MAX, DNS_TCP_MESSAGE_TIMEOUT, DNS_TCP_QUEUED_BYTES_MAX,
     DNS_TCP_WRITE_TIMEOUT, TRANSFER_TIMEOUT,
 };
-use lictor_base::tls::Tls;
-use lictor_dns::responder::Transport;
+use lictor_base::tls::AgentTls;
+use lictor_dns::responder::DnsTransport;
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{
     Connecting, Connection, ConnectionError, Endpoint, EndpointConfig, Incoming, RecvStream,
@@ -34,13 +34,13 @@ use crate::server::dns::stream::{StreamService, finish};
 
 pub(in crate::server) struct QuicListener {
     endpoint: Endpoint,
-    tls: Tls,
+    tls: AgentTls,
 }
 
 impl QuicListener {
     /// # Errors
     /// Where the system does not take the options that QUIC sets on a socket.
-    pub(in crate::server) fn new(socket: UdpSocket, tls: &Tls) -> io::Result<Self> {
+    pub(in crate::server) fn new(socket: UdpSocket, tls: &AgentTls) -> io::Result<Self> {
         let (config, runtime) = (Some(server_config(tls)?), Arc::new(TokioRuntime));
         let endpoint = Endpoint::new(EndpointConfig::default(), config, socket, runtime)?;
         Ok(Self { endpoint, tls: tls.clone() })
@@ -79,12 +79,12 @@ impl QuicListener {
     }
 }
 
-fn server_config(tls: &Tls) -> io::Result<ServerConfig> {
-    let crypto = QuicServerConfig::try_from(tls.for_quic()?).map_err(io::Error::other)?;
+fn server_config(tls: &AgentTls) -> io::Result<ServerConfig> {
+    let crypto = QuicServerConfig::try_from(tls.quic_config()?).map_err(io::Error::other)?;
     let number = |number: usize| VarInt::try_from(number).map_err(io::Error::other);
     let mut transport = TransportConfig::default();
     transport
-        .max_concurrent_bidi_streams(number(DNS_TCP_ANSWERS_UNDER_WAY_MAX)?)
+        .max_concurrent_bidi_streams(number(DNS_TCP_IN_FLIGHT_MAX)?)
         .max_concurrent_uni_streams(number(0)?)
         .receive_window(number(DNS_TCP_QUEUED_BYTES_MAX)?)
         .send_window(SEND_WINDOW_BYTES)
@@ -110,7 +110,7 @@ async fn converse(
     let exchange = |(sending, receiving)| async move {
         let part = &mut held.part();
         let query = Late::Rest.after(DNS_TCP_MESSAGE_TIMEOUT, receive(receiving, part)).await?;
-        let replies = service.answer(&query, Transport::Quic, client).await;
+        let replies = service.answer(&query, DnsTransport::Quic, client).await;
         Late::Reader.after(TRANSFER_TIMEOUT, send(replies, sending, part)).await
     };
     let end = multiplexed::serve(&mut connection, exchange, seat, &service.stop).await;

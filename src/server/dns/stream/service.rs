@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either};
 use lictor_base::model::limits::TLS_HANDSHAKE_TIMEOUT;
 use lictor_base::model::lock::lock;
-use lictor_dns::responder::{Incoming, Outgoing, Transport, Worker};
+use lictor_dns::responder::{DnsTransport, Incoming, Outgoing, Worker};
 use tokio_util::sync::CancellationToken;
 
 use crate::server::dns::front::Front;
@@ -33,7 +33,7 @@ pub(in crate::server) struct StreamService {
 struct Desk {
     worker: Worker,
     /// An encrypted transport has numbers from its first query on.
-    meters: BTreeMap<Transport, Meter>,
+    meters: BTreeMap<DnsTransport, Meter>,
 }
 
 /// A reply that is there, or one that takes time.
@@ -41,7 +41,7 @@ type PendingReply = Either<Ready<Replies>, BoxFuture<'static, Replies>>;
 
 impl StreamService {
     pub(super) fn new(front: &Arc<Front>, places: Places) -> Self {
-        let meters = [(Transport::Tcp, front.meter(Transport::Tcp))].into();
+        let meters = [(DnsTransport::Tcp, front.meter(DnsTransport::Tcp))].into();
         let desk = Mutex::new(Desk { worker: front.worker(), meters });
         let (places, stop) = (Arc::new(places), CancellationToken::new());
         Self { front: Arc::clone(front), desk, places, stop }
@@ -73,7 +73,7 @@ impl StreamService {
     pub(super) fn answer(
         &self,
         bytes: &[u8],
-        transport: Transport,
+        transport: DnsTransport,
         source: SocketAddr,
     ) -> PendingReply {
         let incoming = Incoming { bytes, transport, source };

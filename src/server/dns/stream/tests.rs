@@ -6,8 +6,8 @@ use axum::http::{Request, StatusCode};
 use bytes::Bytes;
 use h2::client::{Builder, ResponseFuture, SendRequest};
 use lictor_base::model::limits::{
-    DNS_TCP_HELD_BYTES_MAX, DNS_TCP_IDLE_TIMEOUT, DNS_TCP_MESSAGE_TIMEOUT, DNS_TCP_WRITE_TIMEOUT,
-    TLS_HANDSHAKE_TIMEOUT,
+    DNS_TCP_BUFFERED_BYTES_MAX, DNS_TCP_IDLE_TIMEOUT, DNS_TCP_MESSAGE_TIMEOUT,
+    DNS_TCP_WRITE_TIMEOUT, TLS_HANDSHAKE_TIMEOUT,
 };
 use lictor_dns::responder::{QueryOptions, query};
 use lictor_state::publish::publisher;
@@ -109,7 +109,7 @@ async fn an_idle_connection_gives_way_to_one_of_tcp() {
 async fn half_queries_count_as_held_bytes() {
     let client = async |stream, service: &StreamService| {
         let other = service.admit(([192, 0, 2, 1], 1).into()).unwrap();
-        assert!(other.hold(DNS_TCP_HELD_BYTES_MAX - 5_000));
+        assert!(other.hold(DNS_TCP_BUFFERED_BYTES_MAX - 5_000));
         let mut client = connect(stream, 65_535).await;
         let first = post(&mut client.0, vec![0; 3_000], false);
         sleep(Duration::from_secs(1)).await;

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
-use lictor_base::supervise::Part;
-use lictor_dns::responder::{Incoming, Outgoing, Transport};
+use lictor_base::supervise::TaskSupervisor;
+use lictor_dns::responder::{DnsTransport, Incoming, Outgoing};
 use socket2::Socket;
 use tokio_util::sync::CancellationToken;
 
@@ -50,10 +50,13 @@ impl UdpSockets {
                 (Arc::clone(socket), Arc::clone(front), Arc::clone(&is_stopping));
             let thread = std::thread::Builder::new().name(format!("dns-udp-{number}"));
             let later = Later::new(Arc::clone(&socket));
-            let mut part = Part::new("DNS over UDP", &CancellationToken::new());
+            let mut part = TaskSupervisor::new("DNS over UDP", &CancellationToken::new());
             threads.push(thread.spawn(move || {
                 // The kernel goes on handing clients to this socket: somebody has to answer them.
-                while part.has_panicked_here(|| serve(&socket, &front, &later, &is_stopping)) {}
+                while part
+                    .should_restart_after_blocking(|| serve(&socket, &front, &later, &is_stopping))
+                {
+                }
             })?);
         }
         Ok(UdpThreads { sockets, threads, is_stopping })
@@ -81,7 +84,7 @@ impl UdpThreads {
 /// Answers until told to stop.
 fn serve(socket: &Socket, front: &Arc<Front>, later: &Later, is_stopping: &AtomicBool) {
     let mut worker = front.worker();
-    let mut meter = front.meter(Transport::Udp);
+    let mut meter = front.meter(DnsTransport::Udp);
     let (mut inbox, mut outbox) = (QueryBatch::new(), ReplyBatch::new());
     while !is_stopping.load(Ordering::Acquire) {
         let received = inbox.receive(socket, |datagrams| {
@@ -93,7 +96,7 @@ fn serve(socket: &Socket, front: &Arc<Front>, later: &Later, is_stopping: &Atomi
                     continue;
                 }
                 let (bytes, source) = (datagram.bytes, datagram.source);
-                let incoming = Incoming { bytes, transport: Transport::Udp, source };
+                let incoming = Incoming { bytes, transport: DnsTransport::Udp, source };
                 match front.respond(&moment, &incoming, &mut worker, outbox.draft()) {
                     Outgoing::Reply(said) => {
                         meter.count(&said);
@@ -103,7 +106,7 @@ fn serve(socket: &Socket, front: &Arc<Front>, later: &Later, is_stopping: &Atomi
                         let front = Arc::clone(front);
                         later.take(
                             &datagram,
-                            front.complete(lacks, bytes.to_vec(), Transport::Udp, source),
+                            front.complete(lacks, bytes.to_vec(), DnsTransport::Udp, source),
                         );
                     }
                     Outgoing::ForPrimary => match front.begin_as_primary(&incoming) {

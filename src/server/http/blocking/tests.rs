@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::routing::get;
 use axum::{Extension, Router};
-use lictor_base::accept::{Clients, Whose};
+use lictor_base::accept::{ConnectionLimiter, PeerAddress};
 use lictor_base::model::limits::HTTP_HEAD_BYTES_MAX;
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::View;
@@ -44,7 +44,7 @@ impl Watched {
         let sight = Arc::<Sight>::default();
         let router = Router::new().route("/watch", get(watch)).layer(Extension(reader));
         let router = router.layer(Extension(Arc::clone(&sight)));
-        let clients = Arc::new(Clients::new(CLIENT_METRICS, 10_000, 10_000));
+        let clients = Arc::new(ConnectionLimiter::new(CLIENT_METRICS, 10_000, 10_000));
         let hall = Hall::new(
             Arc::new(TestApi(router)),
             &clients,
@@ -57,8 +57,13 @@ impl Watched {
     /// A client that asked, and of whose answer so many bytes are on their way at one time.
     async fn ask(&mut self, header: &str, bytes: usize) -> DuplexStream {
         let (mut client, server) = tokio::io::duplex(bytes);
-        let admission = self.hall.clients.enter(Whose::Socket).unwrap();
-        self.tasks.spawn(serve_connection(server, Whose::Socket, admission, self.hall.clone()));
+        let admission = self.hall.clients.try_acquire(PeerAddress::UnixSocket).unwrap();
+        self.tasks.spawn(serve_connection(
+            server,
+            PeerAddress::UnixSocket,
+            admission,
+            self.hall.clone(),
+        ));
         send(&mut client, header).await;
         client
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use imbl::ordmap::DiffItem;
 use lictor_base::model::check::Check;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{NodeName, ServiceId};
 use lictor_base::model::node::Node;
 use lictor_base::model::service::Service;
@@ -26,7 +26,7 @@ pub(super) enum Changed<'a> {
     /// A service is gone, with its checks.
     ServiceWent(&'a NodeName, &'a ServiceId),
     /// A check says something else than before, or something bad for the first time.
-    Word(&'a Check, Option<Status>),
+    Word(&'a Check, Option<HealthStatus>),
 }
 
 impl Changed<'_> {
@@ -81,7 +81,7 @@ fn compare<'a>(before: Option<&'a NodeEntry>, after: &'a NodeEntry, found: &mut 
         let old = before.and_then(|before| before.checks.get(&check.id)).map(|check| check.status);
         let is_news = match old {
             Some(old) => old != check.status,
-            None => check.status != Status::Passing,
+            None => check.status != HealthStatus::Passing,
         };
         if is_news {
             found.push(Changed::Word(check, old));

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_agent::CheckWord;
-use lictor_base::model::limits::LOCKS_NAMED_MAX;
+use lictor_base::model::limits::LOCKS_LISTED_MAX;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
-use lictor_base::model::repeats::{Repeats, Summary};
-use lictor_base::model::session::Behavior;
+use lictor_base::model::repeats::{RepeatSummary, RepeatSuppressor};
+use lictor_base::model::session::SessionBehavior;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::{EndedSession, SessionEnd};
@@ -35,7 +35,7 @@ pub(in crate::server) struct CatalogLog {
     seen: Arc<View>,
     /// The leader's number at the last look.
     leader: Option<u64>,
-    repeats: Repeats<LogSubject>,
+    repeats: RepeatSuppressor<LogSubject>,
 }
 
 /// What a line is about.
@@ -63,7 +63,7 @@ impl CatalogLog {
             propose: Arc::clone(propose),
             seen: reader.load_full(),
             leader: None,
-            repeats: Repeats::default(),
+            repeats: RepeatSuppressor::default(),
         }
     }
 
@@ -80,7 +80,7 @@ impl CatalogLog {
     fn look(&mut self, now: Now) {
         self.look_at_leader();
         for ended in self.reader.take_ended() {
-            if self.repeats.note(&LogSubject::Locks(ended.session.node.clone()), now) {
+            if self.repeats.record(&LogSubject::Locks(ended.session.node.clone()), now) {
                 tell_ended(&ended);
             }
         }
@@ -90,7 +90,7 @@ impl CatalogLog {
         let is_comparable = seen.is_ready() && seen.tables().restored == view.tables().restored;
         if is_comparable && seen.revision() < view.revision() && tracing::enabled!(Level::INFO) {
             for changed in differences(&seen, &view, &self.node) {
-                if self.repeats.note(&changed.subject(), now) {
+                if self.repeats.record(&changed.subject(), now) {
                     tell(&changed);
                 }
             }
@@ -154,7 +154,7 @@ fn tell_ended(ended: &EndedSession) {
     let EndedSession { session, locks, cause } = ended;
     let name = Some(session.name.as_str()).filter(|name| !name.is_empty());
     let node = session.node.as_str();
-    let named: Vec<String> = locks.iter().take(LOCKS_NAMED_MAX).map(ToString::to_string).collect();
+    let named: Vec<String> = locks.iter().take(LOCKS_LISTED_MAX).map(ToString::to_string).collect();
     let more = Some(locks.len().saturating_sub(named.len())).filter(|more| 0 < *more);
     let (cause, check) = match cause {
         SessionEnd::Destroyed => ("destroyed", None),
@@ -163,8 +163,8 @@ fn tell_ended(ended: &EndedSession) {
         SessionEnd::CheckFailed(check) => ("its check failed", Some(check.as_str())),
     };
     let keys = match session.behavior {
-        Behavior::Release => "released",
-        Behavior::Delete => "deleted",
+        SessionBehavior::Release => "released",
+        SessionBehavior::Delete => "deleted",
     };
     tracing::info!(
         session = %session.id, name, node, cause, check, locks = named.join(","), more, keys,
@@ -172,8 +172,8 @@ fn tell_ended(ended: &EndedSession) {
     );
 }
 
-fn sum_up(summary: &Summary<LogSubject>) {
-    let Summary { subject, count, span } = summary;
+fn sum_up(summary: &RepeatSummary<LogSubject>) {
+    let RepeatSummary { subject, count, span } = summary;
     let (node, service, check) = match subject {
         Some(LogSubject::Node(node)) => (Some(node), None, None),
         Some(LogSubject::Service(node, id)) => (Some(node), Some(id.as_str()), None),

@@ -1,7 +1,7 @@
 use std::sync::Mutex;
 
 use lictor_base::model::limits::LOG_FIELD_CHARS_MAX;
-use lictor_base::model::terminal::is_obeyed;
+use lictor_base::model::terminal::is_terminal_control;
 
 use super::*;
 
@@ -18,7 +18,7 @@ fn logged(form: impl FormatEvent<Registry, DefaultFields> + Send + Sync + 'stati
     });
     let written = fs_err::read_to_string(file.path()).unwrap();
     let line = written.strip_suffix('\n').unwrap();
-    assert!(!line.contains("HUNTER") && !line.contains(is_obeyed), "{line:?}");
+    assert!(!line.contains("HUNTER") && !line.contains(is_terminal_control), "{line:?}");
     assert_eq!(line.matches("http://<hidden>@db").count(), 5, "{line}");
     line.to_owned()
 }

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 
 use lictor_api::MetricsSnapshot;
-use lictor_base::model::terminal::escaped;
+use lictor_base::model::terminal::escape_for_terminal;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -50,7 +50,7 @@ fn name(name: &str, labels: &[(String, String)]) -> String {
     let labels = labels.iter();
     let name =
         labels.fold(name.to_owned(), |name, (label, value)| format!("{name};{label}={value}"));
-    escaped(name.as_bytes(), &[])
+    escape_for_terminal(name.as_bytes(), &[])
 }
 
 #[cfg(test)]

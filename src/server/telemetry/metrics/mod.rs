@@ -13,7 +13,7 @@ use dashmap::DashMap;
 use foldhash::fast::RandomState;
 use lictor_api::{Metric, MetricsSnapshot, Sample};
 use lictor_base::model::lock::lock;
-use lictor_base::model::metric_names::MetricNames;
+use lictor_base::model::telemetry_config::TelemetryConfig;
 use lictor_base::model::time::Now;
 use metrics::{
     Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
@@ -92,7 +92,7 @@ struct Values {
 
 impl Metrics {
     /// Becomes the program's recorder; the first one does, later ones count nothing.
-    pub(in crate::server) fn install(names: MetricNames) -> Self {
+    pub(in crate::server) fn install(names: TelemetryConfig) -> Self {
         let (registry, naming) = (Arc::default(), Arc::new(MetricNaming::new(names)));
         let metrics = Self {
             registry,

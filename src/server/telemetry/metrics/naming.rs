@@ -1,18 +1,18 @@
 //! Metrics as they are counted → as an operator wants them to be called.
 
 use lictor_api::{Metric, MetricsSnapshot};
-use lictor_base::model::metric_names::MetricNames;
+use lictor_base::model::telemetry_config::TelemetryConfig;
 
 pub(in crate::server) struct MetricNaming {
     /// What the operator wants.
-    names: MetricNames,
+    names: TelemetryConfig,
     /// What this machine is called, which Consul puts into the names of gauges.
     host: String,
 }
 
 impl MetricNaming {
     /// Names the metrics of this machine.
-    pub(in crate::server) fn new(names: MetricNames) -> Self {
+    pub(in crate::server) fn new(names: TelemetryConfig) -> Self {
         let host = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
         Self { names, host: host.unwrap_or_default() }
     }
@@ -32,9 +32,9 @@ impl MetricNaming {
         for sample in &mut snapshot.samples {
             self.put_prefix(&mut sample.name);
         }
-        snapshot.gauges.retain(|metric| self.names.tells(&metric.name));
-        snapshot.counters.retain(|metric| self.names.tells(&metric.name));
-        snapshot.samples.retain(|sample| self.names.tells(&sample.name));
+        snapshot.gauges.retain(|metric| self.names.is_enabled(&metric.name));
+        snapshot.counters.retain(|metric| self.names.is_enabled(&metric.name));
+        snapshot.samples.retain(|sample| self.names.is_enabled(&sample.name));
         snapshot
     }
 
@@ -57,7 +57,7 @@ const CONSUL: &str = "consul.";
 mod tests {
     use super::*;
 
-    fn check(names: MetricNames, expected: &[&str]) {
+    fn check(names: TelemetryConfig, expected: &[&str]) {
         let metric = |name: &str| Metric { name: name.to_owned(), labels: Vec::new(), value: 1.0 };
         let snapshot = MetricsSnapshot {
             counters: vec![metric("consul.raft.apply"), metric("lictor.dns.cache")],
@@ -72,7 +72,7 @@ mod tests {
     #[test]
     fn gauges_are_told_with_the_machines_name_too() {
         check(
-            MetricNames::default(),
+            TelemetryConfig::default(),
             &[
                 "consul.raft.apply",
                 "lictor.dns.cache",
@@ -87,7 +87,8 @@ mod tests {
     fn an_operator_chooses_names() {
         let filters = vec![("lictor.".to_owned(), false), ("lictor.dns".to_owned(), true)];
         let prefix = "a.b".to_owned();
-        let names = MetricNames { prefix, disable_hostname: true, filters, filter_default: true };
+        let names =
+            TelemetryConfig { prefix, disable_hostname: true, filters, filter_default: true };
         check(names, &["a.b.raft.apply", "lictor.dns.cache", "a.b.autopilot.healthy"]);
     }
 }

@@ -5,7 +5,7 @@ use super::*;
 /// A recorder that is not the program's.
 fn recorder() -> Metrics {
     let registry = Arc::default();
-    let naming = Arc::new(MetricNaming::new(MetricNames::default()));
+    let naming = Arc::new(MetricNaming::new(TelemetryConfig::default()));
     Metrics {
         turned: watch::Sender::default(),
         registry,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::autopilot::{Autopilot, AutopilotEntry};
+use lictor_base::model::autopilot::{AutopilotConfig, AutopilotEntry};
 use lictor_base::model::number::Revision;
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ use crate::catalog::state::Catalog;
 /// Settings, and what must be true for them to be stored.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AutopilotSet {
-    pub settings: Autopilot,
+    pub settings: AutopilotConfig,
     /// Check-and-set: the revision that they must have, 0 for "there must be none".
     #[serde(default)]
     pub cas: Option<Revision>,

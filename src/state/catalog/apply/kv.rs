@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use lictor_base::model::kv::KvPair;
-use lictor_base::model::name::Key;
+use lictor_base::model::name::KvKey;
 use lictor_base::model::number::Revision;
 use lictor_base::model::session::SessionId;
 
@@ -85,14 +85,24 @@ pub(super) fn release(
 }
 
 /// Frees a lock whose holder is gone; the value stays.
-pub(super) fn unlock(catalog: &mut Catalog, revision: Revision, key: &Key, changes: &mut Changes) {
+pub(super) fn unlock(
+    catalog: &mut Catalog,
+    revision: Revision,
+    key: &KvKey,
+    changes: &mut Changes,
+) {
     let Some(before) = catalog.kv.get(key).cloned() else { return };
     let after = KvPair { session: None, modify_revision: revision, ..(*before).clone() };
     store(catalog, revision, Some(&before), after, changes);
 }
 
 /// Takes a key away and says so.
-pub(super) fn remove(catalog: &mut Catalog, revision: Revision, key: &Key, changes: &mut Changes) {
+pub(super) fn remove(
+    catalog: &mut Catalog,
+    revision: Revision,
+    key: &KvKey,
+    changes: &mut Changes,
+) {
     catalog.remove_pair(key);
     catalog.tombstones.insert(key.clone(), revision);
     changes.rows.insert(RowKey::Tombstone(key.clone()));
@@ -166,19 +176,20 @@ pub(super) fn delete_tree(
     changes: &mut Changes,
 ) -> Reply {
     let prefix = tree.prefix.as_bytes();
-    let keys: Vec<Key> = catalog.keys_with_prefix(prefix).map(|entry| entry.key.clone()).collect();
+    let keys: Vec<KvKey> =
+        catalog.keys_with_prefix(prefix).map(|entry| entry.key.clone()).collect();
     if keys.is_empty() {
         return Reply::Done(revision);
     }
     for key in &keys {
         catalog.remove_pair(key);
     }
-    let older: Vec<Key> =
+    let older: Vec<KvKey> =
         catalog.tombstones_with_prefix(prefix).map(|(key, _)| key.clone()).collect();
     for key in &older {
         catalog.tombstones.remove(key);
     }
-    if let Ok(key) = Key::new(prefix) {
+    if let Ok(key) = KvKey::new(prefix) {
         catalog.tombstones.insert(key.clone(), revision);
         changes.rows.insert(RowKey::Tombstone(key));
     }
@@ -197,7 +208,7 @@ pub(super) fn reap_tombstones(
     reap: &ReapTombstones,
     changes: &mut Changes,
 ) -> Reply {
-    let old: Vec<(Key, Revision)> = catalog
+    let old: Vec<(KvKey, Revision)> = catalog
         .tombstones
         .iter()
         .filter(|(_, at)| **at <= reap.revision)
@@ -211,7 +222,7 @@ pub(super) fn reap_tombstones(
     Reply::Done(revision)
 }
 
-fn note_key(catalog: &mut Catalog, revision: Revision, key: &Key, changes: &mut Changes) {
+fn note_key(catalog: &mut Catalog, revision: Revision, key: &KvKey, changes: &mut Changes) {
     catalog.tables.kv = revision;
     changes.rows.insert(RowKey::Key(key.clone()));
 }

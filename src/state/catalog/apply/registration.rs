@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use lictor_base::model::check::{Check, CheckedService, SERF_HEALTH};
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::history::HistoryEntry;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 use lictor_base::model::node::Node;
@@ -100,7 +100,7 @@ fn check_identity(
     let Some(entry) = catalog.nodes.get(name) else { return Ok(()) };
     let owner = &entry.node;
     let is_same = machine.id.is_empty() || owner.id.is_empty() || owner.id == machine.id;
-    let is_alive = serf_health(entry).is_some_and(|check| check.status != Status::Critical);
+    let is_alive = serf_health(entry).is_some_and(|check| check.status != HealthStatus::Critical);
     if is_same || !is_alive {
         return Ok(());
     }
@@ -149,7 +149,7 @@ fn put_node(
         }
         after.modify_revision = revision;
     } else {
-        changes.history.push(HistoryEntry::of_node(name, "registered"));
+        changes.history.push(HistoryEntry::for_node(name, "registered"));
     }
     catalog.put_node(&Arc::new(after), revision);
     catalog.tables.nodes = revision;
@@ -172,7 +172,7 @@ fn put_service(
     if let Some(before) = before {
         after.create_revision = before.create_revision;
         after.modify_revision = before.modify_revision;
-        if after.is_same(&before) {
+        if after.is_identical(&before) {
             return;
         }
         after.modify_revision = revision;
@@ -184,7 +184,7 @@ fn put_service(
     let id = after.id.clone();
     let name_before = before_name(catalog, node, &id);
     let state = if name_before.is_some() { "changed" } else { "registered" };
-    changes.history.push(HistoryEntry::of_service(node, &after, state));
+    changes.history.push(HistoryEntry::for_service(node, &after, state));
     catalog.put_service(node, &Arc::new(after), revision);
     catalog.tables.services = revision;
     // Under its new name, it may leave nobody under the old one.
@@ -256,7 +256,7 @@ fn put_check(
         if after.status == before.status {
             after.status_since = before.status_since;
         } else {
-            changes.history.push(HistoryEntry::of_check(&after));
+            changes.history.push(HistoryEntry::for_check(&after));
         }
         // A node without an agent is looked after by programs like consul-esm, which wait for their own reports.
         if after == *before && serf_health(entry).is_some() {
@@ -265,7 +265,7 @@ fn put_check(
         after.modify_revision = revision;
         note_checked(catalog, node, &before, changes);
     } else if after.is_maintenance() {
-        changes.history.push(HistoryEntry::of_maintenance(&after, "in maintenance"));
+        changes.history.push(HistoryEntry::for_maintenance(&after, "in maintenance"));
     }
     store_check(catalog, revision, &Arc::new(after), changes);
 }
@@ -282,7 +282,7 @@ pub(super) fn store_check(
     changes.topics.insert(Topic::Checks);
     note_node(catalog, &check.node, changes);
     note_checked(catalog, &check.node, check, changes);
-    if check.status == Status::Critical {
+    if check.status == HealthStatus::Critical {
         session::end_with_check(catalog, revision, &check.node, &check.id, changes);
     }
 }
@@ -303,7 +303,7 @@ pub(super) fn remove_node(
     }
     coordinates::forget(catalog, revision, node, changes);
     catalog.remove_bare_node(node);
-    changes.history.push(HistoryEntry::of_node(node, "deregistered"));
+    changes.history.push(HistoryEntry::for_node(node, "deregistered"));
     catalog.tables.nodes = revision;
     catalog.tables.node_extinction = revision;
     changes.topics.insert(Topic::Nodes);
@@ -323,7 +323,7 @@ pub(super) fn remove_service(
         remove_check(catalog, revision, node, &check.id, changes);
     }
     catalog.remove_service(node, id, revision);
-    changes.history.push(HistoryEntry::of_service(node, service, "deregistered"));
+    changes.history.push(HistoryEntry::for_service(node, service, "deregistered"));
     catalog.tables.services = revision;
     if !catalog.services.contains_key(&service.name) {
         catalog.tables.service_extinction = revision;
@@ -348,7 +348,7 @@ pub(super) fn remove_check(
     };
     catalog.remove_check(node, id, revision);
     if check.is_maintenance() {
-        changes.history.push(HistoryEntry::of_maintenance(&check, "back from maintenance"));
+        changes.history.push(HistoryEntry::for_maintenance(&check, "back from maintenance"));
     }
     catalog.tables.checks = revision;
     changes.rows.insert(RowKey::Check(node.clone(), id.clone()));

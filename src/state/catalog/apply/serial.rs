@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::service::Service;
@@ -57,11 +57,11 @@ impl DnsTables {
     }
 
     /// What DNS may show of an instance. Warnings count, since each agent decides about them by its own settings.
-    fn shown(&self, node: &NodeName, id: &ServiceId) -> Option<(Status, &Arc<Service>)> {
+    fn shown(&self, node: &NodeName, id: &ServiceId) -> Option<(HealthStatus, &Arc<Service>)> {
         let service = self.nodes.get(node)?.services.get(id)?;
         let status =
             self.services.get(&service.name)?.instances.get(&(node.clone(), id.clone()))?.status();
-        (status != Status::Critical).then_some((status, service))
+        (status != HealthStatus::Critical).then_some((status, service))
     }
 }
 

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use expect_test::{Expect, expect};
 use fastrand::Rng;
 use lictor_base::model::check::SERF_HEALTH;
-use lictor_base::model::name::{Key, KeyPrefix, NodeName};
+use lictor_base::model::name::{KvKey, KvPrefix, NodeName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
@@ -124,7 +124,7 @@ fn revisions_of_prefixes_do_not_go_back_when_keys_go() {
 fn a_deleted_tree_leaves_one_tombstone() {
     let lines = "set a/1 x\nset a/2 x\nset b x\ndelete a/2\ndelete-tree a/\ndelete-tree nothing";
     let ask = |catalog: &Catalog| {
-        let keys: Vec<_> = catalog.keys().map(Key::to_string).collect();
+        let keys: Vec<_> = catalog.keys().map(KvKey::to_string).collect();
         format!("{keys:?}, tombstones {}", catalog.tombstone_count())
     };
     check(
@@ -312,7 +312,7 @@ fn a_tree_of_keys_is_announced_as_one() {
         apply(&mut catalog, Revision(revision), Now(0), &parse(line));
     }
     let mut topics = |line| apply(&mut catalog, Revision(9), Now(0), &parse(line)).1.topics;
-    assert_eq!(topics("delete-tree a/"), BTreeSet::from([Topic::KeyTree(KeyPrefix::new("a/"))]));
+    assert_eq!(topics("delete-tree a/"), BTreeSet::from([Topic::KeyTree(KvPrefix::new("a/"))]));
     assert_eq!(topics("delete-tree a/"), BTreeSet::new(), "nobody wakes for nothing");
 }
 

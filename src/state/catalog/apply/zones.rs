@@ -10,7 +10,7 @@ use lictor_base::model::limits::{
 };
 use lictor_base::model::number::Revision;
 use lictor_base::model::zone_update::{
-    Prerequisite, UpdateOutcome, ZoneChange, ZoneRecord, ZoneUpdate,
+    UpdateOutcome, UpdatePrerequisite, ZoneChange, ZoneRecord, ZoneUpdate,
 };
 
 use crate::catalog::apply::is_newer;
@@ -121,18 +121,18 @@ pub(super) fn outnumber(catalog: &mut Catalog, before: &OrdMap<String, DynamicZo
     }
 }
 
-fn unmet(records: &[ZoneRecord], prerequisite: &Prerequisite) -> Option<UpdateOutcome> {
+fn unmet(records: &[ZoneRecord], prerequisite: &UpdatePrerequisite) -> Option<UpdateOutcome> {
     let set = |kind: u16| records.iter().filter(move |it| it.kind == kind).map(|it| &it.data);
     let (holds, otherwise) = match prerequisite {
-        Prerequisite::Present(None) => (!records.is_empty(), UpdateOutcome::NameAbsent),
-        Prerequisite::Absent(None) => (records.is_empty(), UpdateOutcome::NamePresent),
-        Prerequisite::Present(Some(kind)) => {
+        UpdatePrerequisite::Present(None) => (!records.is_empty(), UpdateOutcome::NameAbsent),
+        UpdatePrerequisite::Absent(None) => (records.is_empty(), UpdateOutcome::NamePresent),
+        UpdatePrerequisite::Present(Some(kind)) => {
             (set(*kind).next().is_some(), UpdateOutcome::SetAbsent)
         }
-        Prerequisite::Absent(Some(kind)) => {
+        UpdatePrerequisite::Absent(Some(kind)) => {
             (set(*kind).next().is_none(), UpdateOutcome::SetPresent)
         }
-        Prerequisite::Equal(kind, data) => (set(*kind).eq(data), UpdateOutcome::SetAbsent),
+        UpdatePrerequisite::Equal(kind, data) => (set(*kind).eq(data), UpdateOutcome::SetAbsent),
     };
     (!holds).then_some(otherwise)
 }
@@ -195,7 +195,7 @@ const SOA: u16 = 6;
 #[cfg(test)]
 mod tests {
     use lictor_base::model::time::Now;
-    use lictor_base::model::zone_update::Receipt;
+    use lictor_base::model::zone_update::UpdateReceipt;
 
     use super::*;
     use crate::catalog::Command;
@@ -211,7 +211,7 @@ mod tests {
             changes: (0..names)
                 .map(|it| (format!("{it}.z."), ZoneChange::Add(record.clone())))
                 .collect(),
-            receipt: Receipt::new(now, 300, 0),
+            receipt: UpdateReceipt::new(now, 300, 0),
         };
         apply(catalog, Revision(now), Now(now * 1_000), &Command::ZoneUpdate(Box::new(update))).0
     }

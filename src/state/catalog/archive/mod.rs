@@ -9,7 +9,7 @@
 //! A snapshot is good only if all of it is: [`read()`] returns nothing before gzip, tar, checksums, backup, audit and
 //! seal were looked at.
 //!
-//! Limits: [`lictor_base::model::limits::SNAPSHOT_STATE_BYTES_MAX`], [`lictor_base::model::limits::SNAPSHOT_TEXT_BYTES_MAX`],
+//! Limits: [`lictor_base::model::limits::SNAPSHOT_STATE_BYTES_MAX`], [`lictor_base::model::limits::SNAPSHOT_META_BYTES_MAX`],
 //! [`lictor_base::model::limits::SNAPSHOT_PADDING_BYTES_MAX`]. Together they bound the unpacked size. The compression
 //! ratio has no limit, since values of keys may compress arbitrarily well.
 

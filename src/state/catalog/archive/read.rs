@@ -4,7 +4,7 @@ use std::io::{self, BufReader, Read};
 
 use flate2::bufread::GzDecoder;
 use lictor_base::model::limits::{
-    SNAPSHOT_PADDING_BYTES_MAX, SNAPSHOT_STATE_BYTES_MAX, SNAPSHOT_TEXT_BYTES_MAX,
+    SNAPSHOT_META_BYTES_MAX, SNAPSHOT_PADDING_BYTES_MAX, SNAPSHOT_STATE_BYTES_MAX,
 };
 use lictor_base::model::number::Revision;
 use sha2::{Digest, Sha256};
@@ -136,10 +136,10 @@ fn read_files<R: Read>(
 
 fn text(entry: &mut impl Read, name: &str) -> Result<Vec<u8>, ArchiveFault> {
     let mut bytes = Vec::new();
-    let mut limited = entry.take(SNAPSHOT_TEXT_BYTES_MAX + 1);
+    let mut limited = entry.take(SNAPSHOT_META_BYTES_MAX + 1);
     let read = limited.read_to_end(&mut bytes).map_err(ArchiveFault::Data)?;
-    if SNAPSHOT_TEXT_BYTES_MAX < u64::try_from(read).unwrap_or(u64::MAX) {
-        return Err(too_large(name, SNAPSHOT_TEXT_BYTES_MAX));
+    if SNAPSHOT_META_BYTES_MAX < u64::try_from(read).unwrap_or(u64::MAX) {
+        return Err(too_large(name, SNAPSHOT_META_BYTES_MAX));
     }
     Ok(bytes)
 }

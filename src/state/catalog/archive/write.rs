@@ -4,7 +4,7 @@ use std::io::{self, Read, Write};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use lictor_base::model::limits::SNAPSHOT_PIECE_BYTES;
+use lictor_base::model::limits::SNAPSHOT_CHUNK_BYTES;
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::time::Now;
 use sha2::{Digest, Sha256};
@@ -47,7 +47,7 @@ pub fn pack<R: Read>(
     let sums = format!("{meta_sum}  {META}\n{state_sum}  {STATE}\n");
 
     let gzip = GzEncoder::new(Sealing::new(sink), Compression::fast());
-    let mut tar = tar::Builder::new(io::BufWriter::with_capacity(SNAPSHOT_PIECE_BYTES, gzip));
+    let mut tar = tar::Builder::new(io::BufWriter::with_capacity(SNAPSHOT_CHUNK_BYTES, gzip));
     let mut append = |name, size, content: &mut dyn Read| -> io::Result<()> {
         let mut header = tar::Header::new_ustar();
         header.set_size(size);

@@ -28,7 +28,7 @@ impl NodeCoordinates {
     pub fn round_trip(&self, other: &Self) -> Option<Duration> {
         let only = |of: &Self| (of.segments.len() == 1).then(|| of.segments.keys().next().cloned());
         let segment = only(self).or_else(|| only(other)).flatten().unwrap_or_default();
-        Some(self.segments.get(&segment)?.round_trip(other.segments.get(&segment)?))
+        Some(self.segments.get(&segment)?.estimate_rtt(other.segments.get(&segment)?))
     }
 }
 

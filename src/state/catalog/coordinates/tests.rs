@@ -1,5 +1,5 @@
 use lictor_base::model::address::Address;
-use lictor_base::model::coordinate::{Coordinate, CoordinateNumbers};
+use lictor_base::model::coordinate::{Coordinate, CoordinateValues};
 use lictor_base::model::limits::COORDINATE_SEGMENTS_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
@@ -31,7 +31,7 @@ fn parse(line: &str) -> Command {
         }
         _ => {
             let vec = [words[2].parse().unwrap(), 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0];
-            let numbers = CoordinateNumbers { vec, error: 1.5, adjustment: 0.0, height: 0.0 };
+            let numbers = CoordinateValues { vec, error: 1.5, adjustment: 0.0, height: 0.0 };
             let segment = words.get(3).map(|word| (*word).to_owned()).unwrap_or_default();
             let coordinate = Coordinate::new(&numbers).unwrap();
             Command::UpdateCoordinate(Box::new(CoordinateUpdate { node, segment, coordinate }))

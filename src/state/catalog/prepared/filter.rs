@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use lictor_base::model::check::Check;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::prepared_query::ServiceQuery;
 
 use crate::catalog::state::Instance;
@@ -91,16 +91,16 @@ impl InstanceFilter {
             return Ruling::Tags;
         }
         match self.status(instance) {
-            Status::Critical => Ruling::Critical,
-            Status::Warning if self.only_passing => Ruling::Warning,
-            Status::Passing | Status::Warning => Ruling::Kept,
+            HealthStatus::Critical => Ruling::Critical,
+            HealthStatus::Warning if self.only_passing => Ruling::Warning,
+            HealthStatus::Passing | HealthStatus::Warning => Ruling::Kept,
         }
     }
 
     /// The worst word of the checks that count.
     #[must_use]
-    pub fn status(&self, instance: &Instance) -> Status {
-        Status::worst(instance.checks().filter(|check| self.counts(check)).map(|c| c.status))
+    pub fn status(&self, instance: &Instance) -> HealthStatus {
+        HealthStatus::worst(instance.checks().filter(|check| self.counts(check)).map(|c| c.status))
     }
 
     /// Whether a check counts.

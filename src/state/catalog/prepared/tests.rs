@@ -3,12 +3,12 @@ use std::fmt::Write as _;
 
 use expect_test::{Expect, expect};
 use lictor_base::model::address::Address;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, ServiceId, ServiceName, Tag};
 use lictor_base::model::number::{Revision, Weights};
 use lictor_base::model::prepared_query::{QueryTemplate, ServiceQuery, TemplateKind};
 use lictor_base::model::service::Service;
-use lictor_base::model::session::{Behavior, Session};
+use lictor_base::model::session::{Session, SessionBehavior};
 use lictor_base::model::time::Now;
 
 use super::*;
@@ -62,7 +62,7 @@ fn parse(line: &str) -> Command {
             service_checks: Vec::new(),
             checks: Vec::new(),
             lock_delay_ns: 0,
-            behavior: Behavior::Release,
+            behavior: SessionBehavior::Release,
             ttl: String::new(),
             create_revision: Revision(0),
             modify_revision: Revision(0),
@@ -329,7 +329,7 @@ fn check_kept(change: impl FnOnce(&mut ServiceQuery), expected: &Expect) {
         let check = CheckState {
             id: CheckId::new("alive").unwrap(),
             name,
-            status: Status::from_word(status).unwrap(),
+            status: HealthStatus::parse(status).unwrap(),
             notes,
             output,
             service_id: Some(service.id.clone()),

@@ -1,10 +1,10 @@
 //! RowKey → the bytes by which a row is stored and sorted.
 
-use lictor_base::model::name::{CheckId, Key, KeyPrefix, NodeName, ServiceId, ServiceName};
+use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId, ServiceName};
 use lictor_base::model::prepared_query::PreparedQueryId;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_base::model::zone_update::Receipt;
+use lictor_base::model::zone_update::UpdateReceipt;
 
 /// The letter of a table, then the parts of a key with a zero byte between them.
 pub(super) fn join(letter: u8, parts: &[&dyn KeyPart]) -> Vec<u8> {
@@ -36,12 +36,12 @@ macro_rules! key_parts {
 key_parts! {
     NodeName, ServiceId, ServiceName, CheckId => folded;
     UuidText, PreparedQueryId => as_str;
-    Key, String => as_bytes;
+    KvKey, String => as_bytes;
     SessionId => to_string;
     u32 => to_be_bytes;
 }
 
-impl KeyPart for Receipt {
+impl KeyPart for UpdateReceipt {
     fn append_to(&self, bytes: &mut Vec<u8>) {
         bytes.extend([self.until.0, self.mac].map(u64::to_be_bytes).as_flattened());
     }
@@ -57,7 +57,7 @@ pub(super) const fn ascend(letters: &[u8]) -> bool {
 
 /// How the rows begin that a deleted tree of keys may leave behind: those of its keys and of their tombstones.
 #[must_use]
-pub fn tree_rows(prefix: &KeyPrefix) -> [Vec<u8>; 2] {
+pub fn tree_rows(prefix: &KvPrefix) -> [Vec<u8>; 2] {
     [KEYS, TOMBSTONES].map(|table| [&[table], prefix.as_bytes()].concat())
 }
 

@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use lictor_base::model::check::Check;
-use lictor_base::model::name::{CheckId, Key, NodeName, ServiceId, ServiceName};
+use lictor_base::model::name::{CheckId, KvKey, NodeName, ServiceId, ServiceName};
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQueryId;
@@ -20,7 +20,7 @@ use lictor_base::model::service::Service;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_base::model::zone_update::{Receipt, ZoneRecord};
+use lictor_base::model::zone_update::{UpdateReceipt, ZoneRecord};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::command::StagePart;
@@ -102,7 +102,7 @@ tables! {
         },
     }
     /// The result of a recent update.
-    Receipt(receipt: Receipt) {
+    Receipt(receipt: UpdateReceipt) {
         letter: b'I',
         called: None,
         keys: catalog.receipts.keys().copied().map(RowKey::Receipt),
@@ -183,14 +183,14 @@ tables! {
             (entry.name, entry.revision) = (name, revision);
         },
     }
-    Key(key: Key) {
+    Key(key: KvKey) {
         letter: KEYS,
         called: Some("keys"),
         keys: catalog.kv.keys().cloned().map(RowKey::Key),
         value: catalog.kv.get(key)?,
         load: |pair| catalog.put_pair(&Arc::new(pair)),
     }
-    Tombstone(key: Key) {
+    Tombstone(key: KvKey) {
         letter: TOMBSTONES,
         called: Some("deleted keys"),
         keys: catalog.tombstones.keys().cloned().map(RowKey::Tombstone),
@@ -205,7 +205,7 @@ tables! {
         load: |session| catalog.put_session(&Arc::new(session)),
     }
     /// Until when nobody may have the lock of a key.
-    LockDelay(key: Key) {
+    LockDelay(key: KvKey) {
         letter: b'Y',
         called: Some("lock delays"),
         keys: catalog.lock_delays.keys().cloned().map(RowKey::LockDelay),
@@ -274,7 +274,7 @@ struct NamedRevision {
 /// A tombstone as it is stored.
 #[derive(Serialize, Deserialize)]
 struct TombstoneRow {
-    name: Key,
+    name: KvKey,
     /// When it was deleted.
     revision: Revision,
 }
@@ -283,6 +283,6 @@ struct TombstoneRow {
 #[derive(Serialize, Deserialize)]
 struct LockDelayRow {
     /// The key whose lock it is.
-    key: Key,
+    key: KvKey,
     until: Now,
 }

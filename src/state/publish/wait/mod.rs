@@ -6,7 +6,7 @@ use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use lictor_base::model::lock::lock;
-use lictor_base::model::name::{Key, KeyPrefix};
+use lictor_base::model::name::{KvKey, KvPrefix};
 use tokio::sync::Notify;
 
 use crate::catalog::reply::Topic;
@@ -89,11 +89,11 @@ impl Waiters {
     }
 
     /// Wakes the waiters for keys and prefixes below this one, and for prefixes above it.
-    fn wake_tree(&self, prefix: &KeyPrefix) {
+    fn wake_tree(&self, prefix: &KvPrefix) {
         self.lock().wake_prefixes(prefix.as_bytes());
         // An empty prefix is no key: then all keys are below it, and these stand between the checks and the
         // prefixes.
-        let keys = Key::new(prefix)
+        let keys = KvKey::new(prefix)
             .map_or(Bound::Excluded(Topic::Checks), |key| Bound::Included(Topic::Key(key)));
         let prefixes = Bound::Included(Topic::KeyPrefix(prefix.clone()));
         for start in [keys, prefixes] {
@@ -201,7 +201,7 @@ impl Registry {
     fn wake_prefixes(&self, key: &[u8]) {
         for length in self.prefix_lengths.keys() {
             if let Some(prefix) = key.get(..*length) {
-                self.wake(&Topic::KeyPrefix(KeyPrefix::new(prefix)));
+                self.wake(&Topic::KeyPrefix(KvPrefix::new(prefix)));
             }
         }
     }

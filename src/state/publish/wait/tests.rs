@@ -3,11 +3,11 @@ use lictor_base::model::name::ServiceName;
 use super::*;
 
 fn key(text: &str) -> Topic {
-    Topic::Key(Key::new(text).unwrap())
+    Topic::Key(KvKey::new(text).unwrap())
 }
 
 fn prefix(text: &str) -> Topic {
-    Topic::KeyPrefix(KeyPrefix::new(text))
+    Topic::KeyPrefix(KvPrefix::new(text))
 }
 
 fn service(text: &str) -> Topic {
@@ -44,7 +44,7 @@ fn a_prefix_wakes_for_every_key_below_it() {
 
 #[test]
 fn a_tree_wakes_what_is_below_it_and_the_prefixes_above_it() {
-    let tree = |text: &str| Topic::KeyTree(KeyPrefix::new(text));
+    let tree = |text: &str| Topic::KeyTree(KvPrefix::new(text));
     for (waited, is_woken) in [
         (key("app/x"), true),
         (key("app/"), true),
@@ -76,7 +76,7 @@ fn a_tree_wakes_everybody_in_it_portion_by_portion() {
         .flat_map(topics)
         .map(|topic| waiters.register(vec![topic]))
         .collect();
-    waiters.wake(&[Topic::KeyTree(KeyPrefix::new("app/"))]);
+    waiters.wake(&[Topic::KeyTree(KvPrefix::new("app/"))]);
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     for waiter in &mut waiting {
         let is_woken = std::pin::pin!(waiter.changed()).poll(&mut context).is_ready();

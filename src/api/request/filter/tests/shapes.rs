@@ -8,7 +8,7 @@ use std::sync::Arc;
 use lictor_base::model::address::Address;
 use lictor_base::model::check::{Check, CheckedService};
 use lictor_base::model::definition::ServiceDefinition;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
 use lictor_base::model::node::Node;
@@ -101,7 +101,7 @@ fn check_of(service: Option<CheckedService>) -> Check {
         node: NodeName::new("n1").unwrap(),
         id: CheckId::new("c").unwrap(),
         name: "a".to_owned(),
-        status: Status::Passing,
+        status: HealthStatus::Passing,
         notes: String::new(),
         output: "a".to_owned(),
         service,

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lictor_base::model::check::SERF_HEALTH;
-use lictor_base::model::copies::{COPY_CHECK, COPY_META, COPY_OUTPUT};
+use lictor_base::model::imported_node::{
+    IMPORTED_CHECK_ID, IMPORTED_CHECK_OUTPUT, IMPORTED_META_KEY,
+};
 use lictor_base::model::service::CONSUL_SERVICE;
 use serde_json::{Value, json};
 
@@ -61,8 +63,8 @@ fn copy_of(node: &DumpedNode) -> DumpedNode {
     copy.checks.retain(|_, check| text(check, "ServiceID") != CONSUL_SERVICE);
     let health = copy.checks.remove(&SERF_HEALTH.to_lowercase());
     let status = health.as_ref().map_or("passing", |check| text(check, "Status"));
-    let check = json!({ "CheckID": COPY_CHECK, "Name": "Agent in the old cluster", "Status": status, "Output": COPY_OUTPUT });
-    copy.checks.insert(COPY_CHECK.to_owned(), check);
+    let check = json!({ "CheckID": IMPORTED_CHECK_ID, "Name": "Agent in the old cluster", "Status": status, "Output": IMPORTED_CHECK_OUTPUT });
+    copy.checks.insert(IMPORTED_CHECK_ID.to_owned(), check);
     copy
 }
 
@@ -83,7 +85,7 @@ impl CopyPlan {
             || known.meta != wanted.meta
         {
             let mut meta = wanted.meta.clone();
-            meta.insert(COPY_META.to_owned(), "true".into());
+            meta.insert(IMPORTED_META_KEY.to_owned(), "true".into());
             let mut body = wanted.machine.as_object().cloned().unwrap_or_default();
             body.extend([
                 ("NodeMeta".to_owned(), meta.into()),

@@ -9,7 +9,7 @@ use std::io;
 use std::path::Path;
 
 use fjall::PersistMode;
-use lictor_base::model::name::KeyPrefix;
+use lictor_base::model::name::KvPrefix;
 use lictor_state::catalog::reply::Changes;
 use lictor_state::catalog::row::{RowKey, tree_rows};
 
@@ -28,7 +28,7 @@ pub(in crate::raft) struct Stale {
     /// These, changed or gone.
     rows: BTreeSet<RowKey>,
     /// Some below these beginnings of keys, which are gone.
-    trees: BTreeSet<KeyPrefix>,
+    trees: BTreeSet<KvPrefix>,
     /// All of them, and the others are not counted.
     is_everything: bool,
 }
@@ -118,7 +118,7 @@ impl Mirror {
     fn gone(
         &self,
         state: &Replica,
-        trees: &BTreeSet<KeyPrefix>,
+        trees: &BTreeSet<KvPrefix>,
         health: &Health,
     ) -> io::Result<Option<BTreeSet<Vec<u8>>>> {
         let mut gone = BTreeSet::new();

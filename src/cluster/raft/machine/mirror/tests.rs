@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use lictor_base::model::name::{Key, KeyPrefix};
+use lictor_base::model::name::{KvKey, KvPrefix};
 use lictor_base::model::time::Now;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::apply::apply;
@@ -64,11 +64,11 @@ impl Pair {
 }
 
 fn set(key: &str) -> Command {
-    Command::KvSet(KvSet { key: Key::new(key).unwrap(), value: "x".into(), flags: 0, cas: None })
+    Command::KvSet(KvSet { key: KvKey::new(key).unwrap(), value: "x".into(), flags: 0, cas: None })
 }
 
 fn delete_tree(prefix: &str) -> Command {
-    Command::KvDeleteTree(KvDeleteTree { prefix: KeyPrefix::new(prefix) })
+    Command::KvDeleteTree(KvDeleteTree { prefix: KvPrefix::new(prefix) })
 }
 
 fn journals(path: &Path) -> Vec<PathBuf> {
@@ -125,7 +125,7 @@ fn a_mirror_of_little_that_grew_is_written_anew() {
     };
     let mut taken = 0;
     while taken <= BLOAT_BYTES + 1024 * 1024 {
-        let (key, value) = (Key::new("a").unwrap(), value.clone().into());
+        let (key, value) = (KvKey::new("a").unwrap(), value.clone().into());
         let revision = pair.state.catalog.tables().applied.0;
         pair.apply(&Command::KvSet(KvSet { key, value, flags: revision, cas: None }));
         pair.write();

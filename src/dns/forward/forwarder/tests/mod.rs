@@ -9,8 +9,8 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
-use lictor_base::model::forward_config::{ForwardConfig, Recursor, Strategy};
-use lictor_base::model::limits::WRONG_REPLIES_MAX;
+use lictor_base::model::forward_config::{ForwardConfig, Recursor, RecursorStrategy};
+use lictor_base::model::limits::MISMATCHED_REPLIES_MAX;
 use lictor_base::model::lock::lock;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
@@ -51,8 +51,8 @@ fn terms() -> Terms {
 }
 
 fn config(recursors: &[ScriptedRecursor], timeout: Duration) -> ForwardConfig {
-    let recursors = recursors.iter().map(|recursor| Recursor::At(recursor.address)).collect();
-    ForwardConfig { recursors, timeout, strategy: Strategy::Sequential }
+    let recursors = recursors.iter().map(|recursor| Recursor::Address(recursor.address)).collect();
+    ForwardConfig { recursors, timeout, strategy: RecursorStrategy::Sequential }
 }
 
 async fn start(does: &[Does]) -> Vec<ScriptedRecursor> {
@@ -202,7 +202,7 @@ async fn a_forger_who_misses_the_letters_changes_nothing() {
 
 #[tokio::test]
 async fn a_flood_of_wrong_replies_leads_to_tcp() {
-    static FLOODS: [&[Act]; 1] = [&[WrongId; WRONG_REPLIES_MAX]];
+    static FLOODS: [&[Act]; 1] = [&[WrongId; MISMATCHED_REPLIES_MAX]];
     check(
         PATIENT,
         &[(&FLOODS, &[&[Answer]])],
@@ -317,8 +317,9 @@ async fn stale_is_told_before_a_client_gives_up() {
 
 #[tokio::test]
 async fn nobody_there_is_said_at_once_and_then_believed() {
-    let recursors = vec![Recursor::At(NOBODY)];
-    let config = ForwardConfig { recursors, timeout: PATIENT, strategy: Strategy::Sequential };
+    let recursors = vec![Recursor::Address(NOBODY)];
+    let config =
+        ForwardConfig { recursors, timeout: PATIENT, strategy: RecursorStrategy::Sequential };
     let forwarder = forwarder(&config, terms());
     assert_eq!(show(&forwarder.fetch(ask("a.")).await), "no recursor could be reached");
     let cached = forwarder.cached(&ask("a.")).unwrap();
@@ -386,7 +387,7 @@ async fn beyond_the_limit_nothing_waits() {
 async fn a_question_that_comes_back_waits_for_itself() {
     // A loop that no probe found: whatever the recursor is asked, it asks us.
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    let recursors = vec![Recursor::At(socket.local_addr().unwrap())];
+    let recursors = vec![Recursor::Address(socket.local_addr().unwrap())];
     let config = ForwardConfig { recursors, timeout: IMPATIENT, ..Default::default() };
     let forwarder = Arc::new(forwarder(&config, terms()));
     let heard = Arc::new(AtomicUsize::new(0));

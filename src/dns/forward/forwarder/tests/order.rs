@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use expect_test::expect;
 use hickory_proto::op::ResponseCode;
-use lictor_base::model::forward_config::{ForwardConfig, Recursor, Strategy};
+use lictor_base::model::forward_config::{ForwardConfig, Recursor, RecursorStrategy};
 use lictor_base::model::lock::lock;
 
 use super::{Does, IMPATIENT, PATIENT, advance, ask, check, config, forwarder, show, start, terms};
@@ -149,7 +149,7 @@ async fn the_first_recursor_alone_has_the_last_word_on_its_names() {
 async fn recursors_by_name_are_where_the_system_says() {
     let recursors = start(&[(&[&[Answer]], &[&[Silence]])]).await;
     let named = |host: &str| {
-        let recursors = vec![Recursor::Named(host.to_owned(), recursors[0].address.port())];
+        let recursors = vec![Recursor::Host(host.to_owned(), recursors[0].address.port())];
         ForwardConfig { recursors, timeout: PATIENT, ..Default::default() }
     };
     let forwarder = Forwarder::new(&named("localhost"), Vec::new(), 10, 1).await.unwrap();
@@ -169,7 +169,10 @@ async fn another_configuration_asks_others_and_forgets_what_these_said() {
     let (first, second) = (config(&recursors[..1], PATIENT), config(&recursors[1..], PATIENT));
     let forwarder = forwarder(&first, terms());
     forwarder.fetch(ask("www.example.")).await;
-    forwarder.configure(&ForwardConfig { strategy: Strategy::Random, ..first }).await.unwrap();
+    forwarder
+        .configure(&ForwardConfig { strategy: RecursorStrategy::Random, ..first })
+        .await
+        .unwrap();
     assert!(forwarder.cached(&ask("www.example.")).is_some(), "the same said it");
     forwarder.configure(&second).await.unwrap();
     assert!(forwarder.cached(&ask("www.example.")).is_none());
@@ -202,7 +205,7 @@ async fn the_systems_name_servers_are_read_at_each_configuration() {
 async fn we_ourselves_are_no_recursor() {
     let address = "127.0.0.1:8600".parse().unwrap();
     let config =
-        ForwardConfig { recursors: vec![Recursor::At(address)], ..ForwardConfig::default() };
+        ForwardConfig { recursors: vec![Recursor::Address(address)], ..ForwardConfig::default() };
     let refused = Forwarder::new(&config, vec!["0.0.0.0:8600".parse().unwrap()], 1, 1).await;
     assert_eq!(refused.err(), Some(Fault::Own(address)));
 }

@@ -1,7 +1,7 @@
 use std::fmt::Write as _;
 
 use expect_test::{Expect, expect};
-use lictor_base::model::explanation::Explanation;
+use lictor_base::model::explanation::DnsExplanation;
 use lictor_base::model::principal::Principal;
 use lictor_state::acl::{Access, DefaultPolicy, Named, RuleSet, TokenFault, Tokens};
 
@@ -85,7 +85,7 @@ impl World {
         let bytes =
             query(name, kind, &QueryOptions { edns, ..QueryOptions::default() }, 7).unwrap();
         let source = SocketAddr::new(IpAddr::from(Ipv4Addr::LOCALHOST), 5353);
-        let incoming = Incoming { bytes: &bytes, transport: Transport::Udp, source };
+        let incoming = Incoming { bytes: &bytes, transport: DnsTransport::Udp, source };
         let mut without = Worker::without_cache(fastrand::Rng::with_seed(1));
         let mut wanted = Vec::new();
         let _ = respond(&known, &incoming, &mut without, &mut wanted);
@@ -100,7 +100,7 @@ impl World {
     }
 }
 
-fn summarise(question: &str, explanation: &Explanation) -> String {
+fn summarise(question: &str, explanation: &DnsExplanation) -> String {
     let answer = explanation.answer.as_ref().unwrap();
     let answers: Vec<&str> = answer.answers.iter().filter_map(|a| a.rsplit(' ').next()).collect();
     let mut text = format!("{question}: {} {}", answer.rcode, answers.join(" "));

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use expect_test::{Expect, expect};
 use lictor_base::model::address::Address;
-use lictor_base::model::check::{SERF_HEALTH, agent_awaited};
+use lictor_base::model::check::{SERF_HEALTH, awaiting_agent_output};
 use lictor_base::model::dns_config::DnsConfig;
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId, ServiceName, Tag};
 use lictor_base::model::number::Revision;
 use lictor_base::model::service::Service;
@@ -24,7 +24,9 @@ use crate::responder::explain::{explain, show};
 use crate::responder::outside::Nothing;
 use crate::responder::query::{EdnsOptions, QueryOptions};
 use crate::responder::tests;
-use crate::responder::{CookieSecret, Incoming, Known, Setup, Transport, Worker, query, respond};
+use crate::responder::{
+    CookieSecret, DnsTransport, Incoming, Known, Setup, Worker, query, respond,
+};
 use crate::zone::Zones;
 
 mod acl;
@@ -54,14 +56,14 @@ fn register(catalog: &mut Catalog, line: &str) {
         .map(|tag| Tag::new(tag).unwrap())
         .collect();
     let check = |kind: &str, service_id: Option<ServiceId>| {
-        let status = Status::from_word(value(&format!("{kind}="))?).unwrap();
+        let status = HealthStatus::parse(value(&format!("{kind}="))?).unwrap();
         let id = CheckId::new(&format!("{kind}-check")).unwrap();
         let (name, notes, output, kind) = Default::default();
         Some(CheckState { id, name, status, notes, output, service_id, kind, definition: None })
     };
     let awaited = value("awaited=").map(|until| CheckState {
         id: CheckId::new(SERF_HEALTH).unwrap(),
-        output: agent_awaited(Now(until.parse().unwrap())),
+        output: awaiting_agent_output(Now(until.parse().unwrap())),
         ..check("node", None).unwrap()
     });
     let health = awaited.or_else(|| check("node", None));
@@ -84,7 +86,7 @@ fn register(catalog: &mut Catalog, line: &str) {
 struct Case<'c> {
     lines: &'c [&'c str],
     ask: &'c str,
-    transport: Transport,
+    transport: DnsTransport,
     edns: Option<EdnsOptions>,
     configure: fn(&mut DnsConfig),
 }
@@ -95,7 +97,7 @@ impl Default for Case<'_> {
         Self {
             lines: WEB,
             ask: "web.service.consul A",
-            transport: Transport::Udp,
+            transport: DnsTransport::Udp,
             edns,
             configure: |_| {},
         }
@@ -134,7 +136,7 @@ fn check(case: Case<'_>, expected: &Expect) {
     let explanation = explanation.unwrap();
     expected.assert_eq(&show(&explanation));
     let json = serde_json::to_string(&explanation).unwrap();
-    assert_eq!(serde_json::from_str::<super::Explanation>(&json).unwrap(), explanation);
+    assert_eq!(serde_json::from_str::<super::DnsExplanation>(&json).unwrap(), explanation);
     let mut out = Vec::new();
     let mut worker = Worker::without_cache(fastrand::Rng::with_seed(1));
     let _ = respond(&known, &incoming, &mut worker, &mut out);
@@ -452,7 +454,7 @@ fn questions_that_are_not_looked_up() {
     let configure: fn(&mut DnsConfig) =
         |config| config.access.denied = vec!["127.0.0.0/8".parse().unwrap()];
     check(
-        Case { configure, transport: Transport::Tcp, ..Case::default() },
+        Case { configure, transport: DnsTransport::Tcp, ..Case::default() },
         &expect![[r#"
         question  web.service.consul. IN A, tcp from 127.0.0.1, flags rd
                   edns udp 1232

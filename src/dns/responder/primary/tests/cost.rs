@@ -1,7 +1,7 @@
 //! The cost of updates and queries, counted in allocations and hash probes.
 
 use lictor_base::model::dns_config::DnsConfig;
-use lictor_base::model::zone_update::{Receipt, ZoneChange, ZoneRecord};
+use lictor_base::model::zone_update::{UpdateReceipt, ZoneChange, ZoneRecord};
 
 use super::*;
 use crate::responder::primary::served::seed;
@@ -20,7 +20,7 @@ fn with_zones(count: u64) -> TestPrimary {
             seed: seed(&primary.config),
             prerequisites: Vec::new(),
             changes: vec![(zone.clone(), ZoneChange::Add(record))],
-            receipt: Receipt::new(1, 300, number),
+            receipt: UpdateReceipt::new(1, 300, number),
         });
         config.primary.zones.insert(zone);
     }
@@ -61,7 +61,7 @@ fn a_query_costs_the_same_with_10_zones_and_1000() {
             ["z1.test", "none.z1.test", "web.service.consul"].map(|name| {
                 let bytes = query(name, "TXT", &QueryOptions::default(), 1).unwrap();
                 let incoming =
-                    Incoming { bytes: &bytes, transport: Transport::Udp, source: source(53) };
+                    Incoming { bytes: &bytes, transport: DnsTransport::Udp, source: source(53) };
                 let mut worker = Worker::without_cache(fastrand::Rng::with_seed(1));
                 probes::take();
                 let _ = respond(&known, &incoming, &mut worker, &mut Vec::new());

@@ -3,7 +3,7 @@
 use lictor_base::model::limits::{
     COMMAND_BYTES_MAX, IMPORT_BYTES_MAX, IMPORT_RECORD_OVERHEAD_BYTES,
 };
-use lictor_base::model::zone_update::Receipt;
+use lictor_base::model::zone_update::UpdateReceipt;
 
 use super::*;
 use crate::zone::Zones;
@@ -12,7 +12,7 @@ const LINES: &str =
     "www CNAME Shop.Cloud.test.\n*.a TXT \"Hi\"\nsub NS ns.sub\nns.sub A 192.0.2.1\n@ KX 1 Kx";
 
 fn import(lines: &str, mac: u64) -> ZoneUpdate {
-    ZoneImport::new(&zone_file(lines)).unwrap().into_update(None, Receipt::new(1, 300, mac))
+    ZoneImport::new(&zone_file(lines)).unwrap().into_update(None, UpdateReceipt::new(1, 300, mac))
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn a_reset_zone_gets_exactly_the_records_of_the_file() {
     let refill = |mac| {
         ZoneImport::new(&zone_file(LINES))
             .unwrap()
-            .into_update(reset.as_ref(), Receipt::new(1, 300, mac))
+            .into_update(reset.as_ref(), UpdateReceipt::new(1, 300, mac))
     };
     assert_eq!(primary.apply(refill(2)), Reply::Updated(UpdateOutcome::Done));
     assert_eq!(

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::{DNSClass, Record, RecordType};
 use lictor_base::model::number::Revision;
-use lictor_base::model::primary_config::{DnsKey, DnsSecret, TSIG_ALGORITHMS, UpdateRight};
+use lictor_base::model::primary_config::{
+    TSIG_ALGORITHMS, TsigKeyConfig, TsigSecret, UpdatePermission,
+};
 use lictor_base::model::time::Now;
 use lictor_base::model::zone_update::UpdateOutcome;
 use lictor_state::catalog::apply::apply;
@@ -14,7 +16,7 @@ use lictor_state::catalog::{Catalog, Command, View};
 
 use super::*;
 use crate::responder::tests::{config, known, source};
-use crate::responder::{Setup, Transport};
+use crate::responder::{DnsTransport, Setup};
 use crate::zone::{NoFiles, StaticZone, fixture, parse, zone_name};
 
 mod cost;
@@ -39,10 +41,10 @@ struct TestPrimary {
 impl TestPrimary {
     fn new() -> Self {
         let mut config = config();
-        let update = [("z.".to_owned(), UpdateRight { names: None, types: None })].into();
-        let key = DnsKey {
+        let update = [("z.".to_owned(), UpdatePermission { names: None, types: None })].into();
+        let key = TsigKeyConfig {
             algorithm: TSIG_ALGORITHMS[1],
-            secret: DnsSecret(vec![7; 32]),
+            secret: TsigSecret(vec![7; 32]),
             transfer: [].into(),
             notify: Vec::new(),
             update,
@@ -69,7 +71,7 @@ impl TestPrimary {
         let zones = Arc::new(self.served.zones().clone());
         let known = Known { zones: &zones, ..known(&view, &self.config) };
         let (mut replier, task) =
-            admit(&known, &Incoming { bytes, transport: Transport::Udp, source: source(53) })?;
+            admit(&known, &Incoming { bytes, transport: DnsTransport::Udp, source: source(53) })?;
         assert_eq!(replier.code(ResponseCode::NoError, known.now)[..2], bytes[..2]);
         let Ok(PrimaryTask::Update(_, update)) = task else { return None };
         let _ =

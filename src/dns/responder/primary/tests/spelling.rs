@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use lictor_base::model::zone_update::{Receipt, ZoneChange, ZoneRecord};
+use lictor_base::model::zone_update::{UpdateReceipt, ZoneChange, ZoneRecord};
 
 use super::*;
 use crate::responder::primary::served::seed;
@@ -49,7 +49,7 @@ fn spell(template: &str, name: &str) -> String {
 /// The stored records of `x.z.`, as they are served.
 fn stored(primary: &TestPrimary) -> Vec<String> {
     let records = primary.catalog.dynamic_zone("z.").unwrap().at("x.z.").iter();
-    records.map(|record| show_data(record.kind, record.spelled_data())).collect()
+    records.map(|record| show_data(record.kind, record.original_data())).collect()
 }
 
 fn shown(text: &str) -> String {
@@ -98,7 +98,7 @@ fn records_that_an_older_server_stored_unfolded_compare_without_case() {
         seed: seed(&primary.config),
         prerequisites: Vec::new(),
         changes: vec![add(b"\0\x01\x02Ab\0"), add(b"\0\x01\x02ab\0"), add(b"\0\x02\x02Cd\0")],
-        receipt: Receipt::new(1, 300, 0),
+        receipt: UpdateReceipt::new(1, 300, 0),
     });
     let required = vec![prerequisite("KX 1 AB."), prerequisite("KX 2 cd.")];
     assert_eq!(primary.update(required, vec![addition("KX 2 cD.")]).1, UpdateOutcome::Done);

@@ -10,7 +10,7 @@
 //! | sends a part of a message | [`DNS_TCP_MESSAGE_TIMEOUT`] after its first byte, however many follow |
 //! | does not read | [`DNS_TCP_WRITE_TIMEOUT`] after a write began; [`TRANSFER_TIMEOUT`] after a transfer did |
 //! | sends what is no query: a reply, or less than a header | that message: where the length of one is wrong, so are all behind it |
-//! | makes us hold many bytes | that all connections together hold more than [`DNS_TCP_HELD_BYTES_MAX`](lictor_base::model::limits::DNS_TCP_HELD_BYTES_MAX) |
+//! | makes us hold many bytes | that all connections together hold more than [`DNS_TCP_BUFFERED_BYTES_MAX`](lictor_base::model::limits::DNS_TCP_BUFFERED_BYTES_MAX) |
 //! | closes its side | the end of its replies (RFC 7766 §6.2.4 lets clients close when they like) |
 //!
 //! The last two, and a stop, end reading; what was asked before is still answered.
@@ -25,7 +25,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use lictor_base::model::limits::{
-    DNS_TCP_ANSWERS_UNDER_WAY_MAX, DNS_TCP_MESSAGE_TIMEOUT, DNS_TCP_QUEUED_BYTES_MAX,
+    DNS_TCP_IN_FLIGHT_MAX, DNS_TCP_MESSAGE_TIMEOUT, DNS_TCP_QUEUED_BYTES_MAX,
     DNS_TCP_WRITE_TIMEOUT, TRANSFER_TIMEOUT,
 };
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
@@ -177,7 +177,7 @@ where
         self.end.is_none()
             && self.transfer.is_none()
             && self.replies.len() < DNS_TCP_QUEUED_BYTES_MAX
-            && self.under_way.len() < DNS_TCP_ANSWERS_UNDER_WAY_MAX
+            && self.under_way.len() < DNS_TCP_IN_FLIGHT_MAX
     }
 
     fn queue(&mut self, replies: R) -> Result<(), ConnectionEnd> {
@@ -226,7 +226,7 @@ where
             seat.rest();
         }
         let is_open = self.end.is_none();
-        let is_reading = is_open && self.under_way.len() < DNS_TCP_ANSWERS_UNDER_WAY_MAX;
+        let is_reading = is_open && self.under_way.len() < DNS_TCP_IN_FLIGHT_MAX;
         let (deadline, late) = self.deadline(seat, is_reading);
         let Self { stream, received, under_way, .. } = self;
         let event = async {

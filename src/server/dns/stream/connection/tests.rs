@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, ready};
-use lictor_base::model::limits::DNS_TCP_HELD_BYTES_MAX;
+use lictor_base::model::limits::DNS_TCP_BUFFERED_BYTES_MAX;
 use tokio::io::{AsyncReadExt, duplex, split};
 use tokio::time::sleep;
 use tokio_util::io::InspectWriter;
@@ -196,7 +196,7 @@ async fn a_full_house_is_less_patient() {
 async fn client_that_burdens_a_server_that_holds_much_is_hung_up_on() {
     let places = Arc::new(Places::new(8, 8));
     let [other, seat] = [(), ()].map(|()| places.take(LOCALHOST).unwrap());
-    assert!(other.hold(DNS_TCP_HELD_BYTES_MAX));
+    assert!(other.hold(DNS_TCP_BUFFERED_BYTES_MAX));
     let (mut client, server) = duplex(1 << 17);
     let act = async {
         let mut reply = vec![0; framed(b"small").len()];
@@ -239,11 +239,11 @@ async fn a_client_that_does_not_read_is_bounded_and_hung_up_on() {
 
 #[tokio::test(start_paused = true)]
 async fn no_more_answers_are_under_way_than_may_be() {
-    let messages = [framed(b"9").repeat(DNS_TCP_ANSWERS_UNDER_WAY_MAX), framed(b"!")].concat();
+    let messages = [framed(b"9").repeat(DNS_TCP_IN_FLIGHT_MAX), framed(b"!")].concat();
     let seen = transcript(vec![Raw(messages)]).await;
     // What ends it is read when there is room again.
     assert!(seen.ends_with("9s what came was no query"), "{seen}");
-    assert_eq!(seen.lines().count(), DNS_TCP_ANSWERS_UNDER_WAY_MAX + 1);
+    assert_eq!(seen.lines().count(), DNS_TCP_IN_FLIGHT_MAX + 1);
 }
 
 #[tokio::test(start_paused = true)]

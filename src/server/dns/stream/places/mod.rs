@@ -18,8 +18,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use lictor_base::model::limits::{
-    DNS_TCP_HELD_BYTES_FEW, DNS_TCP_HELD_BYTES_MAX, DNS_TCP_IDLE_TIMEOUT,
-    DNS_TCP_IDLE_TIMEOUT_CROWDED, DNS_TCP_LEAVING_MAX,
+    DNS_TCP_BUFFER_EXEMPT_BYTES, DNS_TCP_BUFFERED_BYTES_MAX, DNS_TCP_BUSY_IDLE_TIMEOUT,
+    DNS_TCP_EVICTING_MAX, DNS_TCP_IDLE_TIMEOUT,
 };
 use lictor_base::model::lock::lock;
 use tokio::sync::Notify;
@@ -77,7 +77,7 @@ struct ClientNetwork(IpAddr);
 
 impl Places {
     pub(super) fn new(max: usize, per_client_max: usize) -> Self {
-        let leaving_max = DNS_TCP_LEAVING_MAX.min(max);
+        let leaving_max = DNS_TCP_EVICTING_MAX.min(max);
         let (count, rests, held) = (AtomicUsize::new(0), AtomicU64::new(0), AtomicUsize::new(0));
         Self { max, per_client_max, leaving_max, count, rests, held, taken: Mutex::default() }
     }
@@ -160,14 +160,14 @@ impl Seat {
     /// Takes note of how many bytes its connection holds, of messages that are not whole and replies that are
     /// not written. Returns whether it may: not, where it is many and all together hold too many.
     pub(super) fn hold(&self, bytes: usize) -> bool {
-        let after = if bytes <= DNS_TCP_HELD_BYTES_FEW { 0 } else { bytes };
+        let after = if bytes <= DNS_TCP_BUFFER_EXEMPT_BYTES { 0 } else { bytes };
         let before = self.held.swap(after, Ordering::Relaxed);
         if before != after {
             // One after the other, so that the sum never gets below what is held.
             self.places.held.fetch_add(after, Ordering::Relaxed);
             self.places.held.fetch_sub(before, Ordering::Relaxed);
         }
-        after == 0 || self.places.held.load(Ordering::Relaxed) <= DNS_TCP_HELD_BYTES_MAX
+        after == 0 || self.places.held.load(Ordering::Relaxed) <= DNS_TCP_BUFFERED_BYTES_MAX
     }
 
     /// How long its connection may be idle.
@@ -176,7 +176,7 @@ impl Seat {
         if self.places.count.load(Ordering::Relaxed) < crowd {
             DNS_TCP_IDLE_TIMEOUT
         } else {
-            DNS_TCP_IDLE_TIMEOUT_CROWDED
+            DNS_TCP_BUSY_IDLE_TIMEOUT
         }
     }
 }

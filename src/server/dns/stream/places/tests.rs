@@ -81,7 +81,7 @@ fn places_run_out_at_three_quarters() {
     let mut seats: Vec<Seat> = (0..5).map(|_| take(&places, A).unwrap()).collect();
     assert_eq!(seats[0].idle_timeout(), DNS_TCP_IDLE_TIMEOUT);
     seats.push(take(&places, A).unwrap());
-    assert_eq!(seats[0].idle_timeout(), DNS_TCP_IDLE_TIMEOUT_CROWDED);
+    assert_eq!(seats[0].idle_timeout(), DNS_TCP_BUSY_IDLE_TIMEOUT);
     seats.pop();
     assert_eq!(seats[0].idle_timeout(), DNS_TCP_IDLE_TIMEOUT);
 }
@@ -90,10 +90,10 @@ fn places_run_out_at_three_quarters() {
 fn large_share_is_refused_once_the_total_is_exceeded() {
     let places = Arc::new(Places::new(8, 8));
     let [one, other] = [A, B].map(|address| take(&places, address).unwrap());
-    let most = DNS_TCP_HELD_BYTES_MAX;
+    let most = DNS_TCP_BUFFERED_BYTES_MAX;
     assert!(one.hold(most));
-    assert!(other.hold(DNS_TCP_HELD_BYTES_FEW));
-    assert!(!other.hold(DNS_TCP_HELD_BYTES_FEW + 1));
+    assert!(other.hold(DNS_TCP_BUFFER_EXEMPT_BYTES));
+    assert!(!other.hold(DNS_TCP_BUFFER_EXEMPT_BYTES + 1));
     assert!(!one.hold(most), "the other one still holds its own");
     drop(other);
     assert!(one.hold(most));

@@ -13,7 +13,7 @@ use std::fmt::{self, Write};
 
 use lictor_base::model::limits::LOG_FIELD_CHARS_MAX;
 use lictor_base::model::redact::redact;
-use lictor_base::model::terminal::{escaped, is_obeyed};
+use lictor_base::model::terminal::{escape_for_terminal, is_terminal_control};
 use serde_json::{Map, Value, json};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
@@ -66,7 +66,7 @@ impl LineForm {
                 object.insert("@timestamp".to_owned(), json!(timestamp()));
                 object.extend(others.into_iter().map(|(name, value)| (name.to_owned(), value)));
                 // serde_json escapes only the control characters below the space.
-                escaped(Value::Object(object).to_string().as_bytes(), &[]) + "\n"
+                escape_for_terminal(Value::Object(object).to_string().as_bytes(), &[]) + "\n"
             }
         }
     }
@@ -196,7 +196,7 @@ impl fmt::Display for Printable<'_> {
                 out.write_str("\n  | ")?;
             }
             for letter in line.chars() {
-                if is_obeyed(letter) {
+                if is_terminal_control(letter) {
                     write!(out, "{}", letter.escape_default())?;
                 } else {
                     out.write_char(letter)?;

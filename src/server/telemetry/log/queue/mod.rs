@@ -6,7 +6,7 @@
 use std::io::{self, Write};
 use std::sync::{Arc, OnceLock};
 
-use lictor_base::supervise::catch;
+use lictor_base::supervise::catch_panic;
 use tracing_appender::non_blocking::{ErrorCounter, NonBlocking, NonBlockingBuilder, WorkerGuard};
 
 /// The end of a queue that lines come out of.
@@ -71,7 +71,7 @@ impl<W: Write> Confessing<W> {
 impl<W: Write> Write for Confessing<W> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         // A panic would end the thread, and the log with it.
-        let written = catch(|| self.write_line(line));
+        let written = catch_panic(|| self.write_line(line));
         if let Err(fault) = written.unwrap_or_else(|panic| Err(io::Error::other(panic.to_string())))
         {
             let count = self.failed.take().map_or(0, |(count, _)| count);

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::LOCK_DELAY_MAX;
-use lictor_base::model::name::{CheckId, Key, NodeName};
+use lictor_base::model::name::{CheckId, KvKey, NodeName};
 use lictor_base::model::number::Revision;
-use lictor_base::model::session::{Behavior, Session, SessionId};
+use lictor_base::model::session::{Session, SessionBehavior, SessionId};
 
 use crate::catalog::apply::{kv, prepared_query};
 use crate::catalog::command::SessionDestroy;
@@ -68,7 +68,7 @@ pub(super) fn end_with_check(
     check: &CheckId,
     changes: &mut Changes,
 ) {
-    let start = (node.clone(), check.clone(), SessionId::LEAST);
+    let start = (node.clone(), check.clone(), SessionId::MIN);
     let bound = catalog.check_sessions.range(start..);
     let ended: Vec<SessionId> = bound
         .take_while(|(of_node, of_check, _)| of_node == node && of_check == check)
@@ -84,7 +84,7 @@ pub(super) fn end_with_check(
 pub(super) fn forget_lock_delays(catalog: &mut Catalog, changes: &mut Changes) {
     let now = catalog.tables.clock;
     let latest = now.after(LOCK_DELAY_MAX);
-    let mut forget = |catalog: &mut Catalog, key: Key| {
+    let mut forget = |catalog: &mut Catalog, key: KvKey| {
         catalog.end_lock_delay(&key);
         changes.rows.insert(RowKey::LockDelay(key));
     };
@@ -104,7 +104,7 @@ fn check_session(catalog: &Catalog, session: &Session) -> Result<(), Reject> {
     let entry = catalog.nodes.get(&session.node).ok_or(Reject::SessionNodeUnknown)?;
     for id in session.check_ids() {
         let check = entry.checks.get(id).ok_or_else(|| Reject::SessionCheckUnknown(id.clone()))?;
-        if check.status == Status::Critical {
+        if check.status == HealthStatus::Critical {
             return Err(Reject::SessionCheckCritical(id.clone()));
         }
     }
@@ -130,8 +130,8 @@ fn end(
     }
     for key in locks {
         match session.behavior {
-            Behavior::Release => kv::unlock(catalog, revision, &key, changes),
-            Behavior::Delete => kv::remove(catalog, revision, &key, changes),
+            SessionBehavior::Release => kv::unlock(catalog, revision, &key, changes),
+            SessionBehavior::Delete => kv::remove(catalog, revision, &key, changes),
         }
         if catalog.tables.clock < until {
             catalog.delay_lock(&key, until);

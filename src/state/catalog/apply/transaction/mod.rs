@@ -6,8 +6,8 @@
 
 use bytes::Bytes;
 use lictor_base::model::kv::KvPair;
-use lictor_base::model::limits::TRANSACTION_FOUND_BYTES_MAX;
-use lictor_base::model::name::Key;
+use lictor_base::model::limits::TRANSACTION_RESULT_BYTES_MAX;
+use lictor_base::model::name::KvKey;
 use lictor_base::model::number::Revision;
 use lictor_base::model::session::SessionId;
 
@@ -58,7 +58,7 @@ fn run(
         match step(catalog, revision, operation, changes) {
             Ok(more) => {
                 bytes += more.iter().map(OperationOutcome::bytes).sum::<usize>();
-                if TRANSACTION_FOUND_BYTES_MAX < bytes {
+                if TRANSACTION_RESULT_BYTES_MAX < bytes {
                     failures.push(Failure { place, conflict: Conflict::FoundTooMuch });
                     return Err(failures);
                 }
@@ -140,7 +140,7 @@ fn step(
 
 fn check_index(
     catalog: &Catalog,
-    key: &Key,
+    key: &KvKey,
     wanted: Revision,
 ) -> Result<Vec<OperationOutcome>, Conflict> {
     let pair = pair(catalog, key).ok_or_else(|| Conflict::IndexMissing(key.clone()))?;
@@ -153,7 +153,7 @@ fn check_index(
 
 fn check_holder(
     catalog: &Catalog,
-    key: &Key,
+    key: &KvKey,
     wanted: Option<SessionId>,
 ) -> Result<Vec<OperationOutcome>, Conflict> {
     let pair = pair(catalog, key).ok_or_else(|| Conflict::HolderMissing(key.clone()))?;
@@ -216,12 +216,12 @@ fn find(catalog: &Catalog, subject: &Subject) -> Option<OperationOutcome> {
     }
 }
 
-fn pair(catalog: &Catalog, key: &Key) -> Option<KvPair> {
+fn pair(catalog: &Catalog, key: &KvKey) -> Option<KvPair> {
     catalog.kv.get(key).map(|pair| (**pair).clone())
 }
 
 /// An entry without its value, which who wrote it knows.
-fn bare(catalog: &Catalog, key: &Key) -> Vec<OperationOutcome> {
+fn bare(catalog: &Catalog, key: &KvKey) -> Vec<OperationOutcome> {
     let pair = pair(catalog, key);
     pair.map(|pair| OperationOutcome::Key(KvPair { value: Bytes::new(), ..pair }))
         .into_iter()

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use expect_test::expect;
-use lictor_base::model::name::Key;
+use lictor_base::model::name::KvKey;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 
@@ -204,7 +204,8 @@ fn a_transaction_finds_no_more_than_an_answer_may_hold() {
     let mut catalog = Catalog::default();
     let value = Bytes::from(vec![b'x'; 1024 * 1024]);
     for (revision, key) in (1..).zip(["a/1", "a/2", "a/3"]) {
-        let set = KvSet { key: Key::new(key).unwrap(), value: value.clone(), flags: 0, cas: None };
+        let set =
+            KvSet { key: KvKey::new(key).unwrap(), value: value.clone(), flags: 0, cas: None };
         apply(&mut catalog, Revision(revision), Now(0), &Command::KvSet(set));
     }
     let trees = |count: usize| vec![step("tree a/"); count];

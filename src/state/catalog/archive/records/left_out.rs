@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use lictor_base::model::check::headline;
+use lictor_base::model::check::output_headline;
 
 /// What the records of a snapshot say beside the catalog.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub struct LeftOut {
 impl Provenance {
     /// Counts a record that does not come along.
     pub(super) fn leave_out(&mut self, kind: &str, reason: &'static str, name: Option<String>) {
-        let name = name.map(|name| headline(&name));
+        let name = name.map(|name| output_headline(&name));
         match self.left_out.iter_mut().find(|left| left.kind == kind && left.reason == reason) {
             Some(left) => {
                 left.count += 1;

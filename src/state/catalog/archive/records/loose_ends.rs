@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::health::Status;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::kv::KvPair;
 use lictor_base::model::session::{Session, SessionId};
 
@@ -16,7 +16,7 @@ pub(super) fn drop_sessions(catalog: &mut Catalog, provenance: &mut Provenance) 
     let is_alive = |session: &Session| {
         nodes.get(&session.node).is_some_and(|entry| {
             let mut checks = session.check_ids().map(|id| entry.checks.get(id));
-            checks.all(|check| check.is_some_and(|check| check.status != Status::Critical))
+            checks.all(|check| check.is_some_and(|check| check.status != HealthStatus::Critical))
         })
     };
     for session in catalog.sessions.clone().values().filter(|session| !is_alive(session)) {

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use lictor_base::model::autopilot::{Autopilot, AutopilotEntry};
-use lictor_base::model::coordinate::{Coordinate, CoordinateNumbers};
+use lictor_base::model::autopilot::{AutopilotConfig, AutopilotEntry};
+use lictor_base::model::coordinate::{Coordinate, CoordinateValues};
 use lictor_base::model::kv::KvPair;
 use lictor_base::model::prepared_query::{
-    Failover, FailoverTarget, PreparedQuery, QueryTemplate, ServiceQuery, TemplateKind,
+    FailoverTarget, PreparedQuery, QueryFailover, QueryTemplate, ServiceQuery, TemplateKind,
 };
-use lictor_base::model::session::{Behavior, ServiceCheck, Session};
+use lictor_base::model::session::{Session, SessionBehavior, SessionServiceCheck};
 use rmpv::Value;
 
 use crate::catalog::archive::records::packed::{Packed, field, is_zero, map};
@@ -37,7 +37,7 @@ record!(Session {
     modify_revision: "ModifyIndex",
 });
 
-record!(ServiceCheck { id: "ID", namespace: "Namespace" });
+record!(SessionServiceCheck { id: "ID", namespace: "Namespace" });
 
 record!(PreparedQuery {
     id: "ID",
@@ -65,7 +65,7 @@ record!(ServiceQuery {
     connect: "Connect",
 });
 
-record!(Failover { nearest_n: "NearestN", datacenters: "Datacenters", targets: "Targets" });
+record!(QueryFailover { nearest_n: "NearestN", datacenters: "Datacenters", targets: "Targets" });
 
 record!(FailoverTarget { datacenter: "Datacenter", peer: "Peer" });
 
@@ -75,7 +75,7 @@ record!(AutopilotEntry {
     modify_revision: "ModifyIndex",
 });
 
-record!(Autopilot {
+record!(AutopilotConfig {
     cleanup_dead_servers: "CleanupDeadServers",
     last_contact_threshold: "LastContactThreshold",
     max_trailing_logs: "MaxTrailingLogs",
@@ -93,14 +93,14 @@ struct DnsTtl(String);
 packed! {
     Nanoseconds: |it| Duration::from_nanos(it.0).pack(), |value| Ok(Self(i64::unpack(value)?.try_into().unwrap_or(0)));
     DnsTtl: |it| map([("TTL", it.0.pack())]), |value| field(value, "TTL").map(Self);
-    Behavior: |it| it.as_str(), |value| Ok(Self::from_word(&String::unpack(value)?).unwrap_or_default());
+    SessionBehavior: |it| it.as_str(), |value| Ok(Self::parse(&String::unpack(value)?).unwrap_or_default());
     TemplateKind: |it| if *it == Self::None { "" } else { "name_prefix_match" },
         |value| Ok(if is_zero(value) { Self::None } else { Self::NamePrefixMatch });
 }
 
 impl Packed for Coordinate {
     fn pack(&self) -> Value {
-        let CoordinateNumbers { vec, error, adjustment, height } = self.numbers();
+        let CoordinateValues { vec, error, adjustment, height } = self.values();
         map([
             ("Vec", vec.to_vec().pack()),
             ("Error", error.pack()),
@@ -110,7 +110,7 @@ impl Packed for Coordinate {
     }
 
     fn unpack(value: &Value) -> Result<Self, String> {
-        let numbers = CoordinateNumbers {
+        let numbers = CoordinateValues {
             vec: field::<Vec<f64>>(value, "Vec")?
                 .try_into()
                 .map_err(|_| "it has other dimensions")?,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::address::Address;
-use lictor_base::model::name::{CheckId, Key, NodeName, ServiceId, ServiceName, Tag};
+use lictor_base::model::name::{CheckId, KvKey, NodeName, ServiceId, ServiceName, Tag};
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQueryId;
 use lictor_base::model::session::SessionId;
@@ -111,7 +111,7 @@ packed! {
     Bytes: |it| it.to_vec(), |value| raw(value).map(Self::copy_from_slice);
     // The output of a check may be cut in the middle of a character.
     String: |it| it.as_str(), |value| Ok(Self::from_utf8_lossy(raw(value)?).into_owned());
-    Key: |it| it.as_bytes(), |value| Self::new(raw(value)?).map_err(|fault| fault.to_string());
+    KvKey: |it| it.as_bytes(), |value| Self::new(raw(value)?).map_err(|fault| fault.to_string());
     NodeName: |it| it.as_str(), |value| parse(value, Self::new);
     ServiceId: |it| it.as_str(), |value| parse(value, Self::new);
     ServiceName: |it| it.as_str(), |value| parse(value, Self::new);
@@ -120,7 +120,7 @@ packed! {
     UuidText: |it| it.as_str(), |value| parse(value, Self::new);
     PreparedQueryId: |it| it.as_str(), |value| parse(value, Self::new);
     SessionId: |it| it.to_string(), |value| parse(value, Self::parse);
-    Address: |it| it.to_string(), |value| parse(value, Self::foreign);
+    Address: |it| it.to_string(), |value| parse(value, Self::parse_lenient);
 }
 
 /// Texts and bytes have one type in Consul's MessagePack.

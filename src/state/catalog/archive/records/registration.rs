@@ -1,8 +1,8 @@
 //! Nodes, services and checks ⇄ the parts of Consul's `RegisterRequest`.
 
-use lictor_base::model::check::{Check, CheckedService, ForeignDefinition};
-use lictor_base::model::health::Status;
-use lictor_base::model::mesh::Mesh;
+use lictor_base::model::check::{Check, CheckedService, ExternalCheckDefinition};
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::mesh::MeshConfig;
 use lictor_base::model::node::{Meta, Node};
 use lictor_base::model::number::Weights;
 use lictor_base::model::service::{Service, TaggedAddress};
@@ -41,7 +41,7 @@ record!(TaggedAddress { address: "Address", port: "Port" });
 
 record!(CheckedService { id: "ServiceID", name: "ServiceName", tags: "ServiceTags" });
 
-record!(ForeignDefinition {
+record!(ExternalCheckDefinition {
     http: "HTTP",
     tls_skip_verify: "TLSSkipVerify",
     header: "Header",
@@ -73,7 +73,7 @@ impl Packed for Check {
             ("Node", self.node.pack()),
             ("CheckID", self.id.pack()),
             ("Name", self.name.pack()),
-            ("Status", self.word().into()),
+            ("Status", self.status_str().into()),
             ("Notes", self.notes.pack()),
             ("Output", self.output.pack()),
             ("", self.service.pack()),
@@ -87,10 +87,10 @@ impl Packed for Check {
 
     fn unpack(check: &Value) -> Result<Self, String> {
         let word: String = field(check, "Status")?;
-        let mut definition: Option<Box<ForeignDefinition>> = field(check, "Definition")?;
-        let status = Status::from_word(&word).unwrap_or_else(|| {
+        let mut definition: Option<Box<ExternalCheckDefinition>> = field(check, "Definition")?;
+        let status = HealthStatus::parse(&word).unwrap_or_else(|| {
             definition.get_or_insert_default().status = word;
-            Status::Warning
+            HealthStatus::Warning
         });
         let has_service = !is_zero(entry(check, "ServiceID"));
         Ok(Self {
@@ -111,7 +111,7 @@ impl Packed for Check {
 }
 
 /// `Kind`, `Proxy` and `Connect` of a service.
-struct MeshFields(Option<Box<Mesh>>);
+struct MeshFields(Option<Box<MeshConfig>>);
 
 impl Packed for MeshFields {
     fn pack(&self) -> Value {
@@ -134,8 +134,8 @@ impl Packed for MeshFields {
             proxy = stated.to_string();
         }
         let is_native = field(entry(service, "Connect"), "Native")?;
-        let mesh = Mesh { kind: field(service, "Kind")?, proxy, is_native };
-        Ok(Self((mesh != Mesh::default()).then(|| Box::new(mesh))))
+        let mesh = MeshConfig { kind: field(service, "Kind")?, proxy, is_native };
+        Ok(Self((mesh != MeshConfig::default()).then(|| Box::new(mesh))))
     }
 }
 

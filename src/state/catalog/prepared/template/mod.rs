@@ -11,7 +11,7 @@ use crate::catalog::prepared::text::{Scope, Text, TextFlaw};
 /// A template that was understood.
 #[derive(Clone, Debug)]
 pub(in crate::catalog::prepared) struct Template {
-    /// The texts of its service, in the order of [`ServiceQuery::walk`].
+    /// The texts of its service, in the order of [`ServiceQuery::visit_strings`].
     texts: Vec<Text>,
     /// What takes the asked name apart.
     regexp: Option<Regex>,
@@ -68,7 +68,7 @@ impl Template {
         query: &PreparedQuery,
     ) -> Result<Self, TemplateFault> {
         let mut texts = Vec::new();
-        query.service.clone().walk(&mut |place, text| {
+        query.service.clone().visit_strings(&mut |place, text| {
             texts.push(Text::parse(text).map_err(|flaw| fault(&flaw, place, text))?);
             Ok(())
         })?;
@@ -89,7 +89,7 @@ impl Template {
         let scope = Scope { full: name, prefix: &query.name, captures };
         let mut service = query.service.clone();
         let mut texts = self.texts.iter();
-        service.walk(&mut |place, field| {
+        service.visit_strings(&mut |place, field| {
             let Some(text) = texts.next() else { return Err(TemplateFault::Uncompiled) };
             *field = text.render(&scope).map_err(|flaw| fault(&flaw, place, field))?;
             Ok(())

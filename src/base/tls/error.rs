@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 
 /// What is wrong with the files of certificates, for people.
 #[derive(Debug, thiserror::Error)]
-pub enum TlsFault {
+pub enum TlsError {
     /// A file that cannot be read or written.
     #[error(transparent)]
     File(#[from] io::Error),
     /// A file that holds something else.
     #[error("{}: {reason}", path.display())]
-    Content {
+    InvalidContent {
         path: PathBuf,
         /// What is wrong with it.
         reason: String,
@@ -21,13 +21,13 @@ pub enum TlsFault {
     Unusable(String),
 }
 
-impl TlsFault {
-    pub(in crate::tls) fn content(path: &Path, reason: impl Into<String>) -> Self {
-        Self::Content { path: path.to_owned(), reason: reason.into() }
+impl TlsError {
+    pub(in crate::tls) fn invalid_content(path: &Path, reason: impl Into<String>) -> Self {
+        Self::InvalidContent { path: path.to_owned(), reason: reason.into() }
     }
 
     #[expect(clippy::needless_pass_by_value, reason = "so that `map_err` takes it")]
-    pub(in crate::tls) fn unusable(fault: impl ToString) -> Self {
-        Self::Unusable(fault.to_string())
+    pub(in crate::tls) fn unusable(error: impl ToString) -> Self {
+        Self::Unusable(error.to_string())
     }
 }

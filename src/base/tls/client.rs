@@ -8,42 +8,44 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::ring;
 use rustls::pki_types::CertificateDer;
 
-use crate::tls::files::OwnCertificate;
-use crate::tls::{AnyCertificate, TlsFault, trust};
+use crate::tls::files::TlsIdentity;
+use crate::tls::{AnyCertVerifier, TlsError, trust};
 
 /// Whose certificates count.
 #[derive(Clone, Debug)]
-pub enum Trusted {
+pub enum TrustRoots {
     /// Anybody's.
-    Anybody,
+    SkipVerify,
     /// Those that this machine trusts, and whoever they vouch for.
-    Machine,
+    System,
     /// These, and whoever they vouch for.
-    These(Vec<CertificateDer<'static>>),
+    Custom(Vec<CertificateDer<'static>>),
 }
 
 /// What connections are opened with, by somebody who may have a certificate too.
 ///
 /// # Errors
-/// [`TlsFault`], where a certificate cannot be used, or the machine trusts nobody.
+/// [`TlsError`], where a certificate cannot be used, or the machine trusts nobody.
 pub fn client_config(
-    trusted: Trusted,
-    own: Option<OwnCertificate>,
-) -> Result<ClientConfig, TlsFault> {
+    roots: TrustRoots,
+    identity: Option<TlsIdentity>,
+) -> Result<ClientConfig, TlsError> {
     let provider = Arc::new(ring::default_provider());
-    let verifier: Arc<dyn ServerCertVerifier> = match trusted {
-        Trusted::Anybody => Arc::new(AnyCertificate::default()),
-        Trusted::Machine => trust::machine(&[], Arc::clone(&provider))?,
-        Trusted::These(listed) => trust::servers(listed, Arc::clone(&provider))?,
+    let verifier: Arc<dyn ServerCertVerifier> = match roots {
+        TrustRoots::SkipVerify => Arc::new(AnyCertVerifier::default()),
+        TrustRoots::System => trust::system_verifier(&[], Arc::clone(&provider))?,
+        TrustRoots::Custom(ca_certificates) => {
+            trust::server_verifier(ca_certificates, Arc::clone(&provider))?
+        }
     };
     let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .map_err(TlsFault::unusable)?
+        .map_err(TlsError::unusable)?
         .dangerous()
         .with_custom_certificate_verifier(verifier);
-    match own {
+    match identity {
         Some((certificates, key)) => {
-            builder.with_client_auth_cert(certificates, key).map_err(TlsFault::unusable)
+            builder.with_client_auth_cert(certificates, key).map_err(TlsError::unusable)
         }
         None => Ok(builder.with_no_client_auth()),
     }

@@ -5,13 +5,13 @@ use std::fmt;
 use crate::model::limits::{
     NAME_BYTES_MAX, QUERY_LIST_MAX, QUERY_REGEXP_BYTES_MAX, QUERY_TEXT_BYTES_MAX,
 };
-use crate::model::meta::{self, MetaFault};
+use crate::model::meta::{self, MetaError};
 use crate::model::prepared_query::{PreparedQuery, ServiceQuery};
-use crate::model::time::{DurationFault, parse_duration};
+use crate::model::time::{DurationError, parse_duration};
 
 /// Why a prepared query cannot be stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PreparedQueryFault {
+pub enum PreparedQueryError {
     /// Nobody could ask it, and nothing would end it.
     Unbound,
     /// What is shown in the place of a token came back as one.
@@ -19,18 +19,18 @@ pub enum PreparedQueryFault {
     /// No service is named.
     NoService,
     /// Fewer than no datacenters.
-    NearestN(i64),
+    NegativeNearestN(i64),
     /// Two ways of failing over at once.
-    Targets,
+    ConflictingFailover,
     /// The metadata of nodes can be nobody's.
-    NodeMeta(MetaFault),
+    NodeMeta(MetaError),
     /// The TTL is no duration.
-    Ttl(String, DurationFault),
+    InvalidTtl(String, DurationError),
     /// The TTL is less than nothing, by so many nanoseconds.
     NegativeTtl(u128),
     /// A text has more bytes than are allowed.
     TooLong {
-        what: String,
+        field: String,
         /// What is allowed, in bytes.
         bytes_max: usize,
     },
@@ -38,7 +38,7 @@ pub enum PreparedQueryFault {
     TooMany(&'static str),
 }
 
-impl fmt::Display for PreparedQueryFault {
+impl fmt::Display for PreparedQueryError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unbound => out.write_str("Must be bound to a session"),
@@ -47,72 +47,72 @@ impl fmt::Display for PreparedQueryFault {
                 "Bad Token '{REDACTED_TOKEN}', it looks like a query definition with a redacted token was submitted"
             ),
             Self::NoService => out.write_str("Must provide a Service name to query"),
-            Self::NearestN(count) => write!(out, "Bad NearestN '{count}', must be >= 0"),
-            Self::Targets => {
+            Self::NegativeNearestN(count) => write!(out, "Bad NearestN '{count}', must be >= 0"),
+            Self::ConflictingFailover => {
                 out.write_str("Targets cannot be populated with NearestN or Datacenters")
             }
-            Self::NodeMeta(fault) => fault.fmt(out),
-            Self::Ttl(text, fault) => {
+            Self::NodeMeta(error) => error.fmt(out),
+            Self::InvalidTtl(text, error) => {
                 write!(out, "Bad DNS TTL '{text}': ")?;
-                match fault {
-                    DurationFault::NoUnit(_) => {
+                match error {
+                    DurationError::MissingUnit(_) => {
                         write!(out, "time: missing unit in duration {text:?}")
                     }
-                    DurationFault::Unit(unit) => {
+                    DurationError::UnknownUnit(unit) => {
                         write!(out, "time: unknown unit {unit:?} in duration {text:?}")
                     }
-                    DurationFault::Empty
-                    | DurationFault::Negative
-                    | DurationFault::Number(_)
-                    | DurationFault::TooLong => write!(out, "time: invalid duration {text:?}"),
+                    DurationError::Empty
+                    | DurationError::Negative
+                    | DurationError::InvalidNumber(_)
+                    | DurationError::TooLong => write!(out, "time: invalid duration {text:?}"),
                 }
             }
             Self::NegativeTtl(nanos) => write!(out, "DNS TTL '-{nanos}', must be >=0"),
-            Self::TooLong { what, bytes_max } => {
-                write!(out, "{what} is too long: {bytes_max} bytes are allowed")
+            Self::TooLong { field, bytes_max } => {
+                write!(out, "{field} is too long: {bytes_max} bytes are allowed")
             }
-            Self::TooMany(what) => {
-                write!(out, "{what} has too many entries: {QUERY_LIST_MAX} are allowed")
+            Self::TooMany(field) => {
+                write!(out, "{field} has too many entries: {QUERY_LIST_MAX} are allowed")
             }
         }
     }
 }
 
-impl std::error::Error for PreparedQueryFault {}
+impl std::error::Error for PreparedQueryError {}
 
 impl PreparedQuery {
     /// Checks what does not depend on the catalog.
     ///
     /// # Errors
-    /// [`PreparedQueryFault`], the first that is found.
-    pub fn check(&self) -> Result<(), PreparedQueryFault> {
+    /// [`PreparedQueryError`], the first that is found.
+    pub fn validate(&self) -> Result<(), PreparedQueryError> {
         if self.name.is_empty() && !self.is_template() && self.session.is_none() {
-            return Err(PreparedQueryFault::Unbound);
+            return Err(PreparedQueryError::Unbound);
         }
         if self.token == REDACTED_TOKEN {
-            return Err(PreparedQueryFault::RedactedToken);
+            return Err(PreparedQueryError::RedactedToken);
         }
-        check_length("Name", &self.name, NAME_BYTES_MAX)?;
-        check_length("Token", &self.token, QUERY_TEXT_BYTES_MAX)?;
-        check_length("Template.Regexp", &self.template.regexp, QUERY_REGEXP_BYTES_MAX)?;
-        check_service(&self.service)?;
-        check_ttl(&self.dns_ttl)
+        validate_length("Name", &self.name, NAME_BYTES_MAX)?;
+        validate_length("Token", &self.token, QUERY_TEXT_BYTES_MAX)?;
+        validate_length("Template.Regexp", &self.template.regexp, QUERY_REGEXP_BYTES_MAX)?;
+        validate_service(&self.service)?;
+        validate_ttl(&self.dns_ttl)
     }
 }
 
-fn check_service(service: &ServiceQuery) -> Result<(), PreparedQueryFault> {
+fn validate_service(service: &ServiceQuery) -> Result<(), PreparedQueryError> {
     if service.service.is_empty() {
-        return Err(PreparedQueryFault::NoService);
+        return Err(PreparedQueryError::NoService);
     }
     let failover = &service.failover;
     if failover.nearest_n < 0 {
-        return Err(PreparedQueryFault::NearestN(failover.nearest_n));
+        return Err(PreparedQueryError::NegativeNearestN(failover.nearest_n));
     }
     let is_plain = failover.nearest_n == 0 && failover.datacenters.is_empty();
     if !failover.targets.is_empty() && !is_plain {
-        return Err(PreparedQueryFault::Targets);
+        return Err(PreparedQueryError::ConflictingFailover);
     }
-    meta::parse_wanted(service.node_meta.clone()).map_err(PreparedQueryFault::NodeMeta)?;
+    meta::parse_filter(service.node_meta.clone()).map_err(PreparedQueryError::NodeMeta)?;
     let counts = [
         ("Failover.Datacenters", failover.datacenters.len()),
         ("Failover.Targets", failover.targets.len()),
@@ -120,32 +120,33 @@ fn check_service(service: &ServiceQuery) -> Result<(), PreparedQueryFault> {
         ("Tags", service.tags.len()),
         ("ServiceMeta", service.service_meta.len()),
     ];
-    if let Some((what, _)) = counts.into_iter().find(|(_, count)| QUERY_LIST_MAX < *count) {
-        return Err(PreparedQueryFault::TooMany(what));
+    if let Some((field, _)) = counts.into_iter().find(|(_, count)| QUERY_LIST_MAX < *count) {
+        return Err(PreparedQueryError::TooMany(field));
     }
     let mut texts = service.clone();
-    texts
-        .walk(&mut |what, text| check_length(&format!("Service{what}"), text, QUERY_TEXT_BYTES_MAX))
+    texts.visit_strings(&mut |field, text| {
+        validate_length(&format!("Service{field}"), text, QUERY_TEXT_BYTES_MAX)
+    })
 }
 
-fn check_length(what: &str, text: &str, bytes_max: usize) -> Result<(), PreparedQueryFault> {
+fn validate_length(field: &str, text: &str, bytes_max: usize) -> Result<(), PreparedQueryError> {
     if text.len() <= bytes_max {
         return Ok(());
     }
-    Err(PreparedQueryFault::TooLong { what: what.to_owned(), bytes_max })
+    Err(PreparedQueryError::TooLong { field: field.to_owned(), bytes_max })
 }
 
-fn check_ttl(text: &str) -> Result<(), PreparedQueryFault> {
+fn validate_ttl(text: &str) -> Result<(), PreparedQueryError> {
     if text.is_empty() {
         return Ok(());
     }
     match parse_duration(text) {
         Ok(_) => Ok(()),
-        Err(DurationFault::Negative) => match parse_duration(text.trim_start_matches('-')) {
-            Ok(ttl) => Err(PreparedQueryFault::NegativeTtl(ttl.as_nanos())),
-            Err(fault) => Err(PreparedQueryFault::Ttl(text.to_owned(), fault)),
+        Err(DurationError::Negative) => match parse_duration(text.trim_start_matches('-')) {
+            Ok(ttl) => Err(PreparedQueryError::NegativeTtl(ttl.as_nanos())),
+            Err(error) => Err(PreparedQueryError::InvalidTtl(text.to_owned(), error)),
         },
-        Err(fault) => Err(PreparedQueryFault::Ttl(text.to_owned(), fault)),
+        Err(error) => Err(PreparedQueryError::InvalidTtl(text.to_owned(), error)),
     }
 }
 

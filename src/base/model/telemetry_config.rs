@@ -2,7 +2,7 @@
 
 /// What `telemetry` says of names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MetricNames {
+pub struct TelemetryConfig {
     /// What names begin with that are Consul's (`metrics_prefix`).
     pub prefix: String,
     /// Whether gauges are told without this machine's name in theirs.
@@ -13,7 +13,7 @@ pub struct MetricNames {
     pub filter_default: bool,
 }
 
-impl Default for MetricNames {
+impl Default for TelemetryConfig {
     fn default() -> Self {
         Self {
             prefix: "consul".to_owned(),
@@ -24,11 +24,11 @@ impl Default for MetricNames {
     }
 }
 
-impl MetricNames {
+impl TelemetryConfig {
     /// Whether a metric is told.
     #[must_use]
-    pub fn tells(&self, name: &str) -> bool {
-        let known = self.filters.iter().filter(|(beginning, _)| name.starts_with(beginning));
-        known.max_by_key(|(beginning, _)| beginning.len()).map_or(self.filter_default, |it| it.1)
+    pub fn is_enabled(&self, name: &str) -> bool {
+        let matching = self.filters.iter().filter(|(prefix, _)| name.starts_with(prefix));
+        matching.max_by_key(|(prefix, _)| prefix.len()).map_or(self.filter_default, |it| it.1)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 /// Where something was stated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct SourceLocation {
     /// The file's path, `-hcl`, or a flag.
     pub source: Arc<str>,
     /// Line, counted from 1; 0 where the source has no lines, as a flag.
@@ -14,15 +14,15 @@ pub struct Place {
     pub column: u32,
 }
 
-impl Place {
+impl SourceLocation {
     /// A source as a whole.
     #[must_use]
-    pub fn whole(source: &Arc<str>) -> Self {
+    pub fn whole_source(source: &Arc<str>) -> Self {
         Self { source: Arc::clone(source), line: 0, column: 0 }
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for SourceLocation {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&self.source)?;
         if 0 < self.line {
@@ -34,37 +34,37 @@ impl fmt::Display for Place {
 
 /// One thing that is wrong with what an operator wrote.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
+pub struct ConfigError {
     /// Where; nowhere where the sum of all sources is meant.
-    pub place: Option<Place>,
-    pub text: String,
+    pub location: Option<SourceLocation>,
+    pub message: String,
     pub hint: Option<String>,
 }
 
-impl Fault {
+impl ConfigError {
     /// A fault at a place.
-    pub fn at(place: &Place, text: impl Into<String>) -> Self {
-        Self { place: Some(place.clone()), text: text.into(), hint: None }
+    pub fn at(location: &SourceLocation, message: impl Into<String>) -> Self {
+        Self { location: Some(location.clone()), message: message.into(), hint: None }
     }
 
     /// A fault of all sources together.
-    pub fn overall(text: impl Into<String>) -> Self {
-        Self { place: None, text: text.into(), hint: None }
+    pub fn without_location(message: impl Into<String>) -> Self {
+        Self { location: None, message: message.into(), hint: None }
     }
 
     /// The fault with a piece of advice.
     #[must_use]
-    pub fn hint(self, hint: impl Into<String>) -> Self {
+    pub fn with_hint(self, hint: impl Into<String>) -> Self {
         Self { hint: Some(hint.into()), ..self }
     }
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for ConfigError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(place) = &self.place {
-            write!(out, "{place}: ")?;
+        if let Some(location) = &self.location {
+            write!(out, "{location}: ")?;
         }
-        out.write_str(&self.text)?;
+        out.write_str(&self.message)?;
         if let Some(hint) = &self.hint {
             write!(out, "\n  hint: {hint}")?;
         }
@@ -72,4 +72,4 @@ impl fmt::Display for Fault {
     }
 }
 
-impl std::error::Error for Fault {}
+impl std::error::Error for ConfigError {}

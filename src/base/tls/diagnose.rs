@@ -17,53 +17,53 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
 use crate::model::tls_config::TlsFiles;
-use crate::tls::names::AnyName;
-use crate::tls::{AnyCertificate, TlsFault, files, trust};
+use crate::tls::names::AnyNameVerifier;
+use crate::tls::{AnyCertVerifier, TlsError, files, trust};
 
 /// One thing that was looked at.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
+pub struct TlsFinding {
     /// Whether it is as it should be.
-    pub is_fine: bool,
+    pub is_ok: bool,
     /// What it is about.
     pub subject: &'static str,
     /// What was seen, and what to do if it is wrong.
-    pub text: String,
+    pub message: String,
 }
 
-impl Finding {
-    fn new(subject: &'static str, found: Result<String, String>) -> Self {
-        let is_fine = found.is_ok();
-        let (Ok(text) | Err(text)) = found;
-        Self { is_fine, subject, text }
+impl TlsFinding {
+    fn new(subject: &'static str, result: Result<String, String>) -> Self {
+        let is_ok = result.is_ok();
+        let (Ok(message) | Err(message)) = result;
+        Self { is_ok, subject, message }
     }
 }
 
 /// Looks at this agent's own certificate: others judge it by the same authority.
 #[must_use]
-pub fn own(files: &TlsFiles) -> Vec<Finding> {
-    let authorities = match files::authorities(files) {
+pub fn check_local(files: &TlsFiles) -> Vec<TlsFinding> {
+    let authorities = match files::load_ca_certificates(files) {
         Ok(authorities) => authorities,
-        Err(fault) => return vec![Finding::new("authority", Err(fault.to_string()))],
+        Err(error) => return vec![TlsFinding::new("authority", Err(error.to_string()))],
     };
-    let identity = match files::identity(files) {
+    let identity = match files::load_identity(files) {
         Ok(Some(identity)) => identity,
         Ok(None) => {
-            let text = "this agent has no certificate: those with `verify_incoming` refuse it";
-            return vec![Finding::new("certificate", Ok(text.to_owned()))];
+            let message = "this agent has no certificate: those with `verify_incoming` refuse it";
+            return vec![TlsFinding::new("certificate", Ok(message.to_owned()))];
         }
-        Err(fault) => return vec![Finding::new("certificate", Err(fault.to_string()))],
+        Err(error) => return vec![TlsFinding::new("certificate", Err(error.to_string()))],
     };
-    let mut findings = judge(&identity.0, authorities, None);
+    let mut findings = inspect_chain(&identity.0, authorities, None);
     let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map(|builder| builder.with_root_certificates(RootCertStore::empty()))
         .and_then(|builder| builder.with_client_auth_cert(identity.0, identity.1));
     let key = match config {
         Ok(_) => Ok("belongs to the certificate".to_owned()),
-        Err(fault) => Err(format!("does not belong to the certificate: {fault}")),
+        Err(error) => Err(format!("does not belong to the certificate: {error}")),
     };
-    findings.push(Finding::new("key", key));
+    findings.push(TlsFinding::new("key", key));
     findings
 }
 
@@ -71,60 +71,61 @@ pub fn own(files: &TlsFiles) -> Vec<Finding> {
 /// certificate should be for.
 ///
 /// # Errors
-/// [`TlsFault`], where this agent's own files cannot be read.
-pub async fn other(
+/// [`TlsError`], where this agent's own files cannot be read.
+pub async fn check_peer(
     files: &TlsFiles,
     address: SocketAddr,
     name: Option<&str>,
-) -> Result<Vec<Finding>, TlsFault> {
-    let authorities = files::authorities(files)?;
-    let seen = Arc::new(AnyCertificate::default());
+) -> Result<Vec<TlsFinding>, TlsError> {
+    let authorities = files::load_ca_certificates(files)?;
+    let recorder = Arc::new(AnyCertVerifier::default());
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
-        .map_err(TlsFault::unusable)?
+        .map_err(TlsError::unusable)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::clone(&seen) as Arc<dyn ServerCertVerifier>);
-    let config = match files::identity(files)? {
+        .with_custom_certificate_verifier(Arc::clone(&recorder) as Arc<dyn ServerCertVerifier>);
+    let config = match files::load_identity(files)? {
         Some((certificates, key)) => {
-            builder.with_client_auth_cert(certificates, key).map_err(TlsFault::unusable)?
+            builder.with_client_auth_cert(certificates, key).map_err(TlsError::unusable)?
         }
         None => builder.with_no_client_auth(),
     };
     let connected = timeout(TIMEOUT, TcpStream::connect(address)).await;
     let stream = match connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
         Ok(stream) => stream,
-        Err(fault) => return Ok(vec![Finding::new("connection", Err(fault.to_string()))]),
+        Err(error) => return Ok(vec![TlsFinding::new("connection", Err(error.to_string()))]),
     };
     let connecting = TlsConnector::from(Arc::new(config)).connect(address.ip().into(), stream);
     let connected = timeout(TIMEOUT, connecting).await;
     let connected = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    let chain = seen.chain();
+    let chain = recorder.last_chain();
     if chain.is_empty() {
-        let reason = connected.err().map(|fault| fault.to_string()).unwrap_or_default();
-        let text = format!("it does not speak TLS: {reason}. Has it `cert_file` and `key_file`?");
-        return Ok(vec![Finding::new("connection", Err(text))]);
+        let reason = connected.err().map(|error| error.to_string()).unwrap_or_default();
+        let message =
+            format!("it does not speak TLS: {reason}. Has it `cert_file` and `key_file`?");
+        return Ok(vec![TlsFinding::new("connection", Err(message))]);
     }
-    let mut findings = judge(&chain, authorities, name);
-    findings.push(Finding::new("its answer", heard(connected).await));
+    let mut findings = inspect_chain(&chain, authorities, name);
+    findings.push(TlsFinding::new("its answer", check_client_auth(connected).await));
     Ok(findings)
 }
 
 /// What the other agent says of this one's certificate. With TLS 1.3 it may refuse it after the connection is open; where
 /// it accepts it, the connection ends without a word.
-async fn heard(
+async fn check_client_auth(
     connected: io::Result<tokio_rustls::client::TlsStream<TcpStream>>,
 ) -> Result<String, String> {
-    let refused = |fault: io::Error| {
-        Err(format!("it refuses this agent's certificate, or misses one: {fault}"))
+    let refused = |error: io::Error| {
+        Err(format!("it refuses this agent's certificate, or misses one: {error}"))
     };
     let mut stream = match connected {
         Ok(stream) => stream,
-        Err(fault) => return refused(fault),
+        Err(error) => return refused(error),
     };
     // Whether it still listens does not matter.
     let _ = stream.shutdown().await;
     match timeout(TIMEOUT, stream.read_u8()).await {
-        Ok(Err(fault)) if fault.kind() != io::ErrorKind::UnexpectedEof => refused(fault),
+        Ok(Err(error)) if error.kind() != io::ErrorKind::UnexpectedEof => refused(error),
         Ok(_) | Err(_) => Ok("accepts this agent's certificate, or needs none".to_owned()),
     }
 }
@@ -132,26 +133,26 @@ async fn heard(
 /// What is found about a certificate, where that itself is the only authority.
 #[doc(hidden)]
 #[must_use]
-pub fn look_at(certificate: &[u8], name: &str) -> Vec<Finding> {
+pub fn inspect_self_signed(certificate: &[u8], name: &str) -> Vec<TlsFinding> {
     let certificate = CertificateDer::from(certificate.to_vec());
     let trusted = vec![certificate.clone()];
-    judge(&[certificate], trusted, Some(name))
+    inspect_chain(&[certificate], trusted, Some(name))
 }
 
 /// Who issued a certificate, until when it is valid, and for which names.
-fn judge(
+fn inspect_chain(
     chain: &[CertificateDer<'static>],
     authorities: Vec<CertificateDer<'static>>,
     name: Option<&str>,
-) -> Vec<Finding> {
-    let Some((own, others)) = chain.split_first() else { return Vec::new() };
-    let parsed = match x509_parser::parse_x509_certificate(own) {
+) -> Vec<TlsFinding> {
+    let Some((leaf, intermediates)) = chain.split_first() else { return Vec::new() };
+    let parsed = match x509_parser::parse_x509_certificate(leaf) {
         Ok((_, parsed)) => parsed,
-        Err(fault) => return vec![Finding::new("certificate", Err(fault.to_string()))],
+        Err(error) => return vec![TlsFinding::new("certificate", Err(error.to_string()))],
     };
-    let names = names(&parsed);
-    let fault = verify(own, others, authorities, name);
-    let issuer = match &fault {
+    let names = subject_alt_names(&parsed);
+    let error = find_certificate_error(leaf, intermediates, authorities, name);
+    let issuer = match &error {
         Some(CertificateError::UnknownIssuer | CertificateError::BadSignature) => Err(format!(
             "{}, which is not in `ca_file`: all agents need certificates of one authority",
             parsed.issuer()
@@ -159,7 +160,7 @@ fn judge(
         _ => Ok(parsed.issuer().to_string()),
     };
     let (from, until) = (parsed.validity().not_before, parsed.validity().not_after);
-    let term = match &fault {
+    let validity = match &error {
         Some(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
             Err(format!("ended at {until}: issue a new one with `lictor tls cert create`"))
         }
@@ -169,58 +170,58 @@ fn judge(
         _ => Ok(format!("until {until}")),
     };
     let listed = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-    let is_for_another = matches!(
-        &fault,
+    let is_name_mismatch = matches!(
+        &error,
         Some(CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. })
     );
-    let named = match name {
-        Some(name) if is_for_another => {
+    let name_result = match name {
+        Some(name) if is_name_mismatch => {
             Err(format!("{listed}: not {name}, which `verify_server_hostname` asks for"))
         }
         _ => Ok(listed),
     };
     let mut findings = vec![
-        Finding::new("issued by", issuer),
-        Finding::new("valid", term),
-        Finding::new("names", named),
+        TlsFinding::new("issued by", issuer),
+        TlsFinding::new("valid", validity),
+        TlsFinding::new("names", name_result),
     ];
-    if let Some(fault) = fault.filter(|_| findings.iter().all(|finding| finding.is_fine)) {
-        findings.push(Finding::new("certificate", Err(fault.to_string())));
+    if let Some(error) = error.filter(|_| findings.iter().all(|finding| finding.is_ok)) {
+        findings.push(TlsFinding::new("certificate", Err(error.to_string())));
     }
     findings
 }
 
 /// What is wrong with a certificate, as agents check it.
-fn verify(
-    own: &CertificateDer<'_>,
-    others: &[CertificateDer<'_>],
+fn find_certificate_error(
+    leaf: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
     authorities: Vec<CertificateDer<'static>>,
     name: Option<&str>,
 ) -> Option<CertificateError> {
     // One that is no certificate leaves nobody to trust.
-    let verifier = trust::servers(authorities, Arc::new(ring::default_provider()));
+    let verifier = trust::server_verifier(authorities, Arc::new(ring::default_provider()));
     let Ok(verifier) = verifier else { return Some(CertificateError::UnknownIssuer) };
     let verifier: Arc<dyn ServerCertVerifier> =
-        if name.is_some() { verifier } else { Arc::new(AnyName(verifier)) };
-    // rustls always requires a name, although `AnyName` ignores it.
+        if name.is_some() { verifier } else { Arc::new(AnyNameVerifier(verifier)) };
+    // rustls always requires a name, although `AnyNameVerifier` ignores it.
     let Ok(name) = ServerName::try_from(name.unwrap_or("localhost")) else {
         return Some(CertificateError::NotValidForName);
     };
-    match verifier.verify_server_cert(own, others, &name, &[], UnixTime::now()) {
-        Err(Error::InvalidCertificate(fault)) => Some(fault),
+    match verifier.verify_server_cert(leaf, intermediates, &name, &[], UnixTime::now()) {
+        Err(Error::InvalidCertificate(error)) => Some(error),
         Err(_) => Some(CertificateError::BadEncoding),
         Ok(_) => None,
     }
 }
 
 /// Whom a certificate is for.
-fn names(certificate: &X509Certificate<'_>) -> Vec<String> {
+fn subject_alt_names(certificate: &X509Certificate<'_>) -> Vec<String> {
     let names = certificate.subject_alternative_name().ok().flatten();
     let names = names.into_iter().flat_map(|names| &names.value.general_names);
-    names.filter_map(shown).collect()
+    names.filter_map(format_general_name).collect()
 }
 
-fn shown(name: &GeneralName<'_>) -> Option<String> {
+fn format_general_name(name: &GeneralName<'_>) -> Option<String> {
     match name {
         GeneralName::DNSName(name) => Some((*name).to_owned()),
         GeneralName::IPAddress(bytes) => {

@@ -1,0 +1,154 @@
+//! Address → whether another connection of it is taken.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::model::limits::CONNECTIONS_REFUSED_MAX;
+use crate::model::lock::lock;
+
+/// How many connections each client has, on all listeners of one protocol together.
+pub struct ConnectionLimiter {
+    metrics: ConnectionMetrics,
+    /// Open connections by client.
+    open: Mutex<HashMap<PeerAddress, u32>>,
+    count: AtomicUsize,
+    /// How many one may have; 0 for any number.
+    per_client_max: AtomicU32,
+    /// How many there may be.
+    max: usize,
+    /// Places for those that are being refused: each still holds a file open.
+    refusal_permits: Arc<Semaphore>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct ConnectionMetrics {
+    /// The gauge of open connections.
+    pub connections: &'static str,
+    /// The counter of connections that were refused.
+    pub refused: &'static str,
+}
+
+/// Who counts as one client: an address, or all who come through sockets of the file system, as in Consul.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum PeerAddress {
+    Ip(IpAddr),
+    /// Those on this machine.
+    UnixSocket,
+}
+
+/// A connection that counts until it is dropped.
+pub struct ConnectionPermit {
+    limiter: Arc<ConnectionLimiter>,
+    peer: PeerAddress,
+}
+
+impl ConnectionLimiter {
+    /// Room for so many connections in all, and for so many of each client.
+    #[must_use]
+    pub fn new(metrics: ConnectionMetrics, max: usize, per_client_max: u32) -> Self {
+        let per_client_max = AtomicU32::new(per_client_max);
+        let refusal_permits = Arc::new(Semaphore::new(CONNECTIONS_REFUSED_MAX.min(max)));
+        let (open, count) = (Mutex::default(), AtomicUsize::new(0));
+        Self { metrics, open, count, per_client_max, max, refusal_permits }
+    }
+
+    /// Changes how many one may have. Those that are open stay.
+    pub fn set_per_client_max(&self, per_client_max: u32) {
+        self.per_client_max.store(per_client_max, Ordering::Relaxed);
+    }
+
+    /// Counts another connection; nothing where it is one too many.
+    pub fn try_acquire(self: &Arc<Self>, peer: PeerAddress) -> Option<ConnectionPermit> {
+        let per_client_max = self.per_client_max.load(Ordering::Relaxed);
+        let mut open = self.lock();
+        let peer_count = open.get(&peer).copied().unwrap_or(0);
+        let is_full = self.max <= self.count.load(Ordering::Relaxed);
+        if is_full || 0 < per_client_max && per_client_max <= peer_count {
+            metrics::counter!(self.metrics.refused).increment(1);
+            return None;
+        }
+        open.insert(peer, peer_count + 1);
+        self.count.fetch_add(1, Ordering::Relaxed);
+        metrics::gauge!(self.metrics.connections).increment(1.0);
+        Some(ConnectionPermit { limiter: Arc::clone(self), peer })
+    }
+
+    /// A place for a connection that is told why it is refused; nothing where there are too many of them.
+    pub fn try_acquire_refusal(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.refusal_permits).try_acquire_owned().ok()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<PeerAddress, u32>> {
+        lock(&self.open)
+    }
+}
+
+impl Drop for ConnectionPermit {
+    fn drop(&mut self) {
+        let mut open = self.limiter.lock();
+        if let Some(count) = open.get_mut(&self.peer) {
+            *count -= 1;
+            if *count == 0 {
+                open.remove(&self.peer);
+            }
+        }
+        self.limiter.count.fetch_sub(1, Ordering::Relaxed);
+        metrics::gauge!(self.limiter.metrics.connections).decrement(1.0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const METRICS: ConnectionMetrics =
+        ConnectionMetrics { connections: "open", refused: "refused" };
+
+    const LOCALHOST: PeerAddress = PeerAddress::Ip(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST));
+
+    #[test]
+    fn per_client_limit_frees_up_on_close() {
+        let limiter = Arc::new(ConnectionLimiter::new(METRICS, 100, 2));
+        let first = limiter.try_acquire(LOCALHOST).unwrap();
+        let _second = limiter.try_acquire(LOCALHOST).unwrap();
+        assert!(limiter.try_acquire(LOCALHOST).is_none());
+        let _other = limiter.try_acquire(PeerAddress::UnixSocket).unwrap();
+        drop(first);
+        assert!(limiter.try_acquire(LOCALHOST).is_some());
+    }
+
+    #[test]
+    fn concurrent_refusals_are_limited() {
+        let limiter = ConnectionLimiter::new(METRICS, 2, 0);
+        let refused =
+            [limiter.try_acquire_refusal().unwrap(), limiter.try_acquire_refusal().unwrap()];
+        assert!(limiter.try_acquire_refusal().is_none());
+        drop(refused);
+        assert!(limiter.try_acquire_refusal().is_some());
+    }
+
+    #[test]
+    fn reload_changes_per_client_limit() {
+        let limiter = Arc::new(ConnectionLimiter::new(METRICS, 100, 1));
+        let _first = limiter.try_acquire(LOCALHOST).unwrap();
+        assert!(limiter.try_acquire(LOCALHOST).is_none());
+        limiter.set_per_client_max(0);
+        let _second = limiter.try_acquire(LOCALHOST).unwrap();
+        limiter.set_per_client_max(2);
+        assert!(limiter.try_acquire(LOCALHOST).is_none());
+    }
+
+    #[test]
+    fn total_limit_applies_and_closed_peers_are_removed() {
+        let limiter = Arc::new(ConnectionLimiter::new(METRICS, 1, 0));
+        let first = limiter.try_acquire(LOCALHOST).unwrap();
+        assert!(limiter.try_acquire(PeerAddress::UnixSocket).is_none());
+        drop(first);
+        assert!(limiter.lock().is_empty());
+        assert!(limiter.try_acquire(PeerAddress::UnixSocket).is_some());
+    }
+}
