@@ -97,7 +97,7 @@
 //! | `Command → Reply` and `Changes` | the steps of a write: what to do, the result for the caller, the topics that wake blocking queries | `Reject`: a Reply that refuses, by a rule |
 //! | `Propose` | the only way to write: has the servers agree on a Command | [`lictor_state::catalog::apply::apply`]: changes the catalog, once they have |
 //! | `Principal` | who asks: a client by its token, or this agent | `Authorizer`: what a principal may do · `Identity`: name, id and address of this machine |
-//! | `Cluster` | the servers, their leader, and how far the log is | `LeaderContact`: when this machine last heard the leader · `ServerHealth`: which servers work |
+//! | `Cluster` | the servers, their leader, and how far the log is | `LeaderContact`: when this machine last heard the leader · `ClusterHealth`: which servers work |
 //! | `PreparedQuery` | a stored search for instances of a service, run by its name | `Question`: what a DNS client asks |
 //! | `StaticZone` | the records of a zone, ready for lookups | `DynamicZone`: a zone that takes updates, as the catalog has it · `Domain`: the suffix that the catalog answers for (`consul.`) |
 //! | `Relay` | has a server answer the HTTP requests of an agent that is none | `forward`: DNS queries for recursors |

@@ -16,12 +16,13 @@ use lictor_base::model::number::{Revision, Weights};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
-use lictor_state::catalog::command::RegisteredMachine;
+use lictor_state::catalog::command::NodeAttributes;
 use lictor_state::catalog::{Catalog, Command, Reply, View, apply};
 use lictor_state::cluster::{
-    Cluster, Consistency, LeaderContact, PeerChange, Propose, ProposeFault, Proposed,
+    ClusterStatus, LeaderContact, PeerChange, ProposeError, ProposeFuture, Proposer,
+    ReadConsistency,
 };
-use lictor_state::publish::{Publisher, Reader, publisher};
+use lictor_state::publish::{ViewPublisher, ViewReader, view_channel};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -42,8 +43,8 @@ pub(crate) fn check_id(id: &str) -> CheckId {
     CheckId::new(id).unwrap()
 }
 
-pub(crate) fn machine() -> RegisteredMachine {
-    RegisteredMachine {
+pub(crate) fn machine() -> NodeAttributes {
+    NodeAttributes {
         id: "11111111-2222-3333-4444-555555555555".to_owned(),
         address: Address::Ip(IpAddr::V4(Ipv4Addr::LOCALHOST)),
         tagged_addresses: BTreeMap::new(),
@@ -140,7 +141,7 @@ pub(crate) fn show_catalog(view: &View, node: &str) -> String {
 /// A catalog with one writer, in this process: commands are really applied and published.
 pub(crate) struct FakeCluster {
     /// The state and where it is published.
-    state: Mutex<(Catalog, Publisher)>,
+    state: Mutex<(Catalog, ViewPublisher)>,
     /// Whether anybody leads.
     pub(crate) has_leader: AtomicBool,
     /// Commands that were applied.
@@ -150,8 +151,8 @@ pub(crate) struct FakeCluster {
 }
 
 impl FakeCluster {
-    pub(crate) fn start() -> (Arc<Self>, Reader) {
-        let (publisher, reader) = publisher();
+    pub(crate) fn start() -> (Arc<Self>, ViewReader) {
+        let (publisher, reader) = view_channel();
         publisher.replace(View::new(Catalog::default()));
         let state = Mutex::new((Catalog::default(), publisher));
         let has_leader = AtomicBool::new(true);
@@ -174,35 +175,39 @@ impl FakeCluster {
     }
 }
 
-impl Propose for FakeCluster {
-    fn propose<'a>(&'a self, principal: &'a Principal, command: Command) -> Proposed<'a, Reply> {
+impl Proposer for FakeCluster {
+    fn propose<'a>(
+        &'a self,
+        principal: &'a Principal,
+        command: Command,
+    ) -> ProposeFuture<'a, Reply> {
         let is_own = matches!(principal, Principal::Agent | Principal::Services);
         assert!(is_own, "an agent writes in its own name");
         Box::pin(async move {
             assert!(!self.has_bug.swap(false, Ordering::SeqCst), "a bug of the catalog");
             if !self.has_leader.load(Ordering::SeqCst) {
-                return Err(ProposeFault::NoLeader);
+                return Err(ProposeError::NoLeader);
             }
             Ok(self.apply(command))
         })
     }
 
-    fn renew<'a>(&'a self, _: &'a Principal, _session: SessionId) -> Proposed<'a, ()> {
+    fn renew_session<'a>(&'a self, _: &'a Principal, _session: SessionId) -> ProposeFuture<'a, ()> {
         Box::pin(async { Ok(()) })
     }
 
-    fn barrier(&self, _consistency: Consistency) -> Proposed<'_, ()> {
+    fn read_barrier(&self, _consistency: ReadConsistency) -> ProposeFuture<'_, ()> {
         Box::pin(async { Ok(()) })
     }
 
-    fn change_peers<'a>(&'a self, _: &'a Principal, change: PeerChange) -> Proposed<'a, ()> {
-        let refused = ProposeFault::Peers(format!("{change:?}"));
+    fn change_peers<'a>(&'a self, _: &'a Principal, change: PeerChange) -> ProposeFuture<'a, ()> {
+        let refused = ProposeError::Peers(format!("{change:?}"));
         Box::pin(async move { Err(refused) })
     }
 
-    fn cluster(&self) -> Cluster {
+    fn cluster_status(&self) -> ClusterStatus {
         let leader = self.has_leader.load(Ordering::SeqCst).then_some(1);
-        Cluster { leader, ..Cluster::default() }
+        ClusterStatus { leader, ..ClusterStatus::default() }
     }
 
     fn leader_contact(&self) -> LeaderContact {
@@ -253,7 +258,7 @@ pub(crate) struct Bench {
     pub(crate) agent: Agent,
     pub(crate) cluster: Arc<FakeCluster>,
     /// What the cluster published.
-    pub(crate) reader: Reader,
+    pub(crate) reader: ViewReader,
     pub(crate) prober: Arc<FakeProber>,
     pub(crate) stop: CancellationToken,
 }

@@ -12,8 +12,8 @@ use lictor_base::model::limits::AGENT_CALLS_MAX;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::supervise::TaskSupervisor;
-use lictor_state::cluster::Propose;
-use lictor_state::publish::Reader;
+use lictor_state::cluster::Proposer;
+use lictor_state::publish::ViewReader;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -77,8 +77,8 @@ impl Agent {
     pub fn start(
         options: AgentOptions,
         files: FileDefinitions,
-        reader: Reader,
-        propose: Arc<dyn Propose>,
+        reader: ViewReader,
+        propose: Arc<dyn Proposer>,
         stop: CancellationToken,
     ) -> Result<Self, AgentFault> {
         let prober = Arc::new(NetworkProber::new(&options.docker_host, options.tls.clone()));
@@ -89,8 +89,8 @@ impl Agent {
         prober: Arc<dyn Prober>,
         options: AgentOptions,
         files: FileDefinitions,
-        reader: Reader,
-        propose: Arc<dyn Propose>,
+        reader: ViewReader,
+        propose: Arc<dyn Proposer>,
         stop: CancellationToken,
     ) -> Result<Self, AgentFault> {
         let options = Arc::new(options);

@@ -71,7 +71,7 @@ use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{NETWORK_PROBES_RUNNING_MAX, SCRIPTS_RUNNING_MAX};
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId};
-use lictor_state::catalog::command::RegisteredMachine;
+use lictor_state::catalog::command::NodeAttributes;
 
 pub use self::change_log::CheckWord;
 pub use self::handle::{Agent, Restated};
@@ -104,7 +104,7 @@ pub struct AgentOptions {
     /// The name of its node.
     pub node: NodeName,
     /// What the catalog is told of the machine.
-    pub machine: RegisteredMachine,
+    pub machine: NodeAttributes,
     pub datacenter: Datacenter,
     /// Where HTTP registrations and check states are kept; nowhere without it.
     pub data_dir: Option<PathBuf>,

@@ -4,9 +4,9 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use lictor_state::acl::TokenFault;
-use lictor_state::catalog::Reject;
-use lictor_state::cluster::ProposeFault;
+use lictor_state::acl::TokenError;
+use lictor_state::catalog::Rejection;
+use lictor_state::cluster::ProposeError;
 
 use crate::relay::RelayFault;
 use crate::request::filter::{FilterFault, Unfit};
@@ -34,7 +34,7 @@ pub(crate) enum Fault {
     },
     /// The caller's token opens nothing: 403.
     #[error(transparent)]
-    Token(#[from] TokenFault),
+    Token(#[from] TokenError),
     /// There are no tokens: 401, by which clients tell that ACLs are off.
     #[error("ACL support disabled")]
     AclsDisabled,
@@ -67,13 +67,13 @@ pub(crate) enum Fault {
     Datacenter,
     /// The write or the barrier came to nothing: 500.
     #[error(transparent)]
-    Propose(#[from] ProposeFault),
+    Propose(#[from] ProposeError),
     /// This agent is no server, and has no answer of one.
     #[error(transparent)]
     Relay(#[from] RelayFault),
     /// A rule of the catalog forbids it: 500.
     #[error("{0}")]
-    Reject(Reject),
+    Reject(Rejection),
     /// The agent could not do it.
     #[error(transparent)]
     Agent(#[from] AgentFault),
@@ -101,7 +101,7 @@ impl Fault {
             | Self::Lacks { .. }
             | Self::Token(_)
             | Self::Forbidden(_)
-            | Self::Reject(Reject::AclBootstrapped(_)) => StatusCode::FORBIDDEN,
+            | Self::Reject(Rejection::AclBootstrapped(_)) => StatusCode::FORBIDDEN,
             Self::NotFound(_) => StatusCode::NOT_FOUND,
             Self::Format(_) => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
@@ -114,14 +114,14 @@ impl Fault {
             | Self::Bug(_)
             | Self::Panic(_) => StatusCode::INTERNAL_SERVER_ERROR,
             Self::Propose(fault) => match fault {
-                ProposeFault::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
-                ProposeFault::Denied => StatusCode::FORBIDDEN,
-                ProposeFault::NoLeader
-                | ProposeFault::Unknown
-                | ProposeFault::Unconfirmed(_)
-                | ProposeFault::Storage(_)
-                | ProposeFault::Peers(_)
-                | ProposeFault::Stopping => StatusCode::INTERNAL_SERVER_ERROR,
+                ProposeError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
+                ProposeError::Denied => StatusCode::FORBIDDEN,
+                ProposeError::NoLeader
+                | ProposeError::Unknown
+                | ProposeError::Unconfirmed(_)
+                | ProposeError::Storage(_)
+                | ProposeError::Peers(_)
+                | ProposeError::Stopping => StatusCode::INTERNAL_SERVER_ERROR,
             },
             Self::Relay(fault) => match fault {
                 RelayFault::Busy => StatusCode::SERVICE_UNAVAILABLE,

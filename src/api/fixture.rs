@@ -25,14 +25,15 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_config::{LogLevel, Outline};
-use lictor_state::acl::{AclsDisabled, Authorizer, DnsRights, MissingRule, Tokens};
+use lictor_state::acl::{AclsDisabled, Authorizer, DnsPermissions, MissingRule, TokenResolver};
 use lictor_state::catalog::apply::apply;
-use lictor_state::catalog::command::RegisteredMachine;
+use lictor_state::catalog::command::NodeAttributes;
 use lictor_state::catalog::{Catalog, Command, Reply, View};
 use lictor_state::cluster::{
-    Cluster, Consistency, LeaderContact, PeerChange, Propose, ProposeFault, Proposed, RaftPeer,
+    ClusterStatus, LeaderContact, PeerChange, ProposeError, ProposeFuture, Proposer, RaftPeer,
+    ReadConsistency,
 };
-use lictor_state::publish::{Publisher, Reader, publisher};
+use lictor_state::publish::{ViewPublisher, ViewReader, view_channel};
 use tokio_util::sync::CancellationToken;
 
 use crate::relay::Relay;
@@ -45,8 +46,8 @@ use lictor_agent::{Agent, AgentOptions, ChecksRunning, FileDefinitions, ScriptPo
 
 /// A leader of its own: applies and publishes, one command after the other.
 struct Single {
-    state: Mutex<(Catalog, Publisher)>,
-    cluster: Cluster,
+    state: Mutex<(Catalog, ViewPublisher)>,
+    cluster: ClusterStatus,
     /// Who asked for each write.
     principals: Arc<Mutex<Vec<Principal>>>,
 }
@@ -66,24 +67,32 @@ impl Single {
     }
 }
 
-impl Propose for Single {
-    fn propose<'a>(&'a self, principal: &'a Principal, command: Command) -> Proposed<'a, Reply> {
+impl Proposer for Single {
+    fn propose<'a>(
+        &'a self,
+        principal: &'a Principal,
+        command: Command,
+    ) -> ProposeFuture<'a, Reply> {
         self.note(principal);
         Box::pin(async move {
             match self.cluster.leader {
                 Some(_) => Ok(self.apply(&command)),
-                None => Err(ProposeFault::NoLeader),
+                None => Err(ProposeError::NoLeader),
             }
         })
     }
 
-    fn renew<'a>(&'a self, principal: &'a Principal, _session: SessionId) -> Proposed<'a, ()> {
+    fn renew_session<'a>(
+        &'a self,
+        principal: &'a Principal,
+        _session: SessionId,
+    ) -> ProposeFuture<'a, ()> {
         self.note(principal);
         Box::pin(async { Ok(()) })
     }
 
-    fn barrier(&self, _consistency: Consistency) -> Proposed<'_, ()> {
-        let led = self.cluster.leader.map(|_| ()).ok_or(ProposeFault::NoLeader);
+    fn read_barrier(&self, _consistency: ReadConsistency) -> ProposeFuture<'_, ()> {
+        let led = self.cluster.leader.map(|_| ()).ok_or(ProposeError::NoLeader);
         Box::pin(async move { led })
     }
 
@@ -91,13 +100,13 @@ impl Propose for Single {
         &'a self,
         principal: &'a Principal,
         change: PeerChange,
-    ) -> Proposed<'a, ()> {
+    ) -> ProposeFuture<'a, ()> {
         self.note(principal);
-        let refused = ProposeFault::Peers(format!("{change:?}"));
+        let refused = ProposeError::Peers(format!("{change:?}"));
         Box::pin(async move { Err(refused) })
     }
 
-    fn cluster(&self) -> Cluster {
+    fn cluster_status(&self) -> ClusterStatus {
         self.cluster.clone()
     }
 
@@ -167,7 +176,7 @@ impl Program for Quiet {
         &'a self,
         enquiry: &'a ExplainRequest,
         _: &'a Authorizer,
-        _: Option<DnsRights>,
+        _: Option<DnsPermissions>,
     ) -> Explained<'a> {
         Box::pin(async move { Err(format!("{enquiry:?}")) })
     }
@@ -197,7 +206,7 @@ impl Program for Quiet {
 pub struct Server {
     pub router: Arc<Router>,
     /// Where to look without asking.
-    pub reader: Reader,
+    pub reader: ViewReader,
     /// What its operator decided.
     pub rules: Arc<ArcSwap<Rules>>,
     /// Who asked for each write.
@@ -213,17 +222,17 @@ pub fn server(pretty: bool, leader: Option<u64>) -> Server {
 pub fn server_with(
     pretty: bool,
     leader: Option<u64>,
-    tokens: Arc<dyn Tokens>,
+    tokens: Arc<dyn TokenResolver>,
     members: &[&str],
 ) -> Server {
-    let cluster = Cluster { leader, is_leader: leader.is_some(), ..Cluster::default() };
+    let cluster = ClusterStatus { leader, is_leader: leader.is_some(), ..ClusterStatus::default() };
     server_in(&cluster, tokens, members, |options| options.pretty = pretty)
 }
 
 /// A server that sees its cluster so, and for which an operator decided otherwise.
 pub fn server_in(
-    cluster: &Cluster,
-    tokens: Arc<dyn Tokens>,
+    cluster: &ClusterStatus,
+    tokens: Arc<dyn TokenResolver>,
     members: &[&str],
     decide: impl FnOnce(&mut ApiOptions),
 ) -> Server {
@@ -232,21 +241,21 @@ pub fn server_in(
 
 /// An agent that is no server, and passes requests on.
 pub fn relaying_agent(relay: Arc<dyn Relay>, decide: impl FnOnce(&mut ApiOptions)) -> Server {
-    server_of(&Cluster::default(), Arc::new(AclsDisabled), &["n1"], (Some(relay), decide))
+    server_of(&ClusterStatus::default(), Arc::new(AclsDisabled), &["n1"], (Some(relay), decide))
 }
 
 fn server_of(
-    cluster: &Cluster,
-    tokens: Arc<dyn Tokens>,
+    cluster: &ClusterStatus,
+    tokens: Arc<dyn TokenResolver>,
     members: &[&str],
     (relay, decide): (Option<Arc<dyn Relay>>, impl FnOnce(&mut ApiOptions)),
 ) -> Server {
-    let (publisher, reader) = publisher();
+    let (publisher, reader) = view_channel();
     publisher.publish(View::new(Catalog::default()), []);
     let address = SocketAddr::from(([127, 0, 0, 1], 8300));
     let node = NodeName::new("n1").unwrap();
     let peers = vec![RaftPeer { id: 1, node: node.clone(), address, is_voter: true }];
-    let cluster = Cluster { peers, ..cluster.clone() };
+    let cluster = ClusterStatus { peers, ..cluster.clone() };
     let state = Mutex::new((Catalog::default(), publisher));
     let principals = Arc::<Mutex<_>>::default();
     let propose = Arc::new(Single { state, cluster, principals: Arc::clone(&principals) });
@@ -303,11 +312,11 @@ fn member(name: &str) -> Member {
 
 /// An agent that states nothing, with a catalog of its own, so that its writes do not count as ours.
 fn agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
-    let (publisher, reader) = publisher();
+    let (publisher, reader) = view_channel();
     let state = Mutex::new((Catalog::default(), publisher));
-    let (cluster, principals) = (Cluster::default(), Arc::default());
+    let (cluster, principals) = (ClusterStatus::default(), Arc::default());
     let propose = Arc::new(Single { state, cluster, principals });
-    let machine = RegisteredMachine {
+    let machine = NodeAttributes {
         id: String::new(),
         address: Address::new("127.0.0.1").unwrap(),
         tagged_addresses: BTreeMap::new(),

@@ -80,10 +80,10 @@ use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_config::{LogLevel, Outline, PageSettings};
-use lictor_state::acl::{Authorizer, DnsRights, MissingRule, Tokens};
+use lictor_state::acl::{Authorizer, DnsPermissions, MissingRule, TokenResolver};
 use lictor_state::catalog::Command;
-use lictor_state::cluster::Propose;
-use lictor_state::publish::Reader;
+use lictor_state::cluster::Proposer;
+use lictor_state::publish::ViewReader;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -150,7 +150,7 @@ pub trait Program: Send + Sync + 'static {
         &'a self,
         enquiry: &'a ExplainRequest,
         viewer: &'a Authorizer,
-        rights: Option<DnsRights>,
+        rights: Option<DnsPermissions>,
     ) -> Explained<'a>;
     /// What `dns_config` says at present.
     fn dns_settings(&self) -> DnsSettings;
@@ -272,12 +272,12 @@ pub struct ApiOptions {
 /// The parts of the program that the API speaks with.
 pub struct Services {
     /// Where Views are read.
-    pub reader: Reader,
-    pub propose: Arc<dyn Propose>,
+    pub reader: ViewReader,
+    pub propose: Arc<dyn Proposer>,
     /// What this machine says is true.
     pub agent: Agent,
     /// Who knows what a token may do.
-    pub tokens: Arc<dyn Tokens>,
+    pub tokens: Arc<dyn TokenResolver>,
     pub program: Arc<dyn Program>,
     /// What an operator decided about all endpoints.
     pub rules: Arc<ArcSwap<Rules>>,
@@ -324,7 +324,7 @@ impl Api {
         let known = self.services.datacenters.as_ref().map(|known| known.list());
         known.filter(|areas| areas.iter().any(|area| !area.servers.is_empty())).unwrap_or_else(
             || {
-                let peers = self.services.propose.cluster().peers;
+                let peers = self.services.propose.cluster_status().peers;
                 let servers = peers.into_iter().map(|peer| (peer.node, None)).collect();
                 vec![Area { datacenter: self.options.datacenter.clone(), servers }]
             },
@@ -338,7 +338,7 @@ impl Api {
     /// [`Fault`], where nobody could agree on it, or what is there forbids it.
     async fn propose(&self, call: &Call, command: Command) -> Result<bool, Fault> {
         let reply = self.services.propose.propose(&call.principal, command).await?;
-        reply.is_done().map_err(Fault::Reject)
+        reply.into_result().map_err(Fault::Reject)
     }
 
     /// The same of a command that neither compares nor locks.

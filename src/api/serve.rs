@@ -13,9 +13,9 @@ use futures_util::FutureExt as _;
 use futures_util::future::{Either, ready};
 use ipnet::IpNet;
 use lictor_base::supervise::{CaughtPanic, catch_panic, catch_panic_async};
-use lictor_state::acl::TokenFault;
+use lictor_state::acl::TokenError;
 use lictor_state::catalog::reply::Topic;
-use lictor_state::cluster::Consistency;
+use lictor_state::cluster::ReadConsistency;
 
 use crate::answer::gzip;
 use crate::answer::translate;
@@ -145,10 +145,10 @@ fn answer(api: &Api, route: &Route, head: &Parts, caller: Caller, body: Body) ->
         return Box::pin(relayed.map(IntoResponse::into_response));
     }
     let (route, tokens) = (route.path, &api.services.tokens);
-    let is_blocking = tokens.are_enabled()
+    let is_blocking = tokens.is_acl_enabled()
         && head.method == Method::GET
         && head.uri.query().is_some_and(|query| query.contains("index="));
-    if is_blocking || tokens.ask_servers() {
+    if is_blocking || tokens.needs_server_lookup() {
         // Only these need the head for longer.
         let (api, head, handle) = (api.clone(), head.clone(), Arc::clone(handle));
         return Box::pin(async move {
@@ -163,7 +163,7 @@ fn answer(api: &Api, route: &Route, head: &Parts, caller: Caller, body: Body) ->
     }
     match Call::new(api, route, head, caller.clone()) {
         Ok(call) => handle(api.clone(), call, body),
-        Err(Fault::Token(TokenFault::Unknown)) => {
+        Err(Fault::Token(TokenError::Unknown)) => {
             let (api, head, handle) = (api.clone(), head.clone(), Arc::clone(handle));
             Box::pin(async move {
                 match catch_up(&api, route, &head, caller).await {
@@ -184,7 +184,7 @@ async fn catch_up(
     caller: Caller,
 ) -> Result<Call, Fault> {
     // Without a leader, what is known here is the answer.
-    let _ = api.services.propose.barrier(Consistency::Lease).await;
+    let _ = api.services.propose.read_barrier(ReadConsistency::Lease).await;
     Call::new(api, route, head, caller)
 }
 
@@ -196,19 +196,19 @@ async fn look_up_call(
     caller: Caller,
 ) -> Result<Call, Fault> {
     if !needs_no_token(head.uri.path())
-        && let Some(looked_up) = api.services.tokens.look_up(&principal_of(head))
+        && let Some(looked_up) = api.services.tokens.fetch_token(&principal_of(head))
     {
         match looked_up.await {
             // At a server, the news may be under way from another one.
-            Err(TokenFault::Unknown) if api.options.is_server => {
+            Err(TokenError::Unknown) if api.options.is_server => {
                 let caught_up = catch_up(api, route, head, caller).await;
-                return caught_up.map_err(|_| TokenFault::Unknown.into());
+                return caught_up.map_err(|_| TokenError::Unknown.into());
             }
             answered => answered?,
         }
     }
     match Call::new(api, route, head, caller.clone()) {
-        Err(Fault::Token(TokenFault::Unknown)) => catch_up(api, route, head, caller).await,
+        Err(Fault::Token(TokenError::Unknown)) => catch_up(api, route, head, caller).await,
         read => read,
     }
 }
@@ -225,8 +225,8 @@ async fn answer_as_allowed(
     let mut rights_changed_in = None;
     loop {
         // Before the token is looked at, so that no change is missed between the two.
-        let mut acls = reader.waiter(vec![Topic::Acl]);
-        let mut elsewhere = tokens.elsewhere_changed();
+        let mut acls = reader.register_waiter(vec![Topic::Acl]);
+        let mut elsewhere = tokens.remote_tokens_changed();
         let mut call = match look_up_call(api, route, head, caller.clone()).await {
             Ok(call) => call,
             Err(fault) => return fault.into_response(),
@@ -243,7 +243,7 @@ async fn answer_as_allowed(
                         () = elsewhere => {}
                     },
                 }
-                elsewhere = tokens.elsewhere_changed();
+                elsewhere = tokens.remote_tokens_changed();
                 if !is_alike() {
                     return;
                 }

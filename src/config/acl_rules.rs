@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use lictor_state::acl::{Access, AclRule, Named, RuleSubject, Whole};
+use lictor_state::acl::{AccessLevel, AclRule, ClusterResource, NamedResource, RuleSubject};
 
 use crate::hcl;
 use crate::unicode::mend;
@@ -18,12 +18,12 @@ pub fn acl_rules(text: &str) -> Result<Vec<AclRule>, String> {
     let mut rules: Vec<AclRule> = Vec::new();
     for field in fields(&parse(text)?) {
         let key = field.key.to_ascii_lowercase();
-        if let Ok(whole) = key.parse::<Whole>() {
+        if let Ok(whole) = key.parse::<ClusterResource>() {
             let access = access(&key, own_text(&field.value), &field.value)?;
-            if access == Access::List {
+            if access == AccessLevel::List {
                 return Err(format!("Invalid {key} policy: only keys can be listed"));
             }
-            let subject = RuleSubject::Whole(whole);
+            let subject = RuleSubject::ClusterWide(whole);
             // As in Consul, the last one counts.
             rules.retain(|rule| rule.subject != subject);
             rules.push(AclRule { subject, access });
@@ -33,18 +33,20 @@ pub fn acl_rules(text: &str) -> Result<Vec<AclRule>, String> {
             Some(word) => (word, true),
             None => (key.as_str(), false),
         };
-        let Ok(kind) = word.parse::<Named>() else { continue };
+        let Ok(kind) = word.parse::<NamedResource>() else { continue };
         if own_text(&field.value).is_some() {
             return Err(format!("Invalid {word} policy: write `{key} \"NAME\" {{ policy = … }}`"));
         }
         for (name, block) in named(field) {
             let access = access(word, setting(block, "policy"), block)?;
-            if access == Access::List && kind != Named::Key {
+            if access == AccessLevel::List && kind != NamedResource::Key {
                 return Err(format!(
                     "Invalid {word} policy: only keys can be listed, not {name:?}"
                 ));
             }
-            if let Some(stated) = setting(block, "intentions").filter(|_| kind == Named::Service) {
+            if let Some(stated) =
+                setting(block, "intentions").filter(|_| kind == NamedResource::Service)
+            {
                 self::access("intentions", Some(stated), block)?;
             }
             let subject = if is_prefix {
@@ -67,7 +69,7 @@ pub fn legacy_acl_rules(text: &str) -> Result<Vec<AclRule>, String> {
         RuleSubject::Exact(kind, name) => {
             AclRule { subject: RuleSubject::Prefix(kind, name), ..rule }
         }
-        RuleSubject::Prefix(..) | RuleSubject::Whole(_) => rule,
+        RuleSubject::Prefix(..) | RuleSubject::ClusterWide(_) => rule,
     };
     Ok(acl_rules(text)?.into_iter().map(to_prefix).collect())
 }
@@ -116,7 +118,7 @@ pub(super) fn own_text(value: &Value) -> Option<&str> {
     }
 }
 
-fn access(word: &str, stated: Option<&str>, value: &Value) -> Result<Access, String> {
+fn access(word: &str, stated: Option<&str>, value: &Value) -> Result<AccessLevel, String> {
     let stated = stated.unwrap_or_default();
     stated.to_ascii_lowercase().parse().map_err(|()| {
         let place = &value.place;
@@ -179,10 +181,10 @@ mod tests {
         ];
         for name in names.map(str::to_owned) {
             for subject in [
-                RuleSubject::Exact(Named::Key, name.clone()),
-                RuleSubject::Prefix(Named::Key, name),
+                RuleSubject::Exact(NamedResource::Key, name.clone()),
+                RuleSubject::Prefix(NamedResource::Key, name),
             ] {
-                let rule = AclRule { subject, access: Access::Read };
+                let rule = AclRule { subject, access: AccessLevel::Read };
                 let text = rule.to_string();
                 assert!(
                     !text.contains(lictor_base::model::terminal::is_terminal_control),

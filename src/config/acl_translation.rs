@@ -5,7 +5,7 @@ use std::iter::Peekable;
 use std::sync::Arc;
 use std::vec::IntoIter;
 
-use lictor_state::acl::{Named, hcl_string};
+use lictor_state::acl::{NamedResource, quote_hcl_string};
 
 use crate::acl_rules::{acl_rules, fields, named, own_text, parse, settings};
 use crate::fault::SourceLocation;
@@ -26,23 +26,23 @@ pub fn translate_acl_rules(text: &str) -> Result<String, String> {
     for (field, next) in fields.iter().zip(fields.iter().skip(1).map(Some).chain([None])) {
         let next = next.map(|next| &next.place);
         let folded = field.key.to_ascii_lowercase();
-        let is_named = folded.parse::<Named>().is_ok();
+        let is_named = folded.parse::<NamedResource>().is_ok();
         let key = if is_named { format!("{folded}_prefix") } else { key(&field.key) };
         page.leave_a_line();
         page.comment(Some(&field.place), "", |_| true);
         if let Some(text) = own_text(&field.value) {
-            let _ = writeln!(page.text, "{key} = {}", hcl_string(text));
+            let _ = writeln!(page.text, "{key} = {}", quote_hcl_string(text));
         }
         for (name, block) in named(field) {
             if page.text.ends_with("}\n") {
                 page.leave_a_line();
             }
-            let _ = writeln!(page.text, "{key} {} {{", hcl_string(name));
+            let _ = writeln!(page.text, "{key} {} {{", quote_hcl_string(name));
             for setting in settings(block) {
                 page.comment(Some(&setting.place), "  ", |_| true);
                 if let Some(text) = own_text(&setting.value) {
                     let key = self::key(&setting.key);
-                    let _ = writeln!(page.text, "  {key} = {}", hcl_string(text));
+                    let _ = writeln!(page.text, "  {key} = {}", quote_hcl_string(text));
                 }
             }
             page.comment(next, "  ", |comment| comment.is_inside);
@@ -95,7 +95,7 @@ impl Translation {
 fn key(name: &str) -> String {
     let is_plain = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-    if is_plain { name.to_owned() } else { hcl_string(name) }
+    if is_plain { name.to_owned() } else { quote_hcl_string(name) }
 }
 
 #[cfg(test)]

@@ -127,13 +127,14 @@ pub use self::zones::{LoadedZones, RefusedZone, load_zone, load_zones};
 
 use lictor_base::model::definition::ServiceDefinition;
 use lictor_base::model::redact::redact;
-use lictor_state::catalog::archive::RuleParser;
+use lictor_state::catalog::archive::AclRuleParser;
 
 use self::read::Notes;
 use self::schema::Author;
 
 /// Reads the rules in a snapshot.
-pub const RULE_PARSER: RuleParser = RuleParser { policy: acl_rules, legacy: legacy_acl_rules };
+pub const RULE_PARSER: AclRuleParser =
+    AclRuleParser { policy: acl_rules, legacy: legacy_acl_rules };
 
 /// A configuration and what should be said about it.
 #[derive(Clone, Debug)]

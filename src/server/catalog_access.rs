@@ -15,10 +15,10 @@ use lictor_cluster::raft::{self, DataDir, RaftNode};
 use lictor_cluster::remote::{HeldCatalog, HeldOptions, RemoteServers, ServerRoute};
 use lictor_cluster::rpc::Tcp;
 use lictor_config::Config;
-use lictor_state::acl::{AclsDisabled, Tokens};
+use lictor_state::acl::{AclsDisabled, TokenResolver};
 use lictor_state::catalog::ExcerptKey;
-use lictor_state::cluster::{Method, Propose, RaftPeer};
-use lictor_state::publish::{self, Reader};
+use lictor_state::cluster::{Proposer, RaftPeer, RpcMethod};
+use lictor_state::publish::{self, ViewReader};
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
@@ -37,8 +37,8 @@ use crate::server::{ServerFault, clock};
 /// The catalog, as the other parts of this agent use it. Clones are the same one.
 #[derive(Clone)]
 pub(in crate::server) struct CatalogAccess {
-    pub(in crate::server) reader: Reader,
-    pub(in crate::server) propose: Arc<dyn Propose>,
+    pub(in crate::server) reader: ViewReader,
+    pub(in crate::server) propose: Arc<dyn Proposer>,
     pub(in crate::server) keeper: CatalogKeeper,
     /// The datacenters, as a server knows them.
     pub(in crate::server) datacenters: Option<KnownDatacenters>,
@@ -87,7 +87,7 @@ impl CatalogAccess {
         stop: &CancellationToken,
     ) -> Result<Self, ServerFault> {
         if config.server {
-            let (publisher, reader) = publish::publisher();
+            let (publisher, reader) = publish::view_channel();
             let options = settings::raft_options(config, identity, data_dir, calls);
             let raft = raft::start(options, publisher).await?;
             return Ok(Self::of_server(config, calls, (raft, reader), stop));
@@ -101,7 +101,7 @@ impl CatalogAccess {
     pub(in crate::server) fn of_server(
         config: &Config,
         calls: &ServerCalls,
-        (raft, reader): (RaftNode, Reader),
+        (raft, reader): (RaftNode, ViewReader),
         stop: &CancellationToken,
     ) -> Self {
         let (tokens, tls) = (OwnTokens::open(config), calls.tls.clone());
@@ -109,7 +109,7 @@ impl CatalogAccess {
         let datacenters = KnownDatacenters::new(config, transport, tls.clone(), stop.clone());
         let route = datacenters.route_to_primary();
         let primary =
-            route.and_then(|route| hold_primary(config, calls, route, Method::FollowAbroad));
+            route.and_then(|route| hold_primary(config, calls, route, RpcMethod::SubscribeCrossDc));
         let (keeper, datacenters) = (CatalogKeeper::Consensus(raft), Some(datacenters));
         let recall = Recall::new(&reader, propose.clone(), calls);
         Self { reader, propose, keeper, datacenters, primary, tokens, recall, tls }
@@ -129,13 +129,13 @@ impl CatalogAccess {
         let options = HeldOptions {
             always: vec![ExcerptKey::Node(identity.node.clone())],
             file,
-            method: Method::Follow,
+            method: RpcMethod::Subscribe,
             now: clock::now(),
         };
         let held = HeldCatalog::new(Arc::clone(&calls.transport), route.clone(), options);
         // What fails there says nothing about the server that passes it on.
         let to_primary = ServerRoute::new(seed);
-        let primary = hold_primary(config, calls, to_primary.clone(), Method::FollowPrimary);
+        let primary = hold_primary(config, calls, to_primary.clone(), RpcMethod::SubscribePrimary);
         let known = Arc::clone(&peers);
         let servers = RemoteServers::new(
             held.clone(),
@@ -164,7 +164,7 @@ impl CatalogAccess {
         &self,
         config: &Config,
         node: &NodeName,
-    ) -> Arc<dyn Tokens> {
+    ) -> Arc<dyn TokenResolver> {
         if !config.acl.enabled {
             return Arc::new(AclsDisabled);
         }
@@ -328,7 +328,7 @@ fn hold_primary(
     config: &Config,
     calls: &ServerCalls,
     route: ServerRoute,
-    method: Method,
+    method: RpcMethod,
 ) -> Option<HeldCatalog> {
     let name = config.primary_datacenter()?;
     let folder = config.data_dir.as_ref();

@@ -12,8 +12,8 @@ use lictor_base::model::time::Now;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::CoordinateUpdate;
 use lictor_state::catalog::reply::Topic;
-use lictor_state::cluster::Propose;
-use lictor_state::publish::Reader;
+use lictor_state::cluster::Proposer;
+use lictor_state::publish::ViewReader;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -25,8 +25,8 @@ use crate::server::cluster::members::Members;
 pub(in crate::server) struct NetworkPosition {
     pub(in crate::server) node: NodeName,
     pub(in crate::server) members: Members,
-    pub(in crate::server) reader: Reader,
-    pub(in crate::server) propose: Arc<dyn Propose>,
+    pub(in crate::server) reader: ViewReader,
+    pub(in crate::server) propose: Arc<dyn Proposer>,
     /// Whether the reader has coordinates: an agent that is no server holds none.
     pub(in crate::server) shows_coordinates: bool,
 }
@@ -39,7 +39,7 @@ impl NetworkPosition {
             fastrand::Rng::with_seed(crc32fast::hash(self.node.folded().as_bytes()).into());
         let topics =
             vec![Topic::Node(self.node.clone()), Topic::NodeCoordinates(self.node.clone())];
-        let mut changed = self.reader.waiter(topics);
+        let mut changed = self.reader.register_waiter(topics);
         // What an earlier run of this agent measured is better than what this one knows at first.
         let mut pause = if self.told().is_some() { PERIOD_MIN } else { PAUSE_FIRST };
         let mut next = Instant::now() + pause;

@@ -16,8 +16,8 @@ use lictor_config::Config;
 pub(crate) use lictor_dns::responder::primary::sign_request;
 use lictor_dns::responder::query::QueryOptions;
 use lictor_dns::responder::{self, DnsTransport, Incoming, Outgoing};
-use lictor_state::cluster::Propose;
-use lictor_state::publish::{self, Reader};
+use lictor_state::cluster::Proposer;
+use lictor_state::publish::{self, ViewReader};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -82,7 +82,7 @@ pub(crate) async fn start(machine: FixtureMachine) -> Result<RunningAgent, Serve
     let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
     let catalog = match &disk {
         Some(disk) => {
-            let (publisher, reader) = publish::publisher();
+            let (publisher, reader) = publish::view_channel();
             let options = settings::raft_options(&config, &identity, None, &calls);
             let raft = start_on(disk, options, publisher).await?;
             CatalogAccess::of_server(&config, &calls, (raft, reader), &stop)
@@ -119,11 +119,11 @@ pub(crate) async fn start(machine: FixtureMachine) -> Result<RunningAgent, Serve
 }
 
 impl RunningAgent {
-    pub(crate) fn reader(&self) -> Reader {
+    pub(crate) fn reader(&self) -> ViewReader {
         self.shared.catalog.reader.clone()
     }
 
-    pub(crate) fn propose(&self) -> Arc<dyn Propose> {
+    pub(crate) fn propose(&self) -> Arc<dyn Proposer> {
         Arc::clone(&self.shared.catalog.propose)
     }
 

@@ -16,8 +16,8 @@ use lictor_base::model::uuid_text::UuidText;
 use lictor_cluster::leader::{self, SessionTimers, StagingClock, TombstoneClock};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
-use lictor_state::cluster::{Propose, Renewals};
-use lictor_state::publish::{Reader, Waiter};
+use lictor_state::cluster::{Proposer, SessionRenewals};
+use lictor_state::publish::{TopicWaiter, ViewReader};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -27,8 +27,8 @@ use crate::server::cluster::members::Members;
 
 /// What a server needs for its work as the leader.
 pub(in crate::server) struct Leading {
-    pub(in crate::server) reader: Reader,
-    pub(in crate::server) propose: Arc<dyn Propose>,
+    pub(in crate::server) reader: ViewReader,
+    pub(in crate::server) propose: Arc<dyn Proposer>,
     pub(in crate::server) members: Members,
     /// Settings of a new cluster's autopilot.
     pub(in crate::server) autopilot: AutopilotConfig,
@@ -36,7 +36,7 @@ pub(in crate::server) struct Leading {
     /// A token that may do everything, which the cluster is to have.
     pub(in crate::server) initial_management: Option<TokenSecret>,
     /// Sessions that were renewed here.
-    pub(in crate::server) renewals: Renewals,
+    pub(in crate::server) renewals: SessionRenewals,
 }
 
 /// The timers of sessions, while this server is the leader.
@@ -56,7 +56,7 @@ impl Leading {
         let mut clock = tokio::time::interval(leader::SAMPLE_INTERVAL);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut tombstones = TombstoneClock::default();
-        let mut ended = self.reader.waiter(vec![Topic::Sessions]);
+        let mut ended = self.reader.register_waiter(vec![Topic::Sessions]);
         let mut timers = LeaderTimers::default();
         let mut staging = StagingClock::default();
         loop {
@@ -69,13 +69,13 @@ impl Leading {
                 () = changed.changed() => {}
                 () = members.changed() => changed = self.watch_nodes(),
                 () = ended.changed() => {}
-                () = self.renewals.noted() => {}
+                () = self.renewals.wait_for_renewal() => {}
                 () = timers.due() => {}
                 _ = clock.tick() => {
                     let now = clock::now();
                     let old = tombstones.sample(now, &self.reader.load());
                     let left = staging.sample(now, &self.reader.load());
-                    let is_leader = self.propose.cluster().is_leader;
+                    let is_leader = self.propose.cluster_status().is_leader;
                     for command in [old, left].into_iter().flatten().filter(|_| is_leader) {
                         self.send(command).await;
                     }
@@ -85,14 +85,16 @@ impl Leading {
     }
 
     /// Waits for changes of the members' nodes.
-    fn watch_nodes(&self) -> Waiter {
+    fn watch_nodes(&self) -> TopicWaiter {
         let members = self.members.load();
-        self.reader.waiter(members.iter().map(|member| Topic::Node(member.name.clone())).collect())
+        self.reader.register_waiter(
+            members.iter().map(|member| Topic::Node(member.name.clone())).collect(),
+        )
     }
 
     /// Registers members that the catalog lacks, and corrects the health of the others.
     async fn reconcile(&self) {
-        if !self.propose.cluster().is_leader {
+        if !self.propose.cluster_status().is_leader {
             return;
         }
         let begun = clock::monotonic();
@@ -132,7 +134,7 @@ impl Leading {
 
     /// Ends the sessions whose TTL is over.
     async fn end_sessions(&self, timers: &mut LeaderTimers) {
-        let cluster = self.propose.cluster();
+        let cluster = self.propose.cluster_status();
         let term = cluster.is_leader.then_some(cluster.term);
         // Always taken: renewals of a time when another server was the leader must not count later.
         let renewed = self.renewals.take();

@@ -20,9 +20,9 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_config::{LogLevel, Outline, Seed};
-use lictor_state::acl::{Authorizer, DnsRights, MissingRule, Tokens};
-use lictor_state::cluster::Propose;
-use lictor_state::publish::Reader;
+use lictor_state::acl::{Authorizer, DnsPermissions, MissingRule, TokenResolver};
+use lictor_state::cluster::Proposer;
+use lictor_state::publish::ViewReader;
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -67,11 +67,11 @@ pub(in crate::server) struct ProgramHandle {
     /// The configuration in use, as JSON.
     pub(in crate::server) config: Arc<ArcSwap<Value>>,
     pub(in crate::server) metrics: Metrics,
-    pub(in crate::server) reader: Reader,
-    pub(in crate::server) propose: Arc<dyn Propose>,
+    pub(in crate::server) reader: ViewReader,
+    pub(in crate::server) propose: Arc<dyn Proposer>,
     pub(in crate::server) agent: Agent,
     pub(in crate::server) recall: Arc<Recall>,
-    pub(in crate::server) tokens: Arc<dyn Tokens>,
+    pub(in crate::server) tokens: Arc<dyn TokenResolver>,
     /// Clients that watch the log over HTTP.
     pub(in crate::server) monitors: Monitors,
     pub(in crate::server) front: Arc<Front>,
@@ -212,7 +212,7 @@ impl Program for ProgramHandle {
         let local = self.agent.local();
         let seen = Seen {
             program: self,
-            cluster: &self.propose.cluster(),
+            cluster: &self.propose.cluster_status(),
             view: &self.reader.load(),
             local: &local,
         };
@@ -220,10 +220,10 @@ impl Program for ProgramHandle {
     }
 
     fn metrics(&self, span: MetricsSpan) -> MetricsSnapshot {
-        let cluster = self.propose.cluster();
+        let cluster = self.propose.cluster_status();
         #[expect(clippy::cast_precision_loss, reason = "the JSON has only floating numbers")]
         let set = |name: &'static str, number: u64| metrics::gauge!(name).set(number as f64);
-        set("consul.raft.applied_index", cluster.applied);
+        set("consul.raft.applied_index", cluster.applied_index);
         set("consul.raft.last_index", cluster.last_log);
         // Other agents do not know how the servers are.
         if self.servers.is_some() {
@@ -250,7 +250,7 @@ impl Program for ProgramHandle {
         &'a self,
         enquiry: &'a ExplainRequest,
         viewer: &'a Authorizer,
-        rights: Option<DnsRights>,
+        rights: Option<DnsPermissions>,
     ) -> Explained<'a> {
         Box::pin(self.front.explain(enquiry, viewer, rights))
     }

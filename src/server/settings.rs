@@ -16,7 +16,7 @@ use lictor_base::tls::{AgentTls, ServerCertNames};
 use lictor_cluster::leader::RAFT_ID_TAG;
 use lictor_cluster::raft::{DataDir, RaftOptions};
 use lictor_config::Config;
-use lictor_state::catalog::command::RegisteredMachine;
+use lictor_state::catalog::command::NodeAttributes;
 
 use crate::server::clock;
 use crate::server::cluster::ServerCalls;
@@ -112,7 +112,7 @@ pub(in crate::server) fn file_definitions(config: &Config) -> FileDefinitions {
 }
 
 /// What the catalog is told of this machine.
-pub(in crate::server) fn machine(config: &Config, identity: &Identity) -> RegisteredMachine {
+pub(in crate::server) fn machine(config: &Config, identity: &Identity) -> NodeAttributes {
     let mut tagged_addresses = BTreeMap::new();
     let networks = [("lan", identity.advertised), ("wan", advertised_wan(config, identity))];
     for (network, address) in networks {
@@ -124,7 +124,7 @@ pub(in crate::server) fn machine(config: &Config, identity: &Identity) -> Regist
     let mut meta = config.node_meta.clone();
     // Consul's own agents state it, and clients that copy a node expect it.
     meta.entry("consul-network-segment".to_owned()).or_default();
-    RegisteredMachine {
+    NodeAttributes {
         id: identity.id.clone(),
         address: Address::Ip(identity.advertised),
         tagged_addresses,

@@ -30,18 +30,18 @@ pub(in crate::server) async fn settle(
         agent.synchronised().await;
         let topics =
             vec![Topic::Node(node.clone()), Topic::NodeCoordinates(node.clone()), Topic::Acl];
-        let mut changed = reader.waiter(topics);
+        let mut changed = reader.register_waiter(topics);
         let tells_coordinates = config.server && !config.settings.disable_coordinates;
         let first_token = config.acl.tokens.initial_management.as_ref();
         let first_token = first_token.filter(|_| config.server && config.acl.enabled);
-        let first_token = first_token.map(|secret| SecretHash::of(secret.as_str()));
+        let first_token = first_token.map(|secret| SecretHash::from_secret(secret.as_str()));
         let serf_health = SERF_HEALTH.to_ascii_lowercase();
         let is_known_to_leader = || {
             let view = reader.load();
             let entry = view.node(node.folded());
             entry.is_some_and(|entry| entry.checks.contains_key(serf_health.as_str()))
                 && (!tells_coordinates || view.node_coordinates(node.folded()).is_some())
-                && first_token.is_none_or(|secret| view.acl_token_of(secret).is_some())
+                && first_token.is_none_or(|secret| view.acl_token_by_secret(secret).is_some())
         };
         while !is_known_to_leader() {
             changed.changed().await;

@@ -13,9 +13,9 @@ use lictor_base::supervise::{TaskSupervisor, in_current_process};
 use lictor_base::tls::AgentTls;
 use lictor_cluster::raft::{DataDir, RaftNode};
 use lictor_config::{Config, Loaded, Outline, Sources};
-use lictor_state::acl::Tokens;
-use lictor_state::cluster::Propose;
-use lictor_state::publish::Reader;
+use lictor_state::acl::TokenResolver;
+use lictor_state::cluster::Proposer;
+use lictor_state::publish::ViewReader;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -144,7 +144,7 @@ fn program(
     agent: &Agent,
     cluster: &ClusterService,
     metrics: Metrics,
-    tokens: Arc<dyn Tokens>,
+    tokens: Arc<dyn TokenResolver>,
     log: &LogHandle,
     requests: mpsc::Sender<ProgramRequest>,
 ) -> Arc<ProgramHandle> {
@@ -267,7 +267,7 @@ pub(in crate::server) fn spawn_restarting<F: Future<Output = ()> + Send + 'stati
 }
 
 /// What this server needs for its work as the leader.
-fn leading(config: &Config, members: Members, reader: &Reader, raft: &RaftNode) -> Leading {
+fn leading(config: &Config, members: Members, reader: &ViewReader, raft: &RaftNode) -> Leading {
     Leading {
         reader: reader.clone(),
         propose: Arc::new(raft.clone()),
@@ -369,7 +369,7 @@ fn identify(config: &Config) -> Result<(Option<DataDir>, Identity), ServerFault>
 fn recover_node_id(
     identity: Identity,
     config: &Config,
-    reader: &Reader,
+    reader: &ViewReader,
 ) -> Result<Identity, ServerFault> {
     let view = reader.load();
     let (Some(data_dir), Some(known)) = (&config.data_dir, view.node(identity.node.folded()))
@@ -389,8 +389,8 @@ fn recover_node_id(
 async fn start_agent(
     options: AgentOptions,
     config: &Config,
-    reader: &Reader,
-    propose: &Arc<dyn Propose>,
+    reader: &ViewReader,
+    propose: &Arc<dyn Proposer>,
     stop: &CancellationToken,
 ) -> Result<Agent, ServerFault> {
     let files = settings::file_definitions(config);

@@ -9,7 +9,7 @@ use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
 use lictor_base::supervise::process::SimProcess;
 use lictor_cluster::remote::{HeldCatalog, ServerRoute};
-use lictor_state::cluster::Propose;
+use lictor_state::cluster::Proposer;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -52,7 +52,7 @@ pub(super) struct Agent {
     pub(super) held: HeldCatalog,
     /// The server that its calls go to.
     pub(super) route: ServerRoute,
-    pub(super) servers: Arc<dyn Propose>,
+    pub(super) servers: Arc<dyn Proposer>,
     pub(super) process: SimProcess,
     /// Cancelled once it is told to end in order.
     stopping: CancellationToken,

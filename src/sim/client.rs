@@ -12,7 +12,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
 use lictor_state::catalog::command::KvSet;
 use lictor_state::catalog::{Command, Reply, View};
-use lictor_state::cluster::{Consistency, Propose as _, ProposeFault};
+use lictor_state::cluster::{ProposeError, Proposer as _, ReadConsistency};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -188,7 +188,7 @@ async fn write(server: &Server, set: KvSet) -> OperationResult {
         Some(Ok(Reply::Done(version))) => OperationResult::Written(version),
         Some(Ok(Reply::CasMismatch)) => OperationResult::Mismatch,
         Some(Ok(reply)) => unreachable!("a key cannot be written: {reply:?}"),
-        Some(Err(ProposeFault::Unknown | ProposeFault::Unconfirmed(_))) | None => {
+        Some(Err(ProposeError::Unknown | ProposeError::Unconfirmed(_))) | None => {
             OperationResult::Unknown
         }
         Some(Err(_)) => OperationResult::NotMade,
@@ -198,12 +198,12 @@ async fn write(server: &Server, set: KvSet) -> OperationResult {
 /// Reads a key; nothing where the server does not answer or cannot.
 async fn read(server: &Server, kind: RequestKind, key: u32) -> Option<OperationResult> {
     let consistency = match kind {
-        RequestKind::Consistent => Consistency::Linearizable,
-        RequestKind::Default => Consistency::Lease,
-        _ => Consistency::Stale,
+        RequestKind::Consistent => ReadConsistency::Linearizable,
+        RequestKind::Default => ReadConsistency::Lease,
+        _ => ReadConsistency::Stale,
     };
     let read = async {
-        server.node.barrier(consistency).await.ok()?;
+        server.node.read_barrier(consistency).await.ok()?;
         let view = server.reader.load();
         let index = view.is_ready().then(|| view.revision())?;
         let (version, value) = version_in(&view, key);
@@ -214,7 +214,7 @@ async fn read(server: &Server, kind: RequestKind, key: u32) -> Option<OperationR
 
 /// The version of a key and its value.
 fn version_in(view: &View, key: u32) -> (Revision, u64) {
-    let pair = view.key(to_key(key).as_bytes());
+    let pair = view.kv_pair(to_key(key).as_bytes());
     pair.map_or((Revision(0), 0), |pair| (pair.modify_revision, pair.flags))
 }
 

@@ -18,7 +18,7 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::time::GoDuration;
 use lictor_cluster::remote::PrefetchState;
 use lictor_state::catalog::Reply;
-use lictor_state::cluster::Propose as _;
+use lictor_state::cluster::Proposer as _;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lictor_base::model::principal::Principal;
-use lictor_state::cluster::{PeerChange, Propose as _, ProposeFault};
+use lictor_state::cluster::{PeerChange, ProposeError, Proposer as _};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::sleep;
 
@@ -35,7 +35,7 @@ async fn perform(servers: &Servers, change: Change, number: u8) -> bool {
         return false;
     };
     let Some(peer) = servers.peer(number) else { return false };
-    let old = through.node.cluster().peers.into_iter().find(|known| known.node == peer.node);
+    let old = through.node.cluster_status().peers.into_iter().find(|known| known.node == peer.node);
     let mut changes = Vec::new();
     match change {
         Change::Add => {
@@ -53,7 +53,7 @@ async fn perform(servers: &Servers, change: Change, number: u8) -> bool {
         match through.call(through.node.change_peers(&Principal::Agent, change)).await {
             Some(Ok(())) => {}
             // It is not possible, and will not be.
-            Some(Err(ProposeFault::Peers(_))) => return true,
+            Some(Err(ProposeError::Peers(_))) => return true,
             Some(Err(_)) | None => return false,
         }
     }

@@ -14,7 +14,7 @@ use lictor_base::model::principal::Principal;
 use lictor_cluster::remote::Followed;
 use lictor_state::catalog::state::Instance;
 use lictor_state::catalog::{Command, ExcerptKey, Reply};
-use lictor_state::cluster::{Propose as _, ProposeFault};
+use lictor_state::cluster::{ProposeError, Proposer as _};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -240,10 +240,10 @@ impl PlacedInstance {
 }
 
 /// What became of a write; nothing where its agent or server ended meanwhile.
-fn judge(result: Option<&Result<Reply, ProposeFault>>) -> OperationResult {
+fn judge(result: Option<&Result<Reply, ProposeError>>) -> OperationResult {
     match result {
         Some(Ok(Reply::Done(revision))) => OperationResult::Written(*revision),
-        Some(Err(ProposeFault::Unknown | ProposeFault::Unconfirmed(_))) | None => {
+        Some(Err(ProposeError::Unknown | ProposeError::Unconfirmed(_))) | None => {
             OperationResult::Unknown
         }
         // A check without its service is refused.

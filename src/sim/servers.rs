@@ -19,8 +19,8 @@ use lictor_cluster::raft::fixture::SimDisk;
 use lictor_config::{Config, Seed};
 use lictor_state::catalog::command::KvSet;
 use lictor_state::catalog::{Command, Reply};
-use lictor_state::cluster::{Propose as _, ProposeFault, RaftPeer};
-use lictor_state::publish::Reader;
+use lictor_state::cluster::{ProposeError, Proposer as _, RaftPeer};
+use lictor_state::publish::ViewReader;
 use tempfile::TempDir;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -71,7 +71,7 @@ struct StartedServer {
 pub(crate) struct Server {
     pub(crate) agent: RunningAgent,
     pub(crate) node: RaftNode,
-    pub(crate) reader: Reader,
+    pub(crate) reader: ViewReader,
     pub(crate) process: SimProcess,
     pub(crate) started: Instant,
     /// Cancelled when the server is killed.
@@ -251,7 +251,7 @@ impl Servers {
         self.server(number).unwrap().node
     }
 
-    pub(crate) fn reader(&self, number: u8) -> Reader {
+    pub(crate) fn reader(&self, number: u8) -> ViewReader {
         self.server(number).unwrap().reader
     }
 
@@ -277,12 +277,12 @@ impl Servers {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         let clusters: Vec<_> =
-            self.running().into_iter().map(|number| self.node(number).cluster()).collect();
+            self.running().into_iter().map(|number| self.node(number).cluster_status()).collect();
         panic!("waited too long for {what}: {clusters:#?}");
     }
 
     /// Writes a key through a server.
-    pub(crate) async fn set(&self, number: u8, key: &str) -> Result<Reply, ProposeFault> {
+    pub(crate) async fn set(&self, number: u8, key: &str) -> Result<Reply, ProposeError> {
         let (key, value) = (KvKey::new(key).unwrap(), "value".to_owned().into());
         let set = Command::KvSet(KvSet { key, value, flags: 0, cas: None });
         self.node(number).propose(&Principal::Agent, set).await
@@ -296,7 +296,7 @@ impl Servers {
 
     /// Waits until a server shows a key.
     pub(crate) async fn shows(&self, number: u8, key: &str) {
-        let shown = || self.reader(number).load().key(key).map(|_| ());
+        let shown = || self.reader(number).load().kv_pair(key).map(|_| ());
         self.wait_for(&format!("{key} at n{number}"), shown).await;
     }
 

@@ -8,7 +8,7 @@ use fastrand::Rng;
 use lictor_base::model::lock::lock;
 use lictor_base::model::time::GoDuration;
 use lictor_state::catalog::View;
-use lictor_state::cluster::Propose as _;
+use lictor_state::cluster::Proposer as _;
 use tokio::runtime::Builder;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
@@ -276,7 +276,7 @@ impl World {
     /// Whether the leader knows a server as a member of the cluster.
     pub(super) fn is_member(&self, number: u8) -> bool {
         let (leader, server) = (leader(&self.servers), self.servers.server(number));
-        let cluster = leader.map(|leader| self.servers.node(leader).cluster());
+        let cluster = leader.map(|leader| self.servers.node(leader).cluster_status());
         // Nobody is excused while there is no leader.
         cluster.is_none_or(|cluster| {
             server
@@ -326,7 +326,7 @@ impl World {
             let audited = view.audit();
             findings.wrong.extend(audited.into_iter().map(|wrong| format!("n{number}: {wrong}")));
         }
-        let terms = members.iter().map(|number| self.servers.node(*number).cluster().term);
+        let terms = members.iter().map(|number| self.servers.node(*number).cluster_status().term);
         findings.terms = terms.max().unwrap_or_default();
         Arc::clone(&views[0])
     }
@@ -346,7 +346,7 @@ impl World {
 /// The server that leads and has a lease.
 pub(super) fn leader(servers: &Servers) -> Option<u8> {
     let leads = |number: &u8| {
-        let cluster = servers.server(*number).map(|server| server.node.cluster());
+        let cluster = servers.server(*number).map(|server| server.node.cluster_status());
         cluster.is_some_and(|cluster| cluster.is_leader)
     };
     servers.running().into_iter().find(leads)

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use lictor_base::model::event::UserEvent;
 use lictor_base::model::limits::REMOTE_JOBS_RUNNING_MAX;
 use lictor_base::model::remote_job::{RemoteJob, RemoteJobEvent};
-use lictor_state::cluster::Propose;
+use lictor_state::cluster::Proposer;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -31,7 +31,7 @@ use crate::remote_job::report::{JobReport, ReportFault};
 #[derive(Clone)]
 pub(crate) struct RemoteJobs {
     options: Arc<AgentOptions>,
-    propose: Arc<dyn Propose>,
+    propose: Arc<dyn Proposer>,
     /// One permit for each job that may run beside the others.
     places: Arc<Semaphore>,
     stop: CancellationToken,
@@ -42,7 +42,7 @@ impl RemoteJobs {
     /// No job runs yet. All of them run on `tasks`, and end with `stop`.
     pub(crate) fn new(
         options: Arc<AgentOptions>,
-        propose: Arc<dyn Propose>,
+        propose: Arc<dyn Proposer>,
         stop: CancellationToken,
         tasks: TaskTracker,
     ) -> Self {

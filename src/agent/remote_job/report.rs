@@ -8,14 +8,14 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::remote_job::{RemoteJobEvent, RemoteJobKeys, RemoteJobUpdate};
 use lictor_base::model::session::SessionId;
 use lictor_state::catalog::command::{KvLock, Transaction};
-use lictor_state::catalog::operation::{Operation, OperationOutcome};
-use lictor_state::catalog::reply::Reject;
+use lictor_state::catalog::operation::{TxnOperation, TxnOutcome};
+use lictor_state::catalog::reply::Rejection;
 use lictor_state::catalog::{Command, Reply};
-use lictor_state::cluster::{Propose, ProposeFault};
+use lictor_state::cluster::{ProposeError, Proposer};
 
 /// What the caller of one job is told by this agent.
 pub(super) struct JobReport<'a> {
-    propose: &'a dyn Propose,
+    propose: &'a dyn Proposer,
     node: &'a NodeName,
     keys: RemoteJobKeys,
     session: SessionId,
@@ -31,10 +31,10 @@ pub(super) enum ReportFault {
     CallerGone,
     /// The servers refuse a key, for another reason.
     #[error("{0}")]
-    Rejected(Reject),
+    Rejected(Rejection),
     /// No server takes a key.
     #[error(transparent)]
-    Propose(#[from] ProposeFault),
+    Propose(#[from] ProposeError),
     /// The prefix of its caller makes no key.
     #[error("its keys cannot be used: {0}")]
     Key(#[from] NameError),
@@ -43,7 +43,7 @@ pub(super) enum ReportFault {
 impl<'a> JobReport<'a> {
     /// Nothing was written yet.
     pub(super) fn new(
-        propose: &'a dyn Propose,
+        propose: &'a dyn Proposer,
         node: &'a NodeName,
         call: &'a RemoteJobEvent,
     ) -> Self {
@@ -58,9 +58,9 @@ impl<'a> JobReport<'a> {
         let job = KvKey::new(self.keys.job_key())?;
         let acknowledged = self.key(RemoteJobUpdate::Acknowledged)?;
         let operations = vec![
-            Operation::KvGet { key: job.clone() },
-            Operation::KvCheckNotExists { key: acknowledged.clone() },
-            Operation::KvAcquire(self.lock(acknowledged, Bytes::new())),
+            TxnOperation::KvGet { key: job.clone() },
+            TxnOperation::KvCheckNotExists { key: acknowledged.clone() },
+            TxnOperation::KvAcquire(self.lock(acknowledged, Bytes::new())),
         ];
         let command = Command::Transact(Transaction { operations });
         let Reply::Transacted(found) = self.propose.propose(&Principal::Agent, command).await?
@@ -68,7 +68,7 @@ impl<'a> JobReport<'a> {
             return Ok(None);
         };
         Ok(found.into_iter().find_map(|found| match found {
-            OperationOutcome::Key(pair) if pair.key == job => Some(pair.value),
+            TxnOutcome::Key(pair) if pair.key == job => Some(pair.value),
             _ => None,
         }))
     }
@@ -99,9 +99,9 @@ impl<'a> JobReport<'a> {
                 }
             }
         };
-        match reply.is_done() {
+        match reply.into_result() {
             Ok(true) => Ok(()),
-            Ok(false) | Err(Reject::SessionUnknown(_)) => Err(ReportFault::CallerGone),
+            Ok(false) | Err(Rejection::SessionUnknown(_)) => Err(ReportFault::CallerGone),
             Err(reject) => Err(ReportFault::Rejected(reject)),
         }
     }

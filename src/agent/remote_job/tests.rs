@@ -63,10 +63,11 @@ impl Caller {
     /// What the agent wrote, in the order of the keys, once one of them ends so.
     async fn keys(&self, end: &str) -> Vec<Arc<KvPair>> {
         let prefix = format!("_rexec/{}/n1/", self.session);
-        let mut changed = self.bench.reader.waiter(vec![Topic::KeyPrefix(KvPrefix::new(&prefix))]);
+        let mut changed =
+            self.bench.reader.register_waiter(vec![Topic::KeyPrefix(KvPrefix::new(&prefix))]);
         loop {
             let view = self.bench.reader.load_full();
-            let found: Vec<_> = view.keys_with_prefix(&prefix).cloned().collect();
+            let found: Vec<_> = view.pairs_with_prefix(&prefix).cloned().collect();
             if found.iter().any(|pair| pair.key.as_bytes().ends_with(end.as_bytes())) {
                 return found;
             }

@@ -35,7 +35,7 @@ impl SyncedItem {
     pub(super) fn of(command: &Command) -> Option<Self> {
         if let Command::Register(registration) = command {
             let checks = || registration.checks.iter().map(|check| check.id.clone()).collect();
-            return Some(match (&registration.machine, &registration.service) {
+            return Some(match (&registration.node_info, &registration.service) {
                 (_, Some(service)) => Self::Service(service.id.clone()),
                 (Some(_), None) => Self::Node,
                 (None, None) => Self::Checks(checks()),

@@ -29,7 +29,7 @@ use lictor_base::model::node::Node;
 use lictor_base::model::service::Service;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{
-    CheckState, Deregistration, DeregistrationTarget, RegisteredMachine, Registration,
+    CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
 };
 use lictor_state::catalog::state::NodeEntry;
 
@@ -41,7 +41,7 @@ pub(crate) struct LocalStatement<'a> {
     /// The name of its node.
     pub(crate) node: &'a NodeName,
     /// What it says of the machine.
-    pub(crate) machine: &'a RegisteredMachine,
+    pub(crate) machine: &'a NodeAttributes,
     /// Its services and checks.
     pub(crate) local: &'a LocalView,
     /// Checks whose output is to be told even if nothing else of them changed.
@@ -215,8 +215,8 @@ fn differing_checks(
     stated: &LocalStatement<'_>,
     scope: &SyncScope,
     outputs: &mut BTreeSet<CheckId>,
-) -> BTreeMap<Option<ServiceId>, Vec<CheckState>> {
-    let mut checks: BTreeMap<Option<ServiceId>, Vec<CheckState>> = BTreeMap::new();
+) -> BTreeMap<Option<ServiceId>, Vec<CheckRegistration>> {
+    let mut checks: BTreeMap<Option<ServiceId>, Vec<CheckRegistration>> = BTreeMap::new();
     for id in &scope.checks {
         let Some(local) = stated.local.checks.get(id) else { continue };
         let state = as_state(local);
@@ -235,8 +235,8 @@ fn differing_checks(
 }
 
 /// Checks in the same order, no more in one piece than fit into one Command; a larger one goes alone.
-fn chunks(checks: Vec<CheckState>) -> Vec<Vec<CheckState>> {
-    let mut chunks: Vec<Vec<CheckState>> = Vec::new();
+fn chunks(checks: Vec<CheckRegistration>) -> Vec<Vec<CheckRegistration>> {
+    let mut chunks: Vec<Vec<CheckRegistration>> = Vec::new();
     let mut room = 0;
     for check in checks {
         let bytes = encoded_bytes(&check);
@@ -255,9 +255,10 @@ fn chunks(checks: Vec<CheckState>) -> Vec<Vec<CheckState>> {
 }
 
 /// What a check takes in an encoded Command, at most: text is encoded as it is.
-fn encoded_bytes(check: &CheckState) -> usize {
+fn encoded_bytes(check: &CheckRegistration) -> usize {
     // Only others' registrations state a definition.
-    let CheckState { id, name, status: _, notes, output, service_id, kind, definition: _ } = check;
+    let CheckRegistration { id, name, status: _, notes, output, service_id, kind, definition: _ } =
+        check;
     let service_id = service_id.as_ref().map_or(0, |id| id.as_str().len());
     let texts = [id.as_str(), name, notes, output, kind];
     CHECK_FRAME_BYTES + service_id + texts.iter().map(|text| text.len()).sum::<usize>()
@@ -287,16 +288,16 @@ fn surplus(entry: &NodeEntry, stated: &LocalStatement<'_>, scope: &SyncScope) ->
 
 fn register(
     stated: &LocalStatement<'_>,
-    machine: Option<RegisteredMachine>,
+    machine: Option<NodeAttributes>,
     service: Option<Service>,
-    checks: Vec<CheckState>,
+    checks: Vec<CheckRegistration>,
 ) -> Command {
     let node = stated.node.clone();
-    Command::Register(Box::new(Registration { node, machine, service, checks }))
+    Command::Register(Box::new(Registration { node, node_info: machine, service, checks }))
 }
 
-fn is_same_machine(node: &Node, machine: &RegisteredMachine) -> bool {
-    let RegisteredMachine { id, address, tagged_addresses, meta } = machine;
+fn is_same_machine(node: &Node, machine: &NodeAttributes) -> bool {
+    let NodeAttributes { id, address, tagged_addresses, meta } = machine;
     (id.is_empty() || node.id == *id)
         && node.address == *address
         && node.tagged_addresses == *tagged_addresses
@@ -325,9 +326,9 @@ fn as_service(
     }
 }
 
-fn as_state(local: &LocalCheck) -> CheckState {
+fn as_state(local: &LocalCheck) -> CheckRegistration {
     let definition = &local.definition;
-    CheckState {
+    CheckRegistration {
         id: definition.id.clone(),
         name: definition.name.clone(),
         status: local.status,
@@ -347,7 +348,7 @@ enum Likeness {
     Different,
 }
 
-fn compare(before: &Check, after: &CheckState) -> Likeness {
+fn compare(before: &Check, after: &CheckRegistration) -> Likeness {
     let is_same = before.name == after.name
         && before.status == after.status
         && before.notes == after.notes

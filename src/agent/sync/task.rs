@@ -15,8 +15,8 @@ use lictor_state::catalog::command::{Deregistration, DeregistrationTarget};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::state::NodeEntry;
 use lictor_state::catalog::{Command, Reply};
-use lictor_state::cluster::{Propose, ProposeFault};
-use lictor_state::publish::Reader;
+use lictor_state::cluster::{ProposeError, Proposer};
+use lictor_state::publish::ViewReader;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -57,11 +57,11 @@ pub(crate) struct Synchroniser {
     /// How far the catalog follows.
     pub(crate) progress: watch::Sender<Progress>,
     /// What the catalog has.
-    pub(crate) reader: Reader,
+    pub(crate) reader: ViewReader,
     /// To the task that owns what is stated, as long as anybody else calls it.
     pub(crate) calls: mpsc::WeakSender<ActionRequest>,
     /// The way to write.
-    pub(crate) propose: Arc<dyn Propose>,
+    pub(crate) propose: Arc<dyn Proposer>,
     pub(crate) clock: Clock,
     /// What was compared last, unless the node was missing then.
     pub(crate) compared: Option<Box<Before>>,
@@ -79,7 +79,7 @@ pub(crate) async fn run(sync: &mut Synchroniser, leave: &mut Leave, stop: &Cance
     let mut rng = fastrand::Rng::with_seed(sync.options.seed ^ SEED);
     let mut timer = SyncTimer::new(sync.clock.now());
     let mut deferral = Deferral::default();
-    let mut restored = sync.reader.waiter(vec![Topic::Restore]);
+    let mut restored = sync.reader.register_waiter(vec![Topic::Restore]);
     loop {
         let mut is_restored = false;
         let next = [Some(timer.next()), deferral.next()].into_iter().flatten().min();
@@ -270,7 +270,7 @@ impl Synchroniser {
         let (told, subject) = (SyncedItem::of(&command), subject_of(&command));
         let principal = self.principal_of(&command);
         match self.propose_as(&principal, command).await {
-            Ok(reply) => match reply.is_done() {
+            Ok(reply) => match reply.into_result() {
                 Ok(true) => {
                     if let Some(told) = told {
                         lock(&self.log).note(&told, self.clock.now());
@@ -285,19 +285,19 @@ impl Synchroniser {
                 }
             },
             // The end comes by itself.
-            Err(ProposeFault::Stopping) => Agreement::Refused,
+            Err(ProposeError::Stopping) => Agreement::Refused,
             // What this agent states may be stated twice. A full disk has room again as suddenly as a leader is elected.
             Err(
-                ProposeFault::NoLeader
-                | ProposeFault::Unknown
-                | ProposeFault::Unconfirmed(_)
-                | ProposeFault::Storage(_),
+                ProposeError::NoLeader
+                | ProposeError::Unknown
+                | ProposeError::Unconfirmed(_)
+                | ProposeError::Storage(_),
             ) => Agreement::NoLeader,
-            Err(ProposeFault::Denied) => {
+            Err(ProposeError::Denied) => {
                 tracing::warn!(subject, "{}", refusal(&principal));
                 Agreement::Refused
             }
-            Err(fault @ (ProposeFault::Peers(_) | ProposeFault::TooLarge { .. })) => {
+            Err(fault @ (ProposeError::Peers(_) | ProposeError::TooLarge { .. })) => {
                 tracing::warn!(subject, error = %fault, "cannot tell the catalog what this agent states");
                 Agreement::Refused
             }
@@ -310,10 +310,10 @@ impl Synchroniser {
         &self,
         principal: &Principal,
         command: Command,
-    ) -> Result<Reply, ProposeFault> {
+    ) -> Result<Reply, ProposeError> {
         let again = (*principal == Principal::Services).then(|| command.clone());
         match (self.propose.propose(principal, command).await, again) {
-            (Err(ProposeFault::Denied), Some(command)) => {
+            (Err(ProposeError::Denied), Some(command)) => {
                 self.propose.propose(&Principal::Agent, command).await
             }
             (proposed, _) => proposed,
@@ -352,7 +352,7 @@ impl Synchroniser {
         let target = DeregistrationTarget::Node;
         let command = Command::Deregister(Deregistration { node, target });
         match self.propose.propose(&Principal::Agent, command).await {
-            Ok(reply) => match reply.is_done() {
+            Ok(reply) => match reply.into_result() {
                 Ok(true) => Ok(()),
                 Ok(false) => Err("the catalog refused".to_owned()),
                 Err(reject) => Err(reject.to_string()),

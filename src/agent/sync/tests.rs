@@ -9,7 +9,7 @@ use lictor_base::model::name::Tag;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::{
-    CheckState, Deregistration, DeregistrationTarget, RegisteredMachine, Registration,
+    CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
 };
 use lictor_state::catalog::state::NodeEntry;
 use lictor_state::catalog::{Catalog, Command, View, apply};
@@ -57,7 +57,7 @@ fn show(difference: &Difference) -> String {
 fn show_command(command: &Command) -> String {
     match command {
         Command::Register(registration) => {
-            let Registration { node, machine, service, checks } = &**registration;
+            let Registration { node, node_info: machine, service, checks } = &**registration;
             let machine = if machine.is_some() { " machine" } else { "" };
             let service = service.as_ref().map(|s| format!(" service {} {:?}", s.id, s.tags));
             let checks: Vec<_> =
@@ -167,7 +167,7 @@ fn checks_that_print_more_than_fits_into_one_command_are_told_in_several() {
 #[test]
 fn no_check_takes_more_in_a_command_than_is_counted_for_it() {
     let text = "x".repeat(255);
-    let state = CheckState {
+    let state = CheckRegistration {
         id: check_id(&text),
         name: text.clone(),
         status: HealthStatus::Critical,
@@ -197,7 +197,7 @@ fn a_check_may_move_from_one_service_to_another_that_stays() {
 #[test]
 fn what_the_leader_owns_stays() {
     let mut catalog = Catalog::default();
-    let foreign = |id: &str, service_id| CheckState {
+    let foreign = |id: &str, service_id| CheckRegistration {
         id: check_id(id),
         name: String::new(),
         status: HealthStatus::Passing,
@@ -224,7 +224,7 @@ fn what_the_leader_owns_stays() {
         &mut catalog,
         [Command::Register(Box::new(Registration {
             node: name.clone(),
-            machine: None,
+            node_info: None,
             service: None,
             checks: vec![
                 foreign("serfHealth", None),
@@ -260,7 +260,7 @@ fn a_machine_that_changed_is_told_first() {
     assert!(difference.first.is_some());
     tell(&mut catalog, difference.first.into_iter().chain(difference.others));
     let moved =
-        RegisteredMachine { meta: [("rack".to_owned(), "7".to_owned())].into(), ..machine.clone() };
+        NodeAttributes { meta: [("rack".to_owned(), "7".to_owned())].into(), ..machine.clone() };
     let difference =
         diff(&View::new(catalog.clone()), &LocalStatement { machine: &moved, ..by_agent });
     expect!["register n1 machine"].assert_eq(&show(&difference));

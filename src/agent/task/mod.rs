@@ -18,7 +18,7 @@ use lictor_base::model::limits::{CHECK_OUTPUT_STORED_BYTES_MAX, PROBES_RUNNING_M
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_base::model::time::Now;
 use lictor_state::catalog::View;
-use lictor_state::publish::{Reader, Waiter};
+use lictor_state::publish::{TopicWaiter, ViewReader};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -92,9 +92,9 @@ pub(crate) struct Task {
     /// When checks that were critical for too long are looked for.
     reap_due: Now,
     /// The catalog, for aliases.
-    reader: Reader,
+    reader: ViewReader,
     /// Other nodes that aliases follow, and what wakes when one of them changes.
-    followed: (BTreeSet<NodeName>, Option<Waiter>),
+    followed: (BTreeSet<NodeName>, Option<TopicWaiter>),
     clock: Clock,
     tasks: TaskTracker,
     /// Whether it ran before, and a panic ended that.
@@ -117,7 +117,7 @@ impl Task {
         files: FileDefinitions,
         published: Arc<ArcSwap<LocalView>>,
         stated: watch::Sender<Generation>,
-        reader: Reader,
+        reader: ViewReader,
         clock: Clock,
         tasks: TaskTracker,
     ) -> Result<Self, AgentFault> {
@@ -359,7 +359,7 @@ fn warn_of(orphans: &[Orphan]) {
 }
 
 /// Waits for a followed node to change; for ever if there is none.
-async fn changed(waiter: &mut Option<Waiter>) {
+async fn changed(waiter: &mut Option<TopicWaiter>) {
     match waiter {
         Some(waiter) => waiter.changed().await,
         None => std::future::pending().await,

@@ -140,7 +140,7 @@ impl Task {
         if nodes != self.followed.0 {
             let topics: Vec<Topic> = nodes.iter().cloned().map(Topic::Node).collect();
             // Before the catalog is read, so that no change falls between the two.
-            let waiter = (!topics.is_empty()).then(|| self.reader.waiter(topics));
+            let waiter = (!topics.is_empty()).then(|| self.reader.register_waiter(topics));
             self.followed = (nodes, waiter);
         }
         let view = self.reader.load();

@@ -14,7 +14,7 @@ use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use lictor_base::model::number::Revision;
-use lictor_state::cluster::Consistency;
+use lictor_state::cluster::ReadConsistency;
 use serde::Serialize;
 use serde_json::ser::PrettyFormatter;
 
@@ -32,7 +32,7 @@ pub(crate) struct Index {
     /// How long ago the leader was heard.
     pub last_contact_ms: u128,
     /// How fresh the answer is.
-    pub consistency: Consistency,
+    pub consistency: ReadConsistency,
     /// Whether the leader was asked, where the client said that it need not be (`?cached`).
     pub cache: Option<CacheUse>,
 }
@@ -76,9 +76,9 @@ impl Index {
     /// How fresh the answer is, in Consul's word.
     pub(crate) fn consistency_word(&self) -> &'static str {
         match self.consistency {
-            Consistency::Stale => "stale",
-            Consistency::Lease => "leader",
-            Consistency::Linearizable => "consistent",
+            ReadConsistency::Stale => "stale",
+            ReadConsistency::Lease => "leader",
+            ReadConsistency::Linearizable => "consistent",
         }
     }
 

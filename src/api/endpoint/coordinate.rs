@@ -84,7 +84,7 @@ async fn update(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     if check_datacenter(&datacenter, &api.options).is_err() {
         return send_on(&api, &call, &datacenter, Method::PUT, body).await;
     }
-    call.acl.node_write(&update.node).or_lack("node:write", update.node.as_str())?;
+    call.acl.can_write_node(&update.node).or_lack("node:write", update.node.as_str())?;
     let command = Command::UpdateCoordinate(Box::new(update));
     api.propose(&call, command).await?;
     Ok(empty())

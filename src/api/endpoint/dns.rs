@@ -28,7 +28,7 @@ pub(crate) fn routes() -> Routes {
 /// wants DNSSEC records, and `?client=` the address that it asks from.
 async fn explain(api: Api, call: Call) -> Result<Response, Fault> {
     call.check_datacenter(&api.options)?;
-    call.acl.agent_read(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
+    call.acl.can_read_agent(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
     let enquiry = enquiry(&call)?;
     let rights = call.agent().and_then(|agent| agent.dns_rights.as_deref().cloned());
     let explanation = api.services.program.explain(&enquiry, &call.acl, rights).await;

@@ -11,7 +11,7 @@ use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
 use lictor_base::model::name::ServiceId;
 use lictor_base::model::service::CONSUL_SERVICE;
 use lictor_state::catalog::{Instance, View};
-use lictor_state::cluster::Consistency;
+use lictor_state::cluster::ReadConsistency;
 
 use crate::Api;
 use crate::answer::json;
@@ -46,13 +46,13 @@ async fn of_catalog(api: &Api, call: &Call, settings: &DnsSettings) -> Result<Dr
     let node = call.agent_node(&api.options);
     let id = call.params.stated("service").map(ServiceId::new).transpose();
     let id = id.map_err(|fault| Fault::Invalid(format!("Invalid service: {fault}")))?;
-    api.services.propose.barrier(Consistency::Lease).await?;
+    api.services.propose.read_barrier(ReadConsistency::Lease).await?;
     let view = api.services.reader.load();
     // The same rights as for the maintenance itself.
     match &id {
-        None => call.acl.node_write(node).or_lack("node:write", node.as_str())?,
+        None => call.acl.can_write_node(node).or_lack("node:write", node.as_str())?,
         Some(id) => permit(match view.instance(node, id) {
-            Some(instance) => call.acl.service_write(&instance.service.name),
+            Some(instance) => call.acl.can_write_service(&instance.service.name),
             // Only a caller that could find out by registering the id learns that it is unused.
             None => call.acl.has_any_service_write(),
         })?,

@@ -26,7 +26,7 @@ pub(crate) fn routes() -> Routes {
 async fn fire(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     call.check_datacenter(&api.options)?;
     let name = call.named("Missing name")?;
-    call.acl.event_write(&name).or_lack("event:write", name.as_str())?;
+    call.acl.can_write_event(&name).or_lack("event:write", name.as_str())?;
     let stated = |key| call.params.first(key).unwrap_or_default();
     let audience = EventFilter::new(stated("node"), stated("service"), stated("tag"));
     let payload = read_json(body).await?;
@@ -49,7 +49,7 @@ async fn list(api: Api, call: Call) -> Result<Response, Fault> {
         let mut events = agent.events();
         events.retain(|event| {
             name.is_none_or(|name| event.name == name)
-                && call.shows(call.acl.event_read(&event.name))
+                && call.shows(call.acl.can_read_event(&event.name))
         });
         events
     };

@@ -40,12 +40,12 @@ async fn get(api: Api, call: Call) -> Result<Response, Fault> {
         return tree(&api, &call, call.read_options(&api.options)?, &path).await;
     }
     let key = parse_key(&path)?;
-    call.acl.key_read(&path).or_lack("key:read", &path)?;
+    call.acl.can_read_key(&path).or_lack("key:read", &path)?;
     let options = call.read_options(&api.options)?;
     let topics = vec![Topic::Key(key)];
     let (view, index) = read(&api, options, topics, |view| view.key_revision(&path)).await?;
     let headers = index.headers(&call);
-    let Some(entry) = view.key(&path) else { return Ok(not_found(headers)) };
+    let Some(entry) = view.kv_pair(&path) else { return Ok(not_found(headers)) };
     if call.params.has("raw") {
         return Ok((headers, raw_headers(), Bytes::clone(&entry.value)).into_response());
     }
@@ -58,10 +58,10 @@ async fn tree(
     options: ReadOptions,
     prefix: &[u8],
 ) -> Result<Response, Fault> {
-    call.acl.key_list(prefix).or_lack("key:list", prefix)?;
+    call.acl.can_list_keys(prefix).or_lack("key:list", prefix)?;
     let topics = vec![Topic::KeyPrefix(KvPrefix::new(prefix))];
     let (view, index) = read(api, options, topics, |view| view.prefix_revision(prefix)).await?;
-    let entries = view.keys_with_prefix(prefix).filter(|e| call.shows_key(&e.key));
+    let entries = view.pairs_with_prefix(prefix).filter(|e| call.shows_key(&e.key));
     let entries: Vec<&Arc<KvPair>> = entries.collect();
     if entries.is_empty() {
         return Ok(not_found(index.headers(call)));
@@ -86,7 +86,7 @@ async fn keys(
     options: ReadOptions,
     prefix: &[u8],
 ) -> Result<Response, Fault> {
-    call.acl.key_list(prefix).or_lack("key:list", prefix)?;
+    call.acl.can_list_keys(prefix).or_lack("key:list", prefix)?;
     // Old clients misspell the parameter, and Consul lets them.
     let separator = call.params.stated("separator").or_else(|| call.params.stated("seperator"));
     let subject = ReadTopics {
@@ -113,7 +113,7 @@ fn cut_keys<'v>(
     separator: Option<&str>,
 ) -> Vec<KeyText<'v>> {
     let mut keys: Vec<KeyText<'_>> = Vec::new();
-    for entry in view.keys_with_prefix(prefix).filter(|e| call.shows_key(&e.key)) {
+    for entry in view.pairs_with_prefix(prefix).filter(|e| call.shows_key(&e.key)) {
         let key = KeyText(up_to(entry.key.as_bytes(), prefix.len(), separator));
         // Keys come in order, so those that are cut to the same text are neighbours.
         if keys.last() != Some(&key) {
@@ -136,7 +136,7 @@ fn up_to<'a>(key: &'a [u8], prefix_bytes: usize, separator: Option<&str>) -> &'a
 /// Puts a value under a key.
 async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     let key = parse_key(&call.rest_bytes()?)?;
-    call.acl.key_write(&key).or_lack("key:write", &key)?;
+    call.acl.can_write_key(&key).or_lack("key:write", &key)?;
     call.check_datacenter(&api.options)?;
     refuse_together(&call, &["cas", "acquire", "release"])?;
     let flags = number(&call, "flags")?.unwrap_or(0);
@@ -163,12 +163,12 @@ async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
     refuse_together(&call, &["recurse", "cas"])?;
     let path = call.rest_bytes()?;
     if call.params.has("recurse") {
-        call.acl.key_write_prefix(&path).or_lack("key:write", &path)?;
+        call.acl.can_write_key_prefix(&path).or_lack("key:write", &path)?;
         let prefix = KvPrefix::new(path);
         return propose(&api, &call, Command::KvDeleteTree(KvDeleteTree { prefix })).await;
     }
     let key = parse_key(&path)?;
-    call.acl.key_write(&key).or_lack("key:write", &key)?;
+    call.acl.can_write_key(&key).or_lack("key:write", &key)?;
     let cas = number(&call, "cas")?.map(Revision);
     propose(&api, &call, Command::KvDelete(KvDelete { key, cas })).await
 }

@@ -21,7 +21,7 @@ pub(crate) fn routes() -> Routes {
 }
 
 async fn metrics(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.agent_read(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
+    call.acl.can_read_agent(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
     let program = &api.services.program;
     if call.params.first("format") == Some("prometheus") {
         if !api.options.answers_prometheus {

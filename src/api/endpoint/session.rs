@@ -8,7 +8,7 @@ use lictor_base::model::session::{Session, SessionId, SessionIdError};
 use lictor_state::catalog::command::SessionDestroy;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
-use lictor_state::cluster::Consistency;
+use lictor_state::cluster::ReadConsistency;
 use uuid::Uuid;
 
 use crate::Api;
@@ -38,7 +38,7 @@ async fn create(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
     let id = SessionId::from_bits(Uuid::new_v4().as_u128());
     let node = call.agent_node(&api.options);
     let session = read_session(&body, id, node, api.options.session_ttl_min)?;
-    permit(call.acl.session_write(&session.node))?;
+    permit(call.acl.can_write_session(&session.node))?;
     api.change(&call, Command::SessionCreate(Box::new(session))).await?;
     json(call.pretty, &CreatedJson { id: id.to_string() })
 }
@@ -51,7 +51,7 @@ async fn destroy(api: Api, call: Call) -> Result<Response, Fault> {
     if !call.acl.allows_all() {
         let view = api.services.reader.load();
         let unknown = || Fault::Refused(format!("Unknown session {:?}", id.to_string()));
-        permit(call.acl.session_write(&view.session(id).ok_or_else(unknown)?.node))?;
+        permit(call.acl.can_write_session(&view.session(id).ok_or_else(unknown)?.node))?;
     }
     api.change(&call, Command::SessionDestroy(SessionDestroy { id, is_expired: false })).await?;
     json(call.pretty, &true)
@@ -63,12 +63,12 @@ async fn renew(api: Api, call: Call) -> Result<Response, Fault> {
     call.check_datacenter(&api.options)?;
     let unknown = || Fault::NotFound(format!("Session id '{text}' not found"));
     let id = id.ok_or_else(unknown)?;
-    let options = ReadOptions { freshness: Freshness::Is(Consistency::Lease), block: None };
+    let options = ReadOptions { freshness: Freshness::Is(ReadConsistency::Lease), block: None };
     let (view, _) = read(&api, options, Vec::new(), |view| view.session_revision(id)).await?;
     let session = view.session(id).ok_or_else(unknown)?;
-    permit(call.acl.session_write(&session.node))?;
+    permit(call.acl.can_write_session(&session.node))?;
     let begun = tokio::time::Instant::now();
-    api.services.propose.renew(&call.principal, id).await?;
+    api.services.propose.renew_session(&call.principal, id).await?;
     time_since("consul.session.renew", begun);
     json(call.pretty, &[SessionJson::new(session)])
 }
@@ -94,7 +94,7 @@ async fn node(api: Api, call: Call) -> Result<Response, Fault> {
     let topics = vec![Topic::NodeSessions(node.clone())];
     let revision = |view: &View| view.node_session_revision(&node);
     let (view, index) = read(&api, options, topics, revision).await?;
-    answer(&call, index, view.sessions_on(&node))
+    answer(&call, index, view.sessions_on_node(&node))
 }
 
 async fn list(api: Api, call: Call) -> Result<Response, Fault> {
@@ -150,7 +150,8 @@ fn answer<'a>(
     index: Index,
     sessions: impl IntoIterator<Item = &'a std::sync::Arc<Session>>,
 ) -> Result<Response, Fault> {
-    let seen = sessions.into_iter().filter(|found| call.shows(call.acl.session_read(&found.node)));
+    let seen =
+        sessions.into_iter().filter(|found| call.shows(call.acl.can_read_session(&found.node)));
     let shown: Vec<_> = seen.map(|session| SessionJson::new(session)).collect();
     json_with(call.pretty, StatusCode::OK, index.headers(call), &shown)
 }

@@ -15,13 +15,13 @@ pub(crate) fn routes() -> Routes {
 /// The leader's RPC address; empty without a leader.
 async fn leader(api: Api, call: Call) -> Result<Response, Fault> {
     call.read_options(&api.options)?;
-    let leader = api.services.propose.cluster().leader_address();
+    let leader = api.services.propose.cluster_status().leader_address();
     json(call.pretty, &leader.map(|address| address.to_string()).unwrap_or_default())
 }
 
 /// The RPC addresses of all peers.
 async fn peers(api: Api, call: Call) -> Result<Response, Fault> {
     call.read_options(&api.options)?;
-    let peers = api.services.propose.cluster().peers;
+    let peers = api.services.propose.cluster_status().peers;
     json(call.pretty, &peers.iter().map(|peer| peer.address.to_string()).collect::<Vec<_>>())
 }

@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::Response;
 use lictor_state::catalog::command::Transaction;
-use lictor_state::catalog::operation::{Failure, Operation, OperationOutcome};
+use lictor_state::catalog::operation::{TxnFailure, TxnOperation, TxnOutcome};
 use lictor_state::catalog::{Command, Reply, View};
 
 use crate::Api;
@@ -44,14 +44,14 @@ async fn transact(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
         failures.sort_by_key(|failure| failure.op_index);
         return answer(&api, &call, Err(failures), None);
     }
-    let is_lost = operations.iter().any(|step| matches!(step, Operation::Impossible { .. }));
+    let is_lost = operations.iter().any(|step| matches!(step, TxnOperation::Impossible { .. }));
     if is_lost {
         // This one cannot fail, and what comes to nothing must not cost a look at the whole store.
         let tried = places.into_iter().zip(operations);
         (places, operations) =
-            tried.filter(|(_, step)| !matches!(step, Operation::KvDeleteTree(_))).unzip();
+            tried.filter(|(_, step)| !matches!(step, TxnOperation::KvDeleteTree(_))).unzip();
     }
-    if is_lost || operations.iter().all(Operation::is_read) {
+    if is_lost || operations.iter().all(TxnOperation::is_read_only) {
         return look(&api, &call, options, &places, &operations).await;
     }
     let command = Command::Transact(Transaction { operations });
@@ -60,7 +60,7 @@ async fn transact(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
         Reply::Transacted(found) => answer(&api, &call, Ok(&found), None),
         Reply::Aborted(failed) => answer(&api, &call, Err(told(&places, &failed)), None),
         Reply::Rejected(reject) => Err(Fault::Reject(reject)),
-        Reply::Done(_) | Reply::CasMismatch | Reply::NoLock(_) | Reply::Updated(_) => {
+        Reply::Done(_) | Reply::CasMismatch | Reply::LockFailed(_) | Reply::Updated(_) => {
             Err(Fault::Bug(format!("a transaction was answered with {reply:?}")))
         }
     }
@@ -73,15 +73,15 @@ async fn look(
     call: &Call,
     options: ReadOptions,
     places: &[usize],
-    operations: &[Operation],
+    operations: &[TxnOperation],
 ) -> Result<Response, Fault> {
     let begun = tokio::time::Instant::now();
     let options = ReadOptions { block: None, ..options };
     let (view, index) = read(api, options, Vec::new(), View::revision).await?;
-    let result = view.look(operations);
+    let result = view.dry_run_transaction(operations);
     time_since("consul.txn.read", begun);
     // One that was to change something has none.
-    let index = operations.iter().all(Operation::is_read).then_some(&index);
+    let index = operations.iter().all(TxnOperation::is_read_only).then_some(&index);
     match &result {
         Ok(found) => answer(api, call, Ok(found), index),
         Err(failed) => answer(api, call, Err(told(places, failed)), index),
@@ -92,7 +92,7 @@ async fn look(
 fn answer(
     api: &Api,
     call: &Call,
-    result: Result<&[OperationOutcome], Vec<FailureJson>>,
+    result: Result<&[TxnOutcome], Vec<FailureJson>>,
     index: Option<&Index>,
 ) -> Result<Response, Fault> {
     let datacenter = api.options.datacenter.folded();
@@ -115,20 +115,20 @@ fn answer(
 }
 
 /// Whether the caller may see it.
-fn shows(call: &Call, found: &OperationOutcome) -> bool {
+fn shows(call: &Call, found: &TxnOutcome) -> bool {
     match found {
-        OperationOutcome::Key(pair) => call.shows_key(&pair.key),
-        OperationOutcome::Node(node) => call.shows_node(&node.name),
-        OperationOutcome::Service(node, service) => {
+        TxnOutcome::Key(pair) => call.shows_key(&pair.key),
+        TxnOutcome::Node(node) => call.shows_node(&node.name),
+        TxnOutcome::Service(node, service) => {
             call.shows_node(node) && call.shows_service(&service.name)
         }
-        OperationOutcome::Check(check) => call.shows_check(check),
+        TxnOutcome::Check(check) => call.shows_check(check),
     }
 }
 
 /// Failures with their places in the list that the client sent.
-fn told(places: &[usize], failures: &[Failure]) -> Vec<FailureJson> {
-    failures.iter().filter_map(|f| failure(places, f.place, &f.conflict)).collect()
+fn told(places: &[usize], failures: &[TxnFailure]) -> Vec<FailureJson> {
+    failures.iter().filter_map(|f| failure(places, f.index, &f.conflict)).collect()
 }
 
 fn failure(places: &[usize], place: usize, why: &impl ToString) -> Option<FailureJson> {

@@ -115,7 +115,7 @@ async fn services(api: Api, call: Call) -> Result<Response, Fault> {
 /// What a service is connected with: nothing, without a mesh.
 async fn topology(_: Api, call: Call) -> Result<Response, Fault> {
     let name = call.named("Missing service name")?;
-    permit(ServiceName::new(&name).is_ok_and(|name| call.acl.service_read(&name)))?;
+    permit(ServiceName::new(&name).is_ok_and(|name| call.acl.can_read_service(&name)))?;
     list(&call, &TopologyJson::default())
 }
 

@@ -7,7 +7,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::service::CONSUL_SERVICE;
 use lictor_base::model::time::GoDuration;
 use lictor_state::catalog::View;
-use lictor_state::cluster::ServerHealth;
+use lictor_state::cluster::ClusterHealth;
 use serde::Serialize;
 
 use crate::answer::Index;
@@ -111,7 +111,7 @@ pub(crate) struct HealthJson {
 }
 
 impl HealthJson {
-    pub(crate) fn new(servers: Vec<ServerHealthJson>, health: &ServerHealth) -> Self {
+    pub(crate) fn new(servers: Vec<ServerHealthJson>, health: &ClusterHealth) -> Self {
         let failure_tolerance = health.failure_tolerance;
         Self { healthy: health.is_healthy, failure_tolerance, servers }
     }

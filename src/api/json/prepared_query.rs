@@ -216,7 +216,7 @@ struct DnsJson<'a> {
 impl<'a> PreparedQueryJson<'a> {
     /// Shows a query as the caller may see it: a token is as good as what it opens.
     pub(crate) fn new(query: &'a PreparedQuery, call: &Call) -> Self {
-        let is_hidden = !query.token.is_empty() && !call.acl.acl_write();
+        let is_hidden = !query.token.is_empty() && !call.acl.can_write_acl();
         let (template, service) = (&query.template, &query.service);
         let failover = &service.failover;
         let target = |target: &'a FailoverTarget| TargetJson {

@@ -13,7 +13,7 @@ use lictor_base::model::service::{Service, TaggedAddress, parse_tags};
 use lictor_config::mesh;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{
-    CheckState, Deregistration, DeregistrationTarget, RegisteredMachine, Registration,
+    CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
 };
 use serde_json::Value;
 
@@ -56,7 +56,7 @@ pub(crate) fn register(body: &[u8]) -> Result<Addressed, Fault> {
     if CHECKS_MAX < checks.len() {
         return Err(Fault::Invalid(format!("Too many checks: at most {CHECKS_MAX} are allowed")));
     }
-    let registration = Registration { node, machine, service, checks };
+    let registration = Registration { node, node_info: machine, service, checks };
     let datacenter = root.text("Datacenter")?.to_owned();
     let command = if is_kept { Command::Welcome } else { Command::Register };
     Ok(Addressed { datacenter, command: command(Box::new(registration)) })
@@ -98,17 +98,14 @@ pub(crate) fn node_name(root: &Object<'_>) -> Result<NodeName, Fault> {
 ///
 /// # Errors
 /// As [`register`].
-pub(crate) fn machine(
-    root: &Object<'_>,
-    meta_key: &'static str,
-) -> Result<RegisteredMachine, Fault> {
+pub(crate) fn machine(root: &Object<'_>, meta_key: &'static str) -> Result<NodeAttributes, Fault> {
     let id = root.text("ID")?;
     if !id.is_empty() {
         check_uuid(id)?;
     }
     let tagged_addresses = root.texts_by_name("TaggedAddresses")?;
     check_count("TaggedAddresses", tagged_addresses.len())?;
-    Ok(RegisteredMachine {
+    Ok(NodeAttributes {
         id: id.to_ascii_lowercase(),
         address: name(Address::parse_lenient(root.text("Address")?), "node address")?,
         tagged_addresses,
@@ -206,7 +203,7 @@ fn weights(object: &Object<'_>) -> Result<Weights, Fault> {
 ///
 /// # Errors
 /// As [`register`].
-pub(crate) fn check(object: &Object<'_>, node: &NodeName) -> Result<CheckState, Fault> {
+pub(crate) fn check(object: &Object<'_>, node: &NodeName) -> Result<CheckRegistration, Fault> {
     let stated_node = object.text("Node")?;
     if !stated_node.is_empty() && stated_node.to_lowercase() != node.folded() {
         let text = format!("check node {stated_node:?} does not match node {:?}", node.as_str());
@@ -238,7 +235,7 @@ pub(crate) fn check(object: &Object<'_>, node: &NodeName) -> Result<CheckState, 
     } else {
         Some(name(ServiceId::new(service_id), "service ID")?)
     };
-    Ok(CheckState {
+    Ok(CheckRegistration {
         id: name(CheckId::new(id), "check ID")?,
         name: title.to_owned(),
         status,

@@ -9,7 +9,7 @@ use lictor_base::model::number::Revision;
 use lictor_state::catalog::command::{
     KvDelete, KvDeleteTree, KvLock, KvSet, Registration, SessionDestroy,
 };
-use lictor_state::catalog::operation::{Conflict, Operation, OperationOutcome, Subject};
+use lictor_state::catalog::operation::{TxnConflict, TxnOperation, TxnOutcome, TxnSubject};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -28,7 +28,7 @@ pub(crate) struct Step {
     /// Its place in the list that the client sent.
     pub place: usize,
     /// What it is; or what Consul finds wrong with it before it tries any.
-    pub operation: Result<Operation, String>,
+    pub operation: Result<TxnOperation, String>,
 }
 
 /// Reads a list of operations. What says nothing at all is left out, as in Consul.
@@ -61,7 +61,7 @@ pub(crate) fn steps(body: &[u8], options: &ApiOptions) -> Result<Vec<Step>, Faul
                 let what = fault.to_string();
                 let is_first = FOUND_FIRST.iter().any(|known| what.starts_with(known));
                 let operation =
-                    if is_first { Err(what) } else { Ok(Operation::Impossible { what }) };
+                    if is_first { Err(what) } else { Ok(TxnOperation::Impossible { what }) };
                 steps.push(Step { place, operation });
             }
         }
@@ -69,7 +69,7 @@ pub(crate) fn steps(body: &[u8], options: &ApiOptions) -> Result<Vec<Step>, Faul
     Ok(steps)
 }
 
-fn step(value: &Value, options: &ApiOptions) -> Result<Option<Operation>, Fault> {
+fn step(value: &Value, options: &ApiOptions) -> Result<Option<TxnOperation>, Fault> {
     let root = Object::root(value, "api.TxnOp")?.only(STEP_KEYS)?;
     if let Some(object) = root.object("KV", "api.KVTxnOp")? {
         return key(&object.only(KV_KEYS)?, options).map(Some);
@@ -89,11 +89,11 @@ fn step(value: &Value, options: &ApiOptions) -> Result<Option<Operation>, Fault>
     Ok(None)
 }
 
-fn key(object: &Object<'_>, options: &ApiOptions) -> Result<Operation, Fault> {
+fn key(object: &Object<'_>, options: &ApiOptions) -> Result<TxnOperation, Fault> {
     let (verb, path) = (object.text("Verb")?, object.text("Key")?);
     let revision = Revision(object.unsigned("Index")?);
     if verb == "delete-tree" {
-        return Ok(Operation::KvDeleteTree(KvDeleteTree { prefix: KvPrefix::new(path) }));
+        return Ok(TxnOperation::KvDeleteTree(KvDeleteTree { prefix: KvPrefix::new(path) }));
     }
     if path.is_empty() {
         return Err(refused("Must provide key"));
@@ -101,7 +101,7 @@ fn key(object: &Object<'_>, options: &ApiOptions) -> Result<Operation, Fault> {
     let key = registration::name(KvKey::new(path), "key name")?;
     let set = |cas| {
         let (key, value) = (key.clone(), value(object, options)?);
-        Ok(Operation::KvSet(KvSet { key, value, flags: object.unsigned("Flags")?, cas }))
+        Ok(TxnOperation::KvSet(KvSet { key, value, flags: object.unsigned("Flags")?, cas }))
     };
     let lock = |session| {
         let (key, value) = (key.clone(), value(object, options)?);
@@ -110,24 +110,24 @@ fn key(object: &Object<'_>, options: &ApiOptions) -> Result<Operation, Fault> {
     match verb {
         "set" => set(None),
         "cas" => set(Some(revision)),
-        "lock" => lock(lock_session(object.text("Session")?)?).map(Operation::KvAcquire),
+        "lock" => lock(lock_session(object.text("Session")?)?).map(TxnOperation::KvAcquire),
         "unlock" => match lock_session(object.text("Session")?) {
-            Ok(session) => lock(session).map(Operation::KvRelease),
+            Ok(session) => lock(session).map(TxnOperation::KvRelease),
             Err(fault) if object.text("Session")?.is_empty() => Err(fault),
             // What can be no session holds no lock.
-            Err(_) => Err(refused(&Conflict::LockNotHeld(key).to_string())),
+            Err(_) => Err(refused(&TxnConflict::LockNotHeld(key).to_string())),
         },
-        "get" => Ok(Operation::KvGet { key }),
-        "get-or-empty" => Ok(Operation::KvGetOrEmpty { key }),
-        "get-tree" => Ok(Operation::KvGetTree { prefix: KvPrefix::new(path) }),
-        "check-index" => Ok(Operation::KvCheckIndex { key, revision }),
+        "get" => Ok(TxnOperation::KvGet { key }),
+        "get-or-empty" => Ok(TxnOperation::KvGetOrEmpty { key }),
+        "get-tree" => Ok(TxnOperation::KvGetTree { prefix: KvPrefix::new(path) }),
+        "check-index" => Ok(TxnOperation::KvCheckIndex { key, revision }),
         "check-session" => {
             let session = Some(object.text("Session")?).filter(|text| !text.is_empty());
-            Ok(Operation::KvCheckSession { key, session: session.map(session_id).transpose()? })
+            Ok(TxnOperation::KvCheckSession { key, session: session.map(session_id).transpose()? })
         }
-        "check-not-exists" => Ok(Operation::KvCheckNotExists { key }),
-        "delete" => Ok(Operation::KvDelete(KvDelete { key, cas: None })),
-        "delete-cas" => Ok(Operation::KvDelete(KvDelete { key, cas: Some(revision) })),
+        "check-not-exists" => Ok(TxnOperation::KvCheckNotExists { key }),
+        "delete" => Ok(TxnOperation::KvDelete(KvDelete { key, cas: None })),
+        "delete-cas" => Ok(TxnOperation::KvDelete(KvDelete { key, cas: Some(revision) })),
         other => Err(unknown_verb("KV", other)),
     }
 }
@@ -155,23 +155,23 @@ fn value(object: &Object<'_>, options: &ApiOptions) -> Result<Bytes, Fault> {
 }
 
 /// A step on a node. Which datacenter it states does not count, as in Consul.
-fn node(object: &Object<'_>) -> Result<Operation, Fault> {
+fn node(object: &Object<'_>) -> Result<TxnOperation, Fault> {
     let verb = object.text("Verb")?;
     let stated = required(object, "Node", "api.Node")?.only(NODE_KEYS)?;
     let id = stated.text("ID")?;
     if verb == "get" && !id.is_empty() {
-        return Ok(Operation::GetNodeById { id: id.to_ascii_lowercase() });
+        return Ok(TxnOperation::GetNodeById { id: id.to_ascii_lowercase() });
     }
     let node = registration::node_name(&stated)?;
     let register = || {
         let machine = Some(registration::machine(&stated, "Meta")?);
         let node = node.clone();
-        Ok(Registration { node, machine, service: None, checks: Vec::new() })
+        Ok(Registration { node, node_info: machine, service: None, checks: Vec::new() })
     };
-    operation(&stated, verb, "Node", Subject::Node(node.clone()), register)
+    operation(&stated, verb, "Node", TxnSubject::Node(node.clone()), register)
 }
 
-fn service(object: &Object<'_>) -> Result<Operation, Fault> {
+fn service(object: &Object<'_>) -> Result<TxnOperation, Fault> {
     let verb = object.text("Verb")?;
     let node = object.text("Node")?;
     if node.is_empty() {
@@ -191,12 +191,12 @@ fn service(object: &Object<'_>) -> Result<Operation, Fault> {
     let register = || {
         let service = Some(registration::service(&stated, &node)?);
         let node = node.clone();
-        Ok(Registration { node, machine: None, service, checks: Vec::new() })
+        Ok(Registration { node, node_info: None, service, checks: Vec::new() })
     };
-    operation(&stated, verb, "Service", Subject::Service(node.clone(), id), register)
+    operation(&stated, verb, "Service", TxnSubject::Service(node.clone(), id), register)
 }
 
-fn check(object: &Object<'_>) -> Result<Operation, Fault> {
+fn check(object: &Object<'_>) -> Result<TxnOperation, Fault> {
     let verb = object.text("Verb")?;
     let stated = required(object, "Check", "api.HealthCheck")?.only(CHECK_KEYS)?;
     let node = stated.text("Node")?;
@@ -214,9 +214,9 @@ fn check(object: &Object<'_>) -> Result<Operation, Fault> {
     let id = registration::name(CheckId::new(id), "check ID")?;
     let register = || {
         let checks = vec![registration::check(&stated, &node)?];
-        Ok(Registration { node: node.clone(), machine: None, service: None, checks })
+        Ok(Registration { node: node.clone(), node_info: None, service: None, checks })
     };
-    operation(&stated, verb, "Check", Subject::Check(node.clone(), id), register)
+    operation(&stated, verb, "Check", TxnSubject::Check(node.clone(), id), register)
 }
 
 /// An operation on a node, service or check, by its verb. `register` reads what is to be known of it.
@@ -224,31 +224,31 @@ fn operation(
     stated: &Object<'_>,
     verb: &str,
     kind: &str,
-    subject: Subject,
+    subject: TxnSubject,
     register: impl FnOnce() -> Result<Registration, Fault>,
-) -> Result<Operation, Fault> {
+) -> Result<TxnOperation, Fault> {
     let cas = match verb {
         "cas" | "delete-cas" => Some(Revision(stated.unsigned("ModifyIndex")?)),
         _ => None,
     };
     match verb {
-        "get" => Ok(Operation::Get { subject }),
+        "get" => Ok(TxnOperation::Get { subject }),
         "set" | "cas" => {
             let registration = Box::new(register()?);
-            Ok(Operation::Register { subject, registration, cas })
+            Ok(TxnOperation::Register { subject, registration, cas })
         }
-        "delete" | "delete-cas" => Ok(Operation::Deregister { subject, cas }),
+        "delete" | "delete-cas" => Ok(TxnOperation::Deregister { subject, cas }),
         other => Err(unknown_verb(kind, other)),
     }
 }
 
-fn session(object: &Object<'_>) -> Result<Operation, Fault> {
+fn session(object: &Object<'_>) -> Result<TxnOperation, Fault> {
     let verb = object.text("Verb")?;
     let stated = required(object, "Session", "api.Session")?;
     match verb {
         "delete" => {
             let id = lock_session(stated.text("ID")?)?;
-            Ok(Operation::SessionDestroy(SessionDestroy { id, is_expired: false }))
+            Ok(TxnOperation::SessionDestroy(SessionDestroy { id, is_expired: false }))
         }
         other => Err(unknown_verb("Session", other)),
     }
@@ -283,14 +283,12 @@ pub(crate) enum FoundJson<'a> {
 
 impl<'a> FoundJson<'a> {
     /// Shows what was found.
-    pub(crate) fn new(found: &'a OperationOutcome, datacenter: &'a str) -> Self {
+    pub(crate) fn new(found: &'a TxnOutcome, datacenter: &'a str) -> Self {
         match found {
-            OperationOutcome::Key(pair) => Self::Key(KvPairJson::new(pair)),
-            OperationOutcome::Node(node) => Self::Node(Box::new(NodeJson::new(node, datacenter))),
-            OperationOutcome::Service(_, service) => {
-                Self::Service(Box::new(ServiceJson::new(service)))
-            }
-            OperationOutcome::Check(check) => Self::Check(Box::new(CheckJson::new(check))),
+            TxnOutcome::Key(pair) => Self::Key(KvPairJson::new(pair)),
+            TxnOutcome::Node(node) => Self::Node(Box::new(NodeJson::new(node, datacenter))),
+            TxnOutcome::Service(_, service) => Self::Service(Box::new(ServiceJson::new(service))),
+            TxnOutcome::Check(check) => Self::Check(Box::new(CheckJson::new(check))),
         }
     }
 }

@@ -109,7 +109,7 @@ fn document(api: &Api, template: &str, below: &str) -> Response {
     let agent = serde_json::json!({
         "datacenter": api.options.datacenter.folded(),
         "domain": api.options.domain,
-        "acl": api.services.tokens.are_enabled(),
+        "acl": api.services.tokens.is_acl_enabled(),
         "dashboard": api.options.page.dashboard,
     });
     let scripts = files::BUILT_IN.iter().filter_map(|(name, _)| name.strip_suffix(".js"));

@@ -8,7 +8,7 @@ use axum::response::Response;
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
-use lictor_state::cluster::{Consistency, ProposeFault};
+use lictor_state::cluster::{ProposeError, ReadConsistency};
 use tokio::time::Instant;
 
 use crate::Api;
@@ -98,7 +98,7 @@ pub(crate) async fn read_part(
     let rights_changed_in = options.block.as_ref().and_then(|block| block.rights_changed_in);
     if let Some(block) = options.block.filter(|_| rights_changed_in.is_none()) {
         // Registered before the View is loaded, so that no change falls between the two.
-        let mut waiter = api.services.reader.waiter(topics);
+        let mut waiter = api.services.reader.register_waiter(topics);
         let changed = async {
             let mut seen = None;
             loop {
@@ -120,7 +120,7 @@ pub(crate) async fn read_part(
     }
     let view = api.services.reader.load_full();
     if !view.is_ready() {
-        return Err(Fault::Propose(ProposeFault::NoLeader));
+        return Err(Fault::Propose(ProposeError::NoLeader));
     }
     let contact = api.services.propose.leader_contact();
     let index = Index {
@@ -173,22 +173,24 @@ fn shown(revision_of: impl Fn(&View) -> Revision, view: &View) -> Revision {
 pub(crate) async fn freshen(
     api: &Api,
     freshness: Freshness,
-) -> Result<(Consistency, Option<CacheUse>), Fault> {
+) -> Result<(ReadConsistency, Option<CacheUse>), Fault> {
     let propose = &api.services.propose;
     let age = || propose.leader_contact().last_contact;
     let consistency = match freshness {
         Freshness::Is(consistency) => consistency,
-        Freshness::StaleUpTo(age_max) if age() <= age_max => Consistency::Stale,
-        Freshness::StaleUpTo(_) => Consistency::Lease,
+        Freshness::StaleUpTo(age_max) if age() <= age_max => ReadConsistency::Stale,
+        Freshness::StaleUpTo(_) => ReadConsistency::Lease,
         Freshness::Cached(control) => {
             let (consistency, cache) = freshen_cached(api, control).await?;
             return Ok((consistency, Some(cache)));
         }
     };
     match consistency {
-        Consistency::Stale => {}
-        Consistency::Lease if propose.leader_contact().has_lease => {}
-        Consistency::Lease | Consistency::Linearizable => propose.barrier(consistency).await?,
+        ReadConsistency::Stale => {}
+        ReadConsistency::Lease if propose.leader_contact().has_lease => {}
+        ReadConsistency::Lease | ReadConsistency::Linearizable => {
+            propose.read_barrier(consistency).await?
+        }
     }
     Ok((consistency, None))
 }
@@ -196,20 +198,21 @@ pub(crate) async fn freshen(
 async fn freshen_cached(
     api: &Api,
     control: CacheControl,
-) -> Result<(Consistency, CacheUse), Fault> {
+) -> Result<(ReadConsistency, CacheUse), Fault> {
     let propose = &api.services.propose;
     let hit = || {
-        let cluster = propose.cluster();
+        let cluster = propose.cluster_status();
         // What the leader has is as good as what it would say.
-        let consistency = if cluster.is_leader { Consistency::Lease } else { Consistency::Stale };
+        let consistency =
+            if cluster.is_leader { ReadConsistency::Lease } else { ReadConsistency::Stale };
         (consistency, CacheUse::Hit { age: cluster.last_contact })
     };
     let age = propose.leader_contact().last_contact;
     if control.admits(age) {
         return Ok(hit());
     }
-    match propose.barrier(Consistency::Lease).await {
-        Ok(()) => Ok((Consistency::Lease, CacheUse::Miss)),
+    match propose.read_barrier(ReadConsistency::Lease).await {
+        Ok(()) => Ok((ReadConsistency::Lease, CacheUse::Miss)),
         Err(_) if control.admits_after_error(propose.leader_contact().last_contact) => Ok(hit()),
         Err(fault) => Err(Fault::Propose(fault)),
     }

@@ -4,7 +4,7 @@
 //! is unknown which node that is, or where that node is, the order stays as it is: no error, as in Consul.
 
 use lictor_base::model::name::NodeName;
-use lictor_state::catalog::coordinates::Seeker;
+use lictor_state::catalog::coordinates::NearContext;
 
 use crate::Api;
 use crate::request::call::Call;
@@ -19,14 +19,14 @@ pub(crate) fn in_order<T>(
     let mut items: Vec<T> = items.collect();
     let Some(text) = call.params.stated("near") else { return items };
     let view = api.services.reader.load();
-    let near = view.near_node(text, &seeker(api, call));
-    if let Some(near) = near.and_then(|node| view.near(node.folded())) {
+    let near = view.resolve_near(text, &seeker(api, call));
+    if let Some(near) = near.and_then(|node| view.rtt_sorter(node.folded())) {
         near.sort(&mut items, node_of);
     }
     items
 }
 
 /// Who a request looks for something near for.
-pub(crate) fn seeker<'a>(api: &'a Api, call: &'a Call) -> Seeker<'a> {
-    Seeker { agent: call.agent_node(&api.options), client: call.client }
+pub(crate) fn seeker<'a>(api: &'a Api, call: &'a Call) -> NearContext<'a> {
+    NearContext { agent: call.agent_node(&api.options), client: call.client }
 }

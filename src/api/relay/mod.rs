@@ -17,7 +17,7 @@ use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::limits::HTTP_BODY_EXEMPT_BYTES;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::{Principal, TokenSecret};
-use lictor_state::acl::DnsRights;
+use lictor_state::acl::DnsPermissions;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
@@ -95,7 +95,7 @@ pub struct RelayingAgent {
     /// Whether it did so with this request: its client has no token of his own.
     pub(crate) lends_secret: bool,
     /// The rights of its DNS, if it asks for the explanation of an answer.
-    pub(crate) dns_rights: Option<Arc<DnsRights>>,
+    pub(crate) dns_rights: Option<Arc<DnsPermissions>>,
 }
 
 /// What an agent says of itself, in the header [`RELAYED_BY`] as JSON.
@@ -111,7 +111,7 @@ struct RelayedBy {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     lends_secret: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    dns_rights: Option<Arc<DnsRights>>,
+    dns_rights: Option<Arc<DnsPermissions>>,
 }
 
 impl Default for RelayedBy {
@@ -173,7 +173,7 @@ pub(crate) fn own_agent(api: &Api, rules: Arc<Rules>) -> RelayingAgent {
         rules,
         translates_wan: api.options.translate_wan_addrs,
         is_abroad: false,
-        default_secret: api.services.tokens.secret_of(&Principal::Anonymous),
+        default_secret: api.services.tokens.secret_for(&Principal::Anonymous),
         lends_secret: false,
         dns_rights: None,
     }
@@ -238,7 +238,7 @@ pub(crate) async fn ask_server(
     servers: &Arc<dyn Relay>,
 ) -> Result<Response, Fault> {
     let target = format!("{}?{}", call.path(), call.params.show());
-    let dns_rights = Some(Arc::new(DnsRights::of(&*api.services.tokens)));
+    let dns_rights = Some(Arc::new(DnsPermissions::from_tokens(&*api.services.tokens)));
     let agent = RelayingAgent { dns_rights, ..own_agent(api, api.services.rules.load_full()) };
     send(call, (Arc::clone(servers), agent), (Method::GET, &target), Bytes::new()).await
 }

@@ -13,8 +13,8 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::{DurationError, parse_duration};
-use lictor_state::acl::{Authorizer, TokenFault};
-use lictor_state::cluster::Consistency;
+use lictor_state::acl::{Authorizer, TokenError};
+use lictor_state::cluster::ReadConsistency;
 use serde::Serialize;
 
 use crate::answer::to_bytes;
@@ -68,7 +68,7 @@ pub(crate) struct ReadOptions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Freshness {
     /// As a consistency says.
-    Is(Consistency),
+    Is(ReadConsistency),
     /// Whatever is here, unless the leader was not heard for so long (`?max_stale`).
     StaleUpTo(Duration),
     /// Whatever is here, as long as it is young enough (`?cached`).
@@ -100,7 +100,7 @@ impl Call {
         let params = Params::parse(head.uri.query().unwrap_or_default())?;
         let principal = principal_in(&params, &head.headers);
         let acl = match api.services.tokens.authorizer(&principal) {
-            Err(TokenFault::Unknown | TokenFault::Denied) if needs_no_token(head.uri.path()) => {
+            Err(TokenError::Unknown | TokenError::Denied) if needs_no_token(head.uri.path()) => {
                 Authorizer::deny_all()
             }
             decided => decided?,
@@ -242,7 +242,7 @@ impl Call {
             Some(agent) => agent.discovery_stale_max,
             None => options.discovery_stale_max,
         };
-        let freshness = if let (Freshness::Is(Consistency::Lease), false, Some(age_max)) =
+        let freshness = if let (Freshness::Is(ReadConsistency::Lease), false, Some(age_max)) =
             (stated.freshness, names_freshness, stale_max)
         {
             Freshness::StaleUpTo(age_max)
@@ -275,7 +275,7 @@ impl Call {
         to_bytes(self.pretty, value)
     }
 
-    fn consistency(&self) -> Result<Consistency, Fault> {
+    fn consistency(&self) -> Result<ReadConsistency, Fault> {
         let params = &self.params;
         let conflict = |flag: &str| {
             let text = format!("Cannot specify {flag} with ?consistent, conflicting semantics.");
@@ -284,7 +284,7 @@ impl Call {
         self.cache_control()?;
         if !params.has("consistent") {
             let is_stale = params.has("stale");
-            return Ok(if is_stale { Consistency::Stale } else { Consistency::Lease });
+            return Ok(if is_stale { ReadConsistency::Stale } else { ReadConsistency::Lease });
         }
         if params.has("stale") || self.max_stale()?.is_some() {
             return conflict("?stale");
@@ -292,7 +292,7 @@ impl Call {
         if self.may_be_cached() {
             return conflict("?cached");
         }
-        Ok(Consistency::Linearizable)
+        Ok(ReadConsistency::Linearizable)
     }
 
     /// What `max_stale` says; no time at all is as good as nothing said.

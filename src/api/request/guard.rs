@@ -61,30 +61,30 @@ impl Call {
 
     /// Whether a node stays.
     pub(crate) fn shows_node(&self, name: &NodeName) -> bool {
-        self.shows(self.acl.node_read(name))
+        self.shows(self.acl.can_read_node(name))
     }
 
     /// Whether a service stays.
     pub(crate) fn shows_service(&self, name: &ServiceName) -> bool {
-        self.shows(self.acl.service_read(name))
+        self.shows(self.acl.can_read_service(name))
     }
 
     /// Whether a key stays.
     pub(crate) fn shows_key(&self, key: impl AsRef<[u8]>) -> bool {
-        self.shows(self.acl.key_read(key))
+        self.shows(self.acl.can_read_key(key))
     }
 
     /// Whether an instance stays: its node and its service may be seen.
     pub(crate) fn shows_instance(&self, instance: &Instance) -> bool {
-        self.shows(self.acl.instance_read(&instance.node.name, &instance.service.name))
+        self.shows(self.acl.can_read_instance(&instance.node.name, &instance.service.name))
     }
 
     /// Whether a prepared query stays. One without a name that rules could speak of is seen by those who may
     /// change all.
     pub(crate) fn shows_query(&self, query: &PreparedQuery) -> bool {
         let is_allowed = match query.acl_name() {
-            Some(name) => self.acl.acl_write() || self.acl.query_read(name),
-            None => self.acl.acl_write(),
+            Some(name) => self.acl.can_write_acl() || self.acl.can_read_query(name),
+            None => self.acl.can_write_acl(),
         };
         self.shows(is_allowed)
     }
@@ -95,13 +95,13 @@ impl Call {
     /// [`Fault::Denied`].
     pub(crate) fn permit_query(&self, query: &PreparedQuery) -> Result<(), Fault> {
         // As in Consul, who knows the id of a query without a name may change it.
-        permit(query.acl_name().is_none_or(|name| self.acl.query_write(name)))
+        permit(query.acl_name().is_none_or(|name| self.acl.can_write_query(name)))
     }
 
     /// Whether a check stays: its node, and its service if it is about one, may be seen.
     pub(crate) fn shows_check(&self, check: &Check) -> bool {
         let has_service =
-            check.service.as_ref().is_none_or(|service| self.acl.service_read(&service.name));
-        self.shows(has_service && self.acl.node_read(&check.node))
+            check.service.as_ref().is_none_or(|service| self.acl.can_read_service(&service.name));
+        self.shows(has_service && self.acl.can_read_node(&check.node))
     }
 }

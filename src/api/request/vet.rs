@@ -8,9 +8,9 @@ use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 use lictor_base::model::service::Service;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::command::{
-    Deregistration, DeregistrationTarget, RegisteredMachine, Registration,
+    Deregistration, DeregistrationTarget, NodeAttributes, Registration,
 };
-use lictor_state::catalog::operation::Operation;
+use lictor_state::catalog::operation::TxnOperation;
 use lictor_state::catalog::state::NodeEntry;
 use lictor_state::catalog::{Command, View};
 
@@ -36,17 +36,17 @@ pub(crate) fn vet_catalog(acl: &Authorizer, view: &View, command: &Command) -> R
 pub fn may_order(acl: &Authorizer, view: &View, command: &Command) -> bool {
     acl.allows_all()
         || match command {
-            Command::KvSet(set) => acl.key_write(set.key.as_bytes()),
+            Command::KvSet(set) => acl.can_write_key(set.key.as_bytes()),
             Command::KvAcquire(lock) | Command::KvRelease(lock) => {
-                acl.key_write(lock.key.as_bytes())
+                acl.can_write_key(lock.key.as_bytes())
             }
-            Command::KvDelete(delete) => acl.key_write(delete.key.as_bytes()),
-            Command::KvDeleteTree(tree) => acl.key_write_prefix(&tree.prefix),
-            Command::UpdateCoordinate(update) => acl.node_write(&update.node),
-            Command::SessionCreate(session) => acl.session_write(&session.node),
+            Command::KvDelete(delete) => acl.can_write_key(delete.key.as_bytes()),
+            Command::KvDeleteTree(tree) => acl.can_write_key_prefix(&tree.prefix),
+            Command::UpdateCoordinate(update) => acl.can_write_node(&update.node),
+            Command::SessionCreate(session) => acl.can_write_session(&session.node),
             Command::SessionDestroy(destroy) => {
                 let session = view.session(destroy.id);
-                session.is_none_or(|session| acl.session_write(&session.node))
+                session.is_none_or(|session| acl.can_write_session(&session.node))
             }
             Command::Transact(transaction) => {
                 vet_operations(acl, view, &transaction.operations).is_empty()
@@ -72,17 +72,17 @@ pub(crate) fn vet_registration(
     let node = &registration.node;
     let entry = view.node(node.folded());
     if changes_node(entry.map(|entry| &**entry), registration, is_kept) {
-        acl.node_write(node).or_lack("node:write", node.as_str())?;
+        acl.can_write_node(node).or_lack("node:write", node.as_str())?;
     }
     if let Some(service) = &registration.service {
-        acl.service_write(&service.name).or_lack("service:write", service.name.as_str())?;
+        acl.can_write_service(&service.name).or_lack("service:write", service.name.as_str())?;
         if let Some(before) = entry.and_then(|entry| entry.services.get(&service.id)) {
-            permit(acl.service_write(&before.name))?;
+            permit(acl.can_write_service(&before.name))?;
         }
     }
     for check in &registration.checks {
         let Some(id) = &check.service_id else {
-            acl.node_write(node).or_lack("node:write", node.as_str())?;
+            acl.can_write_node(node).or_lack("node:write", node.as_str())?;
             continue;
         };
         if registration.service.as_ref().is_some_and(|service| service.id == *id) {
@@ -92,7 +92,7 @@ pub(crate) fn vet_registration(
             let text = format!("Unknown service '{id}' for check '{}'", check.id);
             return Err(Fault::Refused(text));
         };
-        permit(acl.service_write(&service.name))?;
+        permit(acl.can_write_service(&service.name))?;
     }
     Ok(())
 }
@@ -100,8 +100,8 @@ pub(crate) fn vet_registration(
 /// Whether a registration makes a node, or makes another of it. `is_kept`: one that is there stays as it is.
 fn changes_node(entry: Option<&NodeEntry>, registration: &Registration, is_kept: bool) -> bool {
     let Some(entry) = entry else { return true };
-    let Some(machine) = &registration.machine else { return false };
-    let RegisteredMachine { id, address, tagged_addresses, meta } = machine;
+    let Some(machine) = &registration.node_info else { return false };
+    let NodeAttributes { id, address, tagged_addresses, meta } = machine;
     let node = &entry.node;
     let is_repeated = node.id == *id
         && node.address == *address
@@ -120,7 +120,7 @@ pub(crate) fn vet_deregistration(
     deregistration: &Deregistration,
 ) -> Result<(), Fault> {
     let node = &deregistration.node;
-    if acl.node_write(node) {
+    if acl.can_write_node(node) {
         return Ok(());
     }
     let entry = view.node(node.folded());
@@ -129,12 +129,12 @@ pub(crate) fn vet_deregistration(
         DeregistrationTarget::Service(id) => {
             let unknown = || Fault::Refused(format!("Unknown service '{id}'"));
             let service = entry.and_then(|entry| entry.services.get(id)).ok_or_else(unknown)?;
-            permit(acl.service_write(&service.name))
+            permit(acl.can_write_service(&service.name))
         }
         DeregistrationTarget::Check(id) => {
             let unknown = || Fault::Refused(format!("Unknown check '{id}'"));
             let check = entry.and_then(|entry| entry.checks.get(id)).ok_or_else(unknown)?;
-            permit(check.service.as_ref().is_some_and(|of| acl.service_write(&of.name)))
+            permit(check.service.as_ref().is_some_and(|of| acl.can_write_service(&of.name)))
         }
     }
 }
@@ -143,7 +143,7 @@ pub(crate) fn vet_deregistration(
 pub(crate) fn vet_operations(
     acl: &Authorizer,
     view: &View,
-    operations: &[Operation],
+    operations: &[TxnOperation],
 ) -> Vec<(usize, Fault)> {
     if acl.allows_all() {
         return Vec::new();
@@ -160,32 +160,32 @@ pub(crate) fn vet_operations(
 fn vet_operation(
     acl: &Authorizer,
     view: &View,
-    before: &[Operation],
-    operation: &Operation,
+    before: &[TxnOperation],
+    operation: &TxnOperation,
 ) -> Result<(), Fault> {
     match operation {
-        Operation::KvGet { .. }
-        | Operation::KvGetOrEmpty { .. }
-        | Operation::Get { .. }
-        | Operation::GetNodeById { .. }
-        | Operation::Impossible { .. } => Ok(()),
-        Operation::KvGetTree { prefix } => acl.key_list(prefix).or_lack("key:list", prefix),
-        Operation::KvCheckIndex { key, .. }
-        | Operation::KvCheckSession { key, .. }
-        | Operation::KvCheckNotExists { key } => acl.key_read(key).or_lack("key:read", key),
-        Operation::KvSet(set) => {
-            acl.key_write(set.key.as_bytes()).or_lack("key:write", set.key.as_bytes())
+        TxnOperation::KvGet { .. }
+        | TxnOperation::KvGetOrEmpty { .. }
+        | TxnOperation::Get { .. }
+        | TxnOperation::GetNodeById { .. }
+        | TxnOperation::Impossible { .. } => Ok(()),
+        TxnOperation::KvGetTree { prefix } => acl.can_list_keys(prefix).or_lack("key:list", prefix),
+        TxnOperation::KvCheckIndex { key, .. }
+        | TxnOperation::KvCheckSession { key, .. }
+        | TxnOperation::KvCheckNotExists { key } => acl.can_read_key(key).or_lack("key:read", key),
+        TxnOperation::KvSet(set) => {
+            acl.can_write_key(set.key.as_bytes()).or_lack("key:write", set.key.as_bytes())
         }
-        Operation::KvAcquire(lock) | Operation::KvRelease(lock) => {
-            acl.key_write(lock.key.as_bytes()).or_lack("key:write", lock.key.as_bytes())
+        TxnOperation::KvAcquire(lock) | TxnOperation::KvRelease(lock) => {
+            acl.can_write_key(lock.key.as_bytes()).or_lack("key:write", lock.key.as_bytes())
         }
-        Operation::KvDelete(delete) => {
-            acl.key_write(delete.key.as_bytes()).or_lack("key:write", delete.key.as_bytes())
+        TxnOperation::KvDelete(delete) => {
+            acl.can_write_key(delete.key.as_bytes()).or_lack("key:write", delete.key.as_bytes())
         }
-        Operation::KvDeleteTree(tree) => {
-            acl.key_write_prefix(&tree.prefix).or_lack("key:write", &tree.prefix)
+        TxnOperation::KvDeleteTree(tree) => {
+            acl.can_write_key_prefix(&tree.prefix).or_lack("key:write", &tree.prefix)
         }
-        Operation::Register { registration, .. } => {
+        TxnOperation::Register { registration, .. } => {
             let mut registration = (**registration).clone();
             // A check may be about a service that this transaction brings.
             let id = registration.checks.first().and_then(|check| check.service_id.as_ref());
@@ -194,21 +194,21 @@ fn vet_operation(
             }
             vet_registration(acl, view, &registration, false)
         }
-        Operation::Deregister { subject, .. } => {
-            vet_deregistration(acl, view, &subject.deregistration())
+        TxnOperation::Deregister { subject, .. } => {
+            vet_deregistration(acl, view, &subject.to_deregistration())
         }
-        Operation::SessionDestroy(destroy) => {
+        TxnOperation::SessionDestroy(destroy) => {
             let session = view.session(destroy.id);
-            permit(session.is_none_or(|session| acl.session_write(&session.node)))
+            permit(session.is_none_or(|session| acl.can_write_session(&session.node)))
         }
-        Operation::Unknown => Err(Fault::Denied),
+        TxnOperation::Unknown => Err(Fault::Denied),
     }
 }
 
 /// The service of a node that operations bring.
-fn brought<'a>(before: &'a [Operation], node: &NodeName, id: &ServiceId) -> Option<&'a Service> {
+fn brought<'a>(before: &'a [TxnOperation], node: &NodeName, id: &ServiceId) -> Option<&'a Service> {
     let services = before.iter().rev().filter_map(|operation| match operation {
-        Operation::Register { registration, .. } if registration.node == *node => {
+        TxnOperation::Register { registration, .. } if registration.node == *node => {
             registration.service.as_ref()
         }
         _ => None,
@@ -225,9 +225,9 @@ pub(crate) fn vet_service(
     local: &LocalView,
     definition: &ServiceDefinition,
 ) -> Result<(), Fault> {
-    acl.service_write(&definition.name).or_lack("service:write", definition.name.as_str())?;
+    acl.can_write_service(&definition.name).or_lack("service:write", definition.name.as_str())?;
     let before = local.services.get(&definition.id);
-    permit(before.is_none_or(|before| acl.service_write(&before.definition.name)))
+    permit(before.is_none_or(|before| acl.can_write_service(&before.definition.name)))
 }
 
 /// Refuses a change to a service of this agent.
@@ -244,7 +244,7 @@ pub(crate) fn vet_service_change(
     }
     let unknown = || Fault::Refused(format!("Unknown service {:?}", id.as_str()));
     let service = local.services.get(id).ok_or_else(unknown)?;
-    permit(acl.service_write(&service.definition.name))
+    permit(acl.can_write_service(&service.definition.name))
 }
 
 /// Refuses a check that the caller may not state on this agent, whose node is `node`.
@@ -258,8 +258,10 @@ pub(crate) fn vet_check(
     definition: &CheckDefinition,
 ) -> Result<(), Fault> {
     match service_of(local, definition) {
-        Some(service) => acl.service_write(service).or_lack("service:write", service.as_str())?,
-        None => acl.node_write(node).or_lack("node:write", node.as_str())?,
+        Some(service) => {
+            acl.can_write_service(service).or_lack("service:write", service.as_str())?
+        }
+        None => acl.can_write_node(node).or_lack("node:write", node.as_str())?,
     }
     let before = local.checks.get(&definition.id);
     permit(before.is_none_or(|before| may_write_check(acl, local, node, &before.definition)))
@@ -291,7 +293,7 @@ fn may_write_check(
     definition: &CheckDefinition,
 ) -> bool {
     service_of(local, definition)
-        .map_or_else(|| acl.node_write(node), |service| acl.service_write(service))
+        .map_or_else(|| acl.can_write_node(node), |service| acl.can_write_service(service))
 }
 
 /// The name of the service that a check is of, if it is of one.

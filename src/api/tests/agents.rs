@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use expect_test::expect;
 use lictor_state::acl::AclsDisabled;
-use lictor_state::cluster::Cluster;
+use lictor_state::cluster::ClusterStatus;
 
 use super::{check, check_on};
 use crate::endpoint::metrics;
@@ -77,7 +77,7 @@ fn metrics_are_read_by_prometheus() {
 
 #[tokio::test]
 async fn prometheus_is_refused_where_the_operator_wants_it_to_be() {
-    let server = server_in(&Cluster::default(), Arc::new(AclsDisabled), &[], |options| {
+    let server = server_in(&ClusterStatus::default(), Arc::new(AclsDisabled), &[], |options| {
         options.answers_prometheus = false;
     });
     check_on(

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{Request, Response, StatusCode};
 use lictor_base::model::principal::Principal;
-use lictor_state::acl::{Authorizer, TokenFault, Tokens};
+use lictor_state::acl::{Authorizer, TokenError, TokenResolver};
 
 use crate::fixture::{Server, server_with, show};
 
@@ -28,12 +28,12 @@ fn rows() -> impl Iterator<Item = (&'static str, &'static str)> {
 /// Knows one secret, which opens everything; without it, nothing is allowed.
 struct OneToken;
 
-impl Tokens for OneToken {
-    fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenFault> {
+impl TokenResolver for OneToken {
+    fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenError> {
         match principal.secret() {
             Some("master") => Ok(Authorizer::allow_all()),
             Some("powerless" | "anonymous") | None => Ok(Authorizer::deny_all()),
-            Some(_) => Err(TokenFault::Unknown),
+            Some(_) => Err(TokenError::Unknown),
         }
     }
 }

@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::http::Request;
 use expect_test::{Expect, expect};
 use lictor_state::acl::AclsDisabled;
-use lictor_state::cluster::Cluster;
+use lictor_state::cluster::ClusterStatus;
 
 use crate::fixture::server_in;
 
@@ -20,7 +20,8 @@ async fn check(
     asked: &[(&str, &str)],
     expect: Expect,
 ) {
-    let cluster = Cluster { leader, last_contact: Duration::from_secs(7), ..Cluster::default() };
+    let cluster =
+        ClusterStatus { leader, last_contact: Duration::from_secs(7), ..ClusterStatus::default() };
     let server = server_in(&cluster, Arc::new(AclsDisabled), &[], |options| {
         options.discovery_stale_max = discovery_stale_max;
     });

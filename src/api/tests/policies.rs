@@ -8,7 +8,8 @@ use axum::http::Request;
 use expect_test::{Expect, expect};
 use lictor_base::model::principal::Principal;
 use lictor_state::acl::{
-    Access, Authorizer, DefaultPolicy, Named, RuleSet, TokenFault, Tokens, Whole,
+    AccessLevel, Authorizer, ClusterResource, DefaultPolicy, NamedResource, RuleSet, TokenError,
+    TokenResolver,
 };
 
 use crate::fixture::{server_with, show};
@@ -37,8 +38,8 @@ const NAMES: &[&str] = &[
 /// Applies a policy to the secret `user` and to callers without one, and allows everything to other secrets.
 struct Following(Authorizer);
 
-impl Tokens for Following {
-    fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenFault> {
+impl TokenResolver for Following {
+    fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenError> {
         let is_user = principal.secret().is_none_or(|secret| secret == "user");
         Ok(if is_user { self.0.clone() } else { Authorizer::allow_all() })
     }
@@ -46,7 +47,8 @@ impl Tokens for Following {
 
 /// Asks line by line, and shows the status and which of the names an answer tells; of other answers the text.
 async fn check(policy: RuleSet, lines: &[&str], expected: Expect) {
-    let server = server_with(false, Some(1), Arc::new(Following(Authorizer::by(policy))), &[]);
+    let server =
+        server_with(false, Some(1), Arc::new(Following(Authorizer::from_rules(policy))), &[]);
     let ask = async |line: &str, query: &str| {
         let mut parts = line.splitn(3, ' ');
         let request =
@@ -78,10 +80,10 @@ async fn check(policy: RuleSet, lines: &[&str], expected: Expect) {
 
 fn policy() -> RuleSet {
     RuleSet::new(DefaultPolicy::Deny)
-        .exact(Named::Service, "web", Access::Write)
-        .exact(Named::Node, "n1", Access::Read)
-        .prefix(Named::Key, "app/", Access::Write)
-        .exact(Named::Key, "app/b", Access::Read)
+        .with_exact_rule(NamedResource::Service, "web", AccessLevel::Write)
+        .with_exact_rule(NamedResource::Node, "n1", AccessLevel::Read)
+        .with_prefix_rule(NamedResource::Key, "app/", AccessLevel::Write)
+        .with_exact_rule(NamedResource::Key, "app/b", AccessLevel::Read)
 }
 
 #[tokio::test]
@@ -236,7 +238,11 @@ async fn a_service_may_be_registered_where_the_node_stays_as_it_is() {
 
 #[tokio::test]
 async fn writer_of_a_node_may_take_all_of_it_away() {
-    let rules = RuleSet::new(DefaultPolicy::Deny).exact(Named::Node, "n1", Access::Write);
+    let rules = RuleSet::new(DefaultPolicy::Deny).with_exact_rule(
+        NamedResource::Node,
+        "n1",
+        AccessLevel::Write,
+    );
     let lines = [
         r#"PUT /v1/catalog/deregister {"Node":"n1","ServiceID":"db"}"#,
         r#"PUT /v1/catalog/deregister {"Node":"n1","CheckID":"nope"}"#,
@@ -363,7 +369,7 @@ async fn keys_are_written_one_by_one_and_a_tree_only_if_all_of_it_may_be() {
     )
     .await;
     check(
-        policy().list_by_rule(),
+        policy().with_key_list_policy(),
         &["GET /v1/kv/?keys", "GET /v1/kv/app/?recurse"],
         expect![[r#"
             GET /v1/kv/?keys
@@ -388,13 +394,12 @@ async fn a_prepared_query_sees_by_its_own_token_and_tells_it_to_none_but_manager
         r#"POST /v1/query {"Name":"q-new","Service":{"Service":"web"}}"#,
         r#"POST /v1/query {"Name":"mine","Service":{"Service":"db"}}"#,
     ];
-    let policy = || {
-        policy().exact(Named::Query, "q-own", Access::Read).exact(
-            Named::Query,
-            "mine",
-            Access::Write,
-        )
-    };
+    let policy =
+        || {
+            policy()
+                .with_exact_rule(NamedResource::Query, "q-own", AccessLevel::Read)
+                .with_exact_rule(NamedResource::Query, "mine", AccessLevel::Write)
+        };
     check(
         policy(),
         &lines,
@@ -421,7 +426,7 @@ async fn a_prepared_query_sees_by_its_own_token_and_tells_it_to_none_but_manager
     )
     .await;
     check(
-        policy().whole(Whole::Acl, Access::Write),
+        policy().with_cluster_rule(ClusterResource::Acl, AccessLevel::Write),
         &lines,
         expect![[r#"
         GET /v1/query

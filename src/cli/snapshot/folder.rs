@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use crc::{CRC_64_XZ, Crc};
 use fs_err as fs;
 use lictor_base::model::time::Now;
-use lictor_state::catalog::archive::{self, Description};
+use lictor_state::catalog::archive::{self, ArchiveMeta};
 use serde::Deserialize;
 
 use crate::cli::output::Output;
@@ -17,7 +17,7 @@ use crate::cli::output::Output;
 #[derive(Deserialize)]
 struct FolderMeta {
     #[serde(flatten)]
-    description: Description,
+    description: ArchiveMeta,
     /// Of `state.bin`: Go's CRC-64 with the ECMA polynomial, big-endian, in base64.
     #[serde(rename = "CRC")]
     crc: String,
@@ -36,7 +36,7 @@ pub(super) fn pack_newest(path: &Path, output: &mut Output) -> io::Result<std::f
         description.index
     ));
     let mut file = tempfile::tempfile()?;
-    archive::pack(open_state, description, Now(0), &mut file)?;
+    archive::write_with_state(open_state, description, Now(0), &mut file)?;
     file.rewind()?;
     Ok(file)
 }

@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use fs_err::os::unix::fs::OpenOptionsExt as _;
 use lictor_base::model::time::{GoDuration, parse_duration};
 use lictor_config::RULE_PARSER;
-use lictor_state::catalog::archive::{self, Archive, KindCount, Provenance};
+use lictor_state::catalog::archive::{self, Archive, ArchiveProvenance, TableStats};
 use serde_json::json;
 
 use crate::cli::arguments::too_many;
@@ -97,7 +97,7 @@ fn save(flags: &TransferFlags, output: &mut Output) -> Result<(), Fault> {
     let unverified = PathBuf::from(format!("{file}.unverified.tmp{}", std::process::id()));
     let saved = save_as(&client, &unverified).and_then(|archive| {
         fs_err::rename(&unverified, file).map_err(refused("Error renaming snapshot file"))?;
-        Ok(archive.description.index)
+        Ok(archive.meta.index)
     });
     if saved.is_err() {
         // It may never have been there.
@@ -147,14 +147,14 @@ pub(super) fn upload(
 
 fn inspect(flags: &InspectFlags, output: &mut Output) -> Result<(), Fault> {
     let file = file_of(&flags.others)?;
-    let Archive { description, catalog, provenance } =
+    let Archive { meta: description, catalog, provenance } =
         verify(open(Path::new(file), output)?, "Error verifying snapshot")?;
-    let kinds = archive::inventory(&catalog);
+    let kinds = archive::table_stats(&catalog);
     if flags.format == Layout::Json {
         let kinds = kinds
             .iter()
             .map(|kind| json!({ "Name": kind.name, "Count": kind.count, "Size": kind.bytes }));
-        let left_out = provenance.left_out.iter().map(|left| {
+        let left_out = provenance.skipped.iter().map(|left| {
             json!({ "Name": left.kind, "Count": left.count, "Reason": left.reason, "Examples": left.names })
         });
         return output.json(&json!({
@@ -163,7 +163,7 @@ fn inspect(flags: &InspectFlags, output: &mut Output) -> Result<(), Fault> {
                 "Term": description.term, "Version": description.version,
             },
             "Stats": kinds.collect::<Vec<_>>(),
-            "WrittenBy": if provenance.is_consuls { "Consul" } else { "lictor" },
+            "WrittenBy": if provenance.is_from_consul { "Consul" } else { "lictor" },
             "Datacenter": provenance.datacenter,
             "LeftOut": left_out.collect::<Vec<_>>(),
         }));
@@ -177,10 +177,10 @@ fn inspect(flags: &InspectFlags, output: &mut Output) -> Result<(), Fault> {
         pair("Version", &description.version),
     ];
     output.people(&meta.to_vec(), |meta| format!("{}\n\n{}", show(meta), show_kinds(&kinds)))?;
-    if provenance.is_consuls { show_provenance(&provenance, output) } else { Ok(()) }
+    if provenance.is_from_consul { show_provenance(&provenance, output) } else { Ok(()) }
 }
 
-fn show_provenance(provenance: &Provenance, output: &mut Output) -> Result<(), Fault> {
+fn show_provenance(provenance: &ArchiveProvenance, output: &mut Output) -> Result<(), Fault> {
     let edition = if provenance.is_enterprise { " Enterprise" } else { "" };
     let place = provenance
         .datacenter
@@ -191,9 +191,9 @@ fn show_provenance(provenance: &Provenance, output: &mut Output) -> Result<(), F
         "\nConsul{edition} wrote this snapshot{place}. lictor takes all of the above."
     ))?;
     let rows = provenance
-        .left_out
+        .skipped
         .iter()
-        .map(|left| row(&[&left.kind, &left.count.to_string(), &left.why()]));
+        .map(|left| row(&[&left.kind, &left.count.to_string(), &left.explanation()]));
     let rows: Vec<_> = rows.collect();
     if rows.is_empty() {
         return Ok(());
@@ -203,7 +203,7 @@ fn show_provenance(provenance: &Provenance, output: &mut Output) -> Result<(), F
     })
 }
 
-fn show_kinds(kinds: &[KindCount]) -> String {
+fn show_kinds(kinds: &[TableStats]) -> String {
     let rows = kinds
         .iter()
         .map(|kind| row(&[kind.name, &kind.count.to_string(), &kind.bytes.to_string()]));

@@ -4,7 +4,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_state::acl::stored::{AclToken, INITIAL_DESCRIPTION, SecretHash};
+use lictor_state::acl::stored::{AclToken, INITIAL_MANAGEMENT_DESCRIPTION, SecretHash};
 use lictor_state::catalog::command::{AclBootstrap, AclDelete};
 use lictor_state::catalog::{Command, View};
 
@@ -16,13 +16,13 @@ pub fn initial_management(
     accessor: UuidText,
     now: Now,
 ) -> Option<Command> {
-    if view.acl_token_of(SecretHash::of(secret.as_str())).is_some() {
+    if view.acl_token_by_secret(SecretHash::from_secret(secret.as_str())).is_some() {
         return None;
     }
     let token = AclToken {
-        description: INITIAL_DESCRIPTION.to_owned(),
+        description: INITIAL_MANAGEMENT_DESCRIPTION.to_owned(),
         created: now,
-        ..AclToken::new(accessor, secret.clone()).for_management()
+        ..AclToken::new(accessor, secret.clone()).with_global_management()
     };
     Some(if view.tables().acl_bootstrapped == Revision(0) {
         Command::AclBootstrap(Box::new(AclBootstrap { token, after: Revision(0) }))

@@ -2,7 +2,7 @@
 
 use lictor_base::model::limits::STAGED_RESTORE_IDLE_MAX;
 use lictor_base::model::time::Now;
-use lictor_state::catalog::command::DropStaged;
+use lictor_state::catalog::command::AbortRestore;
 use lictor_state::catalog::{Command, View};
 
 /// Remembers since when a restore has been where it is.
@@ -16,19 +16,19 @@ impl StagingClock {
     /// Looks; what to propose, if a restore got no further part for [`STAGED_RESTORE_IDLE_MAX`].
     #[must_use = "nothing is forgotten until the Command is proposed"]
     pub fn sample(&mut self, now: Now, view: &View) -> Option<Command> {
-        let Some(staged) = view.staged() else {
+        let Some(staged) = view.staged_restore() else {
             self.seen = None;
             return None;
         };
         let parts = staged.part_count();
         let since = match &self.seen {
-            Some((restore, seen, since)) if *restore == staged.restore && *seen == parts => *since,
+            Some((restore, seen, since)) if *restore == staged.id && *seen == parts => *since,
             Some(_) | None => now,
         };
-        self.seen = Some((staged.restore.clone(), parts, since));
-        let restore = staged.restore.clone();
+        self.seen = Some((staged.id.clone(), parts, since));
+        let restore = staged.id.clone();
         (STAGED_RESTORE_IDLE_MAX <= now.since(since))
-            .then_some(Command::DropStaged(DropStaged { restore }))
+            .then_some(Command::DropStaged(AbortRestore { restore }))
     }
 }
 
@@ -38,7 +38,7 @@ mod tests {
     use lictor_base::model::number::Revision;
     use lictor_state::catalog::Catalog;
     use lictor_state::catalog::apply::apply;
-    use lictor_state::catalog::command::StagePart;
+    use lictor_state::catalog::command::StageRestorePart;
 
     use super::*;
 
@@ -50,7 +50,8 @@ mod tests {
             clock.sample(Now(seconds * 1_000), &View::new(catalog.clone())).is_some()
         };
         let stage = |catalog: &mut Catalog, number| {
-            let part = StagePart { restore: "r".to_owned(), number, bytes: Bytes::from("x") };
+            let part =
+                StageRestorePart { restore: "r".to_owned(), number, bytes: Bytes::from("x") };
             apply(catalog, Revision(1), Now(0), &Command::StagePart(part));
         };
         assert!(!look(&catalog, 0));

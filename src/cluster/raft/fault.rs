@@ -199,7 +199,7 @@ pub enum DamageFault {
     },
     /// A row of the state is.
     #[error(transparent)]
-    Row(#[from] lictor_state::catalog::row::RowFault),
+    Row(#[from] lictor_state::catalog::row::RowError),
     /// The state is older than what the log still has.
     #[error("it ends at entry {applied}, but the log begins after entry {purged}")]
     Behind {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use fs_err::{self as fs, File};
 use lictor_base::model::limits::PROPOSED_BYTES_MAX;
 use lictor_base::model::lock::lock;
-use lictor_state::cluster::ProposeFault;
+use lictor_state::cluster::ProposeError;
 use nix::sys::statvfs::statvfs;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -191,13 +191,13 @@ impl Health {
     /// Whether the disk can be written to at all.
     ///
     /// # Errors
-    /// [`ProposeFault::Storage`], where it failed or hangs.
-    pub(in crate::raft) fn check(&self) -> Result<(), ProposeFault> {
+    /// [`ProposeError::Storage`], where it failed or hangs.
+    pub(in crate::raft) fn check(&self) -> Result<(), ProposeError> {
         self.refusal().map_or(Ok(()), Err)
     }
 
     /// The error for a writer after a failure, or while the disk hangs.
-    pub(in crate::raft) fn refusal(&self) -> Option<ProposeFault> {
+    pub(in crate::raft) fn refusal(&self) -> Option<ProposeError> {
         let failure = self.failure.borrow();
         let failed = failure.as_ref().map(|failure| refused(&failure.reason, failure.cure.until()));
         failed.or_else(|| self.stalls.is_hung().then(hang_refusal))
@@ -211,8 +211,8 @@ impl Health {
     /// Looks for so many bytes of room besides what writers need.
     ///
     /// # Errors
-    /// [`ProposeFault::Storage`], where there is less.
-    pub(in crate::raft) fn find_room(&self, bytes: u64) -> Result<(), ProposeFault> {
+    /// [`ProposeError::Storage`], where there is less.
+    pub(in crate::raft) fn find_room(&self, bytes: u64) -> Result<(), ProposeError> {
         let needed_bytes = self.free_bytes_min.saturating_add(bytes);
         match (self.count)() {
             Some(free_bytes) if free_bytes < needed_bytes => Err(full(free_bytes, needed_bytes)),
@@ -223,8 +223,8 @@ impl Health {
     /// Lets a command of so many bytes through.
     ///
     /// # Errors
-    /// [`ProposeFault::Storage`], where the disk failed or is full.
-    pub(in crate::raft) fn admit(&self, bytes: usize) -> Result<(), ProposeFault> {
+    /// [`ProposeError::Storage`], where the disk failed or is full.
+    pub(in crate::raft) fn admit(&self, bytes: usize) -> Result<(), ProposeError> {
         self.check()?;
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX).saturating_mul(WRITE_FACTOR);
         let mut counted = lock(&self.counted);
@@ -260,17 +260,17 @@ fn try_room(data_dir: &Path) -> io::Result<()> {
 }
 
 /// What a writer is told where only a restart of the agent helps.
-pub(in crate::raft) fn refusal(reason: &str) -> ProposeFault {
+pub(in crate::raft) fn refusal(reason: &str) -> ProposeError {
     refused(reason, AFTER_RESTART)
 }
 
 /// The error for a writer while the disk hangs.
-fn hang_refusal() -> ProposeFault {
+fn hang_refusal() -> ProposeError {
     refused(&hang_reason(), "as soon as it answers")
 }
 
-fn refused(reason: &str, until: &str) -> ProposeFault {
-    ProposeFault::Storage(format!("{reason}; reads go on, writes {until}"))
+fn refused(reason: &str, until: &str) -> ProposeError {
+    ProposeError::Storage(format!("{reason}; reads go on, writes {until}"))
 }
 
 impl Cure {
@@ -284,9 +284,9 @@ impl Cure {
     }
 }
 
-fn full(free_bytes: u64, needed_bytes: u64) -> ProposeFault {
+fn full(free_bytes: u64, needed_bytes: u64) -> ProposeError {
     let (free, needed) = (free_bytes / MIB, needed_bytes / MIB);
-    ProposeFault::Storage(format!("disk is full: {free} MiB free, {needed} MiB needed"))
+    ProposeError::Storage(format!("disk is full: {free} MiB free, {needed} MiB needed"))
 }
 
 /// When writes go on after most failures.
@@ -333,7 +333,7 @@ mod tests {
         assert_eq!(health.admit(10 * mib), Ok(()));
         free.store(101 * MIB, Ordering::Relaxed);
         let text = "disk is full: 101 MiB free, 100 MiB needed".to_owned();
-        assert_eq!(health.admit(10 * mib), Err(ProposeFault::Storage(text)));
+        assert_eq!(health.admit(10 * mib), Err(ProposeError::Storage(text)));
     }
 
     /// What makes a disk work again after the database said this.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lictor_state::catalog::apply::CommandMetrics;
+use lictor_state::catalog::apply::CommandMetricNames;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{RaftMetrics, ServerState};
@@ -10,18 +10,18 @@ use openraft::{RaftMetrics, ServerState};
 use crate::raft::types::TypeConfig;
 
 /// Measures a proposal, whatever came of it.
-pub(in crate::raft) fn time_proposal(names: CommandMetrics, took: Duration) {
-    if let Some(name) = names.proposed {
+pub(in crate::raft) fn time_proposal(names: CommandMetricNames, took: Duration) {
+    if let Some(name) = names.propose_timer {
         metrics::histogram!(name).record(milliseconds(took));
     }
 }
 
 /// Measures the catalog's part.
-pub(in crate::raft) fn time_apply(names: CommandMetrics, took: Duration) {
+pub(in crate::raft) fn time_apply(names: CommandMetricNames, took: Duration) {
     metrics::histogram!("consul.raft.fsm.apply").record(milliseconds(took));
     let applied = match names.operation {
-        "" => metrics::histogram!(names.applied),
-        operation => metrics::histogram!(names.applied, "op" => operation),
+        "" => metrics::histogram!(names.apply_timer),
+        operation => metrics::histogram!(names.apply_timer, "op" => operation),
     };
     applied.record(milliseconds(took));
 }

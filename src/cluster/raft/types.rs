@@ -9,7 +9,7 @@ use lictor_base::model::limits::COMMAND_BYTES_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::{Command, CommandLevel, Reply};
-use lictor_state::cluster::ProposeFault;
+use lictor_state::cluster::ProposeError;
 use rmp_serde::encode::write_named;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -99,8 +99,8 @@ impl Proposal {
     /// Encodes a command that is proposed at `now`.
     ///
     /// # Errors
-    /// [`ProposeFault::TooLarge`], where it has more than [`COMMAND_BYTES_MAX`] bytes.
-    pub(in crate::raft) fn new(command: Command, now: Now) -> Result<Self, ProposeFault> {
+    /// [`ProposeError::TooLarge`], where it has more than [`COMMAND_BYTES_MAX`] bytes.
+    pub(in crate::raft) fn new(command: Command, now: Now) -> Result<Self, ProposeError> {
         let mut bytes = Vec::with_capacity(COMMAND_BYTES_USUAL);
         let encoded = match command.level() {
             min_level if CommandLevel::ZONES < min_level => {
@@ -114,7 +114,7 @@ impl Proposal {
         }
         if COMMAND_BYTES_MAX < bytes.len() {
             let bytes = bytes.len();
-            return Err(ProposeFault::TooLarge { bytes, bytes_max: COMMAND_BYTES_MAX });
+            return Err(ProposeError::TooLarge { bytes, bytes_max: COMMAND_BYTES_MAX });
         }
         Ok(Self {
             command: Arc::new(command),

@@ -12,8 +12,8 @@ use lictor_base::model::limits::{
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Excerpt, ExcerptKey, View};
-use lictor_state::cluster::CallFault;
-use lictor_state::publish::Reader;
+use lictor_state::cluster::RpcError;
+use lictor_state::publish::ViewReader;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::remote::message::{FollowAnswer, FollowRequest, decode, encode};
@@ -28,17 +28,17 @@ pub enum Audience {
     Abroad,
 }
 
-/// Answers a [`Method::Follow`](lictor_state::cluster::Method::Follow) from the catalog of this server, which is as old as `age`
+/// Answers a [`Method::Subscribe`](lictor_state::cluster::Method::Subscribe) from the catalog of this server, which is as old as `age`
 /// says. That may take minutes; a caller that gives up drops the future.
 ///
 /// # Errors
 /// A refusal, where the body cannot be read or asks for too much.
 pub async fn answer_follower(
-    reader: &Reader,
+    reader: &ViewReader,
     audience: Audience,
     body: &[u8],
     age: impl Fn() -> Duration + Send,
-) -> Result<Bytes, CallFault> {
+) -> Result<Bytes, RpcError> {
     let request: FollowRequest = decode(body)?;
     // An agent holds a few more while it lets others go.
     let most = match audience {
@@ -47,7 +47,7 @@ pub async fn answer_follower(
     };
     if 2 * most < request.known.len() {
         let text = format!("an agent may follow {most} services, nodes and tokens");
-        return Err(CallFault::Refused(text));
+        return Err(RpcError::Refused(text));
     }
     let prefetch = request.prefetch.as_ref().filter(|_| audience == Audience::Datacenter);
     let newest = request.known.iter().map(|(_, known)| *known).max().unwrap_or_default();
@@ -60,7 +60,7 @@ pub async fn answer_follower(
     if prefetch.is_some() {
         topics.extend([Topic::Nodes, Topic::Services, Topic::Checks]);
     }
-    let mut waiter = reader.waiter(topics);
+    let mut waiter = reader.register_waiter(topics);
     loop {
         let now = Instant::now();
         let age = Some(age()).filter(|age| STALE_AGE_MIN <= *age);
@@ -98,12 +98,12 @@ fn poll(
 }
 
 /// Waits until the catalog is as new as an agent's; not for long, since another server may know more.
-async fn has_caught_up(reader: &Reader, revision: Revision) -> bool {
+async fn has_caught_up(reader: &ViewReader, revision: Revision) -> bool {
     let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     loop {
         let is_new = {
             let view = reader.load();
-            view.is_whole() && revision <= view.revision()
+            view.is_complete() && revision <= view.revision()
         };
         if is_new || deadline <= Instant::now() {
             return is_new;
@@ -162,8 +162,9 @@ fn excerpt_for_others(view: &View, key: &ExcerptKey) -> Excerpt {
     let ExcerptKey::Token(secret) = key else {
         return Excerpt { revision, ..Excerpt::default() };
     };
-    let token = view.acl_token_of(*secret).filter(|token| !token.is_local && !token.is_anonymous());
-    let grants = token.map(|token| Arc::new(view.grants_of(&token)));
+    let token =
+        view.acl_token_by_secret(*secret).filter(|token| !token.is_local && !token.is_anonymous());
+    let grants = token.map(|token| Arc::new(view.grants_for_token(&token)));
     Excerpt { revision, grants, ..Excerpt::default() }
 }
 

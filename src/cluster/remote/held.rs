@@ -18,8 +18,8 @@ use lictor_base::model::lock::lock;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::{Excerpt, ExcerptKey};
-use lictor_state::cluster::{CallFault, Method, Transport};
-use lictor_state::publish::{Reader, publisher};
+use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};
+use lictor_state::publish::{ViewReader, view_channel};
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::{Instant, timeout};
 
@@ -42,8 +42,8 @@ pub struct HeldOptions {
     pub always: Vec<ExcerptKey>,
     /// Where excerpts are kept over a restart, in a folder that exists; nothing to forget them.
     pub file: Option<PathBuf>,
-    /// How it is asked for: [`Method::Follow`], or one of those that are about another datacenter.
-    pub method: Method,
+    /// How it is asked for: [`RpcMethod::Subscribe`], or one of those that are about another datacenter.
+    pub method: RpcMethod,
     /// The time at the start.
     pub now: Now,
 }
@@ -51,7 +51,7 @@ pub struct HeldOptions {
 /// What a server says of something that nobody asked about before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Followed {
-    /// The [`Reader`]'s View has it, and keeps it up to date.
+    /// The [`ViewReader`]'s View has it, and keeps it up to date.
     Held,
     /// It does not exist. It is not followed: anybody can make up names.
     Absent,
@@ -71,14 +71,14 @@ pub enum FollowFault {
 }
 
 pub(super) struct HeldInner {
-    pub(super) transport: Arc<dyn Transport>,
+    pub(super) transport: Arc<dyn RpcTransport>,
     pub(super) route: ServerRoute,
     pub(super) always: Vec<ExcerptKey>,
     pub(super) file: Option<Arc<Mutex<ExcerptFile>>>,
     /// Wakes who writes the file.
     pub(super) unsaved: Notify,
-    pub(super) method: Method,
-    reader: Reader,
+    pub(super) method: RpcMethod,
+    reader: ViewReader,
     pub(super) state: Mutex<HeldState>,
     /// Wakes the call that waits for changes, when it has to be about something else.
     pub(super) renewed: Notify,
@@ -92,7 +92,7 @@ type FirstAnswer = OnceCell<Result<Followed, FollowFault>>;
 impl HeldCatalog {
     /// A catalog of what the file has. It changes once somebody runs [`HeldCatalog::run`].
     #[must_use]
-    pub fn new(transport: Arc<dyn Transport>, route: ServerRoute, options: HeldOptions) -> Self {
+    pub fn new(transport: Arc<dyn RpcTransport>, route: ServerRoute, options: HeldOptions) -> Self {
         let HeldOptions { always, file, method, now } = options;
         let opened = file.map(ExcerptFile::open);
         let (file, kept, news) = opened.map_or_else(Default::default, |(file, kept, news)| {
@@ -104,7 +104,7 @@ impl HeldCatalog {
             // They may still be there, and the pool has to be found first.
             route.set_servers(&servers);
         }
-        let (publisher, reader) = publisher();
+        let (publisher, reader) = view_channel();
         publisher.replace(excerpts.view());
         let contact = Contact::lost(age);
         let (prefetcher, unwritten) = (Prefetcher::new(prefetched), UnwrittenChanges::default());
@@ -135,7 +135,7 @@ impl HeldCatalog {
 
     /// Reads what is held. The View is ready from the start on; ask it what it covers.
     #[must_use]
-    pub fn reader(&self) -> Reader {
+    pub fn reader(&self) -> ViewReader {
         self.shared.reader.clone()
     }
 
@@ -286,7 +286,7 @@ impl HeldCatalog {
     }
 
     /// Asks a server what changed. One that is behind or cut off loses its place.
-    pub(super) async fn ask(&self, request: &FollowRequest) -> Result<FollowAnswer, CallFault> {
+    pub(super) async fn ask(&self, request: &FollowRequest) -> Result<FollowAnswer, RpcError> {
         let server = self.server().await;
         let time = request.patience + CATCH_UP_TIMEOUT + ANSWER_TIMEOUT;
         let body = self.call(server, self.shared.method, encode(request), time).await?;
@@ -320,10 +320,10 @@ impl HeldCatalog {
     pub(super) async fn call(
         &self,
         server: SocketAddr,
-        method: Method,
+        method: RpcMethod,
         body: Bytes,
         timeout: Duration,
-    ) -> Result<Bytes, CallFault> {
+    ) -> Result<Bytes, RpcError> {
         let HeldInner { transport, route, .. } = &*self.shared;
         route.call(&**transport, server, method, body, timeout).await
     }

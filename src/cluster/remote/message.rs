@@ -6,13 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::ExcerptKey;
-use lictor_state::cluster::CallFault;
+use lictor_state::cluster::RpcError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::remote::prefetch::{PrefetchPage, PrefetchRequest};
 
-/// The body of [`Method::Follow`](lictor_state::cluster::Method::Follow): asks for the excerpts that are other than those that
+/// The body of [`Method::Subscribe`](lictor_state::cluster::Method::Subscribe): asks for the excerpts that are other than those that
 /// the agent has.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct FollowRequest {
@@ -61,8 +61,8 @@ pub fn encode<T: Serialize>(message: &T) -> Bytes {
 
 /// # Errors
 /// A refusal, where the bytes are no such message.
-pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CallFault> {
-    rmp_serde::from_slice(bytes).map_err(|fault| CallFault::Refused(fault.to_string()))
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RpcError> {
+    rmp_serde::from_slice(bytes).map_err(|fault| RpcError::Refused(fault.to_string()))
 }
 
 #[cfg(test)]

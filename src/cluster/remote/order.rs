@@ -9,10 +9,10 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_state::catalog::{Command, ExcerptKey, Reply};
 use lictor_state::cluster::{
-    Attempt, CallFault, Cluster, Consistency, LeaderContact, Method, PeerChange, Propose,
-    ProposeFault, Proposed, RaftPeer, repeat,
+    AttemptOutcome, ClusterStatus, LeaderContact, PeerChange, ProposeError, ProposeFuture,
+    Proposer, RaftPeer, ReadConsistency, RpcError, RpcMethod, retry_until_final,
 };
-use lictor_state::publish::Reader;
+use lictor_state::publish::ViewReader;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -33,7 +33,7 @@ pub struct RemoteServers {
     writer: Box<dyn Fn(&Principal) -> Principal + Send + Sync>,
 }
 
-/// The body of [`Method::Order`].
+/// The body of [`RpcMethod::ClientRequest`].
 #[derive(Debug, Serialize, Deserialize)]
 pub struct OrderMessage {
     /// Who asks for it.
@@ -86,7 +86,7 @@ impl RemoteServers {
         &self,
         principal: &Principal,
         order: ServerOrder,
-    ) -> Result<Ordered, ProposeFault> {
+    ) -> Result<Ordered, ProposeError> {
         let principal = (self.writer)(principal);
         let is_repeatable = matches!(order, ServerOrder::Renew(_));
         let body = encode(&OrderMessage { principal, order });
@@ -99,7 +99,7 @@ impl RemoteServers {
             sleep(RETRY_PAUSE).await;
             Ok(())
         };
-        let ordered = repeat(attempt, pause).await?;
+        let ordered = retry_until_final(attempt, pause).await?;
         if !self.held.is_switching()
             && let Err(fault) = self.held.refresh(&self.node, ordered.revision).await
         {
@@ -115,34 +115,43 @@ impl RemoteServers {
         body: &Bytes,
         is_repeatable: bool,
         give_up: Instant,
-    ) -> Attempt<Ordered> {
+    ) -> AttemptOutcome<Ordered> {
         let Ok(server) = timeout_at(give_up, self.held.server()).await else {
-            return Attempt::Settled(Err(ProposeFault::NoLeader));
+            return AttemptOutcome::Final(Err(ProposeError::NoLeader));
         };
-        let answered = self.held.call(server, Method::Order, body.clone(), ORDER_TIMEOUT).await;
+        let answered =
+            self.held.call(server, RpcMethod::ClientRequest, body.clone(), ORDER_TIMEOUT).await;
         let said = answered.map(|answer| {
-            let unreadable = |fault: CallFault| Err(ProposeFault::Unconfirmed(fault.to_string()));
-            decode::<Result<Ordered, ProposeFault>>(&answer).unwrap_or_else(unreadable)
+            let unreadable = |fault: RpcError| Err(ProposeError::Unconfirmed(fault.to_string()));
+            decode::<Result<Ordered, ProposeError>>(&answer).unwrap_or_else(unreadable)
         });
         // A server without room on its disk goes on answering, and others may have some.
-        if let Ok(Err(ProposeFault::Storage(_) | ProposeFault::NoLeader | ProposeFault::Stopping)) =
+        if let Ok(Err(ProposeError::Storage(_) | ProposeError::NoLeader | ProposeError::Stopping)) =
             &said
         {
             self.held.shared.route.fail(server);
         }
-        Attempt::called(said, is_repeatable)
+        AttemptOutcome::from_rpc_result(said, is_repeatable)
     }
 }
 
-impl Propose for RemoteServers {
-    fn propose<'a>(&'a self, principal: &'a Principal, command: Command) -> Proposed<'a, Reply> {
+impl Proposer for RemoteServers {
+    fn propose<'a>(
+        &'a self,
+        principal: &'a Principal,
+        command: Command,
+    ) -> ProposeFuture<'a, Reply> {
         Box::pin(async move {
             let ordered = self.order(principal, ServerOrder::Write(Box::new(command))).await?;
-            ordered.reply.ok_or(ProposeFault::Unknown)
+            ordered.reply.ok_or(ProposeError::Unknown)
         })
     }
 
-    fn renew<'a>(&'a self, principal: &'a Principal, session: SessionId) -> Proposed<'a, ()> {
+    fn renew_session<'a>(
+        &'a self,
+        principal: &'a Principal,
+        session: SessionId,
+    ) -> ProposeFuture<'a, ()> {
         Box::pin(async move { self.order(principal, ServerOrder::Renew(session)).await.map(drop) })
     }
 
@@ -150,26 +159,26 @@ impl Propose for RemoteServers {
         &'a self,
         principal: &'a Principal,
         change: PeerChange,
-    ) -> Proposed<'a, ()> {
+    ) -> ProposeFuture<'a, ()> {
         Box::pin(
             async move { self.order(principal, ServerOrder::ChangePeers(change)).await.map(drop) },
         )
     }
 
     /// A server says at once what changes of what is held here, so there is nothing to wait for but the server.
-    fn barrier(&self, _: Consistency) -> Proposed<'_, ()> {
+    fn read_barrier(&self, _: ReadConsistency) -> ProposeFuture<'_, ()> {
         let is_current = self.leader_contact().has_leader;
-        let confirmed = if is_current { Ok(()) } else { Err(ProposeFault::NoLeader) };
+        let confirmed = if is_current { Ok(()) } else { Err(ProposeError::NoLeader) };
         Box::pin(std::future::ready(confirmed))
     }
 
-    fn cluster(&self) -> Cluster {
+    fn cluster_status(&self) -> ClusterStatus {
         let peers = (self.peers)();
         let last_contact = self.held.age();
         let server = self.held.shared.route.current().filter(|_| last_contact.is_zero());
         // Any server hands on what is for the leader.
         let leader = peers.iter().find(|peer| Some(peer.address) == server).map(|peer| peer.id);
-        Cluster { peers, leader, last_contact, is_sound: true, ..Cluster::default() }
+        ClusterStatus { peers, leader, last_contact, is_sound: true, ..ClusterStatus::default() }
     }
 
     fn leader_contact(&self) -> LeaderContact {
@@ -183,18 +192,18 @@ impl Propose for RemoteServers {
     }
 }
 
-/// Reads the body of a [`Method::Order`].
+/// Reads the body of a [`RpcMethod::ClientRequest`].
 ///
 /// # Errors
 /// A refusal, where the body cannot be read.
-pub fn read_order(body: &[u8]) -> Result<OrderMessage, CallFault> {
+pub fn read_order(body: &[u8]) -> Result<OrderMessage, RpcError> {
     decode(body)
 }
 
-/// At a server: does what an agent asks for by [`Method::Order`], if it `may`: write a Command, or change the cluster.
+/// At a server: does what an agent asks for by [`RpcMethod::ClientRequest`], if it `may`: write a Command, or change the cluster.
 pub async fn answer_order(
-    servers: &dyn Propose,
-    reader: &Reader,
+    servers: &dyn Proposer,
+    reader: &ViewReader,
     OrderMessage { principal, order }: OrderMessage,
     may: impl Fn(&Principal, Option<&Command>) -> bool + Send,
 ) -> Bytes {
@@ -203,14 +212,16 @@ pub async fn answer_order(
         ServerOrder::Renew(_) | ServerOrder::ChangePeers(_) => may(&principal, None),
     };
     if !is_allowed {
-        return encode(&Err::<Ordered, _>(ProposeFault::Denied));
+        return encode(&Err::<Ordered, _>(ProposeError::Denied));
     }
     let done = match order {
-        ServerOrder::Write(command) if *command == Command::Unknown => Err(ProposeFault::Peers(
+        ServerOrder::Write(command) if *command == Command::Unknown => Err(ProposeError::Peers(
             "the server is older than this agent, and does not support this write".to_owned(),
         )),
         ServerOrder::Write(command) => servers.propose(&principal, *command).await.map(Some),
-        ServerOrder::Renew(session) => servers.renew(&principal, session).await.map(|()| None),
+        ServerOrder::Renew(session) => {
+            servers.renew_session(&principal, session).await.map(|()| None)
+        }
         ServerOrder::ChangePeers(change) => {
             servers.change_peers(&principal, change).await.map(|()| None)
         }

@@ -7,30 +7,28 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::limits::{CATCH_UP_TIMEOUT, SUBSCRIPTION_WAIT_MAX};
-use lictor_state::cluster::{CallFault, Method, Transport};
+use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};
 use tokio::time::timeout;
 
 use crate::remote::ServerRoute;
 
 impl ServerRoute {
-    /// Has one of these servers answer a [`Method::FollowPrimary`] of another datacenter.
+    /// Has one of these servers answer a [`RpcMethod::SubscribePrimary`] of another datacenter.
     ///
     /// # Errors
     /// What the call failed for, or a refusal where no server is known.
     pub async fn follow_abroad(
         &self,
-        transport: &dyn Transport,
+        transport: &dyn RpcTransport,
         body: Bytes,
-    ) -> Result<Bytes, CallFault> {
+    ) -> Result<Bytes, RpcError> {
         let nobody = |_| {
-            CallFault::Refused(
-                "no server of the primary datacenter is known to be alive".to_owned(),
-            )
+            RpcError::Refused("no server of the primary datacenter is known to be alive".to_owned())
         };
         let server = timeout(ROUTE_TIMEOUT, self.known()).await.map_err(nobody)?;
         // Whoever asked gives up earlier, if he has to.
         let time = SUBSCRIPTION_WAIT_MAX + CATCH_UP_TIMEOUT + ROUTE_TIMEOUT;
-        self.call(transport, server, Method::FollowAbroad, body, time).await
+        self.call(transport, server, RpcMethod::SubscribeCrossDc, body, time).await
     }
 }
 

@@ -1,6 +1,6 @@
 //! Transfers the primary datacenter's policies and roles to the leader of a secondary one.
 //!
-//! The call is a [`Method::FollowAbroad`] with a body of its own. An older server reads it as a request about no tokens,
+//! The call is a [`RpcMethod::SubscribeCrossDc`] with a body of its own. An older server reads it as a request about no tokens,
 //! and answers at once without a page.
 
 use std::sync::Arc;
@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::number::Revision;
-use lictor_state::acl::replication::{PrimaryAcls, SharedAcl};
+use lictor_state::acl::replication::{PrimaryAcls, ReplicatedAcl};
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
-use lictor_state::cluster::{CallFault, Method, Transport};
-use lictor_state::publish::Reader;
+use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};
+use lictor_state::publish::ViewReader;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
@@ -21,7 +21,7 @@ use crate::remote::message::{decode, encode};
 
 /// Polls the primary datacenter, and caches its last answer so that unchanged rows are not sent again.
 pub struct ReplicationClient {
-    transport: Arc<dyn Transport>,
+    transport: Arc<dyn RpcTransport>,
     route: ServerRoute,
     version: Option<Version>,
     acls: PrimaryAcls,
@@ -50,7 +50,7 @@ struct Page {
     /// See [`PrimaryAcls::revision`].
     revision: Revision,
     /// Empty if the caller has this version.
-    rows: Vec<SharedAcl>,
+    rows: Vec<ReplicatedAcl>,
 }
 
 /// Identifies a set of policies and roles: a write or a restore raises `modified`, and a deletion lowers `count`.
@@ -62,7 +62,7 @@ struct Version {
 
 impl ReplicationClient {
     #[must_use]
-    pub fn new(transport: Arc<dyn Transport>, route: ServerRoute) -> Self {
+    pub fn new(transport: Arc<dyn RpcTransport>, route: ServerRoute) -> Self {
         Self { transport, route, version: None, acls: PrimaryAcls::default() }
     }
 
@@ -70,8 +70,8 @@ impl ReplicationClient {
     /// is too old to send them.
     ///
     /// # Errors
-    /// [`CallFault`], if the primary datacenter is unreachable or has no leader.
-    pub async fn fetch(&mut self, wait: Duration) -> Result<Option<&PrimaryAcls>, CallFault> {
+    /// [`RpcError`], if the primary datacenter is unreachable or has no leader.
+    pub async fn fetch(&mut self, wait: Duration) -> Result<Option<&PrimaryAcls>, RpcError> {
         let (mut rows, mut loading) = (Vec::new(), None);
         loop {
             let request = ReplicationRequest { known: self.version, offset: rows.len(), wait };
@@ -82,7 +82,7 @@ impl ReplicationClient {
             }
             let is_stuck = page.rows.is_empty() && page.version.count != 0;
             if *loading.get_or_insert(page.version) != page.version || is_stuck {
-                return Err(CallFault::Refused("the ACLs changed during the transfer".to_owned()));
+                return Err(RpcError::Refused("the ACLs changed during the transfer".to_owned()));
             }
             rows.extend(page.rows);
             if page.version.count <= rows.len() {
@@ -93,27 +93,28 @@ impl ReplicationClient {
         }
     }
 
-    async fn call(&self, request: ReplicationRequest) -> Result<Option<Page>, CallFault> {
-        let unknown = || CallFault::Refused("none of its servers is known to be alive".to_owned());
+    async fn call(&self, request: ReplicationRequest) -> Result<Option<Page>, RpcError> {
+        let unknown = || RpcError::Refused("none of its servers is known to be alive".to_owned());
         let server = self.route.current().ok_or_else(unknown)?;
         let body = encode(&Envelope { replication: Some(request) });
         let timeout = request.wait + ANSWER_TIMEOUT;
-        let answer = self.route.call(&*self.transport, server, Method::FollowAbroad, body, timeout);
+        let answer =
+            self.route.call(&*self.transport, server, RpcMethod::SubscribeCrossDc, body, timeout);
         Ok(decode::<Envelope<Page>>(&answer.await?)?.replication)
     }
 }
 
 impl ReplicationRequest {
-    /// `None` if the body of a [`Method::FollowAbroad`] is about tokens.
+    /// `None` if the body of a [`RpcMethod::SubscribeCrossDc`] is about tokens.
     #[must_use]
     pub fn read(body: &[u8]) -> Option<Self> {
         decode::<Envelope<Self>>(body).ok()?.replication
     }
 
     /// Answers from the catalog of this server, which the caller has made sure is current.
-    pub async fn answer(self, reader: &Reader) -> Bytes {
+    pub async fn answer(self, reader: &ViewReader) -> Bytes {
         let deadline = Instant::now() + self.wait.min(WAIT_MAX);
-        let mut waiter = reader.waiter(vec![Topic::Acl]);
+        let mut waiter = reader.register_waiter(vec![Topic::Acl]);
         loop {
             let page = self.page(&reader.load());
             if self.known != Some(page.version)
@@ -126,11 +127,11 @@ impl ReplicationRequest {
 
     fn page(&self, view: &View) -> Page {
         let policies = view.acl_policies().into_iter().filter(|it| !it.is_global_management());
-        let roles = view.acl_roles().cloned().map(SharedAcl::Role);
-        let all: Vec<_> = policies.map(SharedAcl::Policy).chain(roles).collect();
+        let roles = view.acl_roles().cloned().map(ReplicatedAcl::Role);
+        let all: Vec<_> = policies.map(ReplicatedAcl::Policy).chain(roles).collect();
         let revisions = all.iter().map(|row| match row {
-            SharedAcl::Policy(policy) => policy.modify_revision,
-            SharedAcl::Role(role) => role.modify_revision,
+            ReplicatedAcl::Policy(policy) => policy.modify_revision,
+            ReplicatedAcl::Role(role) => role.modify_revision,
         });
         let modified = revisions.fold(view.tables().restored, Revision::max);
         let version = Version { modified, count: all.len() };
@@ -160,20 +161,20 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 mod tests {
     use lictor_base::model::time::Now;
     use lictor_state::catalog::{Catalog, Command, apply};
-    use lictor_state::cluster::{Answered, Call};
-    use lictor_state::publish::publisher;
+    use lictor_state::cluster::{RpcCall, RpcFuture};
+    use lictor_state::publish::view_channel;
     use serde_json::json;
 
     use super::*;
     use crate::remote::{Audience, answer_follower};
 
     struct Primary {
-        reader: Reader,
+        reader: ViewReader,
         is_old: bool,
     }
 
-    impl Transport for Primary {
-        fn call(&self, _: std::net::SocketAddr, call: Call) -> Answered<'_> {
+    impl RpcTransport for Primary {
+        fn call(&self, _: std::net::SocketAddr, call: RpcCall) -> RpcFuture<'_> {
             Box::pin(async move {
                 if self.is_old {
                     let age = || Duration::ZERO;
@@ -199,7 +200,7 @@ mod tests {
             let command = Command::AclPolicySet(serde_json::from_value(policy).unwrap());
             apply::apply(&mut catalog, Revision(number), Now(0), &command);
         }
-        let (publisher, reader) = publisher();
+        let (publisher, reader) = view_channel();
         publisher.replace(View::new(catalog));
         for (is_old, expected) in [(false, Some(6)), (true, None)] {
             let route = ServerRoute::new(0);

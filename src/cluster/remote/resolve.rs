@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::prepared_query::PreparedQuery;
-use lictor_state::acl::DnsRights;
-use lictor_state::cluster::{CallFault, Method, Transport};
+use lictor_state::acl::DnsPermissions;
+use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};
 use serde::{Deserialize, Serialize};
 
 use crate::remote::ServerRoute;
 use crate::remote::held::{FollowFault, HeldCatalog};
 use crate::remote::message::{decode, encode};
 
-/// The body of [`Method::Resolve`]. The answer's body is the reply, of any length that TCP carries.
+/// The body of [`RpcMethod::Resolve`]. The answer's body is the reply, of any length that TCP carries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResolveRequest {
     pub query: Bytes,
@@ -28,7 +28,7 @@ pub struct ResolveRequest {
     /// The rights of the agent that received the query, which has also checked its access lists. If an agent sends
     /// none, the server applies its own token and lists.
     #[serde(default)]
-    pub rights: Option<DnsRights>,
+    pub rights: Option<DnsPermissions>,
     /// Distinguishes a signed update from identical earlier ones. It stays the same when the agent retries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nonce: Option<u64>,
@@ -49,7 +49,7 @@ impl ResolveRequest {
     ///
     /// # Errors
     /// A refusal, where the bytes are none.
-    pub fn read(body: &[u8]) -> Result<Self, CallFault> {
+    pub fn read(body: &[u8]) -> Result<Self, RpcError> {
         decode(body)
     }
 }
@@ -75,14 +75,14 @@ impl ServerRoute {
     /// [`FollowFault`], where none does within `patience`.
     pub async fn resolve(
         &self,
-        transport: &dyn Transport,
+        transport: &dyn RpcTransport,
         request: &ResolveRequest,
         patience: Duration,
     ) -> Result<Bytes, FollowFault> {
         self.retry((patience, true), || async {
             let server = self.known().await;
             let body = encode(request);
-            let answered = self.call(transport, server, Method::Resolve, body, RESOLVE_TIMEOUT);
+            let answered = self.call(transport, server, RpcMethod::Resolve, body, RESOLVE_TIMEOUT);
             answered.await.map_err(|fault| fault.to_string())
         })
         .await

@@ -10,8 +10,8 @@ use lictor_base::model::time::Now;
 use lictor_state::catalog::excerpt::NodeExcerpt;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Excerpt, ExcerptKey};
-use lictor_state::cluster::{ClusterIdentity, Method};
-use lictor_state::publish::Publisher;
+use lictor_state::cluster::{ClusterIdentity, RpcMethod};
+use lictor_state::publish::ViewPublisher;
 
 use crate::remote::contact::Contact;
 use crate::remote::excerpts::Excerpts;
@@ -22,7 +22,7 @@ use crate::remote::prefetch::{PrefetchPage, PrefetchStore, Prefetcher, StoreChan
 /// What an agent holds.
 pub(super) struct HeldState {
     pub(super) excerpts: Excerpts,
-    pub(super) publisher: Publisher,
+    pub(super) publisher: ViewPublisher,
     pub(super) contact: Contact,
     pub(super) prefetcher: Prefetcher,
     pub(super) cluster: Option<ClusterIdentity>,
@@ -83,7 +83,7 @@ impl HeldState {
             self.publisher.publish(self.excerpts.view(), [&Topic::Restore]);
         }
         let may_go = |other: &ExcerptKey| other != key && !always.contains(other);
-        let is_own = *method == Method::Follow;
+        let is_own = *method == RpcMethod::Subscribe;
         let most = if is_own { EXCERPTS_MAX } else { PRIMARY_TOKENS_MAX };
         while self.excerpts.are_too_many(most)
             && let Some((other, _)) = self.excerpts.least_asked(may_go)

@@ -12,7 +12,9 @@ use bytes::Bytes;
 use lictor_base::accept::{Accept, ConnectionLimiter};
 use lictor_base::model::limits::RPC_BODY_BYTES_MAX;
 use lictor_base::tls::PeerRestriction;
-use lictor_state::cluster::{Answered, Call, CallFault, CallHandler, Method, Transport as _};
+use lictor_state::cluster::{
+    RpcCall, RpcError, RpcFuture, RpcHandler, RpcMethod, RpcTransport as _,
+};
 use tokio::io::{DuplexStream, copy_bidirectional, duplex};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -248,22 +250,22 @@ pub fn address(number: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, number], 8300))
 }
 
-pub fn call(body: &str) -> Call {
+pub fn call(body: &str) -> RpcCall {
     let body = Bytes::copy_from_slice(body.as_bytes());
     let timeout = Duration::from_secs(60);
-    Call { method: Method::Propose, body, timeout, connect_timeout: timeout }
+    RpcCall { method: RpcMethod::Propose, body, timeout, connect_timeout: timeout }
 }
 
 /// An answer, or why there is none.
-pub fn text(answer: Result<Bytes, CallFault>) -> String {
+pub fn text(answer: Result<Bytes, RpcError>) -> String {
     match answer {
         Ok(body) => String::from_utf8(body.to_vec()).unwrap(),
         Err(fault) => fault.to_string(),
     }
 }
 
-impl CallHandler for Log {
-    fn answer(&self, _method: Method, body: Bytes) -> Answered<'_> {
+impl RpcHandler for Log {
+    fn handle(&self, _method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
         if *body == *b"fixed" {
             return Box::pin(async { Ok(Bytes::from_static(b"fixed")) });
         }
@@ -278,9 +280,9 @@ impl CallHandler for Log {
                 sleep(Duration::from_millis(ms.trim_end().parse().unwrap())).await;
             }
             match text.as_str() {
-                "refuse" => Err(CallFault::Refused("not now".to_owned())),
-                "unsent" => Err(CallFault::Unsent { to, reason }),
-                "unanswered" => Err(CallFault::Unanswered { to, reason }),
+                "refuse" => Err(RpcError::Refused("not now".to_owned())),
+                "unsent" => Err(RpcError::Unsent { to, reason }),
+                "unanswered" => Err(RpcError::Unanswered { to, reason }),
                 "panic later" => {
                     sleep(Duration::from_millis(1)).await;
                     panic!("later")

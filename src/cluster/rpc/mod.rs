@@ -1,5 +1,5 @@
 //! Carries the calls between agents over TCP: [`Client`] implements [`Transport`](lictor_state::cluster::Transport), [`serve()`]
-//! passes calls that come in to an [`CallHandler`](lictor_state::cluster::CallHandler).
+//! passes calls that come in to an [`RpcHandler`](lictor_state::cluster::RpcHandler).
 //!
 //! Each client has one connection to each agent and [`Lane`](lictor_state::cluster::Lane), so that a heartbeat never waits behind
 //! a large transfer. Many calls run on one connection at the same time, and their answers come in any order.

@@ -121,7 +121,7 @@ pub(super) fn is_elsewhere(target: &Target<'_>, known: &Known<'_>) -> bool {
 fn is_reached(datacenter: &str, otherwise: Absence, known: &Known<'_>) -> bool {
     // `host.consul` is hardly ever a datacenter, but what resolvers make of `host`. While no server can be asked, they
     // must not wait for that.
-    let is_cut_off = !known.view.is_whole() && STALE_AGE_MIN <= known.age;
+    let is_cut_off = !known.view.is_complete() && STALE_AGE_MIN <= known.age;
     known.outside.reaches(datacenter) && !(otherwise == Absence::Form && is_cut_off)
 }
 

@@ -21,7 +21,7 @@
 //! Words: a `WireName` is a name as messages hold it, a `QName` that of a question. A `Setup` is the operator's
 //! `DnsConfig` with everything that follows from it. An `Ask` is a question to another DNS server, and `Fetched` its
 //! result. An `ExplainRequest` asks why DNS answers as it does, and gets an `DnsExplanation`. A `Verdict` says whether an instance
-//! may appear in an answer, a `Ruling` whether a prepared query means it.
+//! may appear in an answer, a `FilterVerdict` whether a prepared query means it.
 //!
 //! Deliberately absent: sockets, the clock, waiting. What only others know is stated as an
 //! [`outside::Lack`], and the query answered once somebody fetched it.
@@ -35,7 +35,7 @@ use hickory_proto::rr::RecordType;
 use lictor_base::model::dns_config::STALE_AGE_MIN;
 use lictor_base::model::time::Now;
 pub use lictor_base::model::transport::DnsTransport;
-use lictor_state::acl::{Authorizer, Tokens};
+use lictor_state::acl::{Authorizer, TokenResolver};
 use lictor_state::catalog::View;
 
 use crate::zone::Zones;
@@ -139,7 +139,7 @@ pub struct Known<'a> {
     /// What the agent's token may see of it: the rest is told to nobody.
     pub acl: &'a Authorizer,
     /// Who knows what the tokens open that prepared queries bring themselves.
-    pub tokens: &'a dyn Tokens,
+    pub tokens: &'a dyn TokenResolver,
     pub config: &'a Arc<Setup>,
     pub now: Now,
     /// How long ago the catalog was last known to be current.
@@ -160,7 +160,9 @@ impl Known<'_> {
     fn is_stale(&self) -> bool {
         // Only a client agent's View is partial, and its age is zero while it has a server.
         STALE_AGE_MIN <= self.age
-            || (!self.view.is_whole() && !self.age.is_zero() && self.outside.has_lost_all_servers())
+            || (!self.view.is_complete()
+                && !self.age.is_zero()
+                && self.outside.has_lost_all_servers())
     }
 }
 
@@ -226,7 +228,7 @@ pub fn respond(
     let question = match question::read(incoming, is_primary) {
         Ok(question) if is_primary && question.is_for_primary() => return Outgoing::ForPrimary,
         // An agent that is no server has no keys, and passes it on.
-        Err(_) if !known.view.is_whole() && primary::is_signed_update(incoming) => {
+        Err(_) if !known.view.is_complete() && primary::is_signed_update(incoming) => {
             return Outgoing::ForPrimary;
         }
         Ok(question) => question,

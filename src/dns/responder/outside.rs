@@ -11,7 +11,7 @@ use hickory_proto::rr::{Name, Record, RecordType};
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::prepared_query::{PreparedQuery, QueryFailover};
 use lictor_state::catalog::ExcerptKey;
-use lictor_state::catalog::prepared::FoundQuery;
+use lictor_state::catalog::prepared::ResolvedQuery;
 
 /// A question for somebody else, of class IN. Two are equal if one answer serves both: the case of letters
 /// does not matter.
@@ -46,7 +46,7 @@ pub struct Visitor {
     /// Whether it wants the addresses that are meant for other datacenters.
     pub wants_wan: bool,
     /// The prepared query that the question's name means there.
-    pub query: Option<FoundQuery>,
+    pub query: Option<ResolvedQuery>,
 }
 
 /// Where `dns` looks for what others said.

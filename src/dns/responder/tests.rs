@@ -12,7 +12,7 @@ use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
 use lictor_state::acl::{AclsDisabled, Authorizer};
 use lictor_state::catalog::apply::apply;
-use lictor_state::catalog::command::{RegisteredMachine, Registration};
+use lictor_state::catalog::command::{NodeAttributes, Registration};
 use lictor_state::catalog::{Catalog, Command};
 
 use super::query::EdnsOptions;
@@ -44,10 +44,10 @@ pub(super) fn service(name: &str) -> Service {
 fn register(catalog: &mut Catalog, revision: u64, at: u32, meta: Meta) {
     let address = Address::Ip(Ipv4Addr::from(0x0a00_0000 + at).into());
     let machine =
-        RegisteredMachine { id: String::new(), address, tagged_addresses: BTreeMap::new(), meta };
+        NodeAttributes { id: String::new(), address, tagged_addresses: BTreeMap::new(), meta };
     let registration = Registration {
         node: NodeName::new(&format!("n{at}")).unwrap(),
-        machine: Some(machine),
+        node_info: Some(machine),
         service: Some(service("web")),
         checks: Vec::new(),
     };

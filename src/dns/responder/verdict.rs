@@ -41,5 +41,5 @@ pub(super) fn judge(
 
 /// Whether an instance may be seen: its node and its service.
 pub(super) fn is_seen(instance: &Instance, acl: &Authorizer) -> bool {
-    acl.instance_read(&instance.node.name, &instance.service.name)
+    acl.can_read_instance(&instance.node.name, &instance.service.name)
 }

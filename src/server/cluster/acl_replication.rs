@@ -8,8 +8,8 @@ use lictor_cluster::leader;
 use lictor_cluster::remote::{ReplicationClient, ServerRoute};
 use lictor_config::Config;
 use lictor_state::catalog::{Command, View};
-use lictor_state::cluster::{Consistency, Propose, Transport};
-use lictor_state::publish::Reader;
+use lictor_state::cluster::{Proposer, ReadConsistency, RpcTransport};
+use lictor_state::publish::ViewReader;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -17,9 +17,9 @@ use crate::server::catalog_access::CatalogAccess;
 
 #[derive(Clone)]
 pub(super) struct AclReplicator {
-    reader: Reader,
-    propose: Arc<dyn Propose>,
-    transport: Arc<dyn Transport>,
+    reader: ViewReader,
+    propose: Arc<dyn Proposer>,
+    transport: Arc<dyn RpcTransport>,
     route: ServerRoute,
     initial_management: Option<TokenSecret>,
 }
@@ -45,7 +45,7 @@ impl AclReplicator {
         let mut client = ReplicationClient::new(Arc::clone(&self.transport), self.route.clone());
         let (mut wait, mut failures) = (Duration::ZERO, 0_u32);
         loop {
-            if !self.propose.cluster().is_leader {
+            if !self.propose.cluster_status().is_leader {
                 sleep(RETRY_PAUSE).await;
                 continue;
             }
@@ -72,13 +72,16 @@ impl AclReplicator {
     /// Fetches the primary's policies and roles and applies the differences. Returns whether there were any.
     async fn round(&self, client: &mut ReplicationClient, wait: Duration) -> Result<bool, String> {
         let primary = client.fetch(wait).await.map_err(|fault| fault.to_string())?;
-        self.propose.barrier(Consistency::Lease).await.map_err(|fault| fault.to_string())?;
+        self.propose
+            .read_barrier(ReadConsistency::Lease)
+            .await
+            .map_err(|fault| fault.to_string())?;
         let planned = self.reader.load_full();
         let mut commands = primary.map(|it| leader::replicate(&planned, it)).unwrap_or_default();
         commands.extend(leader::release_global_tokens(&planned, self.initial_management.as_ref()));
         let has_changed = !commands.is_empty();
         for command in commands {
-            if !self.propose.cluster().is_leader
+            if !self.propose.cluster_status().is_leader
                 || is_outdated(&command, &planned, &self.reader.load())
             {
                 return Ok(true);
@@ -90,7 +93,7 @@ impl AclReplicator {
             let reply = self.propose.propose(&Principal::Agent, command).await;
             reply
                 .map_err(|fault| fault.to_string())?
-                .is_done()
+                .into_result()
                 .map_err(|reject| reject.to_string())?;
             if let Some(token) = deleted {
                 let accessor = token.accessor.as_str();

@@ -7,8 +7,10 @@ use lictor_base::model::principal::Principal;
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::remote::{self, Audience, ReplicationRequest};
 use lictor_state::catalog::Command;
-use lictor_state::cluster::{Answered, CallFault, CallHandler, Consistency, Method, Propose as _};
-use lictor_state::publish::Reader;
+use lictor_state::cluster::{
+    Proposer as _, ReadConsistency, RpcError, RpcFuture, RpcHandler, RpcMethod,
+};
+use lictor_state::publish::ViewReader;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -23,7 +25,7 @@ pub(super) struct Answers {
     raft: RaftNode,
     /// Whether client agents should use another server.
     shedding: watch::Receiver<bool>,
-    reader: Reader,
+    reader: ViewReader,
     datacenters: Option<KnownDatacenters>,
     front: Arc<Front>,
     recall: Arc<Recall>,
@@ -51,13 +53,13 @@ impl Answers {
 
 impl Answers {
     /// Says what changes of the catalog. The stop does not wait for that: another server knows it too.
-    async fn tell(&self, audience: Audience, body: Bytes) -> Result<Bytes, CallFault> {
+    async fn tell(&self, audience: Audience, body: Bytes) -> Result<Bytes, RpcError> {
         let age = || self.raft.leader_contact().last_contact;
         let mut shedding = self.shedding.clone();
         tokio::select! {
             biased;
             () = self.stop.cancelled() => {
-                Err(CallFault::Refused("this agent is about to stop".to_owned()))
+                Err(RpcError::Refused("this agent is about to stop".to_owned()))
             }
             Ok(_) = shedding.wait_for(|is_shedding| *is_shedding) => Err(shed()),
             answer = remote::answer_follower(&self.reader, audience, &body, age) => answer,
@@ -65,77 +67,78 @@ impl Answers {
     }
 
     /// Sends policies and roles to a secondary datacenter.
-    async fn send_acls(&self, request: ReplicationRequest) -> Result<Bytes, CallFault> {
+    async fn send_acls(&self, request: ReplicationRequest) -> Result<Bytes, RpcError> {
         let is_secondary =
             self.datacenters.as_ref().is_some_and(|it| it.route_to_primary().is_some());
-        if is_secondary || !self.front.token.tokens().are_enabled() {
+        if is_secondary || !self.front.token.tokens().is_acl_enabled() {
             let text = "this server has ACLs disabled, or names another `primary_datacenter`";
-            return Err(CallFault::Refused(text.to_owned()));
+            return Err(RpcError::Refused(text.to_owned()));
         }
         // A stale answer would undo changes that the secondary has already replicated.
-        let barrier = self.raft.barrier(Consistency::Lease).await;
-        barrier.map_err(|fault| CallFault::Refused(fault.to_string()))?;
+        let barrier = self.raft.read_barrier(ReadConsistency::Lease).await;
+        barrier.map_err(|fault| RpcError::Refused(fault.to_string()))?;
         let answer = self.stop.run_until_cancelled(request.answer(&self.reader)).await;
-        answer.ok_or_else(|| CallFault::Refused("this agent is about to stop".to_owned()))
+        answer.ok_or_else(|| RpcError::Refused("this agent is about to stop".to_owned()))
     }
 
     /// Whether an agent may have a Command agreed on, or change the cluster.
     fn may_order(&self, principal: &Principal, command: Option<&Command>) -> bool {
         let tokens = self.front.token.tokens();
         // Only this server itself needs no token.
-        let is_own = tokens.are_enabled() && *principal == Principal::Agent;
+        let is_own = tokens.is_acl_enabled() && *principal == Principal::Agent;
         let principal = if is_own { &Principal::Anonymous } else { principal };
         let Ok(acl) = tokens.authorizer(principal) else { return false };
         match command {
             Some(command) => lictor_api::may_order(&acl, &self.reader.load(), command),
-            None => acl.operator_write(),
+            None => acl.can_write_operator(),
         }
     }
 }
 
-impl CallHandler for Answers {
-    fn answer(&self, method: Method, body: Bytes) -> Answered<'_> {
+impl RpcHandler for Answers {
+    fn handle(&self, method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
         match method {
-            Method::Order | Method::Resolve if *self.shedding.borrow() => {
+            RpcMethod::ClientRequest | RpcMethod::Resolve if *self.shedding.borrow() => {
                 Box::pin(std::future::ready(Err(shed())))
             }
-            Method::Follow => Box::pin(self.tell(Audience::Datacenter, body)),
-            Method::FollowAbroad => match ReplicationRequest::read(&body) {
+            RpcMethod::Subscribe => Box::pin(self.tell(Audience::Datacenter, body)),
+            RpcMethod::SubscribeCrossDc => match ReplicationRequest::read(&body) {
                 Some(request) => Box::pin(self.send_acls(request)),
                 None => Box::pin(self.tell(Audience::Abroad, body)),
             },
-            Method::FollowPrimary => Box::pin(async move {
+            RpcMethod::SubscribePrimary => Box::pin(async move {
                 let primary = match &self.datacenters {
                     Some(datacenters) => datacenters.follow_primary(body).await,
                     None => None,
                 };
                 let nobody =
-                    || CallFault::Refused("this server has no `primary_datacenter`".to_owned());
+                    || RpcError::Refused("this server has no `primary_datacenter`".to_owned());
                 primary.unwrap_or_else(|| Err(nobody()))
             }),
-            Method::Order => {
+            RpcMethod::ClientRequest => {
                 let may = |principal: &Principal, command: Option<&Command>| {
                     self.may_order(principal, command)
                 };
                 Box::pin(async move {
                     let order = remote::read_order(&body)?;
-                    if let Some(looked_up) = self.front.token.tokens().look_up(&order.principal) {
+                    if let Some(looked_up) = self.front.token.tokens().fetch_token(&order.principal)
+                    {
                         // What came of it is what `may` goes by.
                         let _ = looked_up.await;
                     }
                     Ok(remote::answer_order(&self.raft, &self.reader, order, may).await)
                 })
             }
-            Method::Resolve => Box::pin(async move { self.front.answer_agent(&body).await }),
-            Method::Recall => {
+            RpcMethod::Resolve => Box::pin(async move { self.front.answer_agent(&body).await }),
+            RpcMethod::Recall => {
                 Box::pin(async move { self.recall.answer(self.front.token.tokens(), &body).await })
             }
-            _ => self.raft.answer(method, body),
+            _ => self.raft.handle(method, body),
         }
     }
 }
 
 /// A refusal makes client agents of every version retry the call at their next server.
-fn shed() -> CallFault {
-    CallFault::Refused("the disk of this server is stalled or has failed".to_owned())
+fn shed() -> RpcError {
+    RpcError::Refused("the disk of this server is stalled or has failed".to_owned())
 }

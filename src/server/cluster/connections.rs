@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use lictor_base::model::member::Member;
 pub(super) use lictor_cluster::rpc::Lost;
-use lictor_state::cluster::Propose as _;
+use lictor_state::cluster::Proposer as _;
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
@@ -42,7 +42,8 @@ pub(super) async fn watch(
         let Some(address) = address else { return };
         let server = match &keeper {
             CatalogKeeper::Consensus(raft) => {
-                let peer = raft.cluster().peers.into_iter().find(|peer| peer.address == address);
+                let peer =
+                    raft.cluster_status().peers.into_iter().find(|peer| peer.address == address);
                 peer.inspect(|peer| raft.lost_contact(peer.id))
             }
             CatalogKeeper::Servers(remote) => remote.lost(address),

@@ -37,7 +37,7 @@ use lictor_cluster::leader::ClusterTag;
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::rpc::{self, CLIENT_METRICS, Client, ClientOptions, Dial, ServeOptions, Tcp};
 use lictor_config::Config;
-use lictor_state::cluster::{CallHandler, PeerChange, Propose as _, Transport};
+use lictor_state::cluster::{PeerChange, Proposer as _, RpcHandler, RpcTransport};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -64,7 +64,7 @@ use crate::server::start::spawn_restarting;
 pub(in crate::server) struct ServerCalls {
     /// Where other servers reach this one; port 0 where nothing listens.
     pub(in crate::server) own: SocketAddr,
-    pub(in crate::server) transport: Arc<dyn Transport>,
+    pub(in crate::server) transport: Arc<dyn RpcTransport>,
     relayed: Arc<RelayedRequests>,
     /// What its connections are encrypted with.
     pub(in crate::server) tls: AgentTls,
@@ -113,7 +113,7 @@ impl ServerCalls {
         raft: &RaftNode,
         files: &OpenFiles,
         stop: &CancellationToken,
-    ) -> (Arc<dyn CallHandler>, ServeOptions) {
+    ) -> (Arc<dyn RpcHandler>, ServeOptions) {
         let per_client_max = config.limits.rpc_max_conns_per_client;
         let clients = ConnectionLimiter::new(CLIENT_METRICS, files.rpc_connections, per_client_max);
         self.relayed.close_while(raft.shedding());
@@ -323,7 +323,7 @@ fn spawn_datacenters(
 }
 
 async fn withdraw_server(raft: &RaftNode, is_leave: bool) {
-    let cluster = raft.cluster();
+    let cluster = raft.cluster_status();
     let is_voter = |id: u64| cluster.peers.iter().any(|peer| peer.id == id && peer.is_voter);
     let others = cluster.peers.iter().filter(|peer| peer.id != raft.id() && peer.is_voter);
     if others.count() == 0 {

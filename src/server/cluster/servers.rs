@@ -8,8 +8,8 @@ use lictor_base::model::principal::Principal;
 use lictor_cluster::leader::{ServerClock, alive_servers};
 use lictor_cluster::raft::RaftNode;
 use lictor_config::Config;
-use lictor_state::cluster::{PeerChange, Propose};
-use lictor_state::publish::Reader;
+use lictor_state::cluster::{PeerChange, Proposer};
+use lictor_state::publish::ViewReader;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -23,7 +23,7 @@ pub(super) struct ClusterFormation {
     datacenter: Datacenter,
     members: Members,
     raft: RaftNode,
-    reader: Reader,
+    reader: ViewReader,
 }
 
 impl ClusterFormation {
@@ -32,7 +32,7 @@ impl ClusterFormation {
         identity: &Identity,
         members: &Members,
         raft: &RaftNode,
-        reader: &Reader,
+        reader: &ViewReader,
     ) -> Self {
         Self {
             node: identity.node.clone(),
@@ -63,7 +63,7 @@ impl ClusterFormation {
     /// Hands over the leadership while this server's disk is full: it would refuse the writes of all. `yielded` is when
     /// it did so last; if all disks are full, that helps nobody.
     async fn yield_when_full(&self, yielded: &mut Option<Instant>) {
-        let cluster = self.raft.cluster();
+        let cluster = self.raft.cluster_status();
         let has_others = 1 < cluster.peers.iter().filter(|peer| peer.is_voter).count();
         let is_due = yielded.is_none_or(|at| YIELD_INTERVAL <= at.elapsed());
         if !cluster.is_leader || !has_others || !is_due || self.raft.has_room() {
@@ -80,7 +80,7 @@ impl ClusterFormation {
     /// Adds, promotes and removes servers, one at a time, while this one leads.
     async fn keep_complete(&self, servers: &mut ServerClock) {
         loop {
-            let cluster = self.raft.cluster();
+            let cluster = self.raft.cluster_status();
             if !cluster.is_leader {
                 *servers = ServerClock::default();
                 return;
@@ -124,7 +124,7 @@ pub(super) async fn locate(raft: RaftNode, mut members: Members, stop: Cancellat
 }
 
 /// A change of the servers as the log says it.
-fn describe(change: &PeerChange, cluster: &lictor_state::cluster::Cluster) -> String {
+fn describe(change: &PeerChange, cluster: &lictor_state::cluster::ClusterStatus) -> String {
     let name = |id: &u64| {
         let peer = cluster.peers.iter().find(|peer| peer.id == *id);
         peer.map_or_else(|| id.to_string(), |peer| peer.node.to_string())

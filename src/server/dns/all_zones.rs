@@ -72,7 +72,7 @@ impl Front {
 
     /// Shows what other servers have taken, until `stop`.
     pub(in crate::server) async fn follow_zones(self: Arc<Self>, stop: CancellationToken) {
-        let mut waiter = self.reader.waiter(vec![Topic::Zones]);
+        let mut waiter = self.reader.register_waiter(vec![Topic::Zones]);
         self.catch_up_zones().await;
         while stop.run_until_cancelled(waiter.changed()).await.is_some() {
             self.catch_up_zones().await;

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use lictor_cluster::remote::{ResolveRequest, Visit};
 use lictor_dns::responder::outside::Visitor;
-use lictor_state::acl::{Authorizer, DnsRights, Tokens};
-use lictor_state::catalog::prepared::FoundQuery;
+use lictor_state::acl::{Authorizer, DnsPermissions, TokenResolver};
+use lictor_state::catalog::prepared::ResolvedQuery;
 
 /// The origin of a query, as far as the answer depends on it.
 pub(in crate::server) struct Caller {
@@ -16,12 +16,12 @@ pub(in crate::server) struct Caller {
     /// Set if the query comes from another datacenter.
     pub(super) visitor: Option<Visitor>,
     /// The rights of the forwarding agent, and the authorizer that replaces this agent's DNS token for them.
-    delegated: Option<(DnsRights, Authorizer)>,
+    delegated: Option<(DnsPermissions, Authorizer)>,
 }
 
 impl Caller {
     /// A client of this agent, or, with `rights`, of a client agent of this datacenter.
-    pub(super) fn new(client: IpAddr, wants_wan: bool, rights: Option<DnsRights>) -> Self {
+    pub(super) fn new(client: IpAddr, wants_wan: bool, rights: Option<DnsPermissions>) -> Self {
         let delegated = rights.map(|rights| {
             let acl = rights.rules.authorizer();
             (rights, acl)
@@ -30,13 +30,13 @@ impl Caller {
     }
 
     /// The caller of a forwarded query. `tokens` are this server's.
-    pub(super) async fn of_request(request: ResolveRequest, tokens: &dyn Tokens) -> Self {
+    pub(super) async fn of_request(request: ResolveRequest, tokens: &dyn TokenResolver) -> Self {
         let ResolveRequest { client, wants_wan, visit, rights, .. } = request;
         let Some(visit) = visit else { return Self::new(client, wants_wan, rights) };
-        let query = visit.query.map(FoundQuery::of_visitor);
+        let query = visit.query.map(ResolvedQuery::from_remote_datacenter);
         let visitor = Some(Visitor { wants_wan: visit.wants_wan, query });
         let acl = match &rights {
-            Some(rights) => Some(rights.authorizer_abroad(tokens).await),
+            Some(rights) => Some(rights.cross_dc_authorizer(tokens).await),
             None => None,
         };
         Self { client, wants_wan, visitor, delegated: rights.zip(acl) }
@@ -53,10 +53,10 @@ impl Caller {
     }
 
     /// What to send along when the query is forwarded. `tokens` are this agent's.
-    pub(super) fn forwarded(&self, tokens: &dyn Tokens) -> ForwardedCaller {
+    pub(super) fn forwarded(&self, tokens: &dyn TokenResolver) -> ForwardedCaller {
         let rights = match &self.delegated {
             Some((rights, _)) => rights.clone(),
-            None => DnsRights::of(tokens),
+            None => DnsPermissions::from_tokens(tokens),
         };
         ForwardedCaller { client: self.client, wants_wan: self.wants_wan, rights }
     }
@@ -66,7 +66,7 @@ impl Caller {
 pub(super) struct ForwardedCaller {
     client: IpAddr,
     pub(super) wants_wan: bool,
-    pub(super) rights: DnsRights,
+    pub(super) rights: DnsPermissions,
 }
 
 impl ForwardedCaller {

@@ -6,7 +6,7 @@ use lictor_base::model::explanation::{DnsExplanation, ExplainRequest, QuestionRe
 use lictor_base::supervise::catch_panic;
 use lictor_dns::responder::query::{EdnsOptions, QueryOptions};
 use lictor_dns::responder::{self, Incoming, Known};
-use lictor_state::acl::{Authorizer, DnsRights};
+use lictor_state::acl::{Authorizer, DnsPermissions};
 
 use crate::server::dns::caller::Caller;
 use crate::server::dns::front::{Front, UNKNOWN_PORT};
@@ -19,7 +19,7 @@ impl Front {
         &self,
         enquiry: &ExplainRequest,
         viewer: &Authorizer,
-        rights: Option<DnsRights>,
+        rights: Option<DnsPermissions>,
     ) -> Result<Option<DnsExplanation>, String> {
         let dnssec_ok = enquiry.dnssec_ok;
         let edns = enquiry.udp_size;

@@ -14,7 +14,7 @@ use lictor_base::supervise::catch_panic;
 use lictor_dns::forward::Forwarder;
 use lictor_dns::responder::outside::{Ask, Failure, Fetched, Lack, NoExcerpt, Outside, Visitor};
 use lictor_dns::responder::{self, DnsTransport, Incoming, Known, Outgoing, Worker};
-use lictor_state::catalog::view::ExcerptNames;
+use lictor_state::catalog::view::ExcerptSet;
 use lictor_state::catalog::{Catalog, ExcerptKey, View};
 use tokio::sync::Semaphore;
 
@@ -155,7 +155,7 @@ impl Fetcher {
     /// What an answer takes of the catalog, be it held or not.
     fn needs(&self, front: &Front, incoming: &Incoming<'_>) -> Vec<ExcerptKey> {
         let (moment, outside) = (front.moment(), self.heard(FetchedFacts::NONE, None));
-        let nothing = View::of_excerpts(Catalog::default(), ExcerptNames::default());
+        let nothing = View::from_excerpts(Catalog::default(), ExcerptSet::default());
         let known = Known { view: &nothing, ..front.known(&moment, &outside) };
         let answer = || responder::respond(&known, incoming, &mut front.worker(), &mut Vec::new());
         let Ok(Outgoing::Fetch(lacks)) = catch_panic(answer) else { return Vec::new() };

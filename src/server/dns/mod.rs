@@ -43,9 +43,9 @@ use lictor_base::model::name::NodeName;
 use lictor_cluster::remote::HeldCatalog;
 use lictor_config::Config;
 use lictor_dns::forward::{self, Forwarder};
-use lictor_state::acl::Tokens;
-use lictor_state::cluster::Propose;
-use lictor_state::publish::Reader;
+use lictor_state::acl::TokenResolver;
+use lictor_state::cluster::Proposer;
+use lictor_state::publish::ViewReader;
 use tokio::net::TcpListener;
 
 use crate::server::ServerFault;
@@ -79,13 +79,13 @@ pub(in crate::server) struct Dns {
 #[derive(Clone)]
 pub(in crate::server) enum DnsCatalog {
     /// The whole one, at a server, which may know other datacenters, and may take updates.
-    Own(Reader, Option<KnownDatacenters>, Option<Arc<dyn Propose>>),
+    Own(ViewReader, Option<KnownDatacenters>, Option<Arc<dyn Proposer>>),
     /// What an agent that is no server holds of it; servers are asked for the rest.
     Held(HeldCatalog),
 }
 
-impl From<&Reader> for DnsCatalog {
-    fn from(reader: &Reader) -> Self {
+impl From<&ViewReader> for DnsCatalog {
+    fn from(reader: &ViewReader) -> Self {
         Self::Own(reader.clone(), None, None)
     }
 }
@@ -114,7 +114,7 @@ impl Dns {
         config: &Config,
         node: &NodeName,
         catalog: impl Into<DnsCatalog>,
-        tokens: &Arc<dyn Tokens>,
+        tokens: &Arc<dyn TokenResolver>,
         files: &OpenFiles,
         rng: &mut fastrand::Rng,
     ) -> Result<Self, ServerFault> {

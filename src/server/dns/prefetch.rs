@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lictor_base::model::principal::Principal;
 use lictor_cluster::remote::{HeldCatalog, PrefetchScope, PrefetchState};
-use lictor_state::acl::{Authorizer, TokenFault, Tokens};
+use lictor_state::acl::{Authorizer, TokenError, TokenResolver};
 use lictor_state::catalog::reply::Topic;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -32,15 +32,15 @@ impl Front {
     async fn update_scope(&self, held: &HeldCatalog, members: &Members) {
         // The first answer of a server brings this agent's own node.
         let own_node = Topic::Node(self.config.load().node.clone());
-        let mut changed = self.reader.waiter(vec![Topic::Acl, own_node]);
+        let mut changed = self.reader.register_waiter(vec![Topic::Acl, own_node]);
         loop {
             let judged = dns_authorizer(self.token.tokens()).await;
             let interval = match judged {
-                Err(TokenFault::Unknown) => UNKNOWN_TOKEN_INTERVAL,
-                Ok(_) | Err(TokenFault::Denied) => INTERVAL,
+                Err(TokenError::Unknown) => UNKNOWN_TOKEN_INTERVAL,
+                Ok(_) | Err(TokenError::Denied) => INTERVAL,
             };
             // While no server can confirm the token, the copy stays. DNS applies the token to each answer anyway.
-            if !matches!(judged, Err(TokenFault::Denied)) {
+            if !matches!(judged, Err(TokenError::Denied)) {
                 held.prefetch(PrefetchScope {
                     rules: judged.unwrap_or_else(|_unknown| Authorizer::deny_all()).catalog_rules(),
                     instances_max: self.config.load().settings.prefetch_limit,
@@ -54,11 +54,11 @@ impl Front {
 
 /// The rights that servers have confirmed, and not those that `down_policy` lends. Reading them also keeps the token
 /// followed while no query arrives, so that it is known in an outage.
-async fn dns_authorizer(tokens: &dyn Tokens) -> Result<Authorizer, TokenFault> {
-    if let Some(lookup) = tokens.look_up(&Principal::Dns) {
+async fn dns_authorizer(tokens: &dyn TokenResolver) -> Result<Authorizer, TokenError> {
+    if let Some(lookup) = tokens.fetch_token(&Principal::Dns) {
         lookup.await?;
-        if tokens.look_up(&Principal::Dns).is_some() {
-            return Err(TokenFault::Denied);
+        if tokens.fetch_token(&Principal::Dns).is_some() {
+            return Err(TokenError::Denied);
         }
     }
     tokens.authorizer(&Principal::Dns)

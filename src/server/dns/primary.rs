@@ -18,7 +18,7 @@ use lictor_dns::responder::primary::{self, PrimaryTask, Refusal, Replier, Transf
 use lictor_dns::responder::{DnsTransport, Incoming};
 use lictor_state::catalog::Command;
 use lictor_state::catalog::reply::Reply;
-use lictor_state::cluster::{Propose, ProposeFault};
+use lictor_state::cluster::{ProposeError, Proposer};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::server::clock;
@@ -27,7 +27,7 @@ use crate::server::dns::transfer_places::{TransferPlace, TransferPlaces};
 
 pub(super) struct Primary {
     /// Nothing at an agent that is no server.
-    pub(super) propose: Option<Arc<dyn Propose>>,
+    pub(super) propose: Option<Arc<dyn Proposer>>,
     /// Wakes the task for secondaries, which sleeps while there are none.
     pub(super) reconfigured: Notify,
     requests: Arc<Semaphore>,
@@ -72,7 +72,7 @@ impl Iterator for Replies {
 }
 
 impl Primary {
-    pub(super) fn new(propose: Option<Arc<dyn Propose>>, seed: u64) -> Self {
+    pub(super) fn new(propose: Option<Arc<dyn Proposer>>, seed: u64) -> Self {
         Self {
             propose,
             reconfigured: Notify::new(),
@@ -125,12 +125,12 @@ impl Primary {
             || propose.propose(&Principal::Agent, Command::ZoneUpdate(Box::new(update.clone())));
         let reply = match once().await {
             // The next leader has the receipt, if the lost one made the update.
-            Err(ProposeFault::Unknown) => once().await,
+            Err(ProposeError::Unknown) => once().await,
             reply => reply,
         };
-        let refusal = |fault: ProposeFault| {
+        let refusal = |fault: ProposeError| {
             // A retry cannot help, so the client must not see a temporary error.
-            let is_final = matches!(fault, ProposeFault::TooLarge { .. });
+            let is_final = matches!(fault, ProposeError::TooLarge { .. });
             let rcode = if is_final { ResponseCode::Refused } else { ResponseCode::ServFail };
             Refusal::new(rcode, fault.to_string())
         };

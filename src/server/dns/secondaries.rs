@@ -19,7 +19,7 @@ use lictor_dns::responder::primary::{notification, serial_of};
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::apply::DnsSettingsChanged;
-use lictor_state::cluster::Propose;
+use lictor_state::cluster::Proposer;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
@@ -66,8 +66,11 @@ impl Front {
                 schedule.pending.extend(changes.updated);
                 self.import_zone_files(&mut imports).await;
                 self.note_settings(&**propose, digests, &mut settings).await;
-                let due =
-                    if propose.cluster().is_leader { self.due(&mut schedule) } else { Vec::new() };
+                let due = if propose.cluster_status().is_leader {
+                    self.due(&mut schedule)
+                } else {
+                    Vec::new()
+                };
                 // The other servers have the change by then, and a secondary may ask any of them.
                 sleep(LOOK_INTERVAL).await;
                 if !due.is_empty() {
@@ -96,7 +99,7 @@ impl Front {
     /// `before` has the digest and the rights for which the serial last grew, as far as this process knows.
     async fn note_settings(
         &self,
-        propose: &dyn Propose,
+        propose: &dyn Proposer,
         [restricted, unrestricted]: [u64; 2],
         before: &mut Option<(u64, Authorizer)>,
     ) {

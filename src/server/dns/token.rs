@@ -6,23 +6,23 @@ use std::time::Duration;
 
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
-use lictor_state::acl::{Authorizer, TokenFault, Tokens};
+use lictor_state::acl::{Authorizer, TokenError, TokenResolver};
 
 use crate::server::clock;
 
 /// What DNS may show. An agent that is no server has to ask one about its token first.
 pub(in crate::server) struct DnsToken {
-    tokens: Arc<dyn Tokens>,
+    tokens: Arc<dyn TokenResolver>,
     /// When servers were last asked, in milliseconds since 1970.
     asked_ms: AtomicU64,
 }
 
 impl DnsToken {
-    pub(in crate::server) fn new(tokens: Arc<dyn Tokens>) -> Self {
+    pub(in crate::server) fn new(tokens: Arc<dyn TokenResolver>) -> Self {
         Self { tokens, asked_ms: AtomicU64::new(0) }
     }
 
-    pub(in crate::server) fn tokens(&self) -> &dyn Tokens {
+    pub(in crate::server) fn tokens(&self) -> &dyn TokenResolver {
         &*self.tokens
     }
 
@@ -31,8 +31,8 @@ impl DnsToken {
         match self.tokens.authorizer(&Principal::Dns) {
             Ok(acl) => (acl, false),
             // A token that opens nothing shows nothing.
-            Err(TokenFault::Unknown) => (Authorizer::deny_all(), false),
-            Err(TokenFault::Denied) => {
+            Err(TokenError::Unknown) => (Authorizer::deny_all(), false),
+            Err(TokenError::Denied) => {
                 let asked = Now(self.asked_ms.load(Ordering::Relaxed));
                 (Authorizer::deny_all(), ASK_PAUSE <= now.since(asked))
             }
@@ -41,7 +41,7 @@ impl DnsToken {
 
     /// Has a server say what the token may see, unless that is known.
     pub(in crate::server) async fn look_up(&self) {
-        if let Some(looked_up) = self.tokens.look_up(&Principal::Dns) {
+        if let Some(looked_up) = self.tokens.fetch_token(&Principal::Dns) {
             // Where nobody has the token, DNS shows nothing.
             let _ = looked_up.await;
             self.asked_ms.store(clock::now().0, Ordering::Relaxed);

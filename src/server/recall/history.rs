@@ -48,7 +48,7 @@ impl Recall {
                 });
                 self.members.extend(changed.map(|it| entry(&it.name, it.status.as_str())));
             }
-            let cluster = self.propose.cluster();
+            let cluster = self.propose.cluster_status();
             let leading = cluster.peers.iter().find(|peer| Some(peer.id) == cluster.leader);
             if let Some(peer) = leading
                 && leader.replace(peer.id).is_some_and(|old| old != peer.id)
@@ -67,7 +67,7 @@ impl Recall {
 
     pub(super) fn own_history(&self) -> AgentHistory {
         let catalog =
-            self.reader.load().is_whole().then(|| self.reader.history().snapshot(self.begun));
+            self.reader.load().is_complete().then(|| self.reader.history().snapshot(self.begun));
         AgentHistory { catalog, members: self.members.snapshot(self.begun) }
     }
 

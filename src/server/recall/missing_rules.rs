@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
-use lictor_state::acl::{MissingRule, MissingRules, RuleSubject, Tokens, Whole};
-use lictor_state::cluster::CallFault;
+use lictor_state::acl::{ClusterResource, MissingRule, MissingRules, RuleSubject, TokenResolver};
+use lictor_state::cluster::RpcError;
 use tokio_util::sync::CancellationToken;
 
 use crate::server::recall::{Recall, RecallRequest};
@@ -28,7 +28,7 @@ impl Recall {
                 *count -= before.map_or(0, |(_, count)| count);
                 metrics::counter!("lictor.acl.missing_rules").increment(*count);
             }
-            if !rules.is_empty() && !self.reader.load().is_whole() {
+            if !rules.is_empty() && !self.reader.load().is_complete() {
                 stop.run_until_cancelled(self.report(rules)).await;
             }
         }
@@ -36,7 +36,7 @@ impl Recall {
 
     async fn report(&self, rules: Vec<MissingRule>) {
         let report = RecallRequest::Report(rules);
-        for server in self.propose.cluster().peers {
+        for server in self.propose.cluster_status().peers {
             if self.ask::<()>(server.address, &report).await.is_ok() {
                 return;
             }
@@ -45,8 +45,9 @@ impl Recall {
 
     pub(super) fn take_report(&self, rules: Vec<MissingRule>) {
         // No default allows management, so that no agent may suggest it to an operator.
-        for missed in
-            rules.into_iter().filter(|it| it.rule.subject != RuleSubject::Whole(Whole::Acl))
+        for missed in rules
+            .into_iter()
+            .filter(|it| it.rule.subject != RuleSubject::ClusterWide(ClusterResource::Acl))
         {
             self.reported.add(missed);
         }
@@ -55,19 +56,19 @@ impl Recall {
     /// What this server knows, for the client of another one.
     pub(super) async fn show_missing(
         &self,
-        tokens: &dyn Tokens,
+        tokens: &dyn TokenResolver,
         principal: &Principal,
-    ) -> Result<Vec<MissingRule>, CallFault> {
+    ) -> Result<Vec<MissingRule>, RpcError> {
         // A caller cannot claim to be this agent.
         let client = Principal::from_secret(principal.secret());
-        if let Some(looked_up) = tokens.look_up(&client) {
+        if let Some(looked_up) = tokens.fetch_token(&client) {
             // The authorizer says what came of it.
             let _ = looked_up.await;
         }
-        let may_read = tokens.authorizer(&client).is_ok_and(|acl| acl.acl_read());
+        let may_read = tokens.authorizer(&client).is_ok_and(|acl| acl.can_read_acl());
         may_read
             .then(|| self.own_missing())
-            .ok_or_else(|| CallFault::Refused("Permission denied".to_owned()))
+            .ok_or_else(|| RpcError::Refused("Permission denied".to_owned()))
     }
 
     /// What all servers know, and those that did not say.

@@ -16,9 +16,9 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_cluster::remote::{decode, encode};
-use lictor_state::acl::{MissingRule, MissingRules, Tokens};
-use lictor_state::cluster::{Call, CallFault, Method, Propose, Transport};
-use lictor_state::publish::Reader;
+use lictor_state::acl::{MissingRule, MissingRules, TokenResolver};
+use lictor_state::cluster::{Proposer, RpcCall, RpcError, RpcMethod, RpcTransport};
+use lictor_state::publish::ViewReader;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -33,12 +33,12 @@ pub(in crate::server) struct Recall {
     pub(in crate::server) missing: MissingRules,
     /// At a server: those that client agents have reported.
     reported: MissingRules,
-    reader: Reader,
-    propose: Arc<dyn Propose>,
-    transport: Arc<dyn Transport>,
+    reader: ViewReader,
+    propose: Arc<dyn Proposer>,
+    transport: Arc<dyn RpcTransport>,
 }
 
-/// The body of [`Method::Recall`].
+/// The body of [`RpcMethod::Recall`].
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum RecallRequest {
@@ -52,8 +52,8 @@ enum RecallRequest {
 
 impl Recall {
     pub(in crate::server) fn new(
-        reader: &Reader,
-        propose: Arc<dyn Propose>,
+        reader: &ViewReader,
+        propose: Arc<dyn Proposer>,
         calls: &ServerCalls,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -70,9 +70,9 @@ impl Recall {
     /// Answers the call of another agent.
     pub(in crate::server) async fn answer(
         &self,
-        tokens: &dyn Tokens,
+        tokens: &dyn TokenResolver,
         body: &[u8],
-    ) -> Result<Bytes, CallFault> {
+    ) -> Result<Bytes, RpcError> {
         match decode(body)? {
             RecallRequest::History => Ok(encode(&self.own_history())),
             RecallRequest::MissingRules(principal) => {
@@ -91,7 +91,7 @@ impl Recall {
         own: &NodeName,
         request: &RecallRequest,
     ) -> (Vec<T>, Vec<NodeName>) {
-        let mut servers = self.propose.cluster().peers;
+        let mut servers = self.propose.cluster_status().peers;
         servers.retain(|server| server.node != *own);
         let results =
             join_all(servers.iter().map(|server| self.ask(server.address, request))).await;
@@ -104,9 +104,10 @@ impl Recall {
         &self,
         server: SocketAddr,
         request: &RecallRequest,
-    ) -> Result<T, CallFault> {
-        let (method, body) = (Method::Recall, encode(request));
-        let call = Call { method, body, timeout: ANSWER_TIMEOUT, connect_timeout: CONNECT_TIMEOUT };
+    ) -> Result<T, RpcError> {
+        let (method, body) = (RpcMethod::Recall, encode(request));
+        let call =
+            RpcCall { method, body, timeout: ANSWER_TIMEOUT, connect_timeout: CONNECT_TIMEOUT };
         decode(&self.transport.call(server, call).await?)
     }
 }

@@ -16,7 +16,7 @@ use lictor_base::model::name::NodeName;
 use lictor_cluster::remote::ServerRoute;
 use lictor_cluster::rpc::fixture::{self, Network, address};
 use lictor_state::acl::AclsDisabled;
-use lictor_state::cluster::Cluster;
+use lictor_state::cluster::ClusterStatus;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
@@ -76,7 +76,7 @@ impl Pool {
 
 /// A server that leads.
 fn leader() -> Server {
-    let cluster = Cluster { leader: Some(1), is_leader: true, ..Cluster::default() };
+    let cluster = ClusterStatus { leader: Some(1), is_leader: true, ..ClusterStatus::default() };
     server_in(&cluster, Arc::new(AclsDisabled), &["n1"], |options| {
         options.kv_value_bytes_max = 2 * 1024 * 1024;
     })

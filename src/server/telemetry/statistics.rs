@@ -10,7 +10,7 @@ use lictor_base::model::time::GoDuration;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_cluster::remote::PrefetchState;
 use lictor_state::catalog::View;
-use lictor_state::cluster::Cluster;
+use lictor_state::cluster::ClusterStatus;
 
 use crate::server::cluster::datacenters::KnownDatacenters;
 use crate::server::cluster::members::Members;
@@ -25,7 +25,7 @@ type Section = Vec<(&'static str, String)>;
 /// What is known at one moment.
 pub(in crate::server) struct Seen<'a> {
     pub(in crate::server) program: &'a ProgramHandle,
-    pub(in crate::server) cluster: &'a Cluster,
+    pub(in crate::server) cluster: &'a ClusterStatus,
     pub(in crate::server) view: &'a View,
     /// What the agent states.
     pub(in crate::server) local: &'a LocalView,
@@ -114,7 +114,7 @@ impl Seen<'_> {
 
     fn consul(&self) -> Section {
         let leader = self.cluster.leader_address();
-        let has_acls = self.program.tokens.are_enabled();
+        let has_acls = self.program.tokens.is_acl_enabled();
         vec![
             ("acl", if has_acls { "enabled" } else { "disabled" }.to_owned()),
             ("bootstrap", self.program.own.is_bootstrap.to_string()),
@@ -132,19 +132,19 @@ impl Seen<'_> {
 
     fn raft(&self) -> Section {
         let cluster = self.cluster;
-        let pending = cluster.committed.saturating_sub(cluster.applied);
+        let pending = cluster.commit_index.saturating_sub(cluster.applied_index);
         let others = cluster.peers.len().saturating_sub(1);
         vec![
-            ("applied_index", cluster.applied.to_string()),
-            ("commit_index", cluster.committed.to_string()),
+            ("applied_index", cluster.applied_index.to_string()),
+            ("commit_index", cluster.commit_index.to_string()),
             ("fsm_pending", pending.to_string()),
             ("last_contact", self.last_contact()),
             ("last_log_index", cluster.last_log.to_string()),
             ("last_log_term", cluster.last_log_term.to_string()),
-            ("last_snapshot_index", cluster.saved.to_string()),
-            ("last_snapshot_term", cluster.saved_term.to_string()),
+            ("last_snapshot_index", cluster.snapshot_index.to_string()),
+            ("last_snapshot_term", cluster.snapshot_term.to_string()),
             ("latest_configuration", self.configuration()),
-            ("latest_configuration_index", cluster.configured.to_string()),
+            ("latest_configuration_index", cluster.membership_index.to_string()),
             ("num_peers", others.to_string()),
             ("protocol_version", RAFT_PROTOCOL.to_owned()),
             ("protocol_version_max", RAFT_PROTOCOL.to_owned()),
@@ -177,7 +177,7 @@ impl Seen<'_> {
         let own = (&self.program.own.node, self.program.own.id.as_str());
         let servers = self.cluster.peers.iter().map(|peer| {
             let suffrage = if peer.is_voter { "Voter" } else { "Nonvoter" };
-            let (id, address) = (peer.client_id(self.view, own), peer.address);
+            let (id, address) = (peer.public_id(self.view, own), peer.address);
             format!("{{Suffrage:{suffrage} ID:{id} Address:{address}}}")
         });
         format!("[{}]", servers.collect::<Vec<_>>().join(" "))

@@ -24,11 +24,11 @@ use lictor_cluster::remote::{FollowFault, Followed, HeldCatalog};
 use lictor_config::{AclConfig, Config, DownPolicy};
 use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};
 use lictor_state::acl::{
-    Access, Authorizer, DefaultPolicy, LookUp, Named, OwnToken, RuleSet, RuleSettings, TokenFault,
-    Tokens,
+    AccessLevel, AgentTokenKind, Authorizer, DefaultPolicy, NamedResource, RuleSet, RuleSettings,
+    TokenError, TokenLookupFuture, TokenResolver,
 };
 use lictor_state::catalog::{ExcerptKey, View};
-use lictor_state::publish::Reader;
+use lictor_state::publish::ViewReader;
 
 use crate::server::catalog_access::CatalogAccess;
 use crate::server::clock;
@@ -37,7 +37,7 @@ pub(in crate::server) use crate::server::tokens::two_datacenters::TwoDatacenters
 
 /// The tokens that the catalog has, and those of this agent.
 pub(in crate::server) struct KnownTokens {
-    reader: Reader,
+    reader: ViewReader,
     /// At an agent that is no server: what it holds of the catalog.
     held: Option<HeldCatalog>,
     config: AclConfig,
@@ -64,19 +64,22 @@ impl KnownTokens {
     pub(in crate::server) fn new(
         config: &Config,
         node: &NodeName,
-        reader: Reader,
+        reader: ViewReader,
         held: Option<HeldCatalog>,
         catalog: &CatalogAccess,
     ) -> Self {
         let rules = RuleSettings {
             datacenter: config.datacenter.clone(),
             default: config.acl.default,
-            lists_by_rule: config.acl.lists_keys_by_rule,
-            missing: config.settings.log_missing_rules.then(|| catalog.recall.missing.clone()),
+            enable_key_list_policy: config.acl.lists_keys_by_rule,
+            missing_rules: config
+                .settings
+                .log_missing_rules
+                .then(|| catalog.recall.missing.clone()),
         };
         let recovery = RuleSet::new(DefaultPolicy::Deny)
-            .exact(Named::Agent, node.folded(), Access::Write)
-            .prefix(Named::Node, "", Access::Read);
+            .with_exact_rule(NamedResource::Agent, node.folded(), AccessLevel::Write)
+            .with_prefix_rule(NamedResource::Node, "", AccessLevel::Read);
         Self {
             reader,
             held,
@@ -84,7 +87,7 @@ impl KnownTokens {
             rules,
             own: catalog.tokens.clone(),
             data_dir: config.data_dir.clone(),
-            recovery: Authorizer::by(recovery),
+            recovery: Authorizer::from_rules(recovery),
             known: Mutex::default(),
         }
     }
@@ -101,12 +104,12 @@ impl KnownTokens {
     fn grants(&self, secret: SecretHash) -> bool {
         let view = self.reader.load();
         // Every catalog has the token of those who show none, also one that nobody told of it.
-        view.covers_token(secret) && view.grants_by(secret).is_some()
+        view.covers_token(secret) && view.grants_for_secret(secret).is_some()
     }
 
     fn is_recovery(&self, secret: &TokenSecret) -> bool {
         // By their hashes, so that the time tells nothing about the secret.
-        let hash = |secret: &TokenSecret| SecretHash::of(secret.as_str());
+        let hash = |secret: &TokenSecret| SecretHash::from_secret(secret.as_str());
         self.own.load().agent_recovery.as_ref().is_some_and(|own| hash(own) == hash(secret))
     }
 
@@ -115,23 +118,23 @@ impl KnownTokens {
         &self,
         view: &View,
         secret: SecretHash,
-    ) -> Option<Result<Authorizer, TokenFault>> {
+    ) -> Option<Result<Authorizer, TokenError>> {
         let held = self.held.as_ref()?;
         let is_known = view.covers_token(secret);
         match self.config.down {
             DownPolicy::Allow if !is_known => Some(Ok(Authorizer::allow_all())),
-            DownPolicy::Deny if self.config.token_ttl < held.age() => Some(Err(TokenFault::Denied)),
-            _ => (!is_known).then_some(Err(TokenFault::Denied)),
+            DownPolicy::Deny if self.config.token_ttl < held.age() => Some(Err(TokenError::Denied)),
+            _ => (!is_known).then_some(Err(TokenError::Denied)),
         }
     }
 
-    fn judge(&self, secret: &TokenSecret) -> Result<Authorizer, TokenFault> {
+    fn judge(&self, secret: &TokenSecret) -> Result<Authorizer, TokenError> {
         if self.is_recovery(secret) {
             return Ok(self.recovery.clone());
         }
         let view = self.reader.load();
         if self.held.is_some()
-            && let Some(judged) = self.while_down(&view, SecretHash::of(secret.as_str()))
+            && let Some(judged) = self.while_down(&view, SecretHash::from_secret(secret.as_str()))
         {
             return judged;
         }
@@ -141,15 +144,15 @@ impl KnownTokens {
             && known.revision == revision
             && known.expires.is_none_or(|expires| now < expires)
         {
-            return known.found.clone().ok_or(TokenFault::Unknown);
+            return known.found.clone().ok_or(TokenError::Unknown);
         }
-        let grants = view.grants_by(SecretHash::of(secret.as_str()));
+        let grants = view.grants_for_secret(SecretHash::from_secret(secret.as_str()));
         let grants = grants.filter(|grants| !grants.is_expired(now));
         let expires = grants.as_ref().and_then(|grants| grants.expires);
         let found = grants.map(|grants| grants.authorizer(&self.rules));
         // Answers that were made under it stay right where nothing changed for this token.
         let found = match (found, before.and_then(|before| before.found)) {
-            (Some(found), Some(before)) => Some(found.or_same(&before)),
+            (Some(found), Some(before)) => Some(found.reuse_if_equal(&before)),
             (found, _) => found,
         };
         let mut known = lock(&self.known);
@@ -158,36 +161,36 @@ impl KnownTokens {
         }
         let entry = KnownToken { revision, expires, found: found.clone() };
         known.insert(Box::from(secret.as_str()), entry);
-        found.ok_or(TokenFault::Unknown)
+        found.ok_or(TokenError::Unknown)
     }
 }
 
-impl Tokens for KnownTokens {
-    fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenFault> {
-        match self.secret_of(principal) {
+impl TokenResolver for KnownTokens {
+    fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenError> {
+        match self.secret_for(principal) {
             Some(secret) => self.judge(&secret),
             None if *principal == Principal::Dns => Ok(READS_ALL.clone()),
             None => Ok(Authorizer::allow_all()),
         }
     }
 
-    fn ask_servers(&self) -> bool {
+    fn needs_server_lookup(&self) -> bool {
         self.held.is_some()
     }
 
-    fn look_up(&self, principal: &Principal) -> Option<LookUp> {
+    fn fetch_token(&self, principal: &Principal) -> Option<TokenLookupFuture> {
         let held = self.held.as_ref()?;
-        let secret = self.secret_of(principal)?;
-        let key = ExcerptKey::Token(SecretHash::of(secret.as_str()));
+        let secret = self.secret_for(principal)?;
+        let key = ExcerptKey::Token(SecretHash::from_secret(secret.as_str()));
         if held.is_held(&key) || self.is_recovery(&secret) {
             return None;
         }
         let held = held.clone();
         Some(Box::pin(async move {
             match held.follow(&key).await {
-                Ok(Followed::Absent) => Err(TokenFault::Unknown),
+                Ok(Followed::Absent) => Err(TokenError::Unknown),
                 // So many ask at one time that it is no sign of an outage.
-                Err(FollowFault::Overloaded) => Err(TokenFault::Denied),
+                Err(FollowFault::Overloaded) => Err(TokenError::Denied),
                 // While no server answers, the operator's policy decides.
                 Ok(Followed::Held | Followed::TooLarge) | Err(FollowFault::Unreachable(_)) => {
                     Ok(())
@@ -196,7 +199,7 @@ impl Tokens for KnownTokens {
         }))
     }
 
-    fn secret_of(&self, principal: &Principal) -> Option<TokenSecret> {
+    fn secret_for(&self, principal: &Principal) -> Option<TokenSecret> {
         let own = self.own.load();
         let secret = match principal {
             Principal::Agent | Principal::Services => return None,
@@ -208,11 +211,15 @@ impl Tokens for KnownTokens {
         Some(secret.cloned().unwrap_or_else(|| TokenSecret::new(ANONYMOUS_SECRET)))
     }
 
-    fn replace(&self, token: OwnToken, secret: Option<TokenSecret>) -> Result<(), String> {
+    fn set_agent_token(
+        &self,
+        token: AgentTokenKind,
+        secret: Option<TokenSecret>,
+    ) -> Result<(), String> {
         self.own.replace(token, secret)
     }
 
-    fn bootstrap_reset(&self) -> Option<Revision> {
+    fn bootstrap_reset_revision(&self) -> Option<Revision> {
         let path = self.data_dir.as_ref()?.join("acl-bootstrap-reset");
         let text = fs_err::read_to_string(path).ok()?;
         text.trim().parse().ok().map(Revision)
@@ -221,7 +228,11 @@ impl Tokens for KnownTokens {
 
 /// What DNS may see that shows everything.
 static READS_ALL: LazyLock<Authorizer> = LazyLock::new(|| {
-    let kinds = [Named::Service, Named::Node, Named::Query];
+    let kinds = [NamedResource::Service, NamedResource::Node, NamedResource::Query];
     let none = RuleSet::new(DefaultPolicy::Deny);
-    Authorizer::by(kinds.into_iter().fold(none, |rules, kind| rules.prefix(kind, "", Access::Read)))
+    Authorizer::from_rules(
+        kinds
+            .into_iter()
+            .fold(none, |rules, kind| rules.with_prefix_rule(kind, "", AccessLevel::Read)),
+    )
 });

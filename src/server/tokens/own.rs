@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arc_swap::{ArcSwap, Guard};
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_config::{AgentTokens, Config};
-use lictor_state::acl::OwnToken;
+use lictor_state::acl::AgentTokenKind;
 use lictor_state::acl::stored::ANONYMOUS_SECRET;
 
 use crate::server::tokens::file;
@@ -59,17 +59,17 @@ impl OwnTokens {
     /// A text for people, where it cannot be kept.
     pub(in crate::server) fn replace(
         &self,
-        token: OwnToken,
+        token: AgentTokenKind,
         secret: Option<TokenSecret>,
     ) -> Result<(), String> {
         let mut tokens = AgentTokens::clone(&self.load());
         *match token {
-            OwnToken::Default => &mut tokens.default,
-            OwnToken::Agent => &mut tokens.agent,
-            OwnToken::Recovery => &mut tokens.agent_recovery,
-            OwnToken::Replication => &mut tokens.replication,
-            OwnToken::Dns => &mut tokens.dns,
-            OwnToken::FileServices => &mut tokens.file_services,
+            AgentTokenKind::Default => &mut tokens.default,
+            AgentTokenKind::Agent => &mut tokens.agent,
+            AgentTokenKind::Recovery => &mut tokens.agent_recovery,
+            AgentTokenKind::Replication => &mut tokens.replication,
+            AgentTokenKind::Dns => &mut tokens.dns,
+            AgentTokenKind::FileServices => &mut tokens.file_services,
         } = secret;
         if let Some(path) = &self.0.kept_in {
             file::write(path, &tokens)

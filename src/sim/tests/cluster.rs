@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use lictor_base::model::principal::Principal;
 use lictor_state::catalog::Reply;
-use lictor_state::catalog::fixture::set;
-use lictor_state::cluster::{Consistency, PeerChange, Propose as _, ProposeFault};
+use lictor_state::catalog::fixture::kv_set;
+use lictor_state::cluster::{PeerChange, ProposeError, Proposer as _, ReadConsistency};
 use tokio::time::{Instant, timeout};
 
 use crate::sim::Servers;
@@ -23,7 +23,7 @@ async fn three_servers_agree_and_each_shows_what_it_wrote() {
         assert!(servers.keys(number).contains(&key), "{number} does not show its own write");
     }
     for number in 1..=3 {
-        servers.node(number).barrier(Consistency::Linearizable).await.unwrap();
+        servers.node(number).read_barrier(ReadConsistency::Linearizable).await.unwrap();
         assert_eq!(servers.keys(number), ["k1", "k2", "k3"]);
     }
     servers.stop().await;
@@ -37,7 +37,7 @@ async fn a_read_through_a_follower_sees_the_last_write() {
     for number in 0..20 {
         let key = format!("k{number}");
         servers.set(leader, &key).await.unwrap();
-        servers.node(follower).barrier(Consistency::Lease).await.unwrap();
+        servers.node(follower).read_barrier(ReadConsistency::Lease).await.unwrap();
         assert!(servers.keys(follower).contains(&key));
     }
     servers.stop().await;
@@ -51,14 +51,14 @@ async fn a_leader_that_is_cut_off_is_replaced_and_says_so() {
     servers.set(old, "before").await.unwrap();
     servers.isolate(old);
     // Taken while the lease lasts, and never agreed on.
-    assert_eq!(servers.set(old, "lost").await, Err(ProposeFault::Unknown));
-    assert_eq!(servers.set(old, "refused").await, Err(ProposeFault::NoLeader));
+    assert_eq!(servers.set(old, "lost").await, Err(ProposeError::Unknown));
+    assert_eq!(servers.set(old, "refused").await, Err(ProposeError::NoLeader));
     let contact = servers.node(old).leader_contact();
     assert!(!contact.has_leader && Duration::from_secs(10) < contact.last_contact, "{contact:?}");
-    assert_eq!(servers.node(old).cluster().leader, None);
+    assert_eq!(servers.node(old).cluster_status().leader, None);
     assert!(matches!(
-        servers.node(old).barrier(Consistency::Lease).await,
-        Err(ProposeFault::NoLeader)
+        servers.node(old).read_barrier(ReadConsistency::Lease).await,
+        Err(ProposeError::NoLeader)
     ));
     servers.set(other, "after").await.unwrap();
     servers.net.heal();
@@ -79,7 +79,7 @@ async fn a_write_that_was_dropped_from_the_log_is_not_repeated() {
         servers.net.heal();
     };
     let (dropped, ()) = tokio::join!(servers.set(old, "dropped"), replaced);
-    assert_eq!(dropped, Err(ProposeFault::Unknown));
+    assert_eq!(dropped, Err(ProposeError::Unknown));
     assert_eq!(servers.keys(other), ["after"]);
     servers.stop().await;
 }
@@ -126,12 +126,12 @@ async fn a_write_while_the_leader_dies_is_made_once_or_called_unknown() {
         if number == 20 {
             let node = servers.node(other);
             // Under way while its leader goes.
-            let write = node.propose(&Principal::Agent, set(&key, "x", None));
+            let write = node.propose(&Principal::Agent, kv_set(&key, "x", None));
             let killed = async { servers.kill(leader) };
             let (written, ()) = tokio::join!(write, killed);
             match written {
                 Ok(_) => acknowledged.push(key),
-                Err(fault) => assert_eq!(fault, ProposeFault::Unknown),
+                Err(fault) => assert_eq!(fault, ProposeError::Unknown),
             }
             continue;
         }
@@ -223,7 +223,7 @@ async fn a_wiped_server_is_another_one() {
     change(&servers, leader, PeerChange::Add(servers.peer(wiped).unwrap())).await;
     servers.shows(wiped, "meanwhile").await;
     change(&servers, wiped, PeerChange::Promote(servers.node(wiped).id())).await;
-    let cluster = servers.node(wiped).cluster();
+    let cluster = servers.node(wiped).cluster_status();
     assert!(cluster.peers.iter().all(|peer| peer.is_voter && peer.id != old), "{cluster:?}");
     assert_eq!(cluster.peers.len(), 3);
     servers.stop().await;
@@ -238,8 +238,8 @@ async fn a_new_server_gets_the_state_that_the_log_has_forgotten() {
     for number in 0..200 {
         servers.set(1, &format!("k{}", number % 100)).await.unwrap();
     }
-    let cluster = servers.node(1).cluster();
-    assert!(0 < cluster.saved, "the log was never purged: {cluster:?}");
+    let cluster = servers.node(1).cluster_status();
+    assert!(0 < cluster.snapshot_index, "the log was never purged: {cluster:?}");
     servers.start(2).await;
     change(&servers, 1, PeerChange::Add(servers.peer(2).unwrap())).await;
     servers.shows(2, "k99").await;
@@ -258,7 +258,7 @@ async fn a_server_that_was_away_briefly_gets_what_it_missed_from_the_log() {
     for number in 0..200 {
         servers.set(leader, &format!("k{}", number % 100)).await.unwrap();
     }
-    assert!(0 < servers.node(leader).cluster().saved);
+    assert!(0 < servers.node(leader).cluster_status().snapshot_index);
     servers.start(away).await;
     servers.set(leader, "last").await.unwrap();
     servers.shows(away, "last").await;
@@ -271,7 +271,7 @@ async fn a_new_server_gets_in_under_steady_writes() {
     let servers = Servers::founded(1).await;
     let value = "x".repeat(100_000);
     let write = async |servers: &Servers, number: u32| {
-        let set = set(format!("k{}", number % 200), &value, None);
+        let set = kv_set(format!("k{}", number % 200), &value, None);
         servers.node(1).propose(&Principal::Agent, set).await.unwrap();
     };
     for number in 0..400 {
@@ -284,7 +284,7 @@ async fn a_new_server_gets_in_under_steady_writes() {
         if servers.reader(2).load().is_ready() {
             break;
         }
-        assert!(number < 5_000, "{:?}", servers.node(1).cluster());
+        assert!(number < 5_000, "{:?}", servers.node(1).cluster_status());
     }
     servers.set(1, "last").await.unwrap();
     servers.shows(2, "last").await;
@@ -296,13 +296,13 @@ async fn a_removed_server_rests() {
     let servers = Servers::founded(3).await;
     let leader = servers.leader().await;
     let removed = leader % 3 + 1;
-    let term = servers.node(leader).cluster().term;
+    let term = servers.node(leader).cluster_status().term;
     // So that it does not hear of its removal.
     servers.isolate(removed);
     change(&servers, leader, PeerChange::Remove(servers.node(removed).id())).await;
     servers.net.heal();
     timeout(Duration::from_secs(10), servers.node(removed).inside().removed()).await.unwrap();
-    assert_eq!(servers.node(leader).cluster().term, term);
+    assert_eq!(servers.node(leader).cluster_status().term, term);
     servers.stop().await;
 }
 
@@ -363,7 +363,7 @@ async fn a_leader_that_reaches_one_server_only_is_replaced() {
     // What was sent to the old leader is lost.
     let written = async { while servers.set(other, "after").await.is_err() {} };
     timeout(Duration::from_secs(10), written).await.unwrap();
-    assert_ne!(servers.node(other).cluster().leader, Some(servers.node(leader).id()));
+    assert_ne!(servers.node(other).cluster_status().leader, Some(servers.node(leader).id()));
     servers.stop().await;
 }
 
@@ -374,7 +374,7 @@ async fn a_leader_that_is_removed_leaves_the_others_a_leader() {
     let other = leader % 3 + 1;
     change(&servers, other, PeerChange::Remove(servers.node(leader).id())).await;
     servers.set(other, "after").await.unwrap();
-    let cluster = servers.node(other).cluster();
+    let cluster = servers.node(other).cluster_status();
     assert_eq!(cluster.peers.len(), 2);
     servers.stop().await;
 }

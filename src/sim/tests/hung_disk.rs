@@ -7,7 +7,7 @@ use lictor_base::model::name::KvKey;
 use lictor_base::model::principal::Principal;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::KvSet;
-use lictor_state::cluster::Propose as _;
+use lictor_state::cluster::Proposer as _;
 use tokio::time::{sleep, timeout};
 
 use crate::sim::Servers;
@@ -71,12 +71,12 @@ async fn client_agents_and_the_leadership_avoid_a_server_whose_disk_hangs() {
 #[tokio::test(start_paused = true)]
 async fn servers_whose_disks_all_hang_keep_their_leader_and_their_client_agents() {
     let (servers, leader, _agents) = start().await;
-    let term = servers.node(leader).cluster().term;
+    let term = servers.node(leader).cluster_status().term;
     (1..=3).for_each(|number| servers.disk(number).unwrap().hang(Duration::from_secs(12)));
     let check = async {
         sleep(Duration::from_secs(10)).await;
         assert!((1..=3).all(|number| !*servers.node(number).shedding().borrow()));
     };
     tokio::join!(servers.set(leader, "slow"), check).0.unwrap();
-    assert_eq!(servers.node(leader).cluster().term, term);
+    assert_eq!(servers.node(leader).cluster_status().term, term);
 }

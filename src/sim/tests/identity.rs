@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lictor_base::model::principal::Principal;
 use lictor_cluster::remote::PrefetchState;
-use lictor_state::cluster::Propose as _;
+use lictor_state::cluster::Proposer as _;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 use lictor_cluster::raft::RaftNode;
-use lictor_state::cluster::Propose as _;
+use lictor_state::cluster::Proposer as _;
 use tokio::time::Instant;
 
 use crate::sim::Servers;
 
 /// Writes through all servers for a minute. None may fail, and no leader may go.
 async fn work_steadily(servers: &Servers) {
-    let term = servers.node(1).cluster().term;
+    let term = servers.node(1).cluster_status().term;
     let begun = Instant::now();
     let mut numbers = (1..=3).cycle();
     while let Some(number) = numbers.next().filter(|_| begun.elapsed() < Duration::from_secs(60)) {
         servers.set(number, &format!("k{number}")).await.unwrap();
     }
-    assert_eq!(servers.node(1).cluster().term, term);
+    assert_eq!(servers.node(1).cluster_status().term, term);
 }
 
 /// Lets the servers find out what the network is like, on which messages take any time up to the longest.

@@ -81,21 +81,21 @@ impl AuthMethod {
 /// Settings may hold a secret.
 impl fmt::Debug for AuthMethod {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("AuthMethod");
-        shown.field("name", &self.name).field("kind", &self.kind).finish_non_exhaustive()
+        let mut debug = f.debug_struct("AuthMethod");
+        debug.field("name", &self.name).field("kind", &self.kind).finish_non_exhaustive()
     }
 }
 
 impl BindingKind {
     /// The kind of a word of the API.
     #[must_use]
-    pub fn of(word: &str) -> Option<Self> {
-        [Self::Service, Self::Node, Self::Role].into_iter().find(|kind| kind.word() == word)
+    pub fn parse(name: &str) -> Option<Self> {
+        [Self::Service, Self::Node, Self::Role].into_iter().find(|kind| kind.as_str() == name)
     }
 
     /// The word of the API.
     #[must_use]
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Service => "service",
             Self::Node => "node",

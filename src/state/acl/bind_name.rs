@@ -2,7 +2,7 @@
 
 /// A name with places for something else.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BindName(Vec<BindNamePart>);
+pub struct BindNameTemplate(Vec<BindNamePart>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum BindNamePart {
@@ -12,25 +12,25 @@ enum BindNamePart {
     Variable(String),
 }
 
-impl BindName {
+impl BindNameTemplate {
     /// Reads a name. Nothing where a `${` has no end.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let mut pieces = Vec::new();
+        let mut parts = Vec::new();
         let mut rest = text;
         while let Some((before, after)) = rest.split_once("${") {
             let (variable, after) = after.split_once('}')?;
-            pieces.push(BindNamePart::Text(before.to_owned()));
-            pieces.push(BindNamePart::Variable(variable.trim().to_owned()));
+            parts.push(BindNamePart::Text(before.to_owned()));
+            parts.push(BindNamePart::Variable(variable.trim().to_owned()));
             rest = after;
         }
-        pieces.push(BindNamePart::Text(rest.to_owned()));
-        Some(Self(pieces))
+        parts.push(BindNamePart::Text(rest.to_owned()));
+        Some(Self(parts))
     }
 
     /// What is put in.
     pub fn variables(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().filter_map(|piece| match piece {
+        self.0.iter().filter_map(|part| match part {
             BindNamePart::Variable(name) => Some(name.as_str()),
             BindNamePart::Text(_) => None,
         })
@@ -38,10 +38,10 @@ impl BindName {
 
     /// The name for one identity; what is put in is folded, as in Consul.
     #[must_use]
-    pub fn render<'a>(&self, find: impl Fn(&str) -> &'a str) -> String {
-        let text = |piece: &BindNamePart| match piece {
+    pub fn render<'a>(&self, lookup: impl Fn(&str) -> &'a str) -> String {
+        let text = |part: &BindNamePart| match part {
             BindNamePart::Text(text) => text.clone(),
-            BindNamePart::Variable(name) => find(name).to_lowercase(),
+            BindNamePart::Variable(name) => lookup(name).to_lowercase(),
         };
         self.0.iter().map(text).collect()
     }

@@ -8,11 +8,13 @@ use lictor_base::model::uuid_text::UuidText;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::stored::AclPolicy;
-use crate::acl::{Access, AclRule, Authorizer, DefaultPolicy, MissingRules, RuleSet, RuleSubject};
+use crate::acl::{
+    AccessLevel, AclRule, Authorizer, DefaultPolicy, MissingRules, RuleSet, RuleSubject,
+};
 
 /// What a token grants, with its policies, roles and identities looked up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Grants {
+pub struct TokenGrants {
     pub accessor: UuidText,
     /// The token's policies, those of its roles and those that identities stand for.
     #[serde(default)]
@@ -36,21 +38,21 @@ pub struct RuleSettings {
     /// What holds where no rule applies.
     pub default: DefaultPolicy,
     /// Whether listing keys is a right of its own (`enable_key_list_policy`).
-    pub lists_by_rule: bool,
+    pub enable_key_list_policy: bool,
     /// Where decisions by a default of `allow` are noted (`log_missing_rules`).
-    pub missing: Option<MissingRules>,
+    pub missing_rules: Option<MissingRules>,
 }
 
 impl RuleSettings {
     /// Rules that grant nothing.
     #[must_use]
-    pub fn no_rules(&self) -> RuleSet {
+    pub fn empty_rule_set(&self) -> RuleSet {
         let rules = RuleSet::new(self.default);
-        if self.lists_by_rule { rules.list_by_rule() } else { rules }
+        if self.enable_key_list_policy { rules.with_key_list_policy() } else { rules }
     }
 }
 
-impl Grants {
+impl TokenGrants {
     /// Whether they are void at a moment.
     #[must_use]
     pub fn is_expired(&self, now: Now) -> bool {
@@ -61,40 +63,44 @@ impl Grants {
     #[must_use]
     pub fn authorizer(&self, settings: &RuleSettings) -> Authorizer {
         // Any other policy may forbid something.
-        let is_free = match self.policies.as_slice() {
+        let is_unrestricted = match self.policies.as_slice() {
             [] => self.is_management,
             [policy] => policy.is_global_management() && self.rules.is_empty(),
             _ => false,
         };
-        if is_free { Authorizer::allow_all() } else { Authorizer::by(self.rule_set(settings)) }
+        if is_unrestricted {
+            Authorizer::allow_all()
+        } else {
+            Authorizer::from_rules(self.rule_set(settings))
+        }
     }
 
     /// The rule that decides about something, and the policy that it is from; nothing where the default does.
     #[must_use]
-    pub fn deciding(
+    pub fn deciding_rule(
         &self,
         datacenter: &Datacenter,
         subject: &RuleSubject,
     ) -> Option<(&AclRule, Option<&AclPolicy>)> {
-        let applying = self.policies.iter().filter(|policy| policy.applies_in(datacenter));
+        let applicable = self.policies.iter().filter(|policy| policy.applies_in(datacenter));
         let shared =
-            applying.flat_map(|policy| policy.rules.iter().map(|rule| (rule, Some(&**policy))));
+            applicable.flat_map(|policy| policy.rules.iter().map(|rule| (rule, Some(&**policy))));
         let rules = shared.chain(self.rules.iter().map(|rule| (rule, None)));
-        let nearest = rules.filter_map(|(rule, from)| {
-            let nearness = rule.subject.nearness(subject)?;
+        let matching = rules.filter_map(|(rule, from)| {
+            let specificity = rule.subject.match_specificity(subject)?;
             // Of two for the same, `deny` counts, and else the one that grants more.
-            Some(((nearness, rule.access == Access::Deny, rule.access), (rule, from)))
+            Some(((specificity, rule.access == AccessLevel::Deny, rule.access), (rule, from)))
         });
-        nearest.max_by_key(|(rank, _)| *rank).map(|(_, deciding)| deciding)
+        matching.max_by_key(|(rank, _)| *rank).map(|(_, deciding)| deciding)
     }
 
     fn rule_set(&self, settings: &RuleSettings) -> RuleSet {
-        let applying =
+        let applicable =
             self.policies.iter().filter(|policy| policy.applies_in(&settings.datacenter));
-        let rules = applying.flat_map(|policy| &policy.rules).chain(&self.rules);
-        let rules = rules.fold(settings.no_rules(), RuleSet::with);
-        match &settings.missing {
-            Some(missing) => rules.noting_in(missing, self.accessor.clone()),
+        let rules = applicable.flat_map(|policy| &policy.rules).chain(&self.rules);
+        let rules = rules.fold(settings.empty_rule_set(), RuleSet::with_rule);
+        match &settings.missing_rules {
+            Some(missing) => rules.with_missing_rule_log(missing, self.accessor.clone()),
             None => rules,
         }
     }

@@ -6,7 +6,7 @@ use lictor_base::model::terminal::is_terminal_control;
 
 /// Returns the string in quotes. `$` is escaped because `${` begins an expression, in which escapes do not apply.
 #[must_use]
-pub fn hcl_string(text: &str) -> String {
+pub fn quote_hcl_string(text: &str) -> String {
     let mut quoted = String::from("\"");
     for character in text.chars() {
         match character {

@@ -8,16 +8,16 @@ use lictor_base::model::lock::lock;
 use lictor_base::model::uuid_text::UuidText;
 use serde::{Deserialize, Serialize};
 
-use crate::acl::{Access, AclRule, Named, RuleSubject};
+use crate::acl::{AccessLevel, AclRule, NamedResource, RuleSubject};
 
 /// The rules that were missed, at most [`MISSING_RULES_MAX`]; clones are the same ones.
 #[derive(Clone, Debug, Default)]
-pub struct MissingRules(Arc<Mutex<Tally>>);
+pub struct MissingRules(Arc<Mutex<MissingRuleCounts>>);
 
 #[derive(Debug, Default)]
-struct Tally {
-    by_token: BTreeMap<UuidText, BTreeMap<RuleSubject, (Access, u64)>>,
-    rules: usize,
+struct MissingRuleCounts {
+    by_token: BTreeMap<UuidText, BTreeMap<RuleSubject, (AccessLevel, u64)>>,
+    rule_count: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,26 +31,27 @@ pub struct MissingRule {
 impl MissingRules {
     /// Adds a rule. Of two about the same, the one that grants more stays.
     pub fn add(&self, MissingRule { accessor, rule, count }: MissingRule) {
-        let Tally { by_token, rules } = &mut *lock(&self.0);
-        let known = by_token.get(&accessor);
-        let is_known = |subject: &RuleSubject| known.is_some_and(|it| it.contains_key(subject));
-        let has_room = known.is_none_or(|it| it.len() < MISSING_NAMES_MAX);
+        let MissingRuleCounts { by_token, rule_count: rules } = &mut *lock(&self.0);
+        let token_rules = by_token.get(&accessor);
+        let is_recorded =
+            |subject: &RuleSubject| token_rules.is_some_and(|it| it.contains_key(subject));
+        let has_capacity = token_rules.is_none_or(|it| it.len() < MISSING_NAMES_MAX);
         let subject = match &rule.subject {
             RuleSubject::Exact(kind, name)
-                if NAME_BYTES_MAX < name.len() || !(has_room || is_known(&rule.subject)) =>
+                if NAME_BYTES_MAX < name.len() || !(has_capacity || is_recorded(&rule.subject)) =>
             {
-                let folder =
-                    name.find('/').filter(|at| *kind == Named::Key && *at < NAME_BYTES_MAX);
+                let dir =
+                    name.find('/').filter(|at| *kind == NamedResource::Key && *at < NAME_BYTES_MAX);
                 RuleSubject::Prefix(
                     *kind,
-                    folder.and_then(|at| name.get(..=at)).unwrap_or("").to_owned(),
+                    dir.and_then(|at| name.get(..=at)).unwrap_or("").to_owned(),
                 )
             }
-            RuleSubject::Exact(..) | RuleSubject::Prefix(..) | RuleSubject::Whole(_) => {
+            RuleSubject::Exact(..) | RuleSubject::Prefix(..) | RuleSubject::ClusterWide(_) => {
                 rule.subject
             }
         };
-        if !is_known(&subject) {
+        if !is_recorded(&subject) {
             if *rules == MISSING_RULES_MAX {
                 return;
             }
@@ -64,8 +65,8 @@ impl MissingRules {
     /// All rules, by token.
     #[must_use]
     pub fn list(&self) -> Vec<MissingRule> {
-        let tally = lock(&self.0);
-        let rules = tally.by_token.iter().flat_map(|(accessor, rules)| {
+        let counts = lock(&self.0);
+        let rules = counts.by_token.iter().flat_map(|(accessor, rules)| {
             rules.iter().map(|(subject, &(access, count))| MissingRule {
                 accessor: accessor.clone(),
                 rule: AclRule { subject: subject.clone(), access },
@@ -89,25 +90,31 @@ mod tests {
     use super::*;
     use crate::acl::{Authorizer, DefaultPolicy, RuleSet};
 
-    fn missed(act: impl Fn(&Authorizer)) -> Vec<String> {
+    fn missing_rules_after(action: impl Fn(&Authorizer)) -> Vec<String> {
         let (missing, accessor) =
             (MissingRules::default(), UuidText::new("00000000-0000-0000-0000-000000000002"));
-        let rules = RuleSet::new(DefaultPolicy::Allow).prefix(Named::Key, "ruled/", Access::Read);
-        act(&Authorizer::by(rules.noting_in(&missing, accessor.unwrap())));
+        let rules = RuleSet::new(DefaultPolicy::Allow).with_prefix_rule(
+            NamedResource::Key,
+            "ruled/",
+            AccessLevel::Read,
+        );
+        action(&Authorizer::from_rules(rules.with_missing_rule_log(&missing, accessor.unwrap())));
         missing.list().iter().map(|it| format!("{} {}", it.count, it.rule)).collect()
     }
 
     #[test]
-    fn only_what_the_default_allows_is_missed() {
-        let found = missed(|acl| {
-            assert!(acl.key_read("ruled/a") && !acl.key_write("ruled/a") && !acl.acl_read());
+    fn only_access_allowed_by_default_is_recorded() {
+        let found = missing_rules_after(|acl| {
             assert!(
-                acl.key_write("a")
-                    && acl.key_read("a")
-                    && acl.key_write_prefix("b/")
-                    && acl.operator_read()
+                acl.can_read_key("ruled/a") && !acl.can_write_key("ruled/a") && !acl.can_read_acl()
             );
-            assert!(acl.allows(Named::Key, "only asked about", Access::Write));
+            assert!(
+                acl.can_write_key("a")
+                    && acl.can_read_key("a")
+                    && acl.can_write_key_prefix("b/")
+                    && acl.can_read_operator()
+            );
+            assert!(acl.allows(NamedResource::Key, "only asked about", AccessLevel::Write));
         });
         assert_eq!(
             found,
@@ -120,12 +127,14 @@ mod tests {
     }
 
     #[test]
-    fn many_names_become_a_prefix_and_many_rules_end_at_the_limit() {
-        let found =
-            missed(|acl| assert!((0..3_000).all(|number| acl.key_read(format!("app/{number}")))));
+    fn many_names_collapse_to_prefix_and_rules_are_limited() {
+        let found = missing_rules_after(|acl| {
+            assert!((0..3_000).all(|number| acl.can_read_key(format!("app/{number}"))))
+        });
         assert_eq!(found[MISSING_NAMES_MAX..], [r#"2900 key_prefix "app/" { policy = "read" }"#]);
-        let found =
-            missed(|acl| assert!((0..3_000).all(|number| acl.key_read(format!("{number}/a")))));
+        let found = missing_rules_after(|acl| {
+            assert!((0..3_000).all(|number| acl.can_read_key(format!("{number}/a"))))
+        });
         assert_eq!(found.len(), MISSING_RULES_MAX);
     }
 }

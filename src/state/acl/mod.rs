@@ -5,8 +5,8 @@
 //! - Names of nodes and services are compared folded, as everywhere: a rule about `web` is about `WEB` too.
 //! - An Authorizer that allows everything costs its users one branch, and no memory.
 //!
-//! The catalog has what [`stored`] describes, and makes [`Grants`] of it. Whoever serves clients has an implementation of
-//! [`Tokens`], which says what each of them may do.
+//! The catalog has what [`stored`] describes, and makes [`TokenGrants`] of it. Whoever serves clients has an implementation of
+//! [`TokenResolver`], which says what each of them may do.
 //!
 //! Deliberately absent: the text form of rules (`intake`), and clocks.
 
@@ -30,7 +30,7 @@ mod grants;
 
 mod missing;
 
-mod dns_rights;
+mod dns_permissions;
 
 mod hcl_string;
 
@@ -38,14 +38,19 @@ use std::sync::{Arc, LazyLock};
 
 use lictor_base::model::name::{NodeName, ServiceName};
 
-pub use self::bind_name::BindName;
-pub use self::dns_rights::{CatalogRules, DnsRights};
-pub use self::grants::{Grants, RuleSettings};
-pub use self::hcl_string::hcl_string;
+pub use self::bind_name::BindNameTemplate;
+pub use self::dns_permissions::{CatalogRules, DnsPermissions};
+pub use self::grants::{RuleSettings, TokenGrants};
+pub use self::hcl_string::quote_hcl_string;
 pub use self::missing::{MissingRule, MissingRules};
-pub use self::rule_set::{Access, AclRule, DefaultPolicy, Named, RuleSet, RuleSubject, Whole};
+pub use self::rule_set::{
+    AccessLevel, AclRule, ClusterResource, DefaultPolicy, NamedResource, RuleSet, RuleSubject,
+};
 pub use self::templates::PolicyTemplate;
-pub use self::tokens::{AclsDisabled, ElsewhereChanged, LookUp, OwnToken, TokenFault, Tokens};
+pub use self::tokens::{
+    AclsDisabled, AgentTokenKind, RemoteTokenChangeFuture, TokenError, TokenLookupFuture,
+    TokenResolver,
+};
 
 /// Answers what a token may see and do.
 ///
@@ -58,7 +63,7 @@ pub struct Authorizer(AuthorizerKind);
 enum AuthorizerKind {
     /// Nothing: everything is allowed.
     AllowAll,
-    By(Arc<RuleSet>),
+    Rules(Arc<RuleSet>),
 }
 
 impl Authorizer {
@@ -71,15 +76,15 @@ impl Authorizer {
     /// Allows nothing: what holds for a token that is not known.
     #[must_use]
     pub fn deny_all() -> Self {
-        static NOTHING: LazyLock<Arc<RuleSet>> =
+        static DENY_ALL: LazyLock<Arc<RuleSet>> =
             LazyLock::new(|| Arc::new(RuleSet::new(DefaultPolicy::Deny)));
-        Self(AuthorizerKind::By(Arc::clone(&NOTHING)))
+        Self(AuthorizerKind::Rules(Arc::clone(&DENY_ALL)))
     }
 
     /// Allows what rules say.
     #[must_use]
-    pub fn by(rules: RuleSet) -> Self {
-        Self(AuthorizerKind::By(Arc::new(rules)))
+    pub fn from_rules(rules: RuleSet) -> Self {
+        Self(AuthorizerKind::Rules(Arc::new(rules)))
     }
 
     /// Whether two answer alike because they are the same one. What was kept under one of them is right under
@@ -88,20 +93,20 @@ impl Authorizer {
     pub fn is_same(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
             (AuthorizerKind::AllowAll, AuthorizerKind::AllowAll) => true,
-            (AuthorizerKind::By(one), AuthorizerKind::By(other)) => Arc::ptr_eq(one, other),
-            (AuthorizerKind::AllowAll, AuthorizerKind::By(_))
-            | (AuthorizerKind::By(_), AuthorizerKind::AllowAll) => false,
+            (AuthorizerKind::Rules(one), AuthorizerKind::Rules(other)) => Arc::ptr_eq(one, other),
+            (AuthorizerKind::AllowAll, AuthorizerKind::Rules(_))
+            | (AuthorizerKind::Rules(_), AuthorizerKind::AllowAll) => false,
         }
     }
 
     /// The same authorizer as before, if that answers alike: what was kept under it stays right.
     #[must_use]
-    pub fn or_same(self, before: &Self) -> Self {
-        let is_alike = match (&self.0, &before.0) {
-            (AuthorizerKind::By(one), AuthorizerKind::By(other)) => one == other,
+    pub fn reuse_if_equal(self, previous: &Self) -> Self {
+        let is_equal = match (&self.0, &previous.0) {
+            (AuthorizerKind::Rules(one), AuthorizerKind::Rules(other)) => one == other,
             (AuthorizerKind::AllowAll, _) | (_, AuthorizerKind::AllowAll) => false,
         };
-        if is_alike { before.clone() } else { self }
+        if is_equal { previous.clone() } else { self }
     }
 
     /// Whether nothing is ever refused or left out.
@@ -112,187 +117,187 @@ impl Authorizer {
 
     /// See a key and its value.
     #[must_use]
-    pub fn key_read(&self, key: impl AsRef<[u8]>) -> bool {
-        self.named(Named::Key, key.as_ref(), Access::Read)
+    pub fn can_read_key(&self, key: impl AsRef<[u8]>) -> bool {
+        self.check_named(NamedResource::Key, key.as_ref(), AccessLevel::Read)
     }
 
     /// Ask for all keys below a prefix. Unless the operator made that a right of its own, it is allowed, and
-    /// [`Authorizer::key_read`] decides which of them are shown.
+    /// [`Authorizer::can_read_key`] decides which of them are shown.
     #[must_use]
-    pub fn key_list(&self, prefix: impl AsRef<[u8]>) -> bool {
+    pub fn can_list_keys(&self, prefix: impl AsRef<[u8]>) -> bool {
         match &self.0 {
             AuthorizerKind::AllowAll => true,
-            AuthorizerKind::By(policy) => policy.allows_list(prefix.as_ref()),
+            AuthorizerKind::Rules(policy) => policy.allows_list(prefix.as_ref()),
         }
     }
 
     /// Change, lock or delete a key.
     #[must_use]
-    pub fn key_write(&self, key: impl AsRef<[u8]>) -> bool {
-        self.named(Named::Key, key.as_ref(), Access::Write)
+    pub fn can_write_key(&self, key: impl AsRef<[u8]>) -> bool {
+        self.check_named(NamedResource::Key, key.as_ref(), AccessLevel::Write)
     }
 
     /// Delete all keys below a prefix: no rule below it may say less than `write`.
     #[must_use]
-    pub fn key_write_prefix(&self, prefix: impl AsRef<[u8]>) -> bool {
+    pub fn can_write_key_prefix(&self, prefix: impl AsRef<[u8]>) -> bool {
         match &self.0 {
             AuthorizerKind::AllowAll => true,
-            AuthorizerKind::By(policy) => {
-                policy.allows_below(Named::Key, prefix.as_ref(), Access::Write)
+            AuthorizerKind::Rules(policy) => {
+                policy.allows_prefix(NamedResource::Key, prefix.as_ref(), AccessLevel::Write)
             }
         }
     }
 
     /// See a service, its instances and their checks.
     #[must_use]
-    pub fn service_read(&self, name: &ServiceName) -> bool {
-        self.named(Named::Service, name.folded().as_bytes(), Access::Read)
+    pub fn can_read_service(&self, name: &ServiceName) -> bool {
+        self.check_named(NamedResource::Service, name.folded().as_bytes(), AccessLevel::Read)
     }
 
     /// Register and deregister instances of a service and their checks.
     #[must_use]
-    pub fn service_write(&self, name: &ServiceName) -> bool {
-        self.named(Named::Service, name.folded().as_bytes(), Access::Write)
+    pub fn can_write_service(&self, name: &ServiceName) -> bool {
+        self.check_named(NamedResource::Service, name.folded().as_bytes(), AccessLevel::Write)
     }
 
     /// See a node, its own checks and its coordinates.
     #[must_use]
-    pub fn node_read(&self, name: &NodeName) -> bool {
-        self.named(Named::Node, name.folded().as_bytes(), Access::Read)
+    pub fn can_read_node(&self, name: &NodeName) -> bool {
+        self.check_named(NamedResource::Node, name.folded().as_bytes(), AccessLevel::Read)
     }
 
     /// See an instance: its node and its service.
     #[must_use]
-    pub fn instance_read(&self, node: &NodeName, service: &ServiceName) -> bool {
-        self.node_read(node) && self.service_read(service)
+    pub fn can_read_instance(&self, node: &NodeName, service: &ServiceName) -> bool {
+        self.can_read_node(node) && self.can_read_service(service)
     }
 
     /// Register and deregister a node and its own checks.
     #[must_use]
-    pub fn node_write(&self, name: &NodeName) -> bool {
-        self.named(Named::Node, name.folded().as_bytes(), Access::Write)
+    pub fn can_write_node(&self, name: &NodeName) -> bool {
+        self.check_named(NamedResource::Node, name.folded().as_bytes(), AccessLevel::Write)
     }
 
     /// See the settings, metrics and logs of a node's agent.
     #[must_use]
-    pub fn agent_read(&self, node: &NodeName) -> bool {
-        self.named(Named::Agent, node.folded().as_bytes(), Access::Read)
+    pub fn can_read_agent(&self, node: &NodeName) -> bool {
+        self.check_named(NamedResource::Agent, node.folded().as_bytes(), AccessLevel::Read)
     }
 
     /// Tell a node's agent to join, leave, reload or use other tokens.
     #[must_use]
-    pub fn agent_write(&self, node: &NodeName) -> bool {
-        self.named(Named::Agent, node.folded().as_bytes(), Access::Write)
+    pub fn can_write_agent(&self, node: &NodeName) -> bool {
+        self.check_named(NamedResource::Agent, node.folded().as_bytes(), AccessLevel::Write)
     }
 
     /// See the sessions of a node.
     #[must_use]
-    pub fn session_read(&self, node: &NodeName) -> bool {
-        self.named(Named::Session, node.folded().as_bytes(), Access::Read)
+    pub fn can_read_session(&self, node: &NodeName) -> bool {
+        self.check_named(NamedResource::Session, node.folded().as_bytes(), AccessLevel::Read)
     }
 
     /// Create, renew and destroy sessions of a node.
     #[must_use]
-    pub fn session_write(&self, node: &NodeName) -> bool {
-        self.named(Named::Session, node.folded().as_bytes(), Access::Write)
+    pub fn can_write_session(&self, node: &NodeName) -> bool {
+        self.check_named(NamedResource::Session, node.folded().as_bytes(), AccessLevel::Write)
     }
 
     /// See user events of a name.
     #[must_use]
-    pub fn event_read(&self, name: &str) -> bool {
-        self.named(Named::Event, name.as_bytes(), Access::Read)
+    pub fn can_read_event(&self, name: &str) -> bool {
+        self.check_named(NamedResource::Event, name.as_bytes(), AccessLevel::Read)
     }
 
     /// Fire user events of a name.
     #[must_use]
-    pub fn event_write(&self, name: &str) -> bool {
-        self.named(Named::Event, name.as_bytes(), Access::Write)
+    pub fn can_write_event(&self, name: &str) -> bool {
+        self.check_named(NamedResource::Event, name.as_bytes(), AccessLevel::Write)
     }
 
-    /// See a prepared query. One without a name is seen by those who may [`Authorizer::acl_write`].
+    /// See a prepared query. One without a name is seen by those who may [`Authorizer::can_write_acl`].
     #[must_use]
-    pub fn query_read(&self, name: &str) -> bool {
-        self.named(Named::Query, name.as_bytes(), Access::Read)
+    pub fn can_read_query(&self, name: &str) -> bool {
+        self.check_named(NamedResource::Query, name.as_bytes(), AccessLevel::Read)
     }
 
     /// Create, change and delete a prepared query.
     #[must_use]
-    pub fn query_write(&self, name: &str) -> bool {
-        self.named(Named::Query, name.as_bytes(), Access::Write)
+    pub fn can_write_query(&self, name: &str) -> bool {
+        self.check_named(NamedResource::Query, name.as_bytes(), AccessLevel::Write)
     }
 
     /// See the cluster's settings: Raft peers, autopilot, usage, the hosts of agents.
     #[must_use]
-    pub fn operator_read(&self) -> bool {
-        self.whole(Whole::Operator, Access::Read)
+    pub fn can_read_operator(&self) -> bool {
+        self.check_cluster_wide(ClusterResource::Operator, AccessLevel::Read)
     }
 
     /// Change the cluster's settings, and declare members gone.
     #[must_use]
-    pub fn operator_write(&self) -> bool {
-        self.whole(Whole::Operator, Access::Write)
+    pub fn can_write_operator(&self) -> bool {
+        self.check_cluster_wide(ClusterResource::Operator, AccessLevel::Write)
     }
 
     /// See the keys that the gossip is encrypted with.
     #[must_use]
-    pub fn keyring_read(&self) -> bool {
-        self.whole(Whole::Keyring, Access::Read)
+    pub fn can_read_keyring(&self) -> bool {
+        self.check_cluster_wide(ClusterResource::Keyring, AccessLevel::Read)
     }
 
     /// Change the keys that the gossip is encrypted with.
     #[must_use]
-    pub fn keyring_write(&self) -> bool {
-        self.whole(Whole::Keyring, Access::Write)
+    pub fn can_write_keyring(&self) -> bool {
+        self.check_cluster_wide(ClusterResource::Keyring, AccessLevel::Write)
     }
 
     /// See tokens, policies and roles.
     #[must_use]
-    pub fn acl_read(&self) -> bool {
-        self.whole(Whole::Acl, Access::Read)
+    pub fn can_read_acl(&self) -> bool {
+        self.check_cluster_wide(ClusterResource::Acl, AccessLevel::Read)
     }
 
     /// Change tokens, policies and roles: management.
     #[must_use]
-    pub fn acl_write(&self) -> bool {
-        self.whole(Whole::Acl, Access::Write)
+    pub fn can_write_acl(&self) -> bool {
+        self.check_cluster_wide(ClusterResource::Acl, AccessLevel::Write)
     }
 
     /// Save and restore backups, which hold every secret there is: management.
     #[must_use]
-    pub fn snapshot(&self) -> bool {
-        self.whole(Whole::Acl, Access::Write)
+    pub fn can_snapshot(&self) -> bool {
+        self.check_cluster_wide(ClusterResource::Acl, AccessLevel::Write)
     }
 
     /// Whether a name may be seen or changed, in the words of rules.
     #[must_use]
-    pub fn allows(&self, kind: Named, name: &str, wanted: Access) -> bool {
-        self.would_allow(&RuleSubject::Exact(kind, name.to_owned()), wanted)
+    pub fn allows(&self, kind: NamedResource, name: &str, required: AccessLevel) -> bool {
+        self.would_allow(&RuleSubject::Exact(kind, name.to_owned()), required)
     }
 
     /// Whether what the cluster has one of may be seen or changed.
     #[must_use]
-    pub fn allows_whole(&self, kind: Whole, wanted: Access) -> bool {
-        self.would_allow(&RuleSubject::Whole(kind), wanted)
+    pub fn allows_cluster_wide(&self, kind: ClusterResource, required: AccessLevel) -> bool {
+        self.would_allow(&RuleSubject::ClusterWide(kind), required)
     }
 
-    fn would_allow(&self, subject: &RuleSubject, wanted: Access) -> bool {
+    fn would_allow(&self, subject: &RuleSubject, required: AccessLevel) -> bool {
         match &self.0 {
             AuthorizerKind::AllowAll => true,
-            AuthorizerKind::By(policy) => policy.would_allow(subject, wanted),
+            AuthorizerKind::Rules(policy) => policy.would_allow(subject, required),
         }
     }
 
-    fn named(&self, kind: Named, name: &[u8], wanted: Access) -> bool {
+    fn check_named(&self, kind: NamedResource, name: &[u8], required: AccessLevel) -> bool {
         match &self.0 {
             AuthorizerKind::AllowAll => true,
-            AuthorizerKind::By(policy) => policy.allows(kind, name, wanted),
+            AuthorizerKind::Rules(policy) => policy.allows(kind, name, required),
         }
     }
 
-    fn whole(&self, kind: Whole, wanted: Access) -> bool {
+    fn check_cluster_wide(&self, kind: ClusterResource, required: AccessLevel) -> bool {
         match &self.0 {
             AuthorizerKind::AllowAll => true,
-            AuthorizerKind::By(policy) => policy.allows_whole(kind, wanted),
+            AuthorizerKind::Rules(policy) => policy.allows_cluster_wide(kind, required),
         }
     }
 }

@@ -16,13 +16,13 @@ pub struct PrimaryAcls {
     /// The primary's last change of any token, policy or role.
     pub revision: Revision,
     /// Policies come before roles, which link to them.
-    pub rows: Vec<SharedAcl>,
+    pub rows: Vec<ReplicatedAcl>,
 }
 
 /// A policy or role of the primary datacenter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum SharedAcl {
+pub enum ReplicatedAcl {
     Policy(Arc<AclPolicy>),
     Role(Arc<AclRole>),
 }
@@ -36,16 +36,16 @@ pub fn replica_description(description: &str, revision: Revision) -> String {
 /// The primary's revision of a policy or role with this description; `None` if it is not a replica.
 #[must_use]
 pub fn replicated_revision(description: &str) -> Option<Revision> {
-    split(description).map(|(_, revision)| revision)
+    split_marker(description).map(|(_, revision)| revision)
 }
 
 /// A description without the marker.
 #[must_use]
 pub fn public_description(description: &str) -> &str {
-    split(description).map_or(description, |(public, _)| public)
+    split_marker(description).map_or(description, |(public, _)| public)
 }
 
-fn split(description: &str) -> Option<(&str, Revision)> {
+fn split_marker(description: &str) -> Option<(&str, Revision)> {
     let (public, revision) = description.strip_suffix(']')?.rsplit_once(MARKER)?;
     Some((public, Revision(revision.parse().ok()?)))
 }

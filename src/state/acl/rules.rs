@@ -3,35 +3,35 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use crate::acl::rule_set::{Access, AclRule, Named, RuleSubject};
+use crate::acl::rule_set::{AccessLevel, AclRule, NamedResource, RuleSubject};
 
 /// The rules about one kind of thing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::acl) struct Rules {
+pub(in crate::acl) struct ResourceRules {
     /// Rules for exactly a name.
-    exact: BTreeMap<Vec<u8>, Access>,
+    exact: BTreeMap<Vec<u8>, AccessLevel>,
     /// Rules for all names that begin so.
-    prefix: BTreeMap<Vec<u8>, Access>,
+    prefix: BTreeMap<Vec<u8>, AccessLevel>,
 }
 
-impl Rules {
+impl ResourceRules {
     /// Adds the rule for exactly a name.
-    pub(in crate::acl) fn add_exact(&mut self, name: Vec<u8>, access: Access) {
-        add(&mut self.exact, name, access);
+    pub(in crate::acl) fn add_exact(&mut self, name: Vec<u8>, access: AccessLevel) {
+        merge_rule(&mut self.exact, name, access);
     }
 
     /// Adds the rule for all names that begin so.
-    pub(in crate::acl) fn add_prefix(&mut self, prefix: Vec<u8>, access: Access) {
-        add(&mut self.prefix, prefix, access);
+    pub(in crate::acl) fn add_prefix(&mut self, prefix: Vec<u8>, access: AccessLevel) {
+        merge_rule(&mut self.prefix, prefix, access);
     }
 
     /// The rule that applies to a name.
-    pub(in crate::acl) fn of(&self, name: &[u8]) -> Option<Access> {
-        self.exact.get(name).copied().or_else(|| self.of_longest_prefix(name))
+    pub(in crate::acl) fn access_for(&self, name: &[u8]) -> Option<AccessLevel> {
+        self.exact.get(name).copied().or_else(|| self.longest_prefix_access(name))
     }
 
     /// The rule for the longest prefix of a name.
-    pub(in crate::acl) fn of_longest_prefix(&self, name: &[u8]) -> Option<Access> {
+    pub(in crate::acl) fn longest_prefix_access(&self, name: &[u8]) -> Option<AccessLevel> {
         let mut rest = name;
         loop {
             let upto = (Bound::Unbounded, Bound::Included(rest));
@@ -46,7 +46,10 @@ impl Rules {
     }
 
     /// All rules, as policies state them.
-    pub(in crate::acl) fn list(&self, kind: Named) -> impl Iterator<Item = AclRule> {
+    pub(in crate::acl) fn to_acl_rules(
+        &self,
+        kind: NamedResource,
+    ) -> impl Iterator<Item = AclRule> {
         let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
         let exact =
             self.exact.iter().map(move |(name, it)| (RuleSubject::Exact(kind, text(name)), *it));
@@ -56,21 +59,31 @@ impl Rules {
     }
 
     /// What all rules for names and prefixes say that begin so.
-    pub(in crate::acl) fn below(&self, prefix: &[u8]) -> impl Iterator<Item = Access> {
-        below(&self.exact, prefix).chain(below(&self.prefix, prefix))
+    pub(in crate::acl) fn access_levels_under(
+        &self,
+        prefix: &[u8],
+    ) -> impl Iterator<Item = AccessLevel> {
+        access_levels_under(&self.exact, prefix).chain(access_levels_under(&self.prefix, prefix))
     }
 }
 
 /// Which of two rules for the same counts: `Deny`, and else the one that grants more.
-pub(in crate::acl) fn stronger(one: Access, other: Access) -> Access {
-    if one == Access::Deny || other == Access::Deny { Access::Deny } else { one.max(other) }
+pub(in crate::acl) fn merge_access(one: AccessLevel, other: AccessLevel) -> AccessLevel {
+    if one == AccessLevel::Deny || other == AccessLevel::Deny {
+        AccessLevel::Deny
+    } else {
+        one.max(other)
+    }
 }
 
-fn add(rules: &mut BTreeMap<Vec<u8>, Access>, name: Vec<u8>, access: Access) {
-    rules.entry(name).and_modify(|old| *old = stronger(*old, access)).or_insert(access);
+fn merge_rule(rules: &mut BTreeMap<Vec<u8>, AccessLevel>, name: Vec<u8>, access: AccessLevel) {
+    rules.entry(name).and_modify(|old| *old = merge_access(*old, access)).or_insert(access);
 }
 
-fn below(rules: &BTreeMap<Vec<u8>, Access>, prefix: &[u8]) -> impl Iterator<Item = Access> {
+fn access_levels_under(
+    rules: &BTreeMap<Vec<u8>, AccessLevel>,
+    prefix: &[u8],
+) -> impl Iterator<Item = AccessLevel> {
     let from = (Bound::Included(prefix), Bound::Unbounded);
     let found = rules.range::<[u8], _>(from).take_while(move |(name, _)| name.starts_with(prefix));
     found.map(|(_, access)| *access)

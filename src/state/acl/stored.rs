@@ -11,7 +11,9 @@ use lictor_base::model::uuid_text::UuidText;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::acl::{Access, AclRule, Named, PolicyTemplate, RuleSubject, Whole};
+use crate::acl::{
+    AccessLevel, AclRule, ClusterResource, NamedResource, PolicyTemplate, RuleSubject,
+};
 
 /// A secret, and what it allows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,7 +28,7 @@ pub struct AclToken {
     #[serde(default)]
     pub roles: Vec<UuidText>,
     #[serde(default)]
-    pub identities: Identities,
+    pub identities: AclIdentities,
     /// Whether it is valid only in its own datacenter.
     #[serde(default)]
     pub is_local: bool,
@@ -91,7 +93,7 @@ pub struct AclRole {
     #[serde(default)]
     pub policies: Vec<UuidText>,
     #[serde(default)]
-    pub identities: Identities,
+    pub identities: AclIdentities,
     #[serde(default)]
     pub create_revision: Revision,
     #[serde(default)]
@@ -100,7 +102,7 @@ pub struct AclRole {
 
 /// Services and nodes that a token is for: each stands for the rules that such a thing needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identities {
+pub struct AclIdentities {
     #[serde(default)]
     pub services: Vec<ServiceIdentity>,
     #[serde(default)]
@@ -146,7 +148,7 @@ pub struct SecretHash([u8; 32]);
 impl SecretHash {
     /// The hash of a secret.
     #[must_use]
-    pub fn of(secret: &str) -> Self {
+    pub fn from_secret(secret: &str) -> Self {
         Self(Sha256::digest(secret.as_bytes()).into())
     }
 }
@@ -164,7 +166,7 @@ impl AclToken {
         static ANONYMOUS: LazyLock<Arc<AclToken>> = LazyLock::new(|| {
             Arc::new(AclToken {
                 description: "Anonymous Token".to_owned(),
-                ..AclToken::new(built_in(ANONYMOUS_ACCESSOR), TokenSecret::new(ANONYMOUS_SECRET))
+                ..AclToken::new(builtin_id(ANONYMOUS_ACCESSOR), TokenSecret::new(ANONYMOUS_SECRET))
             })
         });
         Arc::clone(&ANONYMOUS)
@@ -179,7 +181,7 @@ impl AclToken {
             description: String::new(),
             policies: Vec::new(),
             roles: Vec::new(),
-            identities: Identities::default(),
+            identities: AclIdentities::default(),
             is_local: false,
             created: Now::default(),
             expires: None,
@@ -192,14 +194,14 @@ impl AclToken {
 
     /// The same token, allowed to do everything.
     #[must_use]
-    pub fn for_management(self) -> Self {
-        Self { policies: vec![built_in(GLOBAL_MANAGEMENT)], ..self }
+    pub fn with_global_management(self) -> Self {
+        Self { policies: vec![builtin_id(GLOBAL_MANAGEMENT_ID)], ..self }
     }
 
     /// Whether the leader made it, because its configuration states it.
     #[must_use]
-    pub fn is_initial(&self) -> bool {
-        self.description == INITIAL_DESCRIPTION
+    pub fn is_initial_management(&self) -> bool {
+        self.description == INITIAL_MANAGEMENT_DESCRIPTION
     }
 
     /// Whether it is that of those who show none.
@@ -214,15 +216,19 @@ impl AclPolicy {
     #[must_use]
     pub fn global_management() -> Arc<Self> {
         static POLICY: LazyLock<Arc<AclPolicy>> = LazyLock::new(|| {
-            let named = NAMED.map(|kind| RuleSubject::Prefix(kind, String::new()));
-            let whole = [Whole::Acl, Whole::Keyring, Whole::Operator].map(RuleSubject::Whole);
-            let subjects = named.into_iter().chain(whole);
+            let named = NAMED_RESOURCES.map(|kind| RuleSubject::Prefix(kind, String::new()));
+            let cluster_wide =
+                [ClusterResource::Acl, ClusterResource::Keyring, ClusterResource::Operator]
+                    .map(RuleSubject::ClusterWide);
+            let subjects = named.into_iter().chain(cluster_wide);
             Arc::new(AclPolicy {
-                id: built_in(GLOBAL_MANAGEMENT),
+                id: builtin_id(GLOBAL_MANAGEMENT_ID),
                 name: "global-management".to_owned(),
                 description: "Builtin Policy that grants unlimited access".to_owned(),
                 text: GLOBAL_MANAGEMENT_RULES.to_owned(),
-                rules: subjects.map(|subject| AclRule { subject, access: Access::Write }).collect(),
+                rules: subjects
+                    .map(|subject| AclRule { subject, access: AccessLevel::Write })
+                    .collect(),
                 datacenters: Vec::new(),
                 create_revision: Revision(1),
                 modify_revision: Revision(1),
@@ -234,46 +240,46 @@ impl AclPolicy {
     /// Whether it is the one that allows everything.
     #[must_use]
     pub fn is_global_management(&self) -> bool {
-        self.id.as_str() == GLOBAL_MANAGEMENT
+        self.id.as_str() == GLOBAL_MANAGEMENT_ID
     }
 
     /// Whether it is none that somebody stored, but stands for an identity.
     #[must_use]
-    pub fn is_of_identity(&self) -> bool {
-        self.id.as_str() == SYNTHETIC
+    pub fn is_synthetic(&self) -> bool {
+        self.id.as_str() == SYNTHETIC_POLICY_ID
     }
 
     /// Whether it applies in a datacenter.
     #[must_use]
     pub fn applies_in(&self, datacenter: &Datacenter) -> bool {
-        let is_here = |name: &String| name.to_lowercase() == datacenter.folded();
-        self.datacenters.is_empty() || self.datacenters.iter().any(is_here)
+        let is_match = |name: &String| name.to_lowercase() == datacenter.folded();
+        self.datacenters.is_empty() || self.datacenters.iter().any(is_match)
     }
 }
 
-impl Identities {
+impl AclIdentities {
     /// The policies that they stand for, as in Consul.
     pub fn policies(&self) -> impl Iterator<Item = Arc<AclPolicy>> + '_ {
         let services = self.services.iter().map(|identity| {
             let rules = PolicyTemplate::Service.rules(&identity.service);
-            synthetic(&identity.service, rules, identity.datacenters.clone())
+            synthetic_policy(&identity.service, rules, identity.datacenters.clone())
         });
         let nodes = self.nodes.iter().map(|identity| {
             let rules = PolicyTemplate::Node.rules(&identity.node);
-            synthetic(&identity.node, rules, vec![identity.datacenter.clone()])
+            synthetic_policy(&identity.node, rules, vec![identity.datacenter.clone()])
         });
         let templated = self.templated.iter().map(|policy| {
-            let template = PolicyTemplate::of(&policy.template);
+            let template = PolicyTemplate::from_name_or_id(&policy.template);
             let rules = template.map(|template| template.rules(&policy.name)).unwrap_or_default();
-            synthetic(&policy.template, rules, policy.datacenters.clone())
+            synthetic_policy(&policy.template, rules, policy.datacenters.clone())
         });
         services.chain(nodes).chain(templated)
     }
 }
 
-fn synthetic(name: &str, rules: Vec<AclRule>, datacenters: Vec<String>) -> Arc<AclPolicy> {
+fn synthetic_policy(name: &str, rules: Vec<AclRule>, datacenters: Vec<String>) -> Arc<AclPolicy> {
     Arc::new(AclPolicy {
-        id: built_in(SYNTHETIC),
+        id: builtin_id(SYNTHETIC_POLICY_ID),
         name: name.to_owned(),
         description: String::new(),
         text: String::new(),
@@ -284,26 +290,26 @@ fn synthetic(name: &str, rules: Vec<AclRule>, datacenters: Vec<String>) -> Arc<A
     })
 }
 
-fn built_in(id: &str) -> UuidText {
+fn builtin_id(id: &str) -> UuidText {
     match UuidText::new(id) {
         Ok(id) => id,
-        Err(fault) => unreachable!("a constant is no UUID: {fault}"),
+        Err(error) => unreachable!("a constant is no UUID: {error}"),
     }
 }
 
 /// Everything that rules name.
-const NAMED: [Named; 7] = [
-    Named::Agent,
-    Named::Event,
-    Named::Key,
-    Named::Node,
-    Named::Query,
-    Named::Service,
-    Named::Session,
+const NAMED_RESOURCES: [NamedResource; 7] = [
+    NamedResource::Agent,
+    NamedResource::Event,
+    NamedResource::Key,
+    NamedResource::Node,
+    NamedResource::Query,
+    NamedResource::Service,
+    NamedResource::Session,
 ];
 
 /// The id of the policy that allows everything; Consul's.
-pub const GLOBAL_MANAGEMENT: &str = "00000000-0000-0000-0000-000000000001";
+pub const GLOBAL_MANAGEMENT_ID: &str = "00000000-0000-0000-0000-000000000001";
 
 /// The accessor of the anonymous token; Consul's.
 pub const ANONYMOUS_ACCESSOR: &str = "00000000-0000-0000-0000-000000000002";
@@ -312,10 +318,10 @@ pub const ANONYMOUS_ACCESSOR: &str = "00000000-0000-0000-0000-000000000002";
 pub const ANONYMOUS_SECRET: &str = "anonymous";
 
 /// The description of the token that `acl.tokens.initial_management` states.
-pub const INITIAL_DESCRIPTION: &str = "Initial Management Token";
+pub const INITIAL_MANAGEMENT_DESCRIPTION: &str = "Initial Management Token";
 
 /// The id of policies that nobody stored.
-const SYNTHETIC: &str = "00000000-0000-0000-0000-000000000000";
+const SYNTHETIC_POLICY_ID: &str = "00000000-0000-0000-0000-000000000000";
 
 /// The rules of the policy that allows everything, as its readers see them.
 const GLOBAL_MANAGEMENT_RULES: &str = r#"

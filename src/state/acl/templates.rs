@@ -1,6 +1,6 @@
 //! Consul's templates of policies: what a thing is, and mostly its name → the rules that it needs.
 
-use crate::acl::{Access, AclRule, Named, RuleSubject, Whole};
+use crate::acl::{AccessLevel, AclRule, ClusterResource, NamedResource, RuleSubject};
 
 /// What a policy is made for. The names are Consul's since 1.17.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,8 +32,10 @@ impl PolicyTemplate {
 
     /// The template with a name or id.
     #[must_use]
-    pub fn of(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|template| [template.name(), template.id()].contains(&word))
+    pub fn from_name_or_id(name_or_id: &str) -> Option<Self> {
+        Self::ALL
+            .into_iter()
+            .find(|template| [template.name(), template.id()].contains(&name_or_id))
     }
 
     /// What clients call it.
@@ -71,36 +73,51 @@ impl PolicyTemplate {
     /// The template's rules for this name.
     #[must_use]
     pub fn rules(self, name: &str) -> Vec<AclRule> {
-        let own = |kind, access| rule(RuleSubject::Exact(kind, name.to_owned()), access);
+        let exact = |kind, access| rule(RuleSubject::Exact(kind, name.to_owned()), access);
         let all = |kind, access| rule(RuleSubject::Prefix(kind, String::new()), access);
-        let (read, write) = (Access::Read, Access::Write);
+        let (read, write) = (AccessLevel::Read, AccessLevel::Write);
         match self {
             Self::ApiGateway => {
-                vec![own(Named::Service, write), all(Named::Service, read), all(Named::Node, read)]
+                vec![
+                    exact(NamedResource::Service, write),
+                    all(NamedResource::Service, read),
+                    all(NamedResource::Node, read),
+                ]
             }
-            Self::Dns => {
-                [Named::Node, Named::Service, Named::Query].map(|kind| all(kind, read)).into()
+            Self::Dns => [NamedResource::Node, NamedResource::Service, NamedResource::Query]
+                .map(|kind| all(kind, read))
+                .into(),
+            Self::Node => {
+                vec![exact(NamedResource::Node, write), all(NamedResource::Service, read)]
             }
-            Self::Node => vec![own(Named::Node, write), all(Named::Service, read)],
             Self::NomadClient => {
-                vec![own(Named::Agent, read), own(Named::Node, write), all(Named::Service, write)]
+                vec![
+                    exact(NamedResource::Agent, read),
+                    exact(NamedResource::Node, write),
+                    all(NamedResource::Service, write),
+                ]
             }
             Self::NomadServer => vec![
-                rule(RuleSubject::Whole(Whole::Acl), write),
-                all(Named::Agent, read),
-                all(Named::Node, read),
-                all(Named::Service, write),
+                rule(RuleSubject::ClusterWide(ClusterResource::Acl), write),
+                all(NamedResource::Agent, read),
+                all(NamedResource::Node, read),
+                all(NamedResource::Service, write),
             ],
             Self::Service => {
-                let proxy = RuleSubject::Exact(Named::Service, format!("{name}-sidecar-proxy"));
-                let others = [Named::Service, Named::Node].map(|kind| all(kind, read));
-                [own(Named::Service, write), rule(proxy, write)].into_iter().chain(others).collect()
+                let proxy =
+                    RuleSubject::Exact(NamedResource::Service, format!("{name}-sidecar-proxy"));
+                let others =
+                    [NamedResource::Service, NamedResource::Node].map(|kind| all(kind, read));
+                [exact(NamedResource::Service, write), rule(proxy, write)]
+                    .into_iter()
+                    .chain(others)
+                    .collect()
             }
         }
     }
 }
 
-fn rule(subject: RuleSubject, access: Access) -> AclRule {
+fn rule(subject: RuleSubject, access: AccessLevel) -> AclRule {
     AclRule { subject, access }
 }
 
@@ -109,13 +126,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_template_is_found_by_its_names_and_says_whether_it_needs_one() {
+    fn templates_are_found_by_name_and_id() {
         for template in PolicyTemplate::ALL {
-            let found = [template.name(), template.id()].map(PolicyTemplate::of);
+            let found = [template.name(), template.id()].map(PolicyTemplate::from_name_or_id);
             assert_eq!(found, [Some(template); 2]);
             let has_name = template.rules("web") != template.rules("db");
             assert_eq!(has_name, template.needs_name(), "{template:?}");
         }
-        assert_eq!(PolicyTemplate::of("builtin/newer"), None);
+        assert_eq!(PolicyTemplate::from_name_or_id("builtin/newer"), None);
     }
 }

@@ -2,21 +2,28 @@ use expect_test::{Expect, expect};
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::principal::Principal;
 
-use crate::acl::{Access, AclsDisabled, Authorizer, DefaultPolicy, Named, RuleSet, Tokens, Whole};
+use crate::acl::{
+    AccessLevel, AclsDisabled, Authorizer, ClusterResource, DefaultPolicy, NamedResource, RuleSet,
+    TokenResolver,
+};
 
 /// Rules as lines: `default allow`, `key app/ read`, `key_prefix app/ write`, `operator read`.
-fn policy(rules: &str) -> RuleSet {
-    let mut policy = RuleSet::new(DefaultPolicy::Deny).list_by_rule();
+fn parse_rule_set(rules: &str) -> RuleSet {
+    let mut policy = RuleSet::new(DefaultPolicy::Deny).with_key_list_policy();
     for line in rules.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let words: Vec<&str> = line.split(' ').collect();
         policy = match words[..] {
-            ["default", "allow"] => RuleSet::new(DefaultPolicy::Allow).list_by_rule(),
-            ["acl", access] => policy.whole(Whole::Acl, parse_access(access)),
-            ["keyring", access] => policy.whole(Whole::Keyring, parse_access(access)),
-            ["operator", access] => policy.whole(Whole::Operator, parse_access(access)),
+            ["default", "allow"] => RuleSet::new(DefaultPolicy::Allow).with_key_list_policy(),
+            ["acl", access] => policy.with_cluster_rule(ClusterResource::Acl, parse_access(access)),
+            ["keyring", access] => {
+                policy.with_cluster_rule(ClusterResource::Keyring, parse_access(access))
+            }
+            ["operator", access] => {
+                policy.with_cluster_rule(ClusterResource::Operator, parse_access(access))
+            }
             [kind, name, access] => match kind.strip_suffix("_prefix") {
-                Some(kind) => policy.prefix(parse_kind(kind), name, parse_access(access)),
-                None => policy.exact(parse_kind(kind), name, parse_access(access)),
+                Some(kind) => policy.with_prefix_rule(parse_kind(kind), name, parse_access(access)),
+                None => policy.with_exact_rule(parse_kind(kind), name, parse_access(access)),
             },
             _ => panic!("no rule: {line}"),
         };
@@ -24,64 +31,64 @@ fn policy(rules: &str) -> RuleSet {
     policy
 }
 
-fn parse_access(word: &str) -> Access {
+fn parse_access(word: &str) -> AccessLevel {
     match word {
-        "deny" => Access::Deny,
-        "read" => Access::Read,
-        "list" => Access::List,
-        "write" => Access::Write,
+        "deny" => AccessLevel::Deny,
+        "read" => AccessLevel::Read,
+        "list" => AccessLevel::List,
+        "write" => AccessLevel::Write,
         _ => panic!("no access: {word}"),
     }
 }
 
-fn parse_kind(word: &str) -> Named {
+fn parse_kind(word: &str) -> NamedResource {
     match word {
-        "agent" => Named::Agent,
-        "event" => Named::Event,
-        "key" => Named::Key,
-        "node" => Named::Node,
-        "query" => Named::Query,
-        "service" => Named::Service,
-        "session" => Named::Session,
+        "agent" => NamedResource::Agent,
+        "event" => NamedResource::Event,
+        "key" => NamedResource::Key,
+        "node" => NamedResource::Node,
+        "query" => NamedResource::Query,
+        "service" => NamedResource::Service,
+        "session" => NamedResource::Session,
         _ => panic!("no kind: {word}"),
     }
 }
 
 /// One question in the words of a handler: `key_read app/x`.
-fn ask(authorizer: &Authorizer, question: &str) -> bool {
-    let (word, name) = question.split_once(' ').unwrap_or((question, ""));
+fn is_allowed(authorizer: &Authorizer, permission: &str) -> bool {
+    let (word, name) = permission.split_once(' ').unwrap_or((permission, ""));
     let node = || NodeName::new(name).unwrap();
     let service = || ServiceName::new(name).unwrap();
     match word {
-        "key_read" => authorizer.key_read(name),
-        "key_list" => authorizer.key_list(name),
-        "key_write" => authorizer.key_write(name),
-        "key_write_prefix" => authorizer.key_write_prefix(name),
-        "service_read" => authorizer.service_read(&service()),
-        "service_write" => authorizer.service_write(&service()),
-        "node_read" => authorizer.node_read(&node()),
-        "node_write" => authorizer.node_write(&node()),
-        "agent_read" => authorizer.agent_read(&node()),
-        "agent_write" => authorizer.agent_write(&node()),
-        "session_read" => authorizer.session_read(&node()),
-        "session_write" => authorizer.session_write(&node()),
-        "event_read" => authorizer.event_read(name),
-        "event_write" => authorizer.event_write(name),
-        "query_read" => authorizer.query_read(name),
-        "query_write" => authorizer.query_write(name),
-        "operator_read" => authorizer.operator_read(),
-        "operator_write" => authorizer.operator_write(),
-        "keyring_read" => authorizer.keyring_read(),
-        "keyring_write" => authorizer.keyring_write(),
-        "acl_read" => authorizer.acl_read(),
-        "acl_write" => authorizer.acl_write(),
-        "snapshot" => authorizer.snapshot(),
-        _ => panic!("no question: {question}"),
+        "key_read" => authorizer.can_read_key(name),
+        "key_list" => authorizer.can_list_keys(name),
+        "key_write" => authorizer.can_write_key(name),
+        "key_write_prefix" => authorizer.can_write_key_prefix(name),
+        "service_read" => authorizer.can_read_service(&service()),
+        "service_write" => authorizer.can_write_service(&service()),
+        "node_read" => authorizer.can_read_node(&node()),
+        "node_write" => authorizer.can_write_node(&node()),
+        "agent_read" => authorizer.can_read_agent(&node()),
+        "agent_write" => authorizer.can_write_agent(&node()),
+        "session_read" => authorizer.can_read_session(&node()),
+        "session_write" => authorizer.can_write_session(&node()),
+        "event_read" => authorizer.can_read_event(name),
+        "event_write" => authorizer.can_write_event(name),
+        "query_read" => authorizer.can_read_query(name),
+        "query_write" => authorizer.can_write_query(name),
+        "operator_read" => authorizer.can_read_operator(),
+        "operator_write" => authorizer.can_write_operator(),
+        "keyring_read" => authorizer.can_read_keyring(),
+        "keyring_write" => authorizer.can_write_keyring(),
+        "acl_read" => authorizer.can_read_acl(),
+        "acl_write" => authorizer.can_write_acl(),
+        "snapshot" => authorizer.can_snapshot(),
+        _ => panic!("no question: {permission}"),
     }
 }
 
 /// All questions of one kind about a name.
-const EVERYTHING: &[&str] = &[
+const ALL_PERMISSIONS: &[&str] = &[
     "key_read a",
     "key_list a",
     "key_write a",
@@ -108,24 +115,27 @@ const EVERYTHING: &[&str] = &[
 ];
 
 /// Which of the questions are allowed.
-fn check(rules: &str, questions: &[&str], expect: &Expect) {
-    let authorizer = Authorizer::by(policy(rules));
-    let allowed: Vec<&str> =
-        questions.iter().copied().filter(|question| ask(&authorizer, question)).collect();
+fn check(rules: &str, permissions: &[&str], expect: &Expect) {
+    let authorizer = Authorizer::from_rules(parse_rule_set(rules));
+    let allowed: Vec<&str> = permissions
+        .iter()
+        .copied()
+        .filter(|permission| is_allowed(&authorizer, permission))
+        .collect();
     expect.assert_eq(&allowed.join("\n"));
 }
 
 #[test]
-fn without_rules_the_default_decides_but_never_about_management() {
-    check("", EVERYTHING, &expect![[""]]);
+fn default_policy_applies_except_to_acl_management() {
+    check("", ALL_PERMISSIONS, &expect![[""]]);
     assert!(
-        !EVERYTHING
-            .iter()
-            .any(|question| *question != "key_list a" && ask(&Authorizer::deny_all(), question))
+        !ALL_PERMISSIONS.iter().any(|permission| *permission != "key_list a"
+            && is_allowed(&Authorizer::deny_all(), permission))
     );
-    let all_but_acl: Vec<&str> = EVERYTHING[..20].to_vec();
-    let authorizer = Authorizer::by(policy("default allow"));
-    let allowed = EVERYTHING.iter().copied().filter(|question| ask(&authorizer, question));
+    let all_but_acl: Vec<&str> = ALL_PERMISSIONS[..20].to_vec();
+    let authorizer = Authorizer::from_rules(parse_rule_set("default allow"));
+    let allowed =
+        ALL_PERMISSIONS.iter().copied().filter(|permission| is_allowed(&authorizer, permission));
     assert_eq!(allowed.collect::<Vec<_>>(), all_but_acl);
 }
 
@@ -134,28 +144,28 @@ fn allow_all_allows_everything() {
     for secret in [None, Some("whatever")] {
         let authorizer = AclsDisabled.authorizer(&Principal::from_secret(secret)).unwrap();
         assert!(authorizer.allows_all());
-        for question in EVERYTHING {
-            assert!(ask(&authorizer, question), "{question}");
+        for permission in ALL_PERMISSIONS {
+            assert!(is_allowed(&authorizer, permission), "{permission}");
         }
     }
 }
 
 #[test]
-fn a_rule_is_about_its_own_kind_only() {
+fn rule_applies_only_to_its_resource_kind() {
     for kind in ["key", "service", "node", "agent", "session", "event", "query"] {
-        let authorizer = Authorizer::by(policy(&format!("{kind} a write")));
-        for question in EVERYTHING {
+        let authorizer = Authorizer::from_rules(parse_rule_set(&format!("{kind} a write")));
+        for permission in ALL_PERMISSIONS {
             let is_own =
-                question.starts_with(&format!("{kind}_")) && *question != "key_write_prefix a";
-            assert_eq!(ask(&authorizer, question), is_own, "{kind}: {question}");
+                permission.starts_with(&format!("{kind}_")) && *permission != "key_write_prefix a";
+            assert_eq!(is_allowed(&authorizer, permission), is_own, "{kind}: {permission}");
         }
     }
-    check("operator read", EVERYTHING, &expect!["operator_read"]);
-    check("keyring read", EVERYTHING, &expect!["keyring_read"]);
-    check("acl read", EVERYTHING, &expect!["acl_read"]);
+    check("operator read", ALL_PERMISSIONS, &expect!["operator_read"]);
+    check("keyring read", ALL_PERMISSIONS, &expect!["keyring_read"]);
+    check("acl read", ALL_PERMISSIONS, &expect!["acl_read"]);
     check(
         "acl write",
-        EVERYTHING,
+        ALL_PERMISSIONS,
         &expect![[r#"
         acl_read
         acl_write
@@ -164,7 +174,7 @@ fn a_rule_is_about_its_own_kind_only() {
 }
 
 #[test]
-fn the_exact_rule_goes_before_the_longest_prefix_and_that_before_the_default() {
+fn exact_rule_beats_longest_prefix_beats_default() {
     let rules = "
         default allow
         key_prefix a deny
@@ -196,7 +206,7 @@ fn the_exact_rule_goes_before_the_longest_prefix_and_that_before_the_default() {
 }
 
 #[test]
-fn a_greater_rule_that_shares_a_beginning_does_not_hide_a_shorter_prefix() {
+fn non_matching_rule_does_not_hide_shorter_prefix() {
     let rules = "key_prefix a read\nkey_prefix abc deny\nkey_prefix abba deny\nkey_prefix ac deny";
     let reads = ["key_read abd", "key_read abb", "key_read abcd", "key_read ab", "key_read ad"];
     check(
@@ -211,28 +221,35 @@ fn a_greater_rule_that_shares_a_beginning_does_not_hide_a_shorter_prefix() {
 }
 
 #[test]
-fn the_empty_prefix_is_about_everything() {
-    let policy = RuleSet::new(DefaultPolicy::Deny).prefix(Named::Service, "", Access::Read);
-    let authorizer = Authorizer::by(policy);
-    assert!(ask(&authorizer, "service_read web") && !ask(&authorizer, "service_write web"));
-    assert!(!ask(&authorizer, "node_read web"));
+fn empty_prefix_matches_every_name() {
+    let policy = RuleSet::new(DefaultPolicy::Deny).with_prefix_rule(
+        NamedResource::Service,
+        "",
+        AccessLevel::Read,
+    );
+    let authorizer = Authorizer::from_rules(policy);
+    assert!(
+        is_allowed(&authorizer, "service_read web")
+            && !is_allowed(&authorizer, "service_write web")
+    );
+    assert!(!is_allowed(&authorizer, "node_read web"));
 }
 
 #[test]
-fn list_lets_read_and_write_lets_list() {
-    let questions = ["key_read a", "key_list a", "key_write a"];
-    check("key a deny", &questions, &expect![[""]]);
-    check("key a read", &questions, &expect!["key_read a"]);
+fn list_implies_read_and_write_implies_list() {
+    let permissions = ["key_read a", "key_list a", "key_write a"];
+    check("key a deny", &permissions, &expect![[""]]);
+    check("key a read", &permissions, &expect!["key_read a"]);
     check(
         "key a list",
-        &questions,
+        &permissions,
         &expect![[r#"
         key_read a
         key_list a"#]],
     );
     check(
         "key a write",
-        &questions,
+        &permissions,
         &expect![[r#"
         key_read a
         key_list a
@@ -241,15 +258,19 @@ fn list_lets_read_and_write_lets_list() {
 }
 
 #[test]
-fn anybody_may_ask_for_a_list_unless_that_is_a_right_of_its_own() {
-    let policy = RuleSet::new(DefaultPolicy::Deny).exact(Named::Key, "a", Access::Read);
-    assert!(Authorizer::by(policy.clone()).key_list("a"));
-    assert!(Authorizer::by(policy.clone()).key_list("b"));
-    assert!(!Authorizer::by(policy.list_by_rule()).key_list("a"));
+fn listing_is_allowed_without_key_list_policy() {
+    let policy = RuleSet::new(DefaultPolicy::Deny).with_exact_rule(
+        NamedResource::Key,
+        "a",
+        AccessLevel::Read,
+    );
+    assert!(Authorizer::from_rules(policy.clone()).can_list_keys("a"));
+    assert!(Authorizer::from_rules(policy.clone()).can_list_keys("b"));
+    assert!(!Authorizer::from_rules(policy.with_key_list_policy()).can_list_keys("a"));
 }
 
 #[test]
-fn a_tree_is_deleted_only_where_all_below_may_be_written() {
+fn prefix_write_requires_write_on_all_keys_below() {
     let tree = ["key_write_prefix a/"];
     check("key_prefix a/ write", &tree, &expect!["key_write_prefix a/"]);
     check("key_prefix a write\nkey_prefix a/b write", &tree, &expect!["key_write_prefix a/"]);
@@ -262,12 +283,12 @@ fn a_tree_is_deleted_only_where_all_below_may_be_written() {
 }
 
 #[test]
-fn case_matters_in_keys_but_not_in_names_of_nodes_and_services() {
-    let questions =
+fn only_keys_are_case_sensitive() {
+    let permissions =
         ["service_read web", "service_read WEB", "node_read N1", "key_read Web", "key_read web"];
     check(
         "service Web read\nnode_prefix N read\nkey Web read",
-        &questions,
+        &permissions,
         &expect![[r#"
         service_read web
         service_read WEB
@@ -277,7 +298,7 @@ fn case_matters_in_keys_but_not_in_names_of_nodes_and_services() {
 }
 
 #[test]
-fn of_two_rules_for_the_same_deny_wins_and_else_the_greater() {
+fn duplicate_rules_prefer_deny_then_higher_access() {
     check("key a write\nkey a deny", &["key_read a"], &expect![[""]]);
     check("key a deny\nkey a write", &["key_read a"], &expect![[""]]);
     check("key a read\nkey a write", &["key_write a"], &expect!["key_write a"]);
@@ -285,9 +306,9 @@ fn of_two_rules_for_the_same_deny_wins_and_else_the_greater() {
 }
 
 #[test]
-fn only_the_same_authorizer_is_the_same() {
-    let one = Authorizer::by(policy("key a read"));
-    let other = Authorizer::by(policy("key a read"));
+fn is_same_compares_identity() {
+    let one = Authorizer::from_rules(parse_rule_set("key a read"));
+    let other = Authorizer::from_rules(parse_rule_set("key a read"));
     let all = Authorizer::allow_all();
     assert!(one.is_same(&one.clone()) && all.is_same(&Authorizer::allow_all()));
     assert!(!one.is_same(&other) && !one.is_same(&all) && !all.is_same(&one));

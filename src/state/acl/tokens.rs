@@ -8,41 +8,41 @@ use lictor_base::model::principal::{Principal, TokenSecret};
 use crate::acl::Authorizer;
 
 /// Has a server say what a token grants.
-pub type LookUp = Pin<Box<dyn Future<Output = Result<(), TokenFault>> + Send>>;
+pub type TokenLookupFuture = Pin<Box<dyn Future<Output = Result<(), TokenError>> + Send>>;
 
 /// Ends when tokens of another datacenter may grant something else.
-pub type ElsewhereChanged = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub type RemoteTokenChangeFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Knows what each [`Principal`] may do.
-pub trait Tokens: Send + Sync + 'static {
+pub trait TokenResolver: Send + Sync + 'static {
     /// What a principal may see and do.
     ///
     /// # Errors
-    /// [`TokenFault`], where no token has the secret that was shown.
-    fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenFault>;
+    /// [`TokenError`], where no token has the secret that was shown.
+    fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenError>;
 
     /// Whether anybody is asked for a token.
-    fn are_enabled(&self) -> bool {
+    fn is_acl_enabled(&self) -> bool {
         true
     }
 
-    /// Whether a server may have to be asked about a secret: [`Tokens::look_up`].
-    fn ask_servers(&self) -> bool {
+    /// Whether a server may have to be asked about a secret: [`TokenResolver::fetch_token`].
+    fn needs_server_lookup(&self) -> bool {
         false
     }
 
-    /// What has to be awaited before [`Tokens::authorizer`] knows a principal; nothing where it does.
-    fn look_up(&self, _principal: &Principal) -> Option<LookUp> {
+    /// What has to be awaited before [`TokenResolver::authorizer`] knows a principal; nothing where it does.
+    fn fetch_token(&self, _principal: &Principal) -> Option<TokenLookupFuture> {
         None
     }
 
     /// Waits for a change of tokens that the catalog does not announce; nothing where it announces all.
-    fn elsewhere_changed(&self) -> Option<ElsewhereChanged> {
+    fn remote_tokens_changed(&self) -> Option<RemoteTokenChangeFuture> {
         None
     }
 
     /// The secret whose token decides for a principal; nothing for who needs none.
-    fn secret_of(&self, _principal: &Principal) -> Option<TokenSecret> {
+    fn secret_for(&self, _principal: &Principal) -> Option<TokenSecret> {
         None
     }
 
@@ -50,19 +50,23 @@ pub trait Tokens: Send + Sync + 'static {
     ///
     /// # Errors
     /// A text for people, where it cannot be kept.
-    fn replace(&self, _token: OwnToken, _secret: Option<TokenSecret>) -> Result<(), String> {
+    fn set_agent_token(
+        &self,
+        _token: AgentTokenKind,
+        _secret: Option<TokenSecret>,
+    ) -> Result<(), String> {
         Err("the tokens of this agent cannot be changed".to_owned())
     }
 
     /// The revision of the first management token that the operator of this machine declares lost.
-    fn bootstrap_reset(&self) -> Option<Revision> {
+    fn bootstrap_reset_revision(&self) -> Option<Revision> {
         None
     }
 }
 
 /// What an agent uses a token of its own for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OwnToken {
+pub enum AgentTokenKind {
     /// Clients that show none.
     Default,
     /// What it writes about its own node.
@@ -76,11 +80,11 @@ pub enum OwnToken {
     FileServices,
 }
 
-impl OwnToken {
+impl AgentTokenKind {
     /// The token that a path of Consul's API names, in the words of all versions.
     #[must_use]
-    pub fn from_word(word: &str) -> Option<Self> {
-        match word {
+    pub fn from_api_name(name: &str) -> Option<Self> {
+        match name {
             "default" | "acl_token" => Some(Self::Default),
             "agent" | "acl_agent_token" => Some(Self::Agent),
             "agent_master" | "agent_recovery" | "acl_agent_master_token" => Some(Self::Recovery),
@@ -94,7 +98,7 @@ impl OwnToken {
 
 /// Why a secret opens nothing; the texts are those that clients search for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TokenFault {
+pub enum TokenError {
     /// Nobody has it.
     #[error("ACL not found")]
     Unknown,
@@ -107,12 +111,12 @@ pub enum TokenFault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AclsDisabled;
 
-impl Tokens for AclsDisabled {
-    fn authorizer(&self, _principal: &Principal) -> Result<Authorizer, TokenFault> {
+impl TokenResolver for AclsDisabled {
+    fn authorizer(&self, _principal: &Principal) -> Result<Authorizer, TokenError> {
         Ok(Authorizer::allow_all())
     }
 
-    fn are_enabled(&self) -> bool {
+    fn is_acl_enabled(&self) -> bool {
         false
     }
 }

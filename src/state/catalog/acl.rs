@@ -10,9 +10,9 @@ use imbl::OrdMap;
 use lictor_base::model::number::Revision;
 use lictor_base::model::uuid_text::UuidText;
 
-use crate::acl::Grants;
+use crate::acl::TokenGrants;
 use crate::acl::auth_method::{AuthMethod, BindingRule};
-use crate::acl::stored::{AclPolicy, AclRole, AclToken, Identities, SecretHash};
+use crate::acl::stored::{AclIdentities, AclPolicy, AclRole, AclToken, SecretHash};
 use crate::catalog::state::Catalog;
 
 /// Everything about access control.
@@ -32,19 +32,19 @@ pub(in crate::catalog) struct AclTables {
     pub(in crate::catalog) methods: OrdMap<String, Arc<AuthMethod>>,
     pub(in crate::catalog) bindings: OrdMap<UuidText, Arc<BindingRule>>,
     /// At an agent that is no server: what the servers say that tokens grant.
-    pub(in crate::catalog) held: OrdMap<SecretHash, Arc<Grants>>,
+    pub(in crate::catalog) cached_grants: OrdMap<SecretHash, Arc<TokenGrants>>,
 }
 
 impl AclTables {
     /// About how many bytes all rows have, without making them.
-    pub(in crate::catalog) fn stored_bytes(&self) -> usize {
+    pub(in crate::catalog) fn estimated_bytes(&self) -> usize {
         let rows = self.tokens.len() + self.policies.len() + self.roles.len();
         let rows = rows + self.methods.len() + self.bindings.len();
         let rules = |policy: &Arc<AclPolicy>| policy.text.len() + RULE_BYTES * policy.rules.len();
-        let remarks = self.tokens.values().map(|token| token.description.len());
+        let descriptions = self.tokens.values().map(|token| token.description.len());
         let configs = self.methods.values().map(|method| method.config.len());
         ROW_BYTES * rows
-            + self.policies.values().map(rules).chain(configs).chain(remarks).sum::<usize>()
+            + self.policies.values().map(rules).chain(configs).chain(descriptions).sum::<usize>()
     }
 }
 
@@ -69,12 +69,12 @@ impl Catalog {
 
     /// The token that has a secret.
     #[must_use]
-    pub fn acl_token_of(&self, secret: SecretHash) -> Option<Arc<AclToken>> {
+    pub fn acl_token_by_secret(&self, secret: SecretHash) -> Option<Arc<AclToken>> {
         let stored = self.acl.secrets.get(&secret).and_then(|id| self.acl.tokens.get(id)).cloned();
         let anonymous = || {
             let anonymous = AclToken::anonymous();
-            let is_asked = SecretHash::of(anonymous.secret.as_str()) == secret;
-            is_asked.then_some(anonymous)
+            let is_match = SecretHash::from_secret(anonymous.secret.as_str()) == secret;
+            is_match.then_some(anonymous)
         };
         stored.or_else(anonymous)
     }
@@ -82,7 +82,7 @@ impl Catalog {
     /// Whether a token is global and came from a snapshot. In a secondary datacenter, such a token is a copy that Consul
     /// had replicated from the primary.
     #[must_use]
-    pub fn is_restored_global(&self, token: &AclToken) -> bool {
+    pub fn is_restored_global_token(&self, token: &AclToken) -> bool {
         !token.is_local && !token.is_anonymous() && token.create_revision < self.tables.restored
     }
 
@@ -101,7 +101,7 @@ impl Catalog {
 
     /// The policy with a name, in any case of letters.
     #[must_use]
-    pub fn acl_policy_named(&self, name: &str) -> Option<Arc<AclPolicy>> {
+    pub fn acl_policy_by_name(&self, name: &str) -> Option<Arc<AclPolicy>> {
         let folded = name.to_lowercase();
         let stored = self.acl.policy_names.get(&folded).and_then(|id| self.acl.policies.get(id));
         let built_in = || Some(AclPolicy::global_management()).filter(|p| p.name == folded);
@@ -120,7 +120,7 @@ impl Catalog {
 
     /// The role with a name, in any case of letters.
     #[must_use]
-    pub fn acl_role_named(&self, name: &str) -> Option<&Arc<AclRole>> {
+    pub fn acl_role_by_name(&self, name: &str) -> Option<&Arc<AclRole>> {
         self.acl.role_names.get(&name.to_lowercase()).and_then(|id| self.acl.roles.get(id))
     }
 
@@ -147,14 +147,16 @@ impl Catalog {
 
     /// What the token with a secret grants; nothing where nobody has it.
     #[must_use]
-    pub fn grants_by(&self, secret: SecretHash) -> Option<Arc<Grants>> {
-        let stored = || self.acl_token_of(secret).map(|token| Arc::new(self.grants_of(&token)));
-        self.acl.held.get(&secret).cloned().or_else(stored)
+    pub fn grants_for_secret(&self, secret: SecretHash) -> Option<Arc<TokenGrants>> {
+        let stored = || {
+            self.acl_token_by_secret(secret).map(|token| Arc::new(self.grants_for_token(&token)))
+        };
+        self.acl.cached_grants.get(&secret).cloned().or_else(stored)
     }
 
     /// When that last changed. A policy or role that goes changes the tokens that had it.
     pub(in crate::catalog) fn grants_revision(&self, secret: SecretHash) -> Revision {
-        let Some(token) = self.acl_token_of(secret) else { return Revision(0) };
+        let Some(token) = self.acl_token_by_secret(secret) else { return Revision(0) };
         let roles = token.roles.iter().filter_map(|id| self.acl.roles.get(id));
         let (mut last, mut policies) = (token.modify_revision, token.policies.clone());
         for role in roles {
@@ -167,20 +169,20 @@ impl Catalog {
 
     /// What a token grants.
     #[must_use]
-    pub fn grants_of(&self, token: &AclToken) -> Grants {
+    pub fn grants_for_token(&self, token: &AclToken) -> TokenGrants {
         let roles: Vec<&Arc<AclRole>> =
             token.roles.iter().filter_map(|id| self.acl.roles.get(id)).collect();
         let linked = roles.iter().flat_map(|role| &role.policies).chain(&token.policies);
         let linked = linked.filter_map(|id| self.acl_policy(id));
         let identities = roles.iter().map(|role| &role.identities).chain([&token.identities]);
         let mut policies: Vec<Arc<AclPolicy>> = Vec::new();
-        for policy in linked.chain(identities.flat_map(Identities::policies)) {
+        for policy in linked.chain(identities.flat_map(AclIdentities::policies)) {
             if !policies.contains(&policy) {
                 policies.push(policy);
             }
         }
         let legacy = token.legacy.as_ref();
-        Grants {
+        TokenGrants {
             accessor: token.accessor.clone(),
             policies,
             rules: legacy.map(|legacy| legacy.rules.clone()).unwrap_or_default(),
@@ -191,14 +193,14 @@ impl Catalog {
 
     pub(in crate::catalog) fn put_acl_token(&mut self, token: &Arc<AclToken>) {
         self.remove_acl_token(&token.accessor);
-        let hash = SecretHash::of(token.secret.as_str());
+        let hash = SecretHash::from_secret(token.secret.as_str());
         self.acl.secrets.insert(hash, token.accessor.clone());
         self.acl.tokens.insert(token.accessor.clone(), Arc::clone(token));
     }
 
     pub(in crate::catalog) fn remove_acl_token(&mut self, accessor: &UuidText) {
         if let Some(token) = self.acl.tokens.remove(accessor) {
-            self.acl.secrets.remove(&SecretHash::of(token.secret.as_str()));
+            self.acl.secrets.remove(&SecretHash::from_secret(token.secret.as_str()));
         }
     }
 
@@ -234,7 +236,7 @@ impl Catalog {
         self.acl.bindings.insert(rule.id.clone(), Arc::clone(rule));
     }
 
-    pub(in crate::catalog) fn audit_acl(&self, wrong: &mut Vec<String>) {
+    pub(in crate::catalog) fn audit_acl(&self, violations: &mut Vec<String>) {
         let AclTables {
             tokens,
             secrets,
@@ -244,49 +246,49 @@ impl Catalog {
             role_names,
             methods,
             bindings,
-            held: _,
+            cached_grants: _,
         } = &self.acl;
         let has_policies = |ids: &[UuidText]| ids.iter().all(|id| self.acl_policy(id).is_some());
         for (accessor, token) in tokens {
-            let hash = SecretHash::of(token.secret.as_str());
+            let hash = SecretHash::from_secret(token.secret.as_str());
             if token.accessor != *accessor || secrets.get(&hash) != Some(accessor) {
-                wrong.push(format!("token {accessor} is not found by its secret"));
+                violations.push(format!("token {accessor} is not found by its secret"));
             }
             if !has_policies(&token.policies)
                 || !token.roles.iter().all(|id| roles.contains_key(id))
             {
-                wrong.push(format!("token {accessor} names what is not there"));
+                violations.push(format!("token {accessor} names what is not there"));
             }
             if token.method.as_ref().is_some_and(|name| self.auth_method(name).is_none()) {
-                wrong.push(format!("token {accessor} outlives its auth method"));
+                violations.push(format!("token {accessor} outlives its auth method"));
             }
         }
         for (id, policy) in policies {
             if policy.id != *id || policy_names.get(&policy.name.to_lowercase()) != Some(id) {
-                wrong.push(format!("policy {id} is not found by its name"));
+                violations.push(format!("policy {id} is not found by its name"));
             }
         }
         for (id, role) in roles {
             if role.id != *id || role_names.get(&role.name.to_lowercase()) != Some(id) {
-                wrong.push(format!("role {id} is not found by its name"));
+                violations.push(format!("role {id} is not found by its name"));
             }
             if !has_policies(&role.policies) {
-                wrong.push(format!("role {id} names what is not there"));
+                violations.push(format!("role {id} names what is not there"));
             }
         }
         for (name, method) in methods {
             if method.folded_name() != *name {
-                wrong.push(format!("auth method {name} is stored as {}", method.name));
+                violations.push(format!("auth method {name} is stored as {}", method.name));
             }
         }
         for (id, rule) in bindings {
             if rule.id != *id || self.auth_method(&rule.method).is_none() {
-                wrong.push(format!("binding rule {id} outlives its auth method"));
+                violations.push(format!("binding rule {id} outlives its auth method"));
             }
         }
-        let lookups = [secrets.len(), policy_names.len(), role_names.len()];
-        if lookups != [tokens.len(), policies.len(), roles.len()] {
-            wrong.push("lookups of access control hold what is gone".to_owned());
+        let index_sizes = [secrets.len(), policy_names.len(), role_names.len()];
+        if index_sizes != [tokens.len(), policies.len(), roles.len()] {
+            violations.push("lookups of access control hold what is gone".to_owned());
         }
     }
 }

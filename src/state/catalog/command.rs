@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::stored::AclToken;
 pub use crate::catalog::apply::Command;
-use crate::catalog::operation::Operation;
+use crate::catalog::operation::TxnOperation;
 
 /// What `/v1/catalog/register` and an agent's synchronisation state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -30,12 +30,13 @@ pub struct Registration {
     pub node: NodeName,
     /// What is known of the machine; without it the node must exist and is left as it is.
     #[serde(default)]
-    pub machine: Option<RegisteredMachine>,
+    #[serde(rename = "machine")]
+    pub node_info: Option<NodeAttributes>,
     /// One service. Its revisions are ignored.
     #[serde(default)]
     pub service: Option<Service>,
     #[serde(default)]
-    pub checks: Vec<CheckState>,
+    pub checks: Vec<CheckRegistration>,
 }
 
 impl Registration {
@@ -49,7 +50,7 @@ impl Registration {
 
 /// What a registration says of the machine.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct RegisteredMachine {
+pub struct NodeAttributes {
     /// Its UUID; empty if it has none.
     #[serde(default)]
     pub id: String,
@@ -63,7 +64,7 @@ pub struct RegisteredMachine {
 
 /// What a registration says of a check.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct CheckState {
+pub struct CheckRegistration {
     /// Unique on its node.
     pub id: CheckId,
     #[serde(default)]
@@ -179,7 +180,7 @@ pub struct SessionDestroy {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Transaction {
     /// The steps, in their order.
-    pub operations: Vec<Operation>,
+    pub operations: Vec<TxnOperation>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -189,10 +190,10 @@ pub struct ReapTombstones {
 }
 
 /// A part of a backup. One command cannot carry a whole one, so it is set aside in the catalog part by part
-/// until [`Restore`] says that it is whole: nobody sees it before, and whoever replays the log, or is sent the
+/// until [`CommitRestore`] says that it is whole: nobody sees it before, and whoever replays the log, or is sent the
 /// state in between, gets the same parts.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct StagePart {
+pub struct StageRestorePart {
     /// Which restore; drawn by who restores.
     pub restore: String,
     /// Its place, from 0; part 0 takes the place of whatever was set aside before.
@@ -203,7 +204,7 @@ pub struct StagePart {
 
 /// A restore whose parts are all set aside.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Restore {
+pub struct CommitRestore {
     pub restore: String,
     /// How many parts there must be.
     pub parts: u32,
@@ -214,7 +215,7 @@ pub struct Restore {
 
 /// A restore that is given up.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct DropStaged {
+pub struct AbortRestore {
     pub restore: String,
 }
 

@@ -19,7 +19,7 @@ impl Catalog {
     pub(in crate::catalog) fn put_node(&mut self, node: &Arc<Node>, revision: Revision) {
         let name = node.name.clone();
         if let Some(before) = self.nodes.get(&name).map(|entry| Arc::clone(&entry.node)) {
-            self.forget_node_lookups(&before);
+            self.unindex_node(&before);
         }
         if !node.id.is_empty() {
             self.node_ids.insert(node.id.clone(), name.clone());
@@ -42,9 +42,9 @@ impl Catalog {
     }
 
     /// Takes a node away that has neither services nor checks any more.
-    pub(in crate::catalog) fn remove_bare_node(&mut self, name: &NodeName) {
+    pub(in crate::catalog) fn remove_empty_node(&mut self, name: &NodeName) {
         if let Some(entry) = self.nodes.remove(name) {
-            self.forget_node_lookups(&entry.node);
+            self.unindex_node(&entry.node);
         }
     }
 
@@ -57,7 +57,7 @@ impl Catalog {
     ) {
         let id = service.id.clone();
         let before = self.instance(node, &id).map(|instance| instance.service_checks.clone());
-        self.forget_instance(node, &id, revision);
+        self.unindex_instance(node, &id, revision);
         let Some(entry) = self.nodes.get_mut(node) else { return };
         let entry = Arc::make_mut(entry);
         entry.services.insert(id.clone(), Arc::clone(service));
@@ -70,20 +70,20 @@ impl Catalog {
         });
         // The node's own text, so that no row keeps another one alive.
         let (name, node) = (service.name.clone(), entry.node.name.clone());
-        if let Some(ip) = own_ip(service) {
+        if let Some(ip) = service_ip(service) {
             self.service_addresses.insert((ip, name.clone(), node.clone(), id.clone()));
         }
         let key = (node, id);
-        if let Some(group) = self.services.get_mut(&name) {
-            let group = Arc::make_mut(group);
-            group.instances.insert(key, instance);
+        if let Some(service_entry) = self.services.get_mut(&name) {
+            let service_entry = Arc::make_mut(service_entry);
+            service_entry.instances.insert(key, instance);
             // As the last one spells it.
-            group.name = name;
-            group.revision = group.revision.max(revision);
+            service_entry.name = name;
+            service_entry.revision = service_entry.revision.max(revision);
         } else {
             let instances = OrdMap::unit(key, instance);
-            let group = ServiceEntry { name: name.clone(), instances, revision };
-            self.services.insert(name, Arc::new(group));
+            let service_entry = ServiceEntry { name: name.clone(), instances, revision };
+            self.services.insert(name, Arc::new(service_entry));
         }
     }
 
@@ -94,7 +94,7 @@ impl Catalog {
         id: &ServiceId,
         revision: Revision,
     ) {
-        self.forget_instance(node, id, revision);
+        self.unindex_instance(node, id, revision);
         if let Some(entry) = self.nodes.get_mut(node) {
             let entry = Arc::make_mut(entry);
             entry.services.remove(id);
@@ -110,11 +110,13 @@ impl Catalog {
         let before = entry.checks.insert(check.id.clone(), Arc::clone(check));
         entry.revision = entry.revision.max(revision);
         // A check may move from one service to another: both have to show it.
-        let about = |check: &Arc<Check>| check.service.as_ref().map(|service| service.id.clone());
-        if let Some(before) = before.filter(|before| about(before) != about(check)) {
-            self.edit_checks(&before, revision, |checks| drop_check(checks, &before.id));
+        let service_id_of =
+            |check: &Arc<Check>| check.service.as_ref().map(|service| service.id.clone());
+        if let Some(before) = before.filter(|before| service_id_of(before) != service_id_of(check))
+        {
+            self.edit_checks(&before, revision, |checks| remove_check_by_id(checks, &before.id));
         }
-        self.edit_checks(check, revision, |checks| keep_check(checks, check));
+        self.edit_checks(check, revision, |checks| upsert_check(checks, check));
     }
 
     /// Takes a check away.
@@ -128,7 +130,7 @@ impl Catalog {
         let entry = Arc::make_mut(entry);
         let Some(check) = entry.checks.remove(id) else { return };
         entry.revision = entry.revision.max(revision);
-        self.edit_checks(&check, revision, |checks| drop_check(checks, id));
+        self.edit_checks(&check, revision, |checks| remove_check_by_id(checks, id));
     }
 
     /// Changes the lists that show a check: its service's, or that of its node with all instances.
@@ -176,35 +178,35 @@ impl Catalog {
         let Some(service) = self.nodes.get(node).and_then(|entry| entry.services.get(id)) else {
             return;
         };
-        let Some(group) = self.services.get_mut(&service.name) else { return };
-        let group = Arc::make_mut(group);
-        group.revision = group.revision.max(revision);
-        if let Some(instance) = group.instances.get_mut(&(node.clone(), id.clone())) {
+        let Some(service_entry) = self.services.get_mut(&service.name) else { return };
+        let service_entry = Arc::make_mut(service_entry);
+        service_entry.revision = service_entry.revision.max(revision);
+        if let Some(instance) = service_entry.instances.get_mut(&(node.clone(), id.clone())) {
             change(Arc::make_mut(instance));
         }
     }
 
     /// Takes an instance out of everything that is derived from its node's entry.
-    fn forget_instance(&mut self, node: &NodeName, id: &ServiceId, revision: Revision) {
+    fn unindex_instance(&mut self, node: &NodeName, id: &ServiceId, revision: Revision) {
         let Some(service) = self.nodes.get(node).and_then(|entry| entry.services.get(id)).cloned()
         else {
             return;
         };
-        if let Some(ip) = own_ip(&service) {
+        if let Some(ip) = service_ip(&service) {
             let key = (ip, service.name.clone(), node.clone(), id.clone());
             self.service_addresses.remove(&key);
         }
-        let Some(group) = self.services.get_mut(&service.name) else { return };
-        let group = Arc::make_mut(group);
-        group.instances.remove(&(node.clone(), id.clone()));
-        group.revision = group.revision.max(revision);
-        if group.instances.is_empty() {
+        let Some(service_entry) = self.services.get_mut(&service.name) else { return };
+        let service_entry = Arc::make_mut(service_entry);
+        service_entry.instances.remove(&(node.clone(), id.clone()));
+        service_entry.revision = service_entry.revision.max(revision);
+        if service_entry.instances.is_empty() {
             self.services.remove(&service.name);
         }
     }
 
     /// Takes a node out of everything that is looked up by what it says.
-    fn forget_node_lookups(&mut self, node: &Node) {
+    fn unindex_node(&mut self, node: &Node) {
         if self.node_ids.get(&node.id) == Some(&node.name) {
             self.node_ids.remove(&node.id);
         }
@@ -215,22 +217,22 @@ impl Catalog {
 }
 
 /// Puts a check into a list by id.
-fn keep_check(checks: &mut Vec<Arc<Check>>, check: &Arc<Check>) {
+fn upsert_check(checks: &mut Vec<Arc<Check>>, check: &Arc<Check>) {
     match checks.binary_search_by(|other| other.id.cmp(&check.id)) {
-        Ok(at) => {
-            if let Some(place) = checks.get_mut(at) {
-                *place = Arc::clone(check);
+        Ok(index) => {
+            if let Some(slot) = checks.get_mut(index) {
+                *slot = Arc::clone(check);
             }
         }
-        Err(at) => checks.insert(at, Arc::clone(check)),
+        Err(index) => checks.insert(index, Arc::clone(check)),
     }
 }
 
 /// Takes a check out of a list by id.
-fn drop_check(checks: &mut Vec<Arc<Check>>, id: &CheckId) {
+fn remove_check_by_id(checks: &mut Vec<Arc<Check>>, id: &CheckId) {
     checks.retain(|check| check.id != *id);
 }
 
-fn own_ip(service: &Service) -> Option<IpAddr> {
+fn service_ip(service: &Service) -> Option<IpAddr> {
     service.address.as_ref().and_then(lictor_base::model::address::Address::ip)
 }

@@ -12,22 +12,22 @@ use crate::catalog::state::Catalog;
 
 impl Catalog {
     /// Puts an entry under its key.
-    pub(in crate::catalog) fn put_pair(&mut self, pair: &Arc<KvPair>) {
+    pub(in crate::catalog) fn put_kv_pair(&mut self, pair: &Arc<KvPair>) {
         let before = self.kv.insert(pair.key.clone(), Arc::clone(pair));
-        self.forget_lock(before.as_deref());
+        self.unindex_lock(before.as_deref());
         if let Some(session) = pair.session {
             self.session_keys.entry(session).or_default().insert(pair.key.clone());
         }
     }
 
     /// Takes an entry away, and the lock on it.
-    pub(in crate::catalog) fn remove_pair(&mut self, key: &KvKey) {
+    pub(in crate::catalog) fn remove_kv_pair(&mut self, key: &KvKey) {
         let before = self.kv.remove(key);
-        self.forget_lock(before.as_deref());
+        self.unindex_lock(before.as_deref());
     }
 
     /// Takes the lock of an entry that is gone from who held it.
-    fn forget_lock(&mut self, before: Option<&KvPair>) {
+    fn unindex_lock(&mut self, before: Option<&KvPair>) {
         let Some((key, session)) = before.and_then(|pair| Some((&pair.key, pair.session?))) else {
             return;
         };
@@ -59,21 +59,21 @@ impl Catalog {
     }
 
     /// The keys whose locks a session holds.
-    pub(in crate::catalog) fn keys_of_session(&self, id: SessionId) -> OrdSet<KvKey> {
+    pub(in crate::catalog) fn keys_locked_by(&self, id: SessionId) -> OrdSet<KvKey> {
         self.session_keys.get(&id).cloned().unwrap_or_default()
     }
 
     /// Lets nobody have the lock of a key for a while.
-    pub(in crate::catalog) fn delay_lock(&mut self, key: &KvKey, until: Now) {
-        self.end_lock_delay(key);
+    pub(in crate::catalog) fn set_lock_delay(&mut self, key: &KvKey, until: Now) {
+        self.clear_lock_delay(key);
         self.lock_delays.insert(key.clone(), until);
-        self.lock_delay_ends.insert((until, key.clone()));
+        self.lock_delays_by_expiry.insert((until, key.clone()));
     }
 
     /// Lets anybody have the lock of a key again.
-    pub(in crate::catalog) fn end_lock_delay(&mut self, key: &KvKey) {
+    pub(in crate::catalog) fn clear_lock_delay(&mut self, key: &KvKey) {
         if let Some(until) = self.lock_delays.remove(key) {
-            self.lock_delay_ends.remove(&(until, key.clone()));
+            self.lock_delays_by_expiry.remove(&(until, key.clone()));
         }
     }
 }

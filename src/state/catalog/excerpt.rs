@@ -9,7 +9,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::service::Service;
 use serde::{Deserialize, Serialize};
 
-use crate::acl::Grants;
+use crate::acl::TokenGrants;
 use crate::acl::stored::SecretHash;
 use crate::catalog::state::{Catalog, NodeEntry, ServiceEntry};
 
@@ -39,7 +39,7 @@ pub struct Excerpt {
     pub unchanged: Vec<NodeName>,
     /// What a token grants; nothing where nobody has the secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub grants: Option<Arc<Grants>>,
+    pub grants: Option<Arc<TokenGrants>>,
     /// Whether it is too large to be followed, and the nodes were left out.
     #[serde(default)]
     pub is_too_large: bool,
@@ -71,16 +71,17 @@ impl Catalog {
 
     /// Makes an excerpt for an agent that has the one of revision `known`; zero for one that has none.
     #[must_use]
-    pub fn excerpt(&self, key: &ExcerptKey, known: Revision) -> Excerpt {
+    pub fn excerpt(&self, key: &ExcerptKey, cached_revision: Revision) -> Excerpt {
         let revision = self.excerpt_revision(key);
         // A restore replaces everything, also by what is older, and a cluster that began anew counts from the start.
-        let is_comparable = self.tables().restored <= known && known <= revision;
-        let known = if is_comparable { known } else { Revision(0) };
+        let is_comparable =
+            self.tables().restored <= cached_revision && cached_revision <= revision;
+        let cached_revision = if is_comparable { cached_revision } else { Revision(0) };
         let mut excerpt = Excerpt { revision, ..Excerpt::default() };
         match key {
             ExcerptKey::Service(name) => {
                 if let Some(service) = self.service(name.folded()) {
-                    let is_changed = |node: &NodeName| self.has_node_changed(node, known);
+                    let is_changed = |node: &NodeName| self.has_node_changed(node, cached_revision);
                     excerpt.nodes.extend(service.node_excerpts(is_changed));
                     excerpt
                         .unchanged
@@ -88,17 +89,17 @@ impl Catalog {
                 }
             }
             ExcerptKey::Node(name) => {
-                excerpt.nodes.extend(self.node(name.folded()).map(whole));
+                excerpt.nodes.extend(self.node(name.folded()).map(full_node_excerpt));
             }
-            ExcerptKey::Token(secret) => excerpt.grants = self.grants_by(*secret),
+            ExcerptKey::Token(secret) => excerpt.grants = self.grants_for_secret(*secret),
         }
         excerpt
     }
 
     /// Whether anything on a node was added, changed or removed after revision `known`.
     #[must_use]
-    pub fn has_node_changed(&self, node: &NodeName, known: Revision) -> bool {
-        known < self.node_revision(node.folded())
+    pub fn has_node_changed(&self, node: &NodeName, cached_revision: Revision) -> bool {
+        cached_revision < self.node_revision(node.folded())
     }
 }
 
@@ -122,18 +123,18 @@ impl ServiceEntry {
             let mut excerpt = NodeExcerpt {
                 node: Arc::clone(&first.node),
                 services: Vec::new(),
-                checks: first.node_checks.iter().map(without_texts).collect(),
+                checks: first.node_checks.iter().map(strip_check_details).collect(),
             };
             while let Some(next) = instances.next_if(|next| next.node.name == first.node.name) {
                 excerpt.services.push(Arc::clone(&next.service));
-                excerpt.checks.extend(next.service_checks.iter().map(without_texts));
+                excerpt.checks.extend(next.service_checks.iter().map(strip_check_details));
             }
             Some(excerpt)
         })
     }
 }
 
-fn whole(entry: &Arc<NodeEntry>) -> NodeExcerpt {
+fn full_node_excerpt(entry: &Arc<NodeEntry>) -> NodeExcerpt {
     NodeExcerpt {
         node: Arc::clone(&entry.node),
         services: entry.services.values().cloned().collect(),
@@ -142,7 +143,7 @@ fn whole(entry: &Arc<NodeEntry>) -> NodeExcerpt {
 }
 
 /// A check without what only people and the node's own agent read: that is most of its bytes.
-fn without_texts(check: &Arc<Check>) -> Arc<Check> {
+fn strip_check_details(check: &Arc<Check>) -> Arc<Check> {
     if check.output.is_empty() && check.notes.is_empty() && check.definition.is_none() {
         return Arc::clone(check);
     }

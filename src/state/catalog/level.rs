@@ -28,7 +28,7 @@ impl Command {
     #[must_use]
     pub fn level(&self) -> CommandLevel {
         match self {
-            Self::ZoneUpdate(update) if records(update).any(|it| it.spelling.is_some()) => {
+            Self::ZoneUpdate(update) if added_records(update).any(|it| it.spelling.is_some()) => {
                 CommandLevel::RECORD_CASE
             }
             // A snapshot may contain dynamic zones.
@@ -88,7 +88,7 @@ impl Command {
     }
 }
 
-fn records(update: &ZoneUpdate) -> impl Iterator<Item = &ZoneRecord> {
+fn added_records(update: &ZoneUpdate) -> impl Iterator<Item = &ZoneRecord> {
     let added = update.changes.iter().filter_map(|(_, change)| match change {
         ZoneChange::Add(record) => Some(record),
         ZoneChange::DeleteSets(_) | ZoneChange::DeleteRecord(..) => None,

@@ -11,7 +11,7 @@ use lictor_base::model::name::{KvKey, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::session::{Session, SessionId};
 
-use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry, Staged};
+use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry, StagedRestore};
 
 impl Catalog {
     /// A node with what runs on it, by folded name.
@@ -29,7 +29,11 @@ impl Catalog {
     #[must_use]
     pub fn object_count(&self) -> usize {
         let services = self.nodes.len() + self.services.len();
-        services + self.kv.len() + self.tombstones.len() + self.sessions.len() + self.prepared.len()
+        services
+            + self.kv.len()
+            + self.tombstones.len()
+            + self.sessions.len()
+            + self.prepared_queries.len()
     }
 
     /// How many nodes there are.
@@ -98,41 +102,53 @@ impl Catalog {
     }
 
     /// Nodes whose address this is, by name.
-    pub fn nodes_at(&self, ip: IpAddr) -> impl Iterator<Item = &Arc<NodeEntry>> {
-        self.nodes_within(ip, ip)
+    pub fn nodes_by_ip(&self, ip: IpAddr) -> impl Iterator<Item = &Arc<NodeEntry>> {
+        self.nodes_in_ip_range(ip, ip)
     }
 
     /// Nodes whose address is in a network, by address and name.
-    pub fn nodes_in(&self, network: IpNet) -> impl Iterator<Item = &Arc<NodeEntry>> {
-        self.nodes_within(network.network(), network.broadcast())
+    pub fn nodes_in_network(&self, network: IpNet) -> impl Iterator<Item = &Arc<NodeEntry>> {
+        self.nodes_in_ip_range(network.network(), network.broadcast())
     }
 
-    fn nodes_within(&self, first: IpAddr, last: IpAddr) -> impl Iterator<Item = &Arc<NodeEntry>> {
-        let Ok(least) = NodeName::new(LEAST_NAME) else { unreachable!("a space is a name") };
+    fn nodes_in_ip_range(
+        &self,
+        first: IpAddr,
+        last: IpAddr,
+    ) -> impl Iterator<Item = &Arc<NodeEntry>> {
+        let Ok(lower_bound) = NodeName::new(NAME_LOWER_BOUND) else {
+            unreachable!("a space is a name")
+        };
         self.node_addresses
-            .range((Bound::Included((first, least)), Bound::Unbounded))
+            .range((Bound::Included((first, lower_bound)), Bound::Unbounded))
             .take_while(move |(found, _)| *found <= last)
             .filter_map(|(_, name)| self.nodes.get(name))
     }
 
     /// Services that have an instance whose own address this is, and its node; by name.
-    pub fn services_at(&self, ip: IpAddr) -> impl Iterator<Item = (&ServiceName, &NodeName)> {
-        self.services_within(ip, ip)
+    pub fn services_by_ip(&self, ip: IpAddr) -> impl Iterator<Item = (&ServiceName, &NodeName)> {
+        self.services_in_ip_range(ip, ip)
     }
 
     /// Services that have an instance whose own address is in a network, and its node; by address and name.
-    pub fn services_in(&self, network: IpNet) -> impl Iterator<Item = (&ServiceName, &NodeName)> {
-        self.services_within(network.network(), network.broadcast())
+    pub fn services_in_network(
+        &self,
+        network: IpNet,
+    ) -> impl Iterator<Item = (&ServiceName, &NodeName)> {
+        self.services_in_ip_range(network.network(), network.broadcast())
     }
 
-    fn services_within(
+    fn services_in_ip_range(
         &self,
         first: IpAddr,
         last: IpAddr,
     ) -> impl Iterator<Item = (&ServiceName, &NodeName)> {
-        let least =
-            (NodeName::new(LEAST_NAME), ServiceName::new(LEAST_NAME), ServiceId::new(LEAST_ID));
-        let (Ok(node), Ok(name), Ok(id)) = least else { unreachable!("these are names") };
+        let lower_bound = (
+            NodeName::new(NAME_LOWER_BOUND),
+            ServiceName::new(NAME_LOWER_BOUND),
+            ServiceId::new(ID_LOWER_BOUND),
+        );
+        let (Ok(node), Ok(name), Ok(id)) = lower_bound else { unreachable!("these are names") };
         self.service_addresses
             .range((Bound::Included((first, name, node, id)), Bound::Unbounded))
             .take_while(move |(found, ..)| *found <= last)
@@ -141,19 +157,19 @@ impl Catalog {
 
     /// The entry under a key.
     #[must_use]
-    pub fn key(&self, key: impl AsRef<[u8]>) -> Option<&Arc<KvPair>> {
+    pub fn kv_pair(&self, key: impl AsRef<[u8]>) -> Option<&Arc<KvPair>> {
         self.kv.get(key.as_ref())
     }
 
     /// When a key was last set; for one that is not there, when any key last changed, as in Consul. At least 1.
     #[must_use]
     pub fn key_revision(&self, key: impl AsRef<[u8]>) -> Revision {
-        let found = self.key(key).map(|entry| entry.modify_revision);
+        let found = self.kv_pair(key).map(|entry| entry.modify_revision);
         found.unwrap_or(self.tables.kv).max(self.tables.restored).max(Revision(1))
     }
 
     /// The entries whose keys begin with a text, in order; all for an empty one.
-    pub fn keys_with_prefix<'a>(
+    pub fn pairs_with_prefix<'a>(
         &'a self,
         prefix: &'a (impl AsRef<[u8]> + ?Sized),
     ) -> impl Iterator<Item = &'a Arc<KvPair>> {
@@ -169,10 +185,10 @@ impl Catalog {
     #[must_use]
     pub fn prefix_revision(&self, prefix: impl AsRef<[u8]>) -> Revision {
         let prefix = prefix.as_ref();
-        let set = || self.keys_with_prefix(prefix).map(|entry| entry.modify_revision).max();
-        let gone = || self.tombstones_with_prefix(prefix).map(|(_, revision)| *revision).max();
-        let known = if prefix.is_empty() { None } else { set().max(gone()) };
-        let revision = known.map(|known| known.max(self.tables.tombstones_reaped));
+        let set = || self.pairs_with_prefix(prefix).map(|entry| entry.modify_revision).max();
+        let deleted = || self.tombstones_with_prefix(prefix).map(|(_, revision)| *revision).max();
+        let latest = if prefix.is_empty() { None } else { set().max(deleted()) };
+        let revision = latest.map(|latest| latest.max(self.tables.tombstones_reaped));
         revision.unwrap_or(self.tables.kv).max(Revision(1))
     }
 
@@ -209,7 +225,10 @@ impl Catalog {
     }
 
     /// The sessions that end with a node, by id.
-    pub fn sessions_on<'a>(&'a self, node: &'a NodeName) -> impl Iterator<Item = &'a Arc<Session>> {
+    pub fn sessions_on_node<'a>(
+        &'a self,
+        node: &'a NodeName,
+    ) -> impl Iterator<Item = &'a Arc<Session>> {
         self.node_sessions
             .range((node.clone(), SessionId::MIN)..)
             .take_while(move |(found, _)| found == node)
@@ -226,8 +245,8 @@ impl Catalog {
     /// When a session on a node last began, or one anywhere last ended.
     #[must_use]
     pub fn node_session_revision(&self, node: &NodeName) -> Revision {
-        let begun = self.sessions_on(node).map(|session| session.modify_revision).max();
-        begun.unwrap_or_default().max(self.tables.session_extinction)
+        let created = self.sessions_on_node(node).map(|session| session.modify_revision).max();
+        created.unwrap_or_default().max(self.tables.session_extinction)
     }
 
     /// The same, or the defaults where nothing was decided yet.
@@ -238,7 +257,7 @@ impl Catalog {
 
     /// A backup that is about to be restored.
     #[must_use]
-    pub fn staged(&self) -> Option<&Arc<Staged>> {
+    pub fn staged_restore(&self) -> Option<&Arc<StagedRestore>> {
         self.staged.as_ref()
     }
 
@@ -250,7 +269,7 @@ impl Catalog {
 
 /// Sorts before every name that a client can choose: names hold no control characters, and this is the
 /// first that is none.
-const LEAST_NAME: &str = " ";
+const NAME_LOWER_BOUND: &str = " ";
 
 /// The same for ids, which hold any characters.
-const LEAST_ID: &str = "\0";
+const ID_LOWER_BOUND: &str = "\0";

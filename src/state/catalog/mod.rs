@@ -31,7 +31,7 @@ pub mod lookup;
 
 pub mod row;
 
-pub mod pieces;
+pub mod chunk_reader;
 
 pub mod backup;
 
@@ -53,7 +53,7 @@ mod edit;
 
 mod edit_locks;
 
-mod share;
+mod intern;
 
 mod audit;
 
@@ -62,6 +62,6 @@ pub mod fixture;
 pub use self::command::Command;
 pub use self::excerpt::{Excerpt, ExcerptKey};
 pub use self::level::CommandLevel;
-pub use self::reply::{NoLock, Reject, Reply};
+pub use self::reply::{LockFailure, Rejection, Reply};
 pub use self::state::{Catalog, Instance};
 pub use self::view::View;

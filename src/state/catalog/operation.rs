@@ -1,7 +1,7 @@
 //! Operation: one step of a transaction; what it finds, and why it cannot be done.
 //!
 //! Operations are part of the log's format, as Commands are: a variant may be added, since an older peer reads
-//! it as [`Operation::Unknown`], with which no transaction is done.
+//! it as [`TxnOperation::Unknown`], with which no transaction is done.
 
 use std::fmt;
 
@@ -19,12 +19,12 @@ use crate::catalog::command::{
     Deregistration, DeregistrationTarget, KvDelete, KvDeleteTree, KvLock, KvSet, Registration,
     SessionDestroy,
 };
-use crate::catalog::reply::Reject;
+use crate::catalog::reply::Rejection;
 
 /// One step of a transaction. Each sees what those before it did.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
-pub enum Operation {
+pub enum TxnOperation {
     /// Finds the entry under a key.
     KvGet {
         key: KvKey,
@@ -63,7 +63,7 @@ pub enum Operation {
     KvDeleteTree(KvDeleteTree),
     /// Finds a node, a service or a check.
     Get {
-        subject: Subject,
+        subject: TxnSubject,
     },
     /// Finds the node that has a UUID.
     GetNodeById {
@@ -72,7 +72,7 @@ pub enum Operation {
     },
     /// Puts a node, a service or a check in place.
     Register {
-        subject: Subject,
+        subject: TxnSubject,
         /// What is to be known of it.
         registration: Box<Registration>,
         /// Check-and-set: the revision that it must have, 0 for "must not exist".
@@ -81,7 +81,7 @@ pub enum Operation {
     },
     /// Takes a node, a service or a check away.
     Deregister {
-        subject: Subject,
+        subject: TxnSubject,
         /// Check-and-set: the revision that it must have.
         #[serde(default)]
         cas: Option<Revision>,
@@ -97,10 +97,10 @@ pub enum Operation {
     Unknown,
 }
 
-impl Operation {
+impl TxnOperation {
     /// Whether it changes nothing, so that a transaction of such ones needs no place in the log.
     #[must_use]
-    pub fn is_read(&self) -> bool {
+    pub fn is_read_only(&self) -> bool {
         match self {
             Self::KvGet { .. }
             | Self::KvGetOrEmpty { .. }
@@ -127,7 +127,7 @@ impl Operation {
 /// What an operation on nodes, services and checks is about.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Subject {
+pub enum TxnSubject {
     Node(NodeName),
     /// A service of a node.
     Service(NodeName, ServiceId),
@@ -135,10 +135,10 @@ pub enum Subject {
     Check(NodeName, CheckId),
 }
 
-impl Subject {
+impl TxnSubject {
     /// What takes it away.
     #[must_use]
-    pub fn deregistration(&self) -> Deregistration {
+    pub fn to_deregistration(&self) -> Deregistration {
         let (node, target) = match self.clone() {
             Self::Node(node) => (node, DeregistrationTarget::Node),
             Self::Service(node, id) => (node, DeregistrationTarget::Service(id)),
@@ -149,7 +149,7 @@ impl Subject {
 }
 
 /// As errors call it.
-impl fmt::Display for Subject {
+impl fmt::Display for TxnSubject {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Node(node) => write!(out, "node {node:?}"),
@@ -161,7 +161,7 @@ impl fmt::Display for Subject {
 
 /// What an operation found or made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum OperationOutcome {
+pub enum TxnOutcome {
     /// An entry of the key/value store; without its value where that was not asked for.
     Key(KvPair),
     Node(Node),
@@ -170,7 +170,7 @@ pub enum OperationOutcome {
     Check(Check),
 }
 
-impl OperationOutcome {
+impl TxnOutcome {
     /// When it last changed.
     #[must_use]
     pub fn modify_revision(&self) -> Revision {
@@ -185,25 +185,28 @@ impl OperationOutcome {
     /// What it adds to an answer, in bytes. Of what is registered about as much is counted as it takes at most: only
     /// keys come by the thousand.
     #[must_use]
-    pub fn bytes(&self) -> usize {
+    pub fn estimated_bytes(&self) -> usize {
         match self {
-            Self::Key(pair) => pair.key.as_bytes().len() + pair.value.len() + FOUND_FRAME_BYTES,
-            Self::Node(_) | Self::Service(..) | Self::Check(_) => FOUND_REGISTERED_BYTES,
+            Self::Key(pair) => {
+                pair.key.as_bytes().len() + pair.value.len() + KV_OUTCOME_OVERHEAD_BYTES
+            }
+            Self::Node(_) | Self::Service(..) | Self::Check(_) => CATALOG_OUTCOME_BYTES,
         }
     }
 }
 
 /// An operation that cannot be done, for which the whole transaction is not.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failure {
+pub struct TxnFailure {
     /// Its place among the operations, from 0.
-    pub place: usize,
-    pub conflict: Conflict,
+    #[serde(rename = "place")]
+    pub index: usize,
+    pub conflict: TxnConflict,
 }
 
 /// Why an operation cannot be done. The texts are Consul's, since clients search for them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Conflict {
+pub enum TxnConflict {
     /// A key is not there that was to be found.
     KeyMissing(KvKey),
     /// A key is there that must not be.
@@ -233,15 +236,15 @@ pub enum Conflict {
     /// A lock is given back by who does not hold it.
     LockNotHeld(KvKey),
     /// A node, service or check is not there that was to be found.
-    Missing(Subject),
+    Missing(TxnSubject),
     /// No node has this UUID.
     NodeIdMissing(String),
     /// A check-and-set on a node, service or check found another revision than it named.
-    SetStale(Subject),
+    SetStale(TxnSubject),
     /// A check-and-delete on one found another revision than it named.
-    DeleteStale(Subject),
+    DeleteStale(TxnSubject),
     /// A rule forbids it.
-    Rejected(Reject),
+    Rejected(Rejection),
     /// It and those before it find more than [`TRANSACTION_RESULT_BYTES_MAX`].
     FoundTooMuch,
     /// It never can be done.
@@ -250,7 +253,7 @@ pub enum Conflict {
     Unknown,
 }
 
-impl fmt::Display for Conflict {
+impl fmt::Display for TxnConflict {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::KeyMissing(key) => write!(out, "key {key:?} doesn't exist"),
@@ -266,8 +269,8 @@ impl fmt::Display for Conflict {
                 write!(out, "failed to check session, key {key:?} doesn't exist")
             }
             Self::HolderDiffers { key, found, wanted } => {
-                let shown = |id: &Option<SessionId>| id.map(String::from).unwrap_or_default();
-                let (found, wanted) = (shown(found), shown(wanted));
+                let format_id = |id: &Option<SessionId>| id.map(String::from).unwrap_or_default();
+                let (found, wanted) = (format_id(found), format_id(wanted));
                 write!(
                     out,
                     "failed session check for key {key:?}, current session {found:?} != {wanted:?}"
@@ -289,8 +292,8 @@ impl fmt::Display for Conflict {
             Self::DeleteStale(subject) => {
                 write!(out, "failed to delete {subject}, index is stale")
             }
-            Self::Rejected(Reject::NodeUnknown(_)) => out.write_str("Missing node registration"),
-            Self::Rejected(Reject::ServiceUnknown { .. }) => {
+            Self::Rejected(Rejection::NodeUnknown(_)) => out.write_str("Missing node registration"),
+            Self::Rejected(Rejection::ServiceUnknown { .. }) => {
                 out.write_str("Missing service registration")
             }
             Self::Rejected(reject) => reject.fmt(out),
@@ -306,7 +309,7 @@ impl fmt::Display for Conflict {
 }
 
 /// What stands around a key and its value in an answer, in bytes.
-const FOUND_FRAME_BYTES: usize = 128;
+const KV_OUTCOME_OVERHEAD_BYTES: usize = 128;
 
 /// What a node, a service or a check takes in an answer, in bytes.
-const FOUND_REGISTERED_BYTES: usize = 4096;
+const CATALOG_OUTCOME_BYTES: usize = 4096;

@@ -14,7 +14,7 @@ use lictor_base::model::session::{Session, SessionId};
 use lictor_base::model::zone_update::UpdateOutcome;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::operation::{Failure, OperationOutcome};
+use crate::catalog::operation::{TxnFailure, TxnOutcome};
 use crate::catalog::row::RowKey;
 
 /// What became of a Command.
@@ -25,13 +25,14 @@ pub enum Reply {
     /// A check-and-set found another revision than it named; nothing changed.
     CasMismatch,
     /// A lock could not be taken or given back; nothing changed.
-    NoLock(NoLock),
+    #[serde(rename = "NoLock")]
+    LockFailed(LockFailure),
     /// A rule forbids it; nothing changed.
-    Rejected(Reject),
+    Rejected(Rejection),
     /// All operations of a transaction are done; what they found, in their order.
-    Transacted(Vec<OperationOutcome>),
+    Transacted(Vec<TxnOutcome>),
     /// These operations of a transaction cannot be done; nothing changed.
-    Aborted(Vec<Failure>),
+    Aborted(Vec<TxnFailure>),
     /// What became of a dynamic update of a zone.
     Updated(UpdateOutcome),
 }
@@ -41,10 +42,10 @@ impl Reply {
     ///
     /// # Errors
     /// The rule that forbids it.
-    pub fn is_done(self) -> Result<bool, Reject> {
+    pub fn into_result(self) -> Result<bool, Rejection> {
         match self {
             Self::Done(_) | Self::Transacted(_) => Ok(true),
-            Self::CasMismatch | Self::NoLock(_) | Self::Aborted(_) => Ok(false),
+            Self::CasMismatch | Self::LockFailed(_) | Self::Aborted(_) => Ok(false),
             Self::Updated(outcome) => {
                 Ok(matches!(outcome, UpdateOutcome::Done | UpdateOutcome::DoneWithout(_)))
             }
@@ -55,7 +56,7 @@ impl Reply {
 
 /// Why a lock could not be taken or given back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum NoLock {
+pub enum LockFailure {
     /// Another session holds it.
     Held,
     /// The session that would give it back does not hold it.
@@ -66,7 +67,7 @@ pub enum NoLock {
 
 /// The rule that forbids a Command. The texts are Consul's, since clients search for them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Reject {
+pub enum Rejection {
     /// A service or check for a node that is not there, without what would create it.
     NodeUnknown(NodeName),
     /// A check about a service that its node does not have.
@@ -121,7 +122,7 @@ pub enum Reject {
     AclBootstrapped(Revision),
 }
 
-impl fmt::Display for Reject {
+impl fmt::Display for Rejection {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NodeUnknown(node) => {
@@ -148,8 +149,8 @@ impl fmt::Display for Reject {
             Self::RestoreLost => out.write_str(
                 "the restore was given up: another one began, or it took too long; nothing was replaced",
             ),
-            Self::RestoreDamaged(why) => {
-                write!(out, "the snapshot cannot be restored: {why}; nothing was replaced")
+            Self::RestoreDamaged(reason) => {
+                write!(out, "the snapshot cannot be restored: {reason}; nothing was replaced")
             }
             Self::PreparedQueryUnknown(id) => {
                 write!(out, "Cannot modify non-existent prepared query: '{id}'")
@@ -228,34 +229,34 @@ pub struct Changes {
     /// Rows of the mirror that have to be written anew, or removed where they are gone.
     pub rows: BTreeSet<RowKey>,
     /// Beginnings of keys that were deleted at once. `rows` does not name them: there may be a million.
-    pub trees: BTreeSet<KvPrefix>,
+    pub deleted_trees: BTreeSet<KvPrefix>,
     pub topics: BTreeSet<Topic>,
     /// Whether everything was replaced: then every row has to be written anew, and everybody woken.
-    pub is_everything: bool,
+    pub is_full_reset: bool,
     /// Sessions that ended while they held locks, for the log.
-    pub ended: Vec<EndedSession>,
+    pub invalidated_sessions: Vec<InvalidatedSession>,
     /// What came, went or changed its health, for the history.
     pub history: Vec<HistoryEntry>,
 }
 
 /// A session that ended while it held locks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EndedSession {
+pub struct InvalidatedSession {
     pub session: Arc<Session>,
     /// The keys that it held the locks of.
     pub locks: OrdSet<KvKey>,
-    pub cause: SessionEnd,
+    pub cause: InvalidationCause,
 }
 
 /// Why a session ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SessionEnd {
+pub enum InvalidationCause {
     /// A client ended it.
     Destroyed,
     /// Nobody renewed it in time.
     Expired,
     /// Its node is gone.
-    NodeGone,
+    NodeDeregistered,
     /// A check that it depends on is critical or gone.
     CheckFailed(CheckId),
 }
@@ -264,16 +265,16 @@ impl Changes {
     /// Whether nothing was touched.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.rows.is_empty() && self.trees.is_empty()
+        self.rows.is_empty() && self.deleted_trees.is_empty()
     }
 
     /// Adds what a later Command touched.
     pub fn merge(&mut self, later: Self) {
         self.rows.extend(later.rows);
-        self.trees.extend(later.trees);
+        self.deleted_trees.extend(later.deleted_trees);
         self.topics.extend(later.topics);
-        self.is_everything |= later.is_everything;
-        self.ended.extend(later.ended);
+        self.is_full_reset |= later.is_full_reset;
+        self.invalidated_sessions.extend(later.invalidated_sessions);
         self.history.extend(later.history);
     }
 }

@@ -22,9 +22,9 @@ use lictor_base::model::zone_update::{UpdateOutcome, UpdateReceipt};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::acl::AclTables;
-use crate::catalog::backup::Decoder;
+use crate::catalog::backup::BackupDecoder;
 use crate::catalog::coordinates::NodeCoordinates;
-use crate::catalog::prepared::Prepared;
+use crate::catalog::prepared::CompiledQuery;
 use crate::catalog::zones::DynamicZone;
 
 /// The whole replicated state.
@@ -55,12 +55,12 @@ pub struct Catalog {
     /// Until when nobody may have the lock of a key, whether that is there or not.
     pub(in crate::catalog) lock_delays: OrdMap<KvKey, Now>,
     /// The same in the order in which they end.
-    pub(in crate::catalog) lock_delay_ends: OrdSet<(Now, KvKey)>,
+    pub(in crate::catalog) lock_delays_by_expiry: OrdSet<(Now, KvKey)>,
     /// What the leader does with servers by itself; nothing until the first leader says so.
     pub(in crate::catalog) autopilot: Option<Arc<AutopilotEntry>>,
     /// A backup that is about to be restored.
-    pub(in crate::catalog) staged: Option<Arc<Staged>>,
-    pub(in crate::catalog) prepared: OrdMap<PreparedQueryId, Arc<Prepared>>,
+    pub(in crate::catalog) staged: Option<Arc<StagedRestore>>,
+    pub(in crate::catalog) prepared_queries: OrdMap<PreparedQueryId, Arc<CompiledQuery>>,
     /// Which prepared query has a folded name.
     pub(in crate::catalog) prepared_names: OrdMap<String, PreparedQueryId>,
     /// Which template answers names that begin so, folded; the empty beginning is one.
@@ -74,14 +74,14 @@ pub struct Catalog {
     /// Zones that take dynamic updates, by apex.
     pub(in crate::catalog) zones: OrdMap<String, DynamicZone>,
     /// The results of the updates whose signatures still count.
-    pub(in crate::catalog) receipts: OrdMap<UpdateReceipt, UpdateOutcome>,
+    pub(in crate::catalog) update_receipts: OrdMap<UpdateReceipt, UpdateOutcome>,
     /// When tables as a whole last changed.
-    pub(in crate::catalog) tables: Tables,
+    pub(in crate::catalog) tables: TableRevisions,
 }
 
 /// When each table last changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tables {
+pub struct TableRevisions {
     /// The last command that was applied, whether it changed anything or not.
     pub applied: Revision,
     /// When it was proposed, by the clock of who proposed it.
@@ -131,13 +131,13 @@ pub struct Tables {
 
 /// A backup that is set aside until all its parts are there.
 #[derive(Clone, Debug)]
-pub struct Staged {
-    pub restore: String,
+pub struct StagedRestore {
+    pub id: String,
     /// Its parts from 0 on, without a gap; never none.
     pub parts: OrdMap<u32, Bytes>,
     /// What was read of them, or why they are no backup. Each part is read as it comes: a million rows that were read
     /// with the last word would hold up every other write.
-    pub(in crate::catalog) decoded: Result<Decoder, String>,
+    pub(in crate::catalog) decoder: Result<BackupDecoder, String>,
 }
 
 /// A node and what runs on it.
@@ -190,7 +190,7 @@ impl Instance {
 
     /// The first of its checks that say what [`Instance::status`] says; nothing if it has none.
     #[must_use]
-    pub fn deciding_check(&self) -> Option<&Arc<Check>> {
+    pub fn worst_check(&self) -> Option<&Arc<Check>> {
         let status = self.status();
         self.checks().find(|check| check.status == status)
     }
@@ -221,7 +221,7 @@ impl Instance {
 impl Catalog {
     /// When each table last changed.
     #[must_use]
-    pub fn tables(&self) -> Tables {
+    pub fn tables(&self) -> TableRevisions {
         self.tables
     }
 }

@@ -16,37 +16,37 @@ use crate::catalog::state::Catalog;
 #[derive(Clone, Debug, Default)]
 pub struct View {
     catalog: Catalog,
-    extent: Coverage,
+    coverage: ViewCoverage,
 }
 
 /// How much a View shows of what a cluster agreed on.
 #[derive(Clone, Debug, Default)]
-enum Coverage {
+enum ViewCoverage {
     /// It is the emptiness before anything is known.
     #[default]
-    Nothing,
-    Whole,
+    Unready,
+    Complete,
     /// Some services and nodes, and whatever else comes with them.
-    Excerpts(ExcerptNames),
+    Excerpts(ExcerptSet),
 }
 
 /// The services, nodes and tokens that an agent follows, each with a mark that says whether it was asked for.
 #[derive(Clone, Debug, Default)]
-pub struct ExcerptNames {
-    services: OrdMap<ServiceName, AskedMark>,
-    nodes: OrdMap<NodeName, AskedMark>,
-    tokens: OrdMap<SecretHash, AskedMark>,
+pub struct ExcerptSet {
+    services: OrdMap<ServiceName, AccessFlag>,
+    nodes: OrdMap<NodeName, AccessFlag>,
+    tokens: OrdMap<SecretHash, AccessFlag>,
 }
 
 /// Set by every look at an excerpt in any View; clones are the same mark.
 #[derive(Clone, Debug, Default)]
-pub struct AskedMark(Arc<AtomicBool>);
+pub struct AccessFlag(Arc<AtomicBool>);
 
 impl View {
     /// Publishes a catalog that a cluster agreed on.
     #[must_use]
     pub fn new(catalog: Catalog) -> Self {
-        Self { catalog, extent: Coverage::Whole }
+        Self { catalog, coverage: ViewCoverage::Complete }
     }
 
     /// What there is before anything is known: no answer may be made of it.
@@ -57,45 +57,45 @@ impl View {
 
     /// Publishes a catalog that was made of the excerpts with these names.
     #[must_use]
-    pub fn of_excerpts(catalog: Catalog, names: ExcerptNames) -> Self {
-        Self { catalog, extent: Coverage::Excerpts(names) }
+    pub fn from_excerpts(catalog: Catalog, excerpts: ExcerptSet) -> Self {
+        Self { catalog, coverage: ViewCoverage::Excerpts(excerpts) }
     }
 
     /// Whether answers may be made of it.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        !matches!(self.extent, Coverage::Nothing)
+        !matches!(self.coverage, ViewCoverage::Unready)
     }
 
     /// Whether it shows all that the cluster agreed on. If not, what it lacks may exist.
     #[must_use]
-    pub fn is_whole(&self) -> bool {
-        matches!(self.extent, Coverage::Whole)
+    pub fn is_complete(&self) -> bool {
+        matches!(self.coverage, ViewCoverage::Complete)
     }
 
     /// Whether it shows all instances of a service, by folded name, or that there are none.
     #[must_use]
     pub fn covers_service(&self, folded_name: &str) -> bool {
-        self.covers(|names| names.services.get(folded_name))
+        self.covers(|excerpts| excerpts.services.get(folded_name))
     }
 
     /// Whether it shows a node with all that is on it, by folded name, or that there is none.
     #[must_use]
     pub fn covers_node(&self, folded_name: &str) -> bool {
-        self.covers(|names| names.nodes.get(folded_name))
+        self.covers(|excerpts| excerpts.nodes.get(folded_name))
     }
 
     /// Whether it shows what the token with a secret grants, or that nobody has that.
     #[must_use]
     pub fn covers_token(&self, secret: SecretHash) -> bool {
-        self.covers(|names| names.tokens.get(&secret))
+        self.covers(|excerpts| excerpts.tokens.get(&secret))
     }
 
-    fn covers<'a>(&'a self, find: impl FnOnce(&'a ExcerptNames) -> Option<&'a AskedMark>) -> bool {
-        match &self.extent {
-            Coverage::Nothing => false,
-            Coverage::Whole => true,
-            Coverage::Excerpts(names) => find(names).inspect(|mark| mark.set()).is_some(),
+    fn covers<'a>(&'a self, find: impl FnOnce(&'a ExcerptSet) -> Option<&'a AccessFlag>) -> bool {
+        match &self.coverage {
+            ViewCoverage::Unready => false,
+            ViewCoverage::Complete => true,
+            ViewCoverage::Excerpts(excerpts) => find(excerpts).inspect(|flag| flag.set()).is_some(),
         }
     }
 
@@ -106,18 +106,18 @@ impl View {
     }
 }
 
-impl ExcerptNames {
+impl ExcerptSet {
     /// Adds a name with its mark.
-    pub fn insert(&mut self, key: &ExcerptKey, mark: &AskedMark) {
+    pub fn insert(&mut self, key: &ExcerptKey, flag: &AccessFlag) {
         match key {
             ExcerptKey::Service(name) => {
-                self.services.insert(name.clone(), mark.clone());
+                self.services.insert(name.clone(), flag.clone());
             }
             ExcerptKey::Node(name) => {
-                self.nodes.insert(name.clone(), mark.clone());
+                self.nodes.insert(name.clone(), flag.clone());
             }
             ExcerptKey::Token(secret) => {
-                self.tokens.insert(*secret, mark.clone());
+                self.tokens.insert(*secret, flag.clone());
             }
         }
     }
@@ -137,7 +137,7 @@ impl ExcerptNames {
     }
 }
 
-impl AskedMark {
+impl AccessFlag {
     /// Notes that somebody asked.
     pub fn set(&self) {
         // Threads that answer share the memory: it is written only where that changes something.
@@ -146,7 +146,7 @@ impl AskedMark {
         }
     }
 
-    /// Whether somebody asked since the last [`AskedMark::take`].
+    /// Whether somebody asked since the last [`AccessFlag::take`].
     #[must_use]
     pub fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)

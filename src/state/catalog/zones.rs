@@ -12,9 +12,9 @@ use crate::catalog::state::Catalog;
 pub struct DynamicZone {
     /// The records of each name, at least one, in the order of type and data.
     pub names: OrdMap<String, Arc<[ZoneRecord]>>,
-    pub(in crate::catalog) records: usize,
+    pub(in crate::catalog) record_count: usize,
     /// The length of the data of all records.
-    pub(in crate::catalog) bytes: usize,
+    pub(in crate::catalog) rdata_bytes: usize,
     /// Whether the restore of a snapshot without this zone emptied it, and no update has changed it since. Its zone file
     /// may then seed it again. Older servers lack this flag, so the outcome of a command must not depend on it.
     pub is_reset: bool,
@@ -25,21 +25,22 @@ impl DynamicZone {
     #[must_use]
     pub fn new(apex: &str, records: Vec<ZoneRecord>) -> Self {
         let mut zone = Self::default();
-        zone.put(apex, records);
+        zone.set_records(apex, records);
         zone
     }
 
     /// The records of a lower-case name.
     #[must_use]
-    pub fn at(&self, name: &str) -> &[ZoneRecord] {
+    pub fn records_at(&self, name: &str) -> &[ZoneRecord] {
         self.names.get(name).map(AsRef::as_ref).unwrap_or_default()
     }
 
     /// Replaces all records of a name.
-    pub(in crate::catalog) fn put(&mut self, name: &str, mut records: Vec<ZoneRecord>) {
+    pub(in crate::catalog) fn set_records(&mut self, name: &str, mut records: Vec<ZoneRecord>) {
         records.sort_by(|one, other| (one.kind, &one.data).cmp(&(other.kind, &other.data)));
-        self.records = self.records + records.len() - self.at(name).len();
-        self.bytes = self.bytes + data_bytes(&records) - data_bytes(self.at(name));
+        self.record_count = self.record_count + records.len() - self.records_at(name).len();
+        self.rdata_bytes = self.rdata_bytes + total_rdata_bytes(&records)
+            - total_rdata_bytes(self.records_at(name));
         if records.is_empty() {
             self.names.remove(name);
         } else {
@@ -63,10 +64,10 @@ impl Catalog {
     /// What became of an update that came before.
     #[must_use]
     pub fn update_outcome(&self, receipt: UpdateReceipt) -> Option<UpdateOutcome> {
-        self.receipts.get(&receipt).copied()
+        self.update_receipts.get(&receipt).copied()
     }
 }
 
-pub(in crate::catalog) fn data_bytes(records: &[ZoneRecord]) -> usize {
+pub(in crate::catalog) fn total_rdata_bytes(records: &[ZoneRecord]) -> usize {
     records.iter().map(|record| record.data.len()).sum()
 }

@@ -7,33 +7,44 @@ use lictor_base::model::session::SessionId;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Command, Reply};
-use crate::cluster::{Cluster, Consistency, LeaderContact, PeerChange};
+use crate::cluster::{ClusterStatus, LeaderContact, PeerChange, ReadConsistency};
 
 /// The result of a write, or of a wait for a fresh View, once it is known.
-pub type Proposed<'a, T> = Pin<Box<dyn Future<Output = Result<T, ProposeFault>> + Send + 'a>>;
+pub type ProposeFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ProposeError>> + Send + 'a>>;
 
 /// The servers, as the rest of the program uses them: every write goes through here.
 ///
 /// Each write names the [`Principal`] that asks for it, so that a server which gets it over the network can decide
 /// whether to allow it. The consensus of this process does not ask again: its callers have vetted the write with the
 /// same tokens.
-pub trait Propose: Send + Sync + 'static {
+pub trait Proposer: Send + Sync + 'static {
     /// Gets a Command agreed on and applied. When this returns the Reply, the write is durable and the local View
     /// shows it.
-    fn propose<'a>(&'a self, principal: &'a Principal, command: Command) -> Proposed<'a, Reply>;
+    fn propose<'a>(
+        &'a self,
+        principal: &'a Principal,
+        command: Command,
+    ) -> ProposeFuture<'a, Reply>;
 
     /// Has the leader start the TTL of a session anew. The session must exist.
-    fn renew<'a>(&'a self, principal: &'a Principal, session: SessionId) -> Proposed<'a, ()>;
+    fn renew_session<'a>(
+        &'a self,
+        principal: &'a Principal,
+        session: SessionId,
+    ) -> ProposeFuture<'a, ()>;
 
     /// Changes the servers, or makes another one the leader.
-    fn change_peers<'a>(&'a self, principal: &'a Principal, change: PeerChange)
-    -> Proposed<'a, ()>;
+    fn change_peers<'a>(
+        &'a self,
+        principal: &'a Principal,
+        change: PeerChange,
+    ) -> ProposeFuture<'a, ()>;
 
     /// Waits until the local View is as fresh as `consistency` demands.
-    fn barrier(&self, consistency: Consistency) -> Proposed<'_, ()>;
+    fn read_barrier(&self, consistency: ReadConsistency) -> ProposeFuture<'_, ()>;
 
     /// The servers, their leader, and how far each log has come.
-    fn cluster(&self) -> Cluster;
+    fn cluster_status(&self) -> ClusterStatus;
 
     /// Whether there is a leader, and when this machine last heard it. Every read asks this, so it must be cheap.
     fn leader_contact(&self) -> LeaderContact;
@@ -46,7 +57,7 @@ pub trait Propose: Send + Sync + 'static {
 
 /// Why the servers did not do what was asked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum ProposeFault {
+pub enum ProposeError {
     /// There is no leader. Clients search for this text of Consul's.
     #[error("No cluster leader")]
     NoLeader,

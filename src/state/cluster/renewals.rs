@@ -10,21 +10,21 @@ use tokio::sync::Notify;
 /// A set of renewed sessions that the timers have not read yet; all clones share it. Callers add only sessions that
 /// exist, so it holds at most one entry per session.
 #[derive(Clone, Debug, Default)]
-pub struct Renewals {
-    shared: Arc<NotedRenewals>,
+pub struct SessionRenewals {
+    shared: Arc<SessionRenewalsInner>,
 }
 
 /// What all clones share.
 #[derive(Debug, Default)]
-struct NotedRenewals {
+struct SessionRenewalsInner {
     renewed: Mutex<BTreeSet<SessionId>>,
-    /// Wakes [`Renewals::noted`].
+    /// Wakes [`SessionRenewals::wait_for_renewal`].
     notify: Notify,
 }
 
-impl Renewals {
+impl SessionRenewals {
     /// Adds a renewed session.
-    pub fn note(&self, session: SessionId) {
+    pub fn record(&self, session: SessionId) {
         lock(&self.shared.renewed).insert(session);
         self.shared.notify.notify_one();
     }
@@ -36,7 +36,7 @@ impl Renewals {
     }
 
     /// Waits until a session was added since the last wait.
-    pub async fn noted(&self) {
+    pub async fn wait_for_renewal(&self) {
         self.shared.notify.notified().await;
     }
 }
@@ -52,26 +52,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_noted_is_taken_once_by_whichever_clone() {
-        let renewals = Renewals::default();
+    async fn renewals_are_shared_by_clones_and_taken_once() {
+        let renewals = SessionRenewals::default();
         let clone = renewals.clone();
         assert_eq!(renewals.take(), BTreeSet::new());
         for number in [2, 1, 2] {
-            clone.note(session(number));
+            clone.record(session(number));
         }
         // Who waits is woken, although it was noted before.
-        renewals.noted().await;
+        renewals.wait_for_renewal().await;
         assert_eq!(renewals.take(), BTreeSet::from([session(1), session(2)]));
         assert_eq!(clone.take(), BTreeSet::new());
     }
 
     #[tokio::test]
-    async fn waiter_sleeps_until_the_next_is_noted() {
-        let renewals = Renewals::default();
-        renewals.note(session(1));
-        renewals.noted().await;
-        assert_eq!(renewals.noted().now_or_never(), None);
-        renewals.note(session(2));
-        assert_eq!(renewals.noted().now_or_never(), Some(()));
+    async fn waiter_blocks_until_next_renewal() {
+        let renewals = SessionRenewals::default();
+        renewals.record(session(1));
+        renewals.wait_for_renewal().await;
+        assert_eq!(renewals.wait_for_renewal().now_or_never(), None);
+        renewals.record(session(2));
+        assert_eq!(renewals.wait_for_renewal().now_or_never(), Some(()));
     }
 }

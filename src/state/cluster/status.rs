@@ -11,7 +11,7 @@ use crate::catalog::CommandLevel;
 
 /// How fresh a read has to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Consistency {
+pub enum ReadConsistency {
     /// Answer from the local View at once (`?stale`).
     Stale,
     /// At least as fresh as the leader's View while its lease lasts: the default.
@@ -82,7 +82,7 @@ pub struct ClusterIdentity {
 
 /// The servers and the progress of this machine's log. A machine that is no server knows the peers and the leader only.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Cluster {
+pub struct ClusterStatus {
     pub peers: Vec<RaftPeer>,
     /// The number of the leader, if there is one.
     pub leader: Option<u64>,
@@ -96,20 +96,20 @@ pub struct Cluster {
     pub last_log: u64,
     pub last_log_term: u64,
     /// The index of the last committed log entry.
-    pub committed: u64,
+    pub commit_index: u64,
     /// The index of the last log entry that is in the catalog.
-    pub applied: u64,
+    pub applied_index: u64,
     /// The index of the last log entry that is in the saved state.
-    pub saved: u64,
-    pub saved_term: u64,
+    pub snapshot_index: u64,
+    pub snapshot_term: u64,
     /// The index of the log entry that lists the servers.
-    pub configured: u64,
+    pub membership_index: u64,
     /// Whether this machine's disk and consensus work.
     pub is_sound: bool,
     /// Time since `is_sound` last changed.
     pub unchanged_for: Duration,
     /// The time between two heartbeats of a leader.
-    pub heartbeat: Duration,
+    pub heartbeat_interval: Duration,
     /// Whether this machine accepts no writes for want of room on its disk.
     pub is_disk_full: bool,
     /// What each of the other servers said in the last seconds; a server that is missing did not answer.
@@ -123,15 +123,15 @@ pub struct LeaderContact {
     pub has_leader: bool,
     /// Time since the leader's last message; zero on the leader itself.
     pub last_contact: Duration,
-    /// Whether the published View is already as fresh as [`Consistency::Lease`] asks for, so that a read need not wait.
+    /// Whether the published View is already as fresh as [`ReadConsistency::Lease`] asks for, so that a read need not wait.
     /// False in case of doubt.
     pub has_lease: bool,
 }
 
-impl Cluster {
+impl ClusterStatus {
     /// What this server, of number `id`, says of itself.
     #[must_use]
-    pub fn own_report(&self, id: u64) -> PeerReport {
+    pub fn local_report(&self, id: u64) -> PeerReport {
         PeerReport {
             id,
             last_contact: self.last_contact,

@@ -3,40 +3,40 @@
 use std::sync::{Arc, Mutex};
 
 use crate::catalog::View;
-use crate::catalog::reply::{Changes, EndedSession, Topic};
-use crate::publish::wait::{Waiter, Waiters};
+use crate::catalog::reply::{Changes, InvalidatedSession, Topic};
+use crate::publish::wait::{TopicWaiter, TopicWaiters};
 use arc_swap::{ArcSwap, Guard};
 use lictor_base::model::history::ChangeHistory;
 use lictor_base::model::limits::ENDED_SESSIONS_QUEUED_MAX;
 use lictor_base::model::lock::lock;
 
-/// Makes a connected [`Publisher`] and [`Reader`]. Until the first View is published, readers see one that is not ready.
+/// Makes a connected [`ViewPublisher`] and [`ViewReader`]. Until the first View is published, readers see one that is not ready.
 #[must_use]
-pub fn publisher() -> (Publisher, Reader) {
-    let shared = Arc::new(Publication {
+pub fn view_channel() -> (ViewPublisher, ViewReader) {
+    let shared = Arc::new(ViewChannelInner {
         current: ArcSwap::from_pointee(View::unready()),
-        waiters: Waiters::default(),
-        ended: Mutex::default(),
+        waiters: TopicWaiters::default(),
+        ended_sessions: Mutex::default(),
         history: ChangeHistory::default(),
     });
-    (Publisher { shared: Arc::clone(&shared) }, Reader { shared })
+    (ViewPublisher { shared: Arc::clone(&shared) }, ViewReader { shared })
 }
 
 /// What both ends share.
-struct Publication {
+struct ViewChannelInner {
     current: ArcSwap<View>,
-    waiters: Waiters,
+    waiters: TopicWaiters,
     /// Sessions that ended while they held locks, until the log reports them.
-    ended: Mutex<Vec<EndedSession>>,
+    ended_sessions: Mutex<Vec<InvalidatedSession>>,
     history: ChangeHistory,
 }
 
 /// Publishes Views. There is one, and the part that applies commands owns it.
-pub struct Publisher {
-    shared: Arc<Publication>,
+pub struct ViewPublisher {
+    shared: Arc<ViewChannelInner>,
 }
 
-impl Publisher {
+impl ViewPublisher {
     /// Publishes a View, then wakes the waiters for these topics.
     pub fn publish<'a>(&self, view: View, topics: impl IntoIterator<Item = &'a Topic>) {
         self.shared.current.store(Arc::new(view));
@@ -45,13 +45,13 @@ impl Publisher {
 
     /// Publishes a View, then wakes the waiters for whatever changed.
     pub fn publish_changes(&self, view: View, changes: &Changes) {
-        if !changes.ended.is_empty() {
-            let mut ended = lock(&self.shared.ended);
-            let room = ENDED_SESSIONS_QUEUED_MAX.saturating_sub(ended.len());
-            ended.extend(changes.ended.iter().take(room).cloned());
+        if !changes.invalidated_sessions.is_empty() {
+            let mut ended = lock(&self.shared.ended_sessions);
+            let capacity = ENDED_SESSIONS_QUEUED_MAX.saturating_sub(ended.len());
+            ended.extend(changes.invalidated_sessions.iter().take(capacity).cloned());
         }
         self.shared.history.extend(changes.history.iter().cloned());
-        if changes.is_everything { self.replace(view) } else { self.publish(view, &changes.topics) }
+        if changes.is_full_reset { self.replace(view) } else { self.publish(view, &changes.topics) }
     }
 
     /// Publishes a View that replaces everything, as after a restore, and wakes all waiters.
@@ -63,11 +63,11 @@ impl Publisher {
 
 /// Reads the published View; clones read the same one.
 #[derive(Clone)]
-pub struct Reader {
-    shared: Arc<Publication>,
+pub struct ViewReader {
+    shared: Arc<ViewChannelInner>,
 }
 
-impl Reader {
+impl ViewReader {
     /// The newest View, without a lock. Hold it for one answer, not across an `await`: it keeps old state in memory.
     #[must_use]
     pub fn load(&self) -> Guard<Arc<View>> {
@@ -82,14 +82,14 @@ impl Reader {
 
     /// Registers a waiter for these topics. Do so *before* you load the View: otherwise a change between the two is
     /// missed.
-    pub fn waiter(&self, topics: Vec<Topic>) -> Waiter {
+    pub fn register_waiter(&self, topics: Vec<Topic>) -> TopicWaiter {
         self.shared.waiters.register(topics)
     }
 
     /// Removes and returns the sessions that ended while they held locks, since the last call.
     #[must_use = "no later call returns them again"]
-    pub fn take_ended(&self) -> Vec<EndedSession> {
-        std::mem::take(&mut *lock(&self.shared.ended))
+    pub fn take_ended_sessions(&self) -> Vec<InvalidatedSession> {
+        std::mem::take(&mut *lock(&self.shared.ended_sessions))
     }
 
     /// The last changes of nodes, services and checks, where the whole catalog is published.

@@ -16,10 +16,10 @@ use lictor_base::model::time::Now;
 use lictor_cluster::gossip::{Pool, PoolOptions, PoolSockets, Seal, Timing};
 use lictor_cluster::remote::{Followed, HeldCatalog, HeldOptions, RemoteServers, ServerRoute};
 use lictor_cluster::rpc::{Client, ClientOptions, Dial};
-use lictor_state::catalog::command::{RegisteredMachine, Registration};
+use lictor_state::catalog::command::{NodeAttributes, Registration};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, ExcerptKey};
-use lictor_state::cluster::{Method, Propose as _};
+use lictor_state::cluster::{Proposer as _, RpcMethod};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -65,7 +65,7 @@ impl Crowd {
         let [high, low] = number.to_be_bytes();
         let address = Address::Ip(Ipv4Addr::new(10, 0, high, low).into());
         let (tagged_addresses, meta) = (BTreeMap::new(), BTreeMap::new());
-        let machine = RegisteredMachine { id: String::new(), address, tagged_addresses, meta };
+        let machine = NodeAttributes { id: String::new(), address, tagged_addresses, meta };
         let service = Service {
             id: ServiceId::new(SERVICE).map_err(io::Error::other)?,
             name: service(),
@@ -82,13 +82,13 @@ impl Crowd {
         };
         let registration = Registration {
             node: name(&format!("web-{number}")),
-            machine: Some(machine),
+            node_info: Some(machine),
             service: Some(service),
             checks: Vec::new(),
         };
         let command = Command::Register(Box::new(registration));
         let reply = self.writer.propose(&Principal::Agent, command).await;
-        match reply.map_err(io::Error::other)?.is_done() {
+        match reply.map_err(io::Error::other)?.into_result() {
             Ok(true) => Ok(()),
             refused => Err(fault(format!("a registration was refused: {refused:?}"))),
         }
@@ -174,7 +174,7 @@ fn hold(server: &Server, node: &str, address: Ipv4Addr, tasks: &mut JoinSet<()>)
     let route = ServerRoute::new(1);
     route.set_servers(&[server.rpc]);
     let options = HeldOptions {
-        method: Method::Follow,
+        method: RpcMethod::Subscribe,
         always: vec![ExcerptKey::Node(name(node))],
         file: None,
         now: now(),
@@ -243,7 +243,7 @@ async fn follow(held: &HeldCatalog) -> Followed {
 /// Waits until the leader has registered an agent.
 async fn is_in_catalog(held: &HeldCatalog, node: &str) {
     let reader = held.reader();
-    let mut changed = reader.waiter(vec![Topic::Node(name(node))]);
+    let mut changed = reader.register_waiter(vec![Topic::Node(name(node))]);
     while reader.load().node(node).is_none() {
         changed.changed().await;
     }
@@ -256,7 +256,7 @@ async fn watch(
     sees: mpsc::UnboundedSender<(usize, u16, Instant)>,
 ) {
     let reader = held.reader();
-    let mut changed = reader.waiter(vec![Topic::Service(service())]);
+    let mut changed = reader.register_waiter(vec![Topic::Service(service())]);
     loop {
         changed.changed().await;
         let view = reader.load_full();

@@ -20,7 +20,7 @@ use bytes::{Bytes, BytesMut};
 use lictor_base::accept::ConnectionLimiter;
 use lictor_base::tls::AgentTls;
 use lictor_cluster::rpc::{CLIENT_METRICS, Client, ClientOptions, ServeOptions, serve};
-use lictor_state::cluster::{Answered, Call, CallHandler, Method, Transport as _};
+use lictor_state::cluster::{RpcCall, RpcFuture, RpcHandler, RpcMethod, RpcTransport as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -29,8 +29,8 @@ use tokio_util::sync::CancellationToken;
 /// Answers with what it gets.
 struct Echo;
 
-impl CallHandler for Echo {
-    fn answer(&self, _method: Method, body: Bytes) -> Answered<'_> {
+impl RpcHandler for Echo {
+    fn handle(&self, _method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
         Box::pin(async { Ok(body) })
     }
 }
@@ -123,7 +123,7 @@ async fn call(client: &Arc<Client>, to: SocketAddr, callers: u32, bytes: usize) 
                 let timeout = Duration::from_secs(5);
                 let body = body.clone();
                 let call =
-                    Call { method: Method::Propose, body, timeout, connect_timeout: timeout };
+                    RpcCall { method: RpcMethod::Propose, body, timeout, connect_timeout: timeout };
                 let answer = client.call(to, call).await.map_err(io::Error::other)?;
                 assert_eq!(answer.len(), bytes);
                 count += 1;

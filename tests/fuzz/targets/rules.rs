@@ -3,7 +3,7 @@
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::uuid_text::UuidText;
 use lictor_config::{acl_rules, legacy_acl_rules, translate_acl_rules};
-use lictor_state::acl::{Access, DefaultPolicy, Grants, RuleSettings, RuleSubject};
+use lictor_state::acl::{AccessLevel, DefaultPolicy, RuleSettings, RuleSubject, TokenGrants};
 
 /// Reads bytes as rules, and asks for everything that they name.
 pub(crate) fn rules(bytes: &[u8]) {
@@ -16,9 +16,11 @@ pub(crate) fn rules(bytes: &[u8]) {
     assert_eq!(acl_rules(&translated), legacy_acl_rules(&text), "{translated}");
     let datacenter = Datacenter::new("dc1").unwrap();
     let accessor = UuidText::new("00000000-0000-0000-0000-000000000009").unwrap();
-    let grants = Grants { accessor, policies: vec![], rules, is_management: false, expires: None };
+    let grants =
+        TokenGrants { accessor, policies: vec![], rules, is_management: false, expires: None };
     let default = DefaultPolicy::Deny;
-    let settings = RuleSettings { missing: None, datacenter, default, lists_by_rule: false };
+    let settings =
+        RuleSettings { missing_rules: None, datacenter, default, enable_key_list_policy: false };
     let authorizer = grants.authorizer(&settings);
     for rule in &grants.rules {
         // A rule for a prefix is one for what is called exactly so, too.
@@ -26,14 +28,14 @@ pub(crate) fn rules(bytes: &[u8]) {
             RuleSubject::Prefix(kind, name) => RuleSubject::Exact(*kind, name.clone()),
             other => other.clone(),
         };
-        let deciding = grants.deciding(&settings.datacenter, &subject);
+        let deciding = grants.deciding_rule(&settings.datacenter, &subject);
         let (deciding, _) = deciding.expect("this rule decides, or a nearer one");
-        for wanted in [Access::Read, Access::Write] {
+        for wanted in [AccessLevel::Read, AccessLevel::Write] {
             let is_allowed = match &subject {
                 RuleSubject::Exact(kind, name) | RuleSubject::Prefix(kind, name) => {
                     authorizer.allows(*kind, name, wanted)
                 }
-                RuleSubject::Whole(kind) => authorizer.allows_whole(*kind, wanted),
+                RuleSubject::ClusterWide(kind) => authorizer.allows_cluster_wide(*kind, wanted),
             };
             assert_eq!(is_allowed, wanted <= deciding.access, "{rule}: {deciding}");
         }

@@ -5,7 +5,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::{PreparedQuery, QueryTemplate, TemplateKind};
 use lictor_base::model::time::Now;
 use lictor_state::catalog::apply::apply;
-use lictor_state::catalog::prepared::check_template;
+use lictor_state::catalog::prepared::validate_template;
 use lictor_state::catalog::{Catalog, Command, Reply};
 use serde_json::json;
 
@@ -26,7 +26,7 @@ pub(crate) fn template(bytes: &[u8]) {
     if let Err(fault) = query.validate() {
         return assert!(!fault.to_string().is_empty());
     }
-    if let Err(fault) = check_template(&query) {
+    if let Err(fault) = validate_template(&query) {
         return assert!(!fault.to_string().is_empty());
     }
     let mut catalog = Catalog::default();
@@ -36,13 +36,13 @@ pub(crate) fn template(bytes: &[u8]) {
     assert_eq!(catalog.audit(), Vec::<String>::new());
     for asked in [name.clone(), format!("{name}{suffix}"), format!("{name}{suffix}").to_uppercase()]
     {
-        match catalog.find_prepared(&asked) {
+        match catalog.resolve_prepared_query(&asked) {
             Ok(Some(found)) => {
                 let service = &found.query.service;
                 let is_short = |text: &String| text.len() <= QUERY_TEXT_BYTES_MAX;
                 assert!([&service.service, &service.near].into_iter().all(is_short));
                 assert!(service.tags.iter().all(|tag| is_short(tag) && !tag.is_empty()));
-                let _ = catalog.instances_of(&found.filter);
+                let _ = catalog.matching_instances(&found.filter);
             }
             // No name at all, or one that is too long, finds nothing; letters may become others in capitals.
             Ok(None) => {}

@@ -18,7 +18,7 @@ use lictor_dns::responder::{
 use lictor_dns::zone::{NoFiles, Zones, parse};
 use lictor_state::acl::{AclsDisabled, Authorizer};
 use lictor_state::catalog::apply::apply;
-use lictor_state::catalog::command::{CheckState, RegisteredMachine, Registration};
+use lictor_state::catalog::command::{CheckRegistration, NodeAttributes, Registration};
 use lictor_state::catalog::{Catalog, Command, Reply, View};
 use serde_json::json;
 
@@ -146,13 +146,9 @@ struct Builder {
 impl Builder {
     fn node(&mut self, name: &str, address: &str, meta: BTreeMap<String, String>) {
         let address = Address::new(address).unwrap();
-        let machine = RegisteredMachine {
-            id: String::new(),
-            address,
-            tagged_addresses: BTreeMap::new(),
-            meta,
-        };
-        self.register(name, |registration| registration.machine = Some(machine));
+        let machine =
+            NodeAttributes { id: String::new(), address, tagged_addresses: BTreeMap::new(), meta };
+        self.register(name, |registration| registration.node_info = Some(machine));
     }
 
     fn service(&mut self, node: &str, name: &str, tags: &[&str], address: Option<&str>) {
@@ -174,7 +170,7 @@ impl Builder {
     }
 
     fn check(&mut self, node: &str, service: &str, status: HealthStatus) {
-        let check = CheckState {
+        let check = CheckRegistration {
             id: CheckId::new(service).unwrap(),
             name: service.to_owned(),
             status,
@@ -190,7 +186,7 @@ impl Builder {
     fn register(&mut self, node: &str, fill: impl FnOnce(&mut Registration)) {
         let node = NodeName::new(node).unwrap();
         let mut registration =
-            Registration { node, machine: None, service: None, checks: Vec::new() };
+            Registration { node, node_info: None, service: None, checks: Vec::new() };
         fill(&mut registration);
         self.apply(&Command::Register(Box::new(registration)));
     }

@@ -115,5 +115,5 @@ impl Outside for AgentOutside<'_, '_> {
 #[test]
 fn the_view_of_an_agent_is_ready_and_has_nothing() {
     let view: View = Excerpts::default().view();
-    assert!(view.is_ready() && !view.is_whole() && !view.covers_service("web"));
+    assert!(view.is_ready() && !view.is_complete() && !view.covers_service("web"));
 }

@@ -27,8 +27,8 @@ use lictor_dns::responder::{
 use lictor_dns::zone::{NoFiles, Refused, StaticZone, Zones, parse, type_word, zone_name};
 use lictor_state::acl::{AclsDisabled, Authorizer};
 use lictor_state::catalog::apply::apply;
-use lictor_state::catalog::command::{CheckState, RegisteredMachine, Registration};
-use lictor_state::catalog::prepared::check_template;
+use lictor_state::catalog::command::{CheckRegistration, NodeAttributes, Registration};
+use lictor_state::catalog::prepared::validate_template;
 use lictor_state::catalog::{Catalog, Command, View};
 
 use super::agent::ask_agent;
@@ -69,7 +69,7 @@ impl World {
 
     /// Adds what a running agent registers of itself.
     pub(super) fn join_agent(&mut self) -> Result<(), String> {
-        let machine = RegisteredMachine {
+        let machine = NodeAttributes {
             id: String::new(),
             address: Address::new("127.0.0.1").map_err(|fault| fault.to_string())?,
             tagged_addresses: BTreeMap::new(),
@@ -98,7 +98,7 @@ impl World {
             }
             Step::Age(seconds) => self.age = Duration::from_secs(*seconds),
             Step::Node { name, address, meta, tagged } => {
-                let machine = RegisteredMachine {
+                let machine = NodeAttributes {
                     id: String::new(),
                     address: Address::new(address).map_err(|fault| fault.to_string())?,
                     tagged_addresses: tagged.iter().cloned().collect(),
@@ -110,7 +110,7 @@ impl World {
                 self.register(&line.node, None, Some(service(line)?), Vec::new())?;
             }
             Step::Check { id, node, service, status } => {
-                let check = CheckState {
+                let check = CheckRegistration {
                     id: CheckId::new(id).map_err(|fault| fault.to_string())?,
                     name: id.clone(),
                     status: HealthStatus::parse(status).ok_or("no status")?,
@@ -148,12 +148,12 @@ impl World {
     fn register(
         &mut self,
         node: &str,
-        machine: Option<RegisteredMachine>,
+        machine: Option<NodeAttributes>,
         service: Option<Service>,
-        checks: Vec<CheckState>,
+        checks: Vec<CheckRegistration>,
     ) -> Result<(), String> {
         let node = NodeName::new(node).map_err(|fault| fault.to_string())?;
-        let registration = Registration { node, machine, service, checks };
+        let registration = Registration { node, node_info: machine, service, checks };
         self.apply(&Command::Register(Box::new(registration)))
     }
 
@@ -183,14 +183,14 @@ impl World {
             modify_revision: Revision(0),
         };
         query.validate().map_err(|fault| fault.to_string())?;
-        check_template(&query).map_err(|fault| fault.to_string())?;
+        validate_template(&query).map_err(|fault| fault.to_string())?;
         self.apply(&Command::PreparedQueryCreate(Box::new(query)))
     }
 
     fn apply(&mut self, command: &Command) -> Result<(), String> {
         self.revision += 1;
         let (reply, _) = apply(&mut self.catalog, Revision(self.revision), Now(0), command);
-        match reply.is_done() {
+        match reply.into_result() {
             Ok(true) => Ok(()),
             Ok(false) => Err("this neither compares nor locks".to_owned()),
             Err(reject) => Err(reject.to_string()),

@@ -11,7 +11,7 @@ use lictor_base::model::address::Address;
 use lictor_base::model::definition::CheckDefinition;
 use lictor_base::model::health::HealthStatus;
 use lictor_state::catalog::Command;
-use lictor_state::catalog::command::{CheckState, RegisteredMachine, Registration};
+use lictor_state::catalog::command::{CheckRegistration, NodeAttributes, Registration};
 
 use crate::fixture::{
     Bench, Setup, alias, check_id, machine, node, pass, script, service, service_id, timed, ttl,
@@ -430,8 +430,8 @@ async fn without_an_update_interval_an_output_is_told_at_once() {
 }
 
 /// A check that this agent did not state.
-fn foreign_check() -> CheckState {
-    CheckState {
+fn foreign_check() -> CheckRegistration {
+    CheckRegistration {
         id: check_id("foreign"),
         name: String::new(),
         status: HealthStatus::Critical,
@@ -449,7 +449,7 @@ async fn what_somebody_else_changed_on_this_node_is_put_right_in_time() {
     bench.until("told", |bench| bench.catalog().contains("web")).await;
     bench.cluster.apply(Command::Register(Box::new(Registration {
         node: node("n1"),
-        machine: None,
+        node_info: None,
         service: None,
         checks: vec![foreign_check()],
     })));
@@ -463,18 +463,18 @@ async fn services_wait_while_another_machine_has_the_name_of_this_one() {
     let setup = Setup { files: files(&[("web", 1)]), is_leaderless: true, ..Setup::default() };
     let bench = Bench::start(setup);
     let say = |status| {
-        let other = RegisteredMachine {
-            id: "22222222-2222-3333-4444-555555555555".to_owned(),
-            ..machine()
-        };
-        let health = CheckState { id: check_id("serfHealth"), status, ..foreign_check() };
+        let other =
+            NodeAttributes { id: "22222222-2222-3333-4444-555555555555".to_owned(), ..machine() };
+        let health = CheckRegistration { id: check_id("serfHealth"), status, ..foreign_check() };
         let registration = Registration {
             node: node("n1"),
-            machine: Some(other),
+            node_info: Some(other),
             service: None,
             checks: vec![health],
         };
-        assert!(bench.cluster.apply(Command::Register(Box::new(registration))).is_done().unwrap());
+        assert!(
+            bench.cluster.apply(Command::Register(Box::new(registration))).into_result().unwrap()
+        );
     };
     say(HealthStatus::Passing);
     bench.cluster.has_leader.store(true, Ordering::SeqCst);
@@ -505,7 +505,7 @@ async fn aliases_follow_here_and_elsewhere() {
     assert_eq!(status(&bench, "here"), Some(HealthStatus::Passing));
     bench.cluster.apply(Command::Register(Box::new(Registration {
         node: node("n2"),
-        machine: Some(RegisteredMachine {
+        node_info: Some(NodeAttributes {
             id: String::new(),
             address: Address::new("10.0.0.2").unwrap(),
             tagged_addresses: [].into(),

@@ -10,7 +10,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::time::GoDuration;
 use lictor_state::acl::auth_method::AuthMethod;
 use lictor_state::catalog::command::AuthMethodDelete;
-use lictor_state::catalog::{Command, Reject};
+use lictor_state::catalog::{Command, Rejection};
 
 use crate::Api;
 use crate::answer::{json, not_found};
@@ -107,7 +107,7 @@ async fn store(api: &Api, call: &Call, stated: StatedAuthMethod) -> Result<Respo
     api.change(call, Command::AuthMethodSet(Box::new(method))).await?;
     let view = api.services.reader.load_full();
     let stored: Option<&Arc<AuthMethod>> = view.auth_method(&name);
-    let stored = stored.ok_or(Fault::Reject(Reject::AuthMethodUnknown(name)))?;
+    let stored = stored.ok_or(Fault::Reject(Rejection::AuthMethodUnknown(name)))?;
     json(call.pretty, &AuthMethodJson::new(stored, Secrecy::Shown))
 }
 

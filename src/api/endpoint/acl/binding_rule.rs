@@ -5,11 +5,11 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use lictor_base::model::number::Revision;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_state::acl::BindName;
+use lictor_state::acl::BindNameTemplate;
 use lictor_state::acl::auth_method::{BindingKind, BindingRule};
 use lictor_state::acl::stored::{NodeIdentity, ServiceIdentity};
 use lictor_state::catalog::command::AclDelete;
-use lictor_state::catalog::{Command, Reject};
+use lictor_state::catalog::{Command, Rejection};
 
 use crate::Api;
 use crate::answer::{json, not_found};
@@ -95,14 +95,14 @@ async fn store(
         return Err(wrong(&format!("no {missing} is set")));
     }
     let method = api.services.reader.load().auth_method(&stated.method).cloned();
-    let unknown = || Fault::Reject(Reject::AuthMethodUnknown(stated.method.clone()));
+    let unknown = || Fault::Reject(Rejection::AuthMethodUnknown(stated.method.clone()));
     let method = method.ok_or_else(unknown)?;
     parse_selector(&method.kind, &stated.selector).map_err(|fault| {
         Fault::Refused(format!("invalid Binding Rule: Selector is invalid: {fault}"))
     })?;
-    let kind = BindingKind::of(&stated.kind);
+    let kind = BindingKind::parse(&stated.kind);
     let kind = kind.ok_or_else(|| wrong(&format!("unknown BindType {:?}", stated.kind)))?;
-    let name = BindName::parse(&stated.name);
+    let name = BindNameTemplate::parse(&stated.name);
     let name = name.ok_or_else(|| wrong("invalid BindName: a `${` has no `}`"))?;
     let verifier = Verifier::new(&method.kind, &method.config);
     let verifier = verifier.map_err(|fault| wrong(&fault.to_string()))?;
@@ -152,14 +152,15 @@ pub(super) fn bind<'a>(
         if !parse_selector(method_kind, &rule.selector)?.admits(applicant)? {
             continue;
         }
-        let name = BindName::parse(&rule.name);
+        let name = BindNameTemplate::parse(&rule.name);
         // The settings may have changed since the rule was made.
-        let unknown = |name: &BindName| name.variables().any(|variable| !verifier.tells(variable));
+        let unknown =
+            |name: &BindNameTemplate| name.variables().any(|variable| !verifier.tells(variable));
         let name = name.filter(|name| !unknown(name));
         let name = name.map(|name| name.render(|variable| applicant.text(variable)));
         let name = name.unwrap_or_default();
         if !can_be_bound(rule.kind, &name) {
-            let kind = rule.kind.word();
+            let kind = rule.kind.as_str();
             let text = format!("computed {kind:?} bind name for bind target is invalid: {name:?}");
             return Err(Fault::Refused(text));
         }

@@ -8,7 +8,7 @@ use axum::http::Method;
 use axum::response::Response;
 use lictor_base::model::principal::TokenSecret;
 use lictor_config::{legacy_acl_rules, translate_acl_rules};
-use lictor_state::acl::TokenFault;
+use lictor_state::acl::TokenError;
 use lictor_state::acl::stored::{AclToken, LegacyRules, SecretHash};
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::AclDelete;
@@ -48,12 +48,15 @@ pub(super) async fn info(api: Api, call: Call) -> Result<Response, Fault> {
     check_enabled(&api)?;
     let secret = call.named(MISSING)?;
     let options = call.read_options(&api.options)?;
-    if primary::is_missing(&api, |view| view.acl_token_of(SecretHash::of(&secret)).is_some()).await
+    if primary::is_missing(&api, |view| {
+        view.acl_token_by_secret(SecretHash::from_secret(&secret)).is_some()
+    })
+    .await
     {
         return send_to_primary(&api, &call, Method::GET, Bytes::new()).await;
     }
     let (view, index) = read(&api, options, vec![Topic::Acl], |view| view.tables().acl).await?;
-    let token = view.acl_token_of(SecretHash::of(&secret));
+    let token = view.acl_token_by_secret(SecretHash::from_secret(&secret));
     let shown: Vec<_> = token.iter().filter_map(|token| LegacyTokenJson::new(token)).collect();
     index.answer(&call, &shown)
 }
@@ -80,7 +83,7 @@ pub(super) async fn clone(api: Api, call: Call) -> Result<Response, Fault> {
     if is_of_primary(&api, &call.named(MISSING)?).await {
         return send_to_primary(&api, &call, Method::PUT, Bytes::new()).await;
     }
-    let before = find(&api, &call)?.ok_or(TokenFault::Unknown)?;
+    let before = find(&api, &call)?.ok_or(TokenError::Unknown)?;
     let token = AclToken {
         accessor: new_id()?,
         secret: TokenSecret::new(new_id()?.as_str()),
@@ -112,7 +115,7 @@ pub(super) async fn translate(api: Api, call: Call) -> Result<Response, Fault> {
         return send_to_primary(&api, &call, Method::GET, Bytes::new()).await;
     }
     let (view, _) = read_acl(&api, &call).await?;
-    let token = view.acl_token(&parse_id("token", &accessor)?).ok_or(TokenFault::Unknown)?;
+    let token = view.acl_token(&parse_id("token", &accessor)?).ok_or(TokenError::Unknown)?;
     let legacy = token.legacy.as_ref().ok_or_else(|| {
         Fault::Refused("The specified token does not have any rules set".to_owned())
     })?;
@@ -122,11 +125,11 @@ pub(super) async fn translate(api: Api, call: Call) -> Result<Response, Fault> {
 
 fn find(api: &Api, call: &Call) -> Result<Option<Arc<AclToken>>, Fault> {
     let secret = call.named(MISSING)?;
-    Ok(api.services.reader.load().acl_token_of(SecretHash::of(&secret)))
+    Ok(api.services.reader.load().acl_token_by_secret(SecretHash::from_secret(&secret)))
 }
 
 async fn is_of_primary(api: &Api, secret: &str) -> bool {
-    primary::owns_token(api, |view| view.acl_token_of(SecretHash::of(secret))).await
+    primary::owns_token(api, |view| view.acl_token_by_secret(SecretHash::from_secret(secret))).await
 }
 
 /// `body` is the request that `stated` was read from.
@@ -147,7 +150,7 @@ async fn store(
     };
     let rules = legacy_acl_rules(&text)
         .map_err(|fault| Fault::Refused(format!("ACL rule compilation failed: {fault}")))?;
-    let before = api.services.reader.load().acl_token_of(SecretHash::of(&id));
+    let before = api.services.reader.load().acl_token_by_secret(SecretHash::from_secret(&id));
     let token = match before {
         Some(before) => AclToken::clone(&before),
         None => {

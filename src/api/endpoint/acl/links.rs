@@ -2,7 +2,7 @@
 
 use lictor_base::model::uuid_text::{UuidError, UuidText};
 use lictor_state::acl::PolicyTemplate;
-use lictor_state::acl::stored::Identities;
+use lictor_state::acl::stored::AclIdentities;
 use lictor_state::catalog::View;
 use uuid::Uuid;
 
@@ -40,13 +40,13 @@ pub(super) fn check_no_id(kind: &str, stated: &str) -> Result<(), Fault> {
 /// The ids of named policies, each once.
 pub(super) fn policies(view: &View, links: &[Link]) -> Result<Vec<UuidText>, Fault> {
     let by_id = |id: &UuidText| view.acl_policy(id).is_some();
-    resolve("policy", links, by_id, |name| view.acl_policy_named(name).map(|p| p.id.clone()))
+    resolve("policy", links, by_id, |name| view.acl_policy_by_name(name).map(|p| p.id.clone()))
 }
 
 /// The ids of named roles, each once.
 pub(super) fn roles(view: &View, links: &[Link]) -> Result<Vec<UuidText>, Fault> {
     let by_id = |id: &UuidText| view.acl_role(id).is_some();
-    resolve("role", links, by_id, |name| view.acl_role_named(name).map(|role| role.id.clone()))
+    resolve("role", links, by_id, |name| view.acl_role_by_name(name).map(|role| role.id.clone()))
 }
 
 fn resolve(
@@ -72,7 +72,7 @@ fn resolve(
 }
 
 /// Refuses identities that no service or node can have. `owner` is `token` or `role`.
-pub(super) fn check_identities(identities: &Identities, owner: &str) -> Result<(), Fault> {
+pub(super) fn check_identities(identities: &AclIdentities, owner: &str) -> Result<(), Fault> {
     for identity in &identities.services {
         let name = &identity.service;
         if name.is_empty() {
@@ -99,7 +99,8 @@ pub(super) fn check_identities(identities: &Identities, owner: &str) -> Result<(
     }
     for policy in &identities.templated {
         let template = &policy.template;
-        let needs_name = PolicyTemplate::of(template).is_some_and(PolicyTemplate::needs_name);
+        let needs_name =
+            PolicyTemplate::from_name_or_id(template).is_some_and(PolicyTemplate::needs_name);
         if needs_name && policy.name.is_empty() {
             return refuse(format!(
                 "Templated policy {template:?} on this {owner} needs a `Name` in `TemplateVariables`"

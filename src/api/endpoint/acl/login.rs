@@ -10,12 +10,12 @@ use bytes::Bytes;
 use lictor_base::model::limits::{BEARER_BYTES_MAX, LOGIN_META_BYTES_MAX};
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::time::Now;
-use lictor_state::acl::TokenFault;
+use lictor_state::acl::TokenError;
 use lictor_state::acl::auth_method::AuthMethod;
-use lictor_state::acl::stored::{AclToken, Identities, SecretHash};
+use lictor_state::acl::stored::{AclIdentities, AclToken, SecretHash};
 use lictor_state::catalog::command::{AclDelete, AclLogin};
 use lictor_state::catalog::{Command, View};
-use lictor_state::cluster::Consistency;
+use lictor_state::cluster::ReadConsistency;
 
 use crate::Api;
 use crate::answer::json;
@@ -57,7 +57,7 @@ impl Verifiers {
 
 /// The View that a login is decided by.
 async fn fresh_view(api: &Api) -> Result<Arc<View>, Fault> {
-    freshen(api, Freshness::Is(Consistency::Lease)).await?;
+    freshen(api, Freshness::Is(ReadConsistency::Lease)).await?;
     Ok(api.services.reader.load_full())
 }
 
@@ -75,7 +75,7 @@ pub(super) async fn log_in(api: Api, call: Call, body: Body) -> Result<Response,
         return Err(Fault::TooLarge(text));
     }
     let view = fresh_view(&api).await?;
-    let method = view.auth_method(&stated.method).cloned().ok_or(TokenFault::Unknown)?;
+    let method = view.auth_method(&stated.method).cloned().ok_or(TokenError::Unknown)?;
     let refused = |fault: LoginFault| match fault {
         // What is wrong there is the operator's matter.
         LoginFault::Unreachable(why) | LoginFault::Settings(why) => {
@@ -95,7 +95,7 @@ pub(super) async fn log_in(api: Api, call: Call, body: Body) -> Result<Response,
     let rules = view.binding_rules().filter(|rule| rule.method.to_lowercase() == name);
     let datacenter = api.options.datacenter.as_str();
     let bound = bind(&verifier, &method.kind, rules.map(|rule| &**rule), &applicant, datacenter)?;
-    let roles = bound.roles.iter().filter_map(|name| view.acl_role_named(name));
+    let roles = bound.roles.iter().filter_map(|name| view.acl_role_by_name(name));
     let mut roles: Vec<_> = roles.map(|role| role.id.clone()).collect();
     roles.sort_unstable();
     roles.dedup();
@@ -105,7 +105,7 @@ pub(super) async fn log_in(api: Api, call: Call, body: Body) -> Result<Response,
     let token = AclToken {
         description: description(&stated.meta)?,
         roles,
-        identities: Identities {
+        identities: AclIdentities {
             services: bound.services,
             nodes: bound.nodes,
             templated: Vec::new(),
@@ -139,8 +139,8 @@ pub(super) async fn log_out(api: Api, call: Call) -> Result<Response, Fault> {
     check_enabled(&api)?;
     call.check_datacenter(&api.options)?;
     let view = api.services.reader.load_full();
-    let secret = call.own_secret().map(SecretHash::of);
-    let token = secret.and_then(|secret| view.acl_token_of(secret));
+    let secret = call.own_secret().map(SecretHash::from_secret);
+    let token = secret.and_then(|secret| view.acl_token_by_secret(secret));
     if let Some(primary) = &api.options.primary_datacenter
         && token.is_none()
         && secret.is_some()
@@ -148,7 +148,7 @@ pub(super) async fn log_out(api: Api, call: Call) -> Result<Response, Fault> {
     {
         return send_on(&api, &call, primary.folded(), Method::POST, Bytes::new()).await;
     }
-    let token = token.ok_or(TokenFault::Unknown)?;
+    let token = token.ok_or(TokenError::Unknown)?;
     if token.method.is_none() {
         return Err(Fault::Denied);
     }

@@ -2,9 +2,9 @@
 
 use axum::response::Response;
 use lictor_base::model::limits::MISSING_RULES_MAX;
-use lictor_state::acl::{Access, MissingRule};
+use lictor_state::acl::{AccessLevel, MissingRule};
 use lictor_state::catalog::View;
-use lictor_state::cluster::Consistency;
+use lictor_state::cluster::ReadConsistency;
 use serde_json::{Value, json};
 
 use crate::endpoint::acl::permit_read;
@@ -15,7 +15,7 @@ use crate::{Api, ApiOptions, Services, answer};
 pub(super) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
     permit_read(&api, &call)?;
     let Services { program, propose, reader, .. } = &api.services;
-    propose.barrier(Consistency::Lease).await?;
+    propose.read_barrier(ReadConsistency::Lease).await?;
     let (missed, silent) = program.missing_rules(call.principal.clone()).await;
     let view = reader.load();
     let by_token = missed.chunk_by(|one, other| one.accessor == other.accessor);
@@ -32,12 +32,14 @@ pub(super) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
 fn token(options: &ApiOptions, view: &View, missed: &[MissingRule]) -> Option<Value> {
     let accessor = &missed.first()?.accessor;
     let token = view.acl_token(accessor);
-    let grants = token.as_ref().map(|token| view.grants_of(token));
+    let grants = token.as_ref().map(|token| view.grants_for_token(token));
     let is_lacking = |MissingRule { rule, .. }: &&MissingRule| match &grants {
         // Whoever wrote `deny` has decided.
-        Some(grants) => grants
-            .deciding(&options.datacenter, &rule.subject)
-            .is_none_or(|(given, _)| Access::Deny < given.access && given.access < rule.access),
+        Some(grants) => {
+            grants.deciding_rule(&options.datacenter, &rule.subject).is_none_or(|(given, _)| {
+                AccessLevel::Deny < given.access && given.access < rule.access
+            })
+        }
         None => options.primary_datacenter.is_some(),
     };
     let rules: Vec<Value> = missed

@@ -29,7 +29,7 @@ use axum::body::Body;
 use axum::response::Response;
 use lictor_config::translate_acl_rules;
 use lictor_state::acl::stored::SecretHash;
-use lictor_state::acl::{Authorizer, Named, RuleSubject, Whole};
+use lictor_state::acl::{Authorizer, ClusterResource, NamedResource, RuleSubject};
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 use serde::Serialize;
@@ -97,13 +97,13 @@ pub(crate) fn routes() -> Routes {
 /// # Errors
 /// [`Fault::AclsDisabled`].
 fn check_enabled(api: &Api) -> Result<(), Fault> {
-    if api.services.tokens.are_enabled() { Ok(()) } else { Err(Fault::AclsDisabled) }
+    if api.services.tokens.is_acl_enabled() { Ok(()) } else { Err(Fault::AclsDisabled) }
 }
 
 /// Lets pass who may see tokens, policies and roles.
 fn permit_read(api: &Api, call: &Call) -> Result<(), Fault> {
     check_enabled(api)?;
-    call.acl.acl_read().or_lack("acl:read", "")
+    call.acl.can_read_acl().or_lack("acl:read", "")
 }
 
 /// The View for a reader of tokens, policies and roles.
@@ -116,7 +116,7 @@ async fn read_acl(api: &Api, call: &Call) -> Result<(std::sync::Arc<View>, Index
 /// Lets pass who may change tokens, policies and roles.
 fn permit_write(api: &Api, call: &Call) -> Result<(), Fault> {
     check_enabled(api)?;
-    call.acl.acl_write().or_lack("acl:write", "")?;
+    call.acl.can_write_acl().or_lack("acl:write", "")?;
     call.check_datacenter(&api.options)
 }
 
@@ -199,18 +199,19 @@ async fn explain(api: Api, call: Call) -> Result<Response, Fault> {
     let stated = |name: &str| call.params.stated(name).unwrap_or_default();
     let (resource, segment) = (stated("resource"), stated("segment"));
     let allow = may(&call.acl, resource, segment, stated("access"))?;
-    let secret = api.services.tokens.secret_of(&call.principal);
+    let secret = api.services.tokens.secret_for(&call.principal);
     let view = api.services.reader.load();
-    let grants = secret.and_then(|secret| view.grants_by(SecretHash::of(secret.as_str())));
+    let grants =
+        secret.and_then(|secret| view.grants_for_secret(SecretHash::from_secret(secret.as_str())));
     let deciding = grants.as_ref().and_then(|grants| {
-        let subject = match resource.parse::<Named>() {
+        let subject = match resource.parse::<NamedResource>() {
             Ok(kind) => RuleSubject::Exact(kind, segment.to_owned()),
-            Err(()) => RuleSubject::Whole(resource.parse().ok()?),
+            Err(()) => RuleSubject::ClusterWide(resource.parse().ok()?),
         };
-        grants.deciding(&api.options.datacenter, &subject)
+        grants.deciding_rule(&api.options.datacenter, &subject)
     });
     let reason = match deciding {
-        Some((rule, Some(policy))) if policy.is_of_identity() => {
+        Some((rule, Some(policy))) if policy.is_synthetic() => {
             format!("`{rule}` of the identity `{}`", policy.name)
         }
         Some((rule, Some(policy))) => format!("`{rule}` of policy `{}`", policy.name),
@@ -235,9 +236,9 @@ fn may(acl: &Authorizer, resource: &str, segment: &str, access: &str) -> Result<
         Fault::Invalid(format!("Bad request: Invalid {what} requested: {word:?}"))
     };
     let wanted = access.parse().map_err(|()| invalid("access level", access))?;
-    if let Ok(kind) = resource.parse::<Named>() {
+    if let Ok(kind) = resource.parse::<NamedResource>() {
         return Ok(acl.allows(kind, segment, wanted));
     }
-    let kind: Whole = resource.parse().map_err(|()| invalid("ACL resource", resource))?;
-    Ok(acl.allows_whole(kind, wanted))
+    let kind: ClusterResource = resource.parse().map_err(|()| invalid("ACL resource", resource))?;
+    Ok(acl.allows_cluster_wide(kind, wanted))
 }

@@ -36,7 +36,7 @@ pub(super) async fn one(api: Api, call: Call) -> Result<Response, Fault> {
 pub(super) async fn named(api: Api, call: Call) -> Result<Response, Fault> {
     let (view, index) = read_acl(&api, &call).await?;
     let name = call.named("Bad request: Missing policy Name")?;
-    let policy = view.acl_policy_named(&name).ok_or_else(unknown)?;
+    let policy = view.acl_policy_by_name(&name).ok_or_else(unknown)?;
     index.answer(&call, &PolicyJson::new(&policy))
 }
 

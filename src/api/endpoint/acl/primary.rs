@@ -14,7 +14,7 @@ use lictor_state::acl::stored::AclToken;
 use lictor_state::catalog::command::AclDelete;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
-use lictor_state::cluster::Consistency;
+use lictor_state::cluster::ReadConsistency;
 use serde::Deserialize;
 use tokio::time::timeout;
 
@@ -30,7 +30,8 @@ pub(super) fn is_secondary(api: &Api) -> bool {
 
 /// Whether the primary owns the token that `find` looks for: this is a secondary, and has at most a restored copy.
 pub(super) async fn owns_token(api: &Api, find: impl Fn(&View) -> Option<Arc<AclToken>>) -> bool {
-    is_missing(api, |view| find(view).is_some_and(|token| !view.is_restored_global(&token))).await
+    is_missing(api, |view| find(view).is_some_and(|token| !view.is_restored_global_token(&token)))
+        .await
 }
 
 /// Whether this is a secondary that lacks a row, even after it has caught up with its leader.
@@ -39,7 +40,7 @@ pub(super) async fn is_missing(api: &Api, is_stored: impl Fn(&View) -> bool) -> 
         return false;
     }
     // Without a leader, the current view has to do.
-    let _ = api.services.propose.barrier(Consistency::Lease).await;
+    let _ = api.services.propose.read_barrier(ReadConsistency::Lease).await;
     !is_stored(&api.services.reader.load())
 }
 
@@ -62,7 +63,7 @@ pub(super) async fn await_replication(api: &Api, is_ready: impl Fn(&View) -> boo
         return;
     }
     let reader = &api.services.reader;
-    let mut waiter = reader.waiter(vec![Topic::Acl]);
+    let mut waiter = reader.register_waiter(vec![Topic::Acl]);
     let ready = async {
         while !is_ready(&reader.load()) {
             waiter.changed().await;

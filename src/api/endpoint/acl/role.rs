@@ -5,7 +5,7 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use lictor_base::model::number::Revision;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_state::acl::TokenFault;
+use lictor_state::acl::TokenError;
 use lictor_state::acl::stored::AclRole;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::AclDelete;
@@ -45,7 +45,7 @@ pub(super) async fn one(api: Api, call: Call) -> Result<Response, Fault> {
 pub(super) async fn named(api: Api, call: Call) -> Result<Response, Fault> {
     let (view, index) = read_acl(&api, &call).await?;
     let name = call.named("Bad request: Missing role Name")?;
-    match view.acl_role_named(&name) {
+    match view.acl_role_by_name(&name) {
         Some(role) => index.answer(&call, &RoleJson::new(&view, role)),
         None => Ok(not_found(HeaderMap::new())),
     }
@@ -111,6 +111,6 @@ async fn store(
     };
     api.change(call, Command::AclRoleSet(Box::new(role))).await?;
     let view = api.services.reader.load_full();
-    let stored = view.acl_role(&id).ok_or(TokenFault::Unknown)?;
+    let stored = view.acl_role(&id).ok_or(TokenError::Unknown)?;
     json(call.pretty, &RoleJson::new(&view, stored))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::body::Body;
 use axum::response::Response;
 use lictor_state::acl::PolicyTemplate;
-use lictor_state::acl::stored::{AclPolicy, Identities, TemplatedPolicy};
+use lictor_state::acl::stored::{AclIdentities, AclPolicy, TemplatedPolicy};
 
 use crate::Api;
 use crate::answer::json;
@@ -34,7 +34,7 @@ pub(super) async fn preview(api: Api, call: Call, body: Body) -> Result<Response
     let name = read_variables(body).await?;
     let template = template.name().to_owned();
     let templated = vec![TemplatedPolicy { template, name, datacenters: Vec::new() }];
-    let identities = Identities { templated, ..Identities::default() };
+    let identities = AclIdentities { templated, ..AclIdentities::default() };
     check_identities(&identities, "preview")?;
     let policies = identities.policies().map(|policy| AclPolicy {
         name: format!("synthetic-policy-{}", policy.name.trim_start_matches("builtin/")),
@@ -48,5 +48,5 @@ pub(super) async fn preview(api: Api, call: Call, body: Body) -> Result<Response
 fn find(call: &Call) -> Result<PolicyTemplate, Fault> {
     let name = call.named("Bad request: Missing templated policy Name")?;
     let unknown = || Fault::Invalid(format!("Invalid templated policy Name: {name}"));
-    PolicyTemplate::of(&name).ok_or_else(unknown)
+    PolicyTemplate::from_name_or_id(&name).ok_or_else(unknown)
 }

@@ -12,11 +12,11 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::model::uuid_text::UuidText;
-use lictor_state::acl::TokenFault;
-use lictor_state::acl::stored::{ANONYMOUS_SECRET, AclToken, Identities, SecretHash};
+use lictor_state::acl::TokenError;
+use lictor_state::acl::stored::{ANONYMOUS_SECRET, AclIdentities, AclToken, SecretHash};
 use lictor_state::catalog::command::{AclBootstrap, AclDelete};
 use lictor_state::catalog::reply::Topic;
-use lictor_state::catalog::{Command, Reject, View};
+use lictor_state::catalog::{Command, Rejection, View};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -43,13 +43,13 @@ pub(super) async fn bootstrap(api: Api, call: Call, body: Body) -> Result<Respon
     if last == Revision(0) && api.options.primary_datacenter.is_some() {
         return Err(Fault::Forbidden(BOOTSTRAP_THERE));
     }
-    if last != Revision(0) && api.services.tokens.bootstrap_reset() != Some(last) {
-        return Err(Fault::Reject(Reject::AclBootstrapped(last)));
+    if last != Revision(0) && api.services.tokens.bootstrap_reset_revision() != Some(last) {
+        return Err(Fault::Reject(Rejection::AclBootstrapped(last)));
     }
     let token = AclToken {
         description: "Bootstrap Token (Global Management)".to_owned(),
         created: api.services.program.now(),
-        ..AclToken::new(new_id()?, new_secret(&secret)?).for_management()
+        ..AclToken::new(new_id()?, new_secret(&secret)?).with_global_management()
     };
     let accessor = token.accessor.clone();
     let command = AclBootstrap { token, after: last };
@@ -88,10 +88,11 @@ pub(super) async fn own(api: Api, call: Call) -> Result<Response, Fault> {
     check_enabled(&api)?;
     let options = call.read_options(&api.options)?;
     let (view, index) = read(&api, options, vec![Topic::Acl], |view| view.tables().acl).await?;
-    let secret = api.services.tokens.secret_of(&call.principal);
+    let secret = api.services.tokens.secret_for(&call.principal);
     let secret =
         secret.filter(|secret| secret.as_str() != ANONYMOUS_SECRET || call.own_secret().is_some());
-    let token = secret.and_then(|secret| view.acl_token_of(SecretHash::of(secret.as_str())));
+    let token = secret
+        .and_then(|secret| view.acl_token_by_secret(SecretHash::from_secret(secret.as_str())));
     if let Some(primary) = &api.options.primary_datacenter
         && token.is_none()
         && call.own_secret().is_some()
@@ -101,7 +102,7 @@ pub(super) async fn own(api: Api, call: Call) -> Result<Response, Fault> {
     }
     // Who shows none learns which token the agent uses for him, but not its secret.
     let secrecy = if call.own_secret().is_some() { Secrecy::Shown } else { Secrecy::Hidden };
-    let token = token.ok_or(TokenFault::Unknown)?;
+    let token = token.ok_or(TokenError::Unknown)?;
     index.answer(&call, &TokenJson::new(&view, &token, secrecy))
 }
 
@@ -111,7 +112,7 @@ pub(super) async fn one(api: Api, call: Call) -> Result<Response, Fault> {
     }
     let (view, index) = read_acl(&api, &call).await?;
     let accessor = call.named(MISSING)?;
-    let token = view.acl_token(&parse_id("token", &accessor)?).ok_or(TokenFault::Unknown)?;
+    let token = view.acl_token(&parse_id("token", &accessor)?).ok_or(TokenError::Unknown)?;
     index.answer(&call, &TokenJson::new(&view, &token, secrecy(&call)))
 }
 
@@ -128,7 +129,7 @@ pub(super) async fn is_stored_elsewhere(api: &Api, call: &Call) -> Result<bool, 
 
 /// Who may change tokens may use them all.
 pub(super) fn secrecy(call: &Call) -> Secrecy {
-    if call.acl.acl_write() { Secrecy::Shown } else { Secrecy::Hidden }
+    if call.acl.can_write_acl() { Secrecy::Shown } else { Secrecy::Hidden }
 }
 
 pub(super) async fn create(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
@@ -239,7 +240,7 @@ fn new_token(api: &Api, stated: &StatedToken) -> Result<AclToken, Fault> {
         return Err(taken("AccessorID"));
     }
     let secret = new_secret(&stated.secret)?;
-    if view.acl_token_of(SecretHash::of(secret.as_str())).is_some() {
+    if view.acl_token_by_secret(SecretHash::from_secret(secret.as_str())).is_some() {
         return Err(taken("SecretID"));
     }
     let now = api.services.program.now();
@@ -329,7 +330,7 @@ async fn store(
 }
 
 /// Refuses a list of datacenters for a token that is of one.
-fn refuse_datacenters(identities: &Identities) -> Result<(), Fault> {
+fn refuse_datacenters(identities: &AclIdentities) -> Result<(), Fault> {
     let services = identities.services.iter();
     let services = services.map(|one| ("Service identity", &one.service, &one.datacenters));
     let templated = identities.templated.iter();
@@ -349,7 +350,7 @@ pub(super) fn show_stored(
     secrecy: Secrecy,
 ) -> Result<Response, Fault> {
     let view: Arc<View> = api.services.reader.load_full();
-    let token = view.acl_token(accessor).ok_or(TokenFault::Unknown)?;
+    let token = view.acl_token(accessor).ok_or(TokenError::Unknown)?;
     json(call.pretty, &TokenJson::new(&view, &token, secrecy))
 }
 

@@ -58,7 +58,7 @@ pub(crate) async fn by_id(api: Api, call: Call) -> Result<Response, Fault> {
         let reason = format!("ServiceId {id} not found");
         return answer(&call, StatusCode::NOT_FOUND, &reason, &missing);
     };
-    permit(call.acl.service_read(&service.definition.name))?;
+    permit(call.acl.can_read_service(&service.definition.name))?;
     let (verdict, shown) = judge(&local, service, &api.options);
     answer(&call, verdict.code(), verdict.as_str(), &shown)
 }
@@ -71,7 +71,7 @@ pub(crate) async fn by_name(api: Api, call: Call) -> Result<Response, Fault> {
     }
     let local = api.services.agent.local();
     let wanted = ServiceName::new(&name).ok();
-    permit(wanted.as_ref().is_none_or(|name| call.acl.service_read(name)))?;
+    permit(wanted.as_ref().is_none_or(|name| call.acl.can_read_service(name)))?;
     let named = local.services.values().filter(|s| Some(&s.definition.name) == wanted.as_ref());
     let judged = named.map(|service| judge(&local, service, &api.options));
     let (verdicts, shown): (Vec<Verdict>, Vec<_>) = judged.unzip();

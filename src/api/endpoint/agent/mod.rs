@@ -64,7 +64,7 @@ pub(crate) fn routes() -> Routes {
 /// Who this agent is.
 async fn own(api: Api, call: Call) -> Result<Response, Fault> {
     let options = &api.options;
-    call.acl.agent_read(&options.node).or_lack("agent:read", options.node.as_str())?;
+    call.acl.can_read_agent(&options.node).or_lack("agent:read", options.node.as_str())?;
     let program = &api.services.program;
     let view = api.services.reader.load_full();
     let no_meta = Meta::new();
@@ -100,13 +100,13 @@ fn own_coordinate(view: &View, node: &NodeName) -> Coordinate {
 
 /// Which machine this is.
 async fn host(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.operator_read().or_lack("operator:read", "")?;
+    call.acl.can_read_operator().or_lack("operator:read", "")?;
     json(call.pretty, &api.services.program.host())
 }
 
 /// Which version this is.
 async fn version(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.agent_read(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
+    call.acl.can_read_agent(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
     json(call.pretty, &VersionJson::own())
 }
 
@@ -128,14 +128,16 @@ async fn members(api: Api, call: Call) -> Result<Response, Fault> {
 /// Takes the whole node out of the answers, or puts it back.
 async fn maintenance(api: Api, call: Call) -> Result<Response, Fault> {
     let reason = maintenance_reason(&call)?;
-    call.acl.node_write(&api.options.node).or_lack("node:write", api.options.node.as_str())?;
+    call.acl.can_write_node(&api.options.node).or_lack("node:write", api.options.node.as_str())?;
     api.services.agent.set_node_maintenance(reason).await?;
     Ok(empty())
 }
 
 /// Reads the configuration again.
 async fn reload(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.agent_write(&api.options.node).or_lack("agent:write", api.options.node.as_str())?;
+    call.acl
+        .can_write_agent(&api.options.node)
+        .or_lack("agent:write", api.options.node.as_str())?;
     api.services.program.reload().await.map_err(Fault::Refused)?;
     Ok(empty())
 }
@@ -143,20 +145,26 @@ async fn reload(api: Api, call: Call) -> Result<Response, Fault> {
 /// What the files stated that the agent runs with, or with `?next` what they state now. It is no parameter of `reload`,
 /// which an older agent would ignore, and reload.
 async fn outline(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.agent_write(&api.options.node).or_lack("agent:write", api.options.node.as_str())?;
+    call.acl
+        .can_write_agent(&api.options.node)
+        .or_lack("agent:write", api.options.node.as_str())?;
     let of = if call.switch("next")? { OutlineOf::Files } else { OutlineOf::Running };
     json(call.pretty, &api.services.program.outline(of).await.map_err(Fault::Refused)?)
 }
 
 async fn leave(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.agent_write(&api.options.node).or_lack("agent:write", api.options.node.as_str())?;
+    call.acl
+        .can_write_agent(&api.options.node)
+        .or_lack("agent:write", api.options.node.as_str())?;
     api.services.program.leave().await.map_err(Fault::Refused)?;
     Ok(empty())
 }
 
 /// Joins the pool of another agent.
 async fn join(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.agent_write(&api.options.node).or_lack("agent:write", api.options.node.as_str())?;
+    call.acl
+        .can_write_agent(&api.options.node)
+        .or_lack("agent:write", api.options.node.as_str())?;
     let address = call.rest()?;
     let fault = |reason| Fault::Refused(format!("Failed to join {address}: {reason}"));
     let is_wan = call.params.has("wan");
@@ -166,7 +174,7 @@ async fn join(api: Api, call: Call) -> Result<Response, Fault> {
 
 /// Declares a failed member gone. One that is alive comes back at once, so nothing is done about it.
 async fn force_leave(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.operator_write().or_lack("operator:write", "")?;
+    call.acl.can_write_operator().or_lack("operator:write", "")?;
     let name = call.rest()?;
     let program = &api.services.program;
     let mut members = program.members().into_iter().chain(program.servers());
@@ -187,7 +195,9 @@ async fn force_leave(api: Api, call: Call) -> Result<Response, Fault> {
 
 /// Needs only `agent:write`, because without a cluster only the agent recovery token can be resolved.
 async fn start_over(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.agent_write(&api.options.node).or_lack("agent:write", api.options.node.as_str())?;
+    call.acl
+        .can_write_agent(&api.options.node)
+        .or_lack("agent:write", api.options.node.as_str())?;
     api.services.program.start_over().await.map_err(Fault::Refused)?;
     Ok(empty())
 }

@@ -14,7 +14,7 @@ use crate::{Api, Endless};
 
 /// Sends log lines until the client goes or the program ends.
 pub(crate) async fn monitor(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.agent_read(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
+    call.acl.can_read_agent(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
     let level = match call.params.stated("loglevel") {
         None => LogLevel::Info,
         Some(word) => LogLevel::from_word(word)

@@ -42,7 +42,7 @@ pub(crate) async fn one(api: Api, call: Call) -> Result<Response, Fault> {
     let id = ServiceId::new(&text).map_err(|_| unknown())?;
     let (agent, datacenter) = (&api.services.agent, api.options.datacenter.folded());
     let named = agent.local().services.get(&id).map(|service| service.definition.name.clone());
-    permit(named.is_none_or(|name| call.acl.service_read(&name)))?;
+    permit(named.is_none_or(|name| call.acl.can_read_service(&name)))?;
     // Made before the first look, so that no change falls between the two.
     let mut restated = agent.restated();
     if let Some((seen, wait)) = block {
@@ -56,7 +56,7 @@ pub(crate) async fn one(api: Api, call: Call) -> Result<Response, Fault> {
     }
     let local = agent.local();
     let service = local.services.get(&id).ok_or_else(unknown)?;
-    permit(call.acl.service_read(&service.definition.name))?;
+    permit(call.acl.can_read_service(&service.definition.name))?;
     let hash = content_hash(&local, &id, datacenter)?.unwrap_or_default();
     let mut headers = HeaderMap::new();
     if let Ok(value) = HeaderValue::from_str(&hash) {
@@ -83,7 +83,7 @@ pub(crate) async fn register(api: Api, call: Call, body: Body) -> Result<Respons
     let mut definition = decoded.map_err(|fault| Fault::Invalid(fault.to_string()))?;
     let replace_checks = call.switch("replace-existing-checks")?;
     vet_service(&call.acl, &api.services.agent.local(), &definition)?;
-    if definition.token.is_empty() && api.services.tokens.are_enabled() {
+    if definition.token.is_empty() && api.services.tokens.is_acl_enabled() {
         // Who may register a service here may do so in the catalog.
         call.principal.secret().unwrap_or_default().clone_into(&mut definition.token);
     }

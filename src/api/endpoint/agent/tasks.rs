@@ -13,7 +13,7 @@ use crate::request::guard::Permission as _;
 use crate::{Api, answer};
 
 pub(super) async fn tasks(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.agent_read(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
+    call.acl.can_read_agent(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
     let parts = supervise::supervised_tasks().into_iter().map(|part| {
         let (seconds, panics) =
             (part.started_at.elapsed().as_secs(), part.panics.load(Ordering::Relaxed));

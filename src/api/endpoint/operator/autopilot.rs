@@ -11,7 +11,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_state::catalog::Command;
 use lictor_state::catalog::apply::AutopilotSet;
-use lictor_state::cluster::{Cluster, PeerReport, RaftPeer};
+use lictor_state::cluster::{ClusterStatus, PeerReport, RaftPeer};
 
 use crate::Api;
 use crate::answer::{json, json_with};
@@ -26,7 +26,7 @@ use crate::request::guard::Permission as _;
 use crate::request::params::parse_number;
 
 pub(crate) async fn settings(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.operator_read().or_lack("operator:read", "")?;
+    call.acl.can_read_operator().or_lack("operator:read", "")?;
     let options = call.read_options(&api.options)?;
     freshen(&api, options.freshness).await?;
     let view = api.services.reader.load_full();
@@ -35,7 +35,7 @@ pub(crate) async fn settings(api: Api, call: Call) -> Result<Response, Fault> {
 
 /// Changes the settings. What is not stated becomes nothing, as in Consul.
 pub(crate) async fn set(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    call.acl.operator_write().or_lack("operator:write", "")?;
+    call.acl.can_write_operator().or_lack("operator:write", "")?;
     call.check_datacenter(&api.options)?;
     let body = read_json(body).await?;
     let settings = decode(&body).map_err(|fault| match fault {
@@ -84,7 +84,7 @@ fn decode(body: &[u8]) -> Result<AutopilotConfig, Fault> {
 
 /// How the servers are: 429 where one is not well, for those who only look at the status.
 pub(crate) async fn health(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.operator_read().or_lack("operator:read", "")?;
+    call.acl.can_read_operator().or_lack("operator:read", "")?;
     call.check_datacenter(&api.options)?;
     let health = examine(&api);
     let status = if health.healthy { StatusCode::OK } else { StatusCode::TOO_MANY_REQUESTS };
@@ -93,7 +93,7 @@ pub(crate) async fn health(api: Api, call: Call) -> Result<Response, Fault> {
 
 /// The same as newer clients ask for it.
 pub(crate) async fn state(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.operator_read().or_lack("operator:read", "")?;
+    call.acl.can_read_operator().or_lack("operator:read", "")?;
     call.check_datacenter(&api.options)?;
     json(call.pretty, &StateJson::new(examine(&api)))
 }
@@ -103,7 +103,7 @@ fn examine(api: &Api) -> HealthJson {
     let view = api.services.reader.load();
     let known = ServerFacts {
         api,
-        cluster: api.services.propose.cluster(),
+        cluster: api.services.propose.cluster_status(),
         members: api.services.program.members(),
         now: api.services.program.now(),
     };
@@ -119,7 +119,7 @@ fn examine(api: &Api) -> HealthJson {
 /// What there is to judge servers by.
 struct ServerFacts<'a> {
     api: &'a Api,
-    cluster: Cluster,
+    cluster: ClusterStatus,
     /// Whom the gossip sees.
     members: Vec<Member>,
     now: Now,
@@ -131,7 +131,7 @@ impl ServerFacts<'_> {
         let cluster = &self.cluster;
         let member = self.members.iter().find(|member| member.name == peer.node);
         let report = if peer.node == self.api.options.node {
-            Some(cluster.own_report(peer.id))
+            Some(cluster.local_report(peer.id))
         } else {
             cluster.reports.iter().find(|report| report.id == peer.id).cloned()
         };

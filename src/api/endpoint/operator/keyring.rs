@@ -24,7 +24,7 @@ use crate::request::guard::Permission as _;
 
 /// The keys and how many agents have them, or that there are none, in the words that scripts look for.
 pub(crate) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.keyring_read().or_lack("keyring:read", "")?;
+    call.acl.can_read_keyring().or_lack("keyring:read", "")?;
     let is_local_only = is_local_only(&call)?;
     let mut errors = Errors::default();
     let mut pools = Vec::new();
@@ -65,7 +65,7 @@ async fn change(
     method: &Method,
     order: fn(GossipKey) -> KeyringOperation,
 ) -> Result<Response, Fault> {
-    call.acl.keyring_write().or_lack("keyring:write", "")?;
+    call.acl.can_write_keyring().or_lack("keyring:write", "")?;
     if is_local_only(call)? {
         let text = "Invalid use of local-only: local-only can only be set for list requests";
         return Err(bad(text));

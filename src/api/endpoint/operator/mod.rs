@@ -11,7 +11,7 @@ pub(crate) mod keyring;
 pub(crate) use self::usage::usage;
 
 use lictor_state::catalog::View;
-use lictor_state::cluster::{Cluster, RaftPeer};
+use lictor_state::cluster::{ClusterStatus, RaftPeer};
 
 use crate::Api;
 use crate::json::operator::ServerJson;
@@ -35,10 +35,10 @@ pub(crate) fn routes() -> Routes {
 }
 
 /// The servers, in the order of the cluster's own list.
-pub(crate) fn servers(api: &Api, cluster: &Cluster, view: &View) -> Vec<ServerJson> {
+pub(crate) fn servers(api: &Api, cluster: &ClusterStatus, view: &View) -> Vec<ServerJson> {
     let own = (&api.options.node, api.options.node_id.as_str());
     let server = |peer: &RaftPeer| ServerJson {
-        id: peer.client_id(view, own),
+        id: peer.public_id(view, own),
         node: peer.node.as_str().to_owned(),
         address: peer.address.to_string(),
         leader: cluster.leader == Some(peer.id),

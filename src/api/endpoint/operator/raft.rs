@@ -14,17 +14,17 @@ use crate::request::call::Call;
 use crate::request::guard::Permission as _;
 
 pub(crate) async fn configuration(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.operator_read().or_lack("operator:read", "")?;
+    call.acl.can_read_operator().or_lack("operator:read", "")?;
     let options = call.read_options(&api.options)?;
     freshen(&api, options.freshness).await?;
-    let cluster = api.services.propose.cluster();
+    let cluster = api.services.propose.cluster_status();
     let servers = servers(&api, &cluster, &api.services.reader.load());
-    json(call.pretty, &ConfigurationJson { servers, index: cluster.configured })
+    json(call.pretty, &ConfigurationJson { servers, index: cluster.membership_index })
 }
 
 /// Takes a server out of the cluster.
 pub(crate) async fn remove_peer(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.operator_write().or_lack("operator:write", "")?;
+    call.acl.can_write_operator().or_lack("operator:write", "")?;
     let bad = |text: &str| Err(Fault::Invalid(format!("Bad request: {text}")));
     let (id, address) = (call.params.stated("id"), call.params.stated("address"));
     call.check_datacenter(&api.options)?;
@@ -59,7 +59,7 @@ struct TransferJson {
 
 /// Lets another server lead.
 pub(crate) async fn transfer_leader(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.operator_write().or_lack("operator:write", "")?;
+    call.acl.can_write_operator().or_lack("operator:write", "")?;
     call.check_datacenter(&api.options)?;
     let to = match call.params.stated("id") {
         None => None,
@@ -75,7 +75,7 @@ pub(crate) async fn transfer_leader(api: Api, call: Call) -> Result<Response, Fa
 
 /// The number of the first server that fits.
 fn find(api: &Api, fits: impl Fn(&ServerJson) -> bool) -> Option<u64> {
-    let cluster = api.services.propose.cluster();
+    let cluster = api.services.propose.cluster_status();
     let servers = servers(api, &cluster, &api.services.reader.load());
     let at = servers.iter().position(fits)?;
     cluster.peers.get(at).map(|peer| peer.id)

@@ -15,7 +15,7 @@ use crate::request::guard::Permission as _;
 
 /// Counts nodes, services and instances.
 pub(crate) async fn usage(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.operator_read().or_lack("operator:read", "")?;
+    call.acl.can_read_operator().or_lack("operator:read", "")?;
     let options = call.read_options(&api.options)?;
     let topics = vec![Topic::Nodes, Topic::Services];
     let revision = |view: &View| view.tables().nodes.max(view.tables().services);

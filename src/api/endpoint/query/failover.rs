@@ -7,8 +7,8 @@ use axum::http::{HeaderName, HeaderValue, Method};
 use axum::response::Response;
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::prepared_query::PreparedQuery;
-use lictor_state::catalog::prepared::FoundQuery;
-use lictor_state::cluster::Consistency;
+use lictor_state::catalog::prepared::ResolvedQuery;
+use lictor_state::cluster::ReadConsistency;
 use serde::{Deserialize, Serialize};
 
 use super::{Execution, latest};
@@ -77,9 +77,9 @@ pub(super) async fn execute_for(api: &Api, call: &Call, body: Body) -> Result<Re
         .map_err(|fault| Fault::Invalid(format!("Invalid prepared query: {fault}")))?;
     let FailoverQuery { query, near, limit, failovers } = lent;
     // It is better to find what was there a moment ago than nothing.
-    let freshness = Freshness::Is(Consistency::Stale);
+    let freshness = Freshness::Is(ReadConsistency::Stale);
     let (view, index) = latest(api, ReadOptions { freshness, block: None }).await?;
-    let FoundQuery { query, filter, .. } = FoundQuery::of_visitor(query);
+    let ResolvedQuery { query, filter, .. } = ResolvedQuery::from_remote_datacenter(query);
     let execution = Execution { query: &query, filter: &filter, near: &near, limit, failovers };
     let mut executed = execution.run(api, call, &view, &index).await?;
     if executed.is_empty {

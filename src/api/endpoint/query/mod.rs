@@ -13,9 +13,11 @@ use lictor_base::model::prepared_query::{PreparedQuery, PreparedQueryId};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::uuid_text::UuidError;
 use lictor_state::catalog::command::PreparedQueryDelete;
-use lictor_state::catalog::prepared::{FoundQuery, InstanceFilter, TemplateFault, check_template};
+use lictor_state::catalog::prepared::{
+    InstanceFilter, ResolvedQuery, TemplateError, validate_template,
+};
 use lictor_state::catalog::reply::Topic;
-use lictor_state::catalog::{Command, Reject, View};
+use lictor_state::catalog::{Command, Rejection, View};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -149,7 +151,7 @@ async fn execute(api: &Api, call: &Call, name: &str) -> Result<Response, Fault> 
         })?,
     };
     let (view, index) = latest(api, call.cacheable_options(&api.options)?).await?;
-    let FoundQuery { query, filter, .. } = find(&view, name)?;
+    let ResolvedQuery { query, filter, .. } = find(&view, name)?;
     let filter = if is_mesh { Arc::new(InstanceFilter::clone(&filter).for_mesh()) } else { filter };
     let near = call.params.stated("near").unwrap_or(&query.service.near);
     let execution = Execution { query: &query, filter: &filter, near, limit, failovers: 0 };
@@ -196,16 +198,16 @@ impl Execution<'_> {
         // A query's own token decides, if it has one.
         let own = Principal::from_secret(Some(&query.token));
         let is_own = own != Principal::Anonymous;
-        if let Some(looked_up) = api.services.tokens.look_up(&own).filter(|_| is_own) {
+        if let Some(looked_up) = api.services.tokens.fetch_token(&own).filter(|_| is_own) {
             looked_up.await?;
         }
         let own = is_own.then(|| api.services.tokens.authorizer(&own)).transpose()?;
         let acl = own.as_ref().unwrap_or(&call.acl);
-        let mut instances = view.instances_of(self.filter);
-        instances.retain(|i| call.shows(acl.instance_read(&i.node.name, &i.service.name)));
+        let mut instances = view.matching_instances(self.filter);
+        instances.retain(|i| call.shows(acl.can_read_instance(&i.node.name, &i.service.name)));
         shuffle(&mut instances);
-        if let Some(near) = view.near_node(self.near, &seeker(api, call)) {
-            view.rank(&mut instances, &near);
+        if let Some(near) = view.resolve_near(self.near, &seeker(api, call)) {
+            view.sort_by_proximity(&mut instances, &near);
         }
         instances.truncate(self.limit);
         let mut room = Vec::new();
@@ -213,7 +215,8 @@ impl Execution<'_> {
         let datacenter = api.options.datacenter.folded();
         let shown = told.iter().map(|instance| InstanceJson::new(instance, datacenter)).collect();
         let name = ServiceName::new(&query.service.service);
-        let is_named = call.shows(name.is_err() || name.is_ok_and(|name| acl.service_read(&name)));
+        let is_named =
+            call.shows(name.is_err() || name.is_ok_and(|name| acl.can_read_service(&name)));
         let executed = ExecutedJson::new(query, shown, datacenter, freshness(index));
         let executed = executed.after(self.failovers);
         let executed = if is_named { executed } else { executed.without_service() };
@@ -259,15 +262,15 @@ async fn latest(api: &Api, options: ReadOptions) -> Result<(Arc<View>, Index), F
     read(api, options, Vec::new(), |_| Revision(1)).await
 }
 
-fn find(view: &View, name: &str) -> Result<FoundQuery, Fault> {
-    let refused = |fault: TemplateFault| Fault::Refused(fault.to_string());
-    view.find_prepared(name).map_err(refused)?.ok_or_else(not_found)
+fn find(view: &View, name: &str) -> Result<ResolvedQuery, Fault> {
+    let refused = |fault: TemplateError| Fault::Refused(fault.to_string());
+    view.resolve_prepared_query(name).map_err(refused)?.ok_or_else(not_found)
 }
 
 /// The query that is to be changed.
 fn existing(api: &Api, id: &PreparedQueryId) -> Result<Arc<PreparedQuery>, Fault> {
     let found = api.services.reader.load().prepared_query(id).cloned();
-    found.ok_or_else(|| Fault::Reject(Reject::PreparedQueryUnknown(id.clone())))
+    found.ok_or_else(|| Fault::Reject(Rejection::PreparedQueryUnknown(id.clone())))
 }
 
 /// What must be true before a query is proposed.
@@ -278,7 +281,7 @@ fn check(stated: StatedQuery) -> Result<PreparedQuery, Fault> {
     if let Some(kind) = stated.unknown_template {
         return Err(uncompiled(format!("Bad Template.Type '{kind}'")));
     }
-    check_template(&query).map_err(|fault| uncompiled(fault.to_string()))?;
+    validate_template(&query).map_err(|fault| uncompiled(fault.to_string()))?;
     Ok(query)
 }
 

@@ -41,11 +41,11 @@ pub(super) fn vet(
 /// Something that a client has written since the last restore, or ever. Agents register their services again.
 fn would_be_lost(view: &View, incoming: &Catalog) -> Option<String> {
     let restored = view.tables().restored;
-    let mut pairs = view.keys_with_prefix(b"").filter(|pair| restored < pair.modify_revision);
+    let mut pairs = view.pairs_with_prefix(b"").filter(|pair| restored < pair.modify_revision);
     let key = pairs.find(|pair| {
         // Nobody renews the sessions of a rehearsal, and their end touches the keys that they locked.
         let is_kept = incoming
-            .key(pair.key.as_bytes())
+            .kv_pair(pair.key.as_bytes())
             .is_some_and(|it| it.value == pair.value && it.flags == pair.flags);
         pair.key.as_bytes() != IMPORT_LOCK_KEY.as_bytes() && (!is_kept || pair.session.is_some())
     });
@@ -59,8 +59,10 @@ fn would_be_lost(view: &View, incoming: &Catalog) -> Option<String> {
         .into_iter()
         .find(|it| is_new(it.modify_revision) && is_own(&it.description));
     let role = view.acl_roles().find(|it| is_new(it.modify_revision) && is_own(&it.description));
-    let token =
-        view.acl_tokens().into_iter().find(|it| is_new(it.modify_revision) && !it.is_initial());
+    let token = view
+        .acl_tokens()
+        .into_iter()
+        .find(|it| is_new(it.modify_revision) && !it.is_initial_management());
     key.map(|pair| format!("the key {:?}", pair.key.to_string()))
         .or(query.map(|query| format!("the prepared query {}", query.id.as_str())))
         .or(policy.map(|policy| format!("the policy {:?}", policy.name)))

@@ -12,12 +12,14 @@ use lictor_base::model::limits::{
 };
 use lictor_base::model::time::parse_duration;
 use lictor_config::RULE_PARSER;
-use lictor_state::catalog::archive::{self, Archive, ArchiveFault, LeftOut, Provenance};
-use lictor_state::catalog::backup::BackupWriter;
-use lictor_state::catalog::command::{DropStaged, Restore, StagePart};
-use lictor_state::catalog::pieces::Pieces;
+use lictor_state::catalog::archive::{
+    self, Archive, ArchiveError, ArchiveProvenance, SkippedRecords,
+};
+use lictor_state::catalog::backup::BackupEncoder;
+use lictor_state::catalog::chunk_reader::ChunkReader;
+use lictor_state::catalog::command::{AbortRestore, CommitRestore, StageRestorePart};
 use lictor_state::catalog::{Command, Reply};
-use lictor_state::cluster::ProposeFault;
+use lictor_state::cluster::ProposeError;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -31,7 +33,7 @@ use crate::request::guard::Permission as _;
 
 /// Puts a snapshot in the place of everything. Nothing is touched before all of it was found good.
 pub(crate) async fn restore(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    call.acl.snapshot().or_lack("acl:write", "")?;
+    call.acl.can_snapshot().or_lack("acl:write", "")?;
     call.check_datacenter(&api.options)?;
     if call.params.has("stale") {
         return Err(Fault::Refused("stale not allowed for restore".to_owned()));
@@ -54,16 +56,16 @@ pub(crate) async fn restore(api: Api, call: Call, body: Body) -> Result<Response
     let restored = replace(&api, &call, &id, parts, grace).await;
     if restored.is_err() {
         // Otherwise the leader clears away what is left, after a while.
-        let command = Command::DropStaged(DropStaged { restore: id });
+        let command = Command::DropStaged(AbortRestore { restore: id });
         let _ = api.services.propose.propose(&call.principal, command).await;
     }
     restored?;
     time_since("consul.raft.restoreUserSnapshot", begun);
     tracing::info!(index, from = %call.client, "restored user snapshot");
     let mut lines: Vec<String> =
-        provenance.left_out.iter().map(|left| format!("Left out: {left}\n")).collect();
+        provenance.skipped.iter().map(|left| format!("Left out: {left}\n")).collect();
     lines.extend(global_tokens_note(&api));
-    for LeftOut { kind, count, reason, .. } in &provenance.left_out {
+    for SkippedRecords { kind, count, reason, .. } in &provenance.skipped {
         tracing::info!(kind, count, reason, "records of the snapshot were left out");
     }
     Ok(if lines.is_empty() { empty() } else { lines.concat().into_response() })
@@ -73,7 +75,7 @@ pub(crate) async fn restore(api: Api, call: Call, body: Body) -> Result<Response
 fn global_tokens_note(api: &Api) -> Option<String> {
     let primary = api.options.primary_datacenter.as_ref()?.as_str();
     let view = api.services.reader.load();
-    view.acl_tokens().iter().any(|token| view.is_restored_global(token)).then(|| {
+    view.acl_tokens().iter().any(|token| view.is_restored_global_token(token)).then(|| {
         format!("Left out: global tokens other than `initial_management`, as soon as {primary} is reachable: it owns them\n")
     })
 }
@@ -81,7 +83,7 @@ fn global_tokens_note(api: &Api) -> Option<String> {
 /// A snapshot that was found good.
 struct ReadSnapshot {
     index: u64,
-    provenance: Provenance,
+    provenance: ArchiveProvenance,
     /// Its catalog as a backup, in parts as large as one Command carries.
     parts: Vec<Bytes>,
 }
@@ -92,18 +94,18 @@ fn look(
     mut receiver: mpsc::Receiver<io::Result<Bytes>>,
     is_forced: bool,
 ) -> Result<ReadSnapshot, Fault> {
-    let refused = |fault: ArchiveFault| Fault::Refused(fault.to_string());
-    let pieces = Pieces::new(std::iter::from_fn(|| receiver.blocking_recv()));
+    let refused = |fault: ArchiveError| Fault::Refused(fault.to_string());
+    let pieces = ChunkReader::new(std::iter::from_fn(|| receiver.blocking_recv()));
     let archive = archive::read(pieces, RULE_PARSER).map_err(refused)?;
-    if archive.provenance.is_consuls && !is_forced {
+    if archive.provenance.is_from_consul && !is_forced {
         vet(&archive, &api.options.datacenter, &api.services.reader.load())?;
     }
-    let Archive { description, catalog, provenance } = archive;
-    let (mut backup, mut parts) = (BackupWriter::new(&catalog), Vec::new());
+    let Archive { meta: description, catalog, provenance } = archive;
+    let (mut backup, mut parts) = (BackupEncoder::new(&catalog), Vec::new());
     loop {
         let mut part = Vec::with_capacity(RESTORE_CHUNK_BYTES);
         let read = backup.by_ref().take(RESTORE_CHUNK_BYTES as u64).read_to_end(&mut part);
-        if read.map_err(ArchiveFault::Data).map_err(refused)? == 0 {
+        if read.map_err(ArchiveError::Io).map_err(refused)? == 0 {
             return Ok(ReadSnapshot { index: description.index, provenance, parts });
         }
         parts.push(part.into());
@@ -120,7 +122,7 @@ async fn feed(api: &Api, body: Body, sender: mpsc::Sender<io::Result<Bytes>>) ->
         let piece = tokio::select! {
             // A stop does not wait for a slow client.
             biased;
-            () = api.services.stop.cancelled() => break Fault::Propose(ProposeFault::Stopping),
+            () = api.services.stop.cancelled() => break Fault::Propose(ProposeError::Stopping),
             piece = tokio::time::timeout_at(patience, stream.next()) => piece,
         };
         let Ok(piece) = piece else {
@@ -154,10 +156,11 @@ async fn replace(
     let restore = || id.to_owned();
     let count = u32::try_from(parts.len()).unwrap_or(u32::MAX);
     for (number, bytes) in (0..).zip(parts) {
-        done(api, call, Command::StagePart(StagePart { restore: restore(), number, bytes }))
+        done(api, call, Command::StagePart(StageRestorePart { restore: restore(), number, bytes }))
             .await?;
     }
-    done(api, call, Command::Restore(Restore { restore: restore(), parts: count, grace })).await
+    done(api, call, Command::Restore(CommitRestore { restore: restore(), parts: count, grace }))
+        .await
 }
 
 async fn done(api: &Api, call: &Call, command: Command) -> Result<(), Fault> {
@@ -165,7 +168,7 @@ async fn done(api: &Api, call: &Call, command: Command) -> Result<(), Fault> {
         Reply::Done(_) => Ok(()),
         Reply::Rejected(reject) => Err(Fault::Reject(reject)),
         other @ (Reply::CasMismatch
-        | Reply::NoLock(_)
+        | Reply::LockFailed(_)
         | Reply::Transacted(_)
         | Reply::Aborted(_)
         | Reply::Updated(_)) => Err(Fault::Bug(format!("a restore came to {other:?}"))),

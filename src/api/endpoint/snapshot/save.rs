@@ -10,8 +10,8 @@ use futures_util::stream;
 use lictor_base::model::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_TIMEOUT};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::GoDuration;
-use lictor_state::catalog::archive::{self, ArchivedServer, Description};
-use lictor_state::cluster::{Consistency, ProposeFault};
+use lictor_state::catalog::archive::{self, ArchiveMeta, ArchivedServer};
+use lictor_state::cluster::{ProposeError, ReadConsistency};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -25,26 +25,26 @@ use crate::request::guard::Permission as _;
 
 /// The state as a file: confirmed by a majority, unless `stale`.
 pub(crate) async fn save(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.snapshot().or_lack("acl:write", "")?;
+    call.acl.can_snapshot().or_lack("acl:write", "")?;
     call.check_datacenter(&api.options)?;
     let is_stale = call.params.has("stale");
-    let consistency = if is_stale { Consistency::Stale } else { Consistency::Linearizable };
-    api.services.propose.barrier(consistency).await?;
+    let consistency = if is_stale { ReadConsistency::Stale } else { ReadConsistency::Linearizable };
+    api.services.propose.read_barrier(consistency).await?;
     let saves = Arc::clone(&api.gate.saves);
-    let permit = saves.acquire_owned().await.map_err(|_| ProposeFault::Stopping)?;
+    let permit = saves.acquire_owned().await.map_err(|_| ProposeError::Stopping)?;
     // After the wait for a place: it holds what it shows for no longer than it is sent.
     let view = api.services.reader.load_full();
     if !view.is_ready() {
-        return Err(Fault::Propose(ProposeFault::NoLeader));
+        return Err(Fault::Propose(ProposeError::NoLeader));
     }
-    let cluster = api.services.propose.cluster();
+    let cluster = api.services.propose.cluster_status();
     let now = api.services.program.now();
     let members = servers(&api, &cluster, &view).into_iter().map(|server| ArchivedServer {
         suffrage: u8::from(!server.voter),
         id: server.id,
         address: server.address,
     });
-    let description = Description::new(view.revision().0, cluster.term, now.0, members.collect());
+    let description = ArchiveMeta::new(view.revision().0, cluster.term, now.0, members.collect());
     let index = Index {
         revision: view.revision().max(Revision(1)),
         has_leader: cluster.leader.is_some(),

@@ -90,7 +90,7 @@ impl<'a> BindingRuleJson<'a> {
             description: &rule.description,
             auth_method: &rule.method,
             selector: &rule.selector,
-            bind_type: rule.kind.word(),
+            bind_type: rule.kind.as_str(),
             bind_name: &rule.name,
             create_index: rule.create_revision,
             modify_index: rule.modify_revision,

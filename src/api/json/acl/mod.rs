@@ -12,7 +12,9 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
 use lictor_state::acl::replication::public_description;
-use lictor_state::acl::stored::{AclPolicy, AclRole, AclToken, GLOBAL_MANAGEMENT, Identities};
+use lictor_state::acl::stored::{
+    AclIdentities, AclPolicy, AclRole, AclToken, GLOBAL_MANAGEMENT_ID,
+};
 use lictor_state::acl::{AclRule, PolicyTemplate};
 use lictor_state::catalog::View;
 use serde::Serialize;
@@ -73,7 +75,7 @@ struct VariablesJson<'a> {
 }
 
 impl<'a> IdentitiesJson<'a> {
-    fn new(identities: &'a Identities) -> Self {
+    fn new(identities: &'a AclIdentities) -> Self {
         let services = identities.services.iter().map(|identity| ServiceIdentityJson {
             service_name: &identity.service,
             datacenters: &identity.datacenters,
@@ -83,7 +85,8 @@ impl<'a> IdentitiesJson<'a> {
             datacenter: &identity.datacenter,
         });
         let templated = identities.templated.iter().map(|policy| TemplatedPolicyJson {
-            template_id: PolicyTemplate::of(&policy.template).map_or("", PolicyTemplate::id),
+            template_id: PolicyTemplate::from_name_or_id(&policy.template)
+                .map_or("", PolicyTemplate::id),
             template_name: &policy.template,
             template_variables: (!policy.name.is_empty())
                 .then_some(VariablesJson { name: &policy.name }),
@@ -298,7 +301,7 @@ pub(crate) struct LegacyTokenJson<'a> {
 impl<'a> LegacyTokenJson<'a> {
     /// Nothing for a token that the old form cannot show.
     pub(crate) fn new(token: &'a AclToken) -> Option<Self> {
-        let manages = token.policies.iter().any(|id| id.as_str() == GLOBAL_MANAGEMENT);
+        let manages = token.policies.iter().any(|id| id.as_str() == GLOBAL_MANAGEMENT_ID);
         let legacy = token.legacy.as_ref();
         let is_management = manages || legacy.is_some_and(|legacy| legacy.is_management);
         (is_management || legacy.is_some()).then(|| Self {

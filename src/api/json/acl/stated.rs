@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use lictor_state::acl::PolicyTemplate;
-use lictor_state::acl::stored::{Identities, NodeIdentity, ServiceIdentity, TemplatedPolicy};
+use lictor_state::acl::stored::{AclIdentities, NodeIdentity, ServiceIdentity, TemplatedPolicy};
 use serde_json::Value;
 
 use crate::fault::Fault;
@@ -23,7 +23,7 @@ pub(crate) struct StatedToken {
     pub(crate) description: String,
     pub(crate) policies: Vec<Link>,
     pub(crate) roles: Vec<Link>,
-    pub(crate) identities: Identities,
+    pub(crate) identities: AclIdentities,
     pub(crate) is_local: bool,
     /// The auth method by which its owner logged in, as clients send it back.
     pub(crate) method: String,
@@ -46,7 +46,7 @@ pub(crate) struct StatedRole {
     pub(crate) name: String,
     pub(crate) description: String,
     pub(crate) policies: Vec<Link>,
-    pub(crate) identities: Identities,
+    pub(crate) identities: AclIdentities,
 }
 
 /// A token of before Consul 1.4.
@@ -165,7 +165,7 @@ fn links(object: &Object<'_>, key: &str) -> Result<Vec<Link>, Fault> {
     object.objects(key, "structs.ACLTokenLink")?.into_iter().map(link).collect()
 }
 
-fn identities(object: &Object<'_>) -> Result<Identities, Fault> {
+fn identities(object: &Object<'_>) -> Result<AclIdentities, Fault> {
     let service = |object: Object<'_>| {
         let service = object.text("ServiceName")?.to_owned();
         Ok(ServiceIdentity { service, datacenters: texts(&object, "Datacenters")? })
@@ -181,7 +181,7 @@ fn identities(object: &Object<'_>) -> Result<Identities, Fault> {
         let variables =
             object.object("TemplateVariables", "structs.ACLTemplatedPolicyVariables")?;
         Ok(TemplatedPolicy {
-            template: PolicyTemplate::of(word).ok_or_else(unknown)?.name().to_owned(),
+            template: PolicyTemplate::from_name_or_id(word).ok_or_else(unknown)?.name().to_owned(),
             name: variables.map_or(Ok(""), |variables| variables.text("Name"))?.to_owned(),
             datacenters: texts(&object, "Datacenters")?,
         })
@@ -189,7 +189,7 @@ fn identities(object: &Object<'_>) -> Result<Identities, Fault> {
     let services = object.objects("ServiceIdentities", "structs.ACLServiceIdentity")?;
     let nodes = object.objects("NodeIdentities", "structs.ACLNodeIdentity")?;
     let policies = object.objects("TemplatedPolicies", "structs.ACLTemplatedPolicy")?;
-    Ok(Identities {
+    Ok(AclIdentities {
         services: services.into_iter().map(service).collect::<Result<_, Fault>>()?,
         nodes: nodes.into_iter().map(node).collect::<Result<_, Fault>>()?,
         templated: policies.into_iter().map(templated).collect::<Result<_, Fault>>()?,

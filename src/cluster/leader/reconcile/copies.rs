@@ -6,7 +6,7 @@ use lictor_base::model::imported_node::{
     IMPORT_LOCK_KEY, IMPORTED_CHECK_ID, IMPORTED_CHECK_OUTPUT,
 };
 use lictor_base::model::time::Now;
-use lictor_state::catalog::command::CheckState;
+use lictor_state::catalog::command::CheckRegistration;
 use lictor_state::catalog::{Command, View};
 
 use crate::leader::reconcile::{serf_health, state_health};
@@ -15,7 +15,7 @@ use crate::leader::reconcile::{serf_health, state_health};
 /// works. The copies stay, and keep their health.
 #[must_use]
 pub fn date_copies(view: &View, now: Now) -> Option<(Now, Vec<Command>)> {
-    let lock = view.key(IMPORT_LOCK_KEY)?;
+    let lock = view.kv_pair(IMPORT_LOCK_KEY)?;
     let updated = Now(lock.flags);
     if lock.session.is_some() && now.since(updated) < SILENCE_MAX {
         return None;
@@ -26,7 +26,7 @@ pub fn date_copies(view: &View, now: Now) -> Option<(Now, Vec<Command>)> {
         let (id, name) = (check.id.clone(), check.name.clone());
         Some(state_health(
             &check.node,
-            CheckState { id, name, ..serf_health(check.status, &output).ok()? },
+            CheckRegistration { id, name, ..serf_health(check.status, &output).ok()? },
         ))
     });
     Some((updated, commands.collect::<Vec<_>>())).filter(|(_, commands)| !commands.is_empty())

@@ -10,7 +10,7 @@ use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::{Deregistration, DeregistrationTarget};
-use lictor_state::catalog::state::{NodeEntry, Tables};
+use lictor_state::catalog::state::{NodeEntry, TableRevisions};
 use lictor_state::catalog::{Command, View};
 
 use crate::leader::reconcile::{CONSUL, has_check, remove_node, serf_health, state_health};
@@ -49,7 +49,7 @@ pub fn remove_forgotten(
 }
 
 /// Until when a node is kept whose agent is not there; nothing for one that was registered since the last restore.
-fn awaited_until(tables: &Tables, entry: &NodeEntry) -> Option<Now> {
+fn awaited_until(tables: &TableRevisions, entry: &NodeEntry) -> Option<Now> {
     let is_restored = entry.node.create_revision <= tables.restored;
     is_restored
         .then(|| tables.restored_at.after(tables.restored_grace.unwrap_or(RESTORED_NODE_GRACE)))

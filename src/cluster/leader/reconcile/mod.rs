@@ -14,7 +14,7 @@ use lictor_base::model::name::{CheckId, Datacenter, NameError, NodeName, Service
 use lictor_base::model::number::{Revision, Weights};
 use lictor_base::model::service::Service;
 use lictor_state::catalog::command::{
-    CheckState, Deregistration, DeregistrationTarget, RegisteredMachine, Registration,
+    CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
 };
 use lictor_state::catalog::state::NodeEntry;
 use lictor_state::catalog::{Command, View};
@@ -76,7 +76,7 @@ fn welcome(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Comman
     if !is_known || !is_same {
         let registration = Box::new(Registration {
             node: member.name.clone(),
-            machine,
+            node_info: machine,
             service: service.clone().filter(|_| !is_same),
             checks: if is_known { Vec::new() } else { vec![alive] },
         });
@@ -104,10 +104,10 @@ fn mark_failed(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Co
 }
 
 /// Puts the check in place that says whether a node's agent is alive.
-fn state_health(node: &NodeName, health: CheckState) -> Command {
+fn state_health(node: &NodeName, health: CheckRegistration) -> Command {
     Command::Register(Box::new(Registration {
         node: node.clone(),
-        machine: None,
+        node_info: None,
         service: None,
         checks: vec![health],
     }))
@@ -119,8 +119,8 @@ fn remove_node(node: &NodeName) -> Command {
 }
 
 /// As much of a machine as the gossip knows; the rest comes from its agent.
-fn machine_of(member: &Member, id: &str) -> RegisteredMachine {
-    RegisteredMachine {
+fn machine_of(member: &Member, id: &str) -> NodeAttributes {
+    NodeAttributes {
         id: id.to_owned(),
         address: Address::Ip(member.address),
         tagged_addresses: BTreeMap::new(),
@@ -168,8 +168,8 @@ fn consul_service(member: &Member) -> Option<Service> {
     })
 }
 
-fn serf_health(status: HealthStatus, output: &str) -> Result<CheckState, NameError> {
-    Ok(CheckState {
+fn serf_health(status: HealthStatus, output: &str) -> Result<CheckRegistration, NameError> {
+    Ok(CheckRegistration {
         id: CheckId::new(SERF_HEALTH)?,
         name: "Serf Health Status".to_owned(),
         status,
@@ -181,7 +181,7 @@ fn serf_health(status: HealthStatus, output: &str) -> Result<CheckState, NameErr
     })
 }
 
-fn has_check(entry: &NodeEntry, state: &CheckState) -> bool {
+fn has_check(entry: &NodeEntry, state: &CheckRegistration) -> bool {
     entry.checks.get(&state.id).is_some_and(|check| {
         check.status == state.status && check.output == state.output && check.name == state.name
     })

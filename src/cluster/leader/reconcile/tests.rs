@@ -11,8 +11,8 @@ use lictor_base::model::name::{CheckId, Datacenter, NodeName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::{
-    CheckState, Deregistration, DeregistrationTarget, RegisteredMachine, Registration, Restore,
-    StagePart,
+    CheckRegistration, CommitRestore, Deregistration, DeregistrationTarget, NodeAttributes,
+    Registration, StageRestorePart,
 };
 use lictor_state::catalog::{Catalog, Command, Reply, View, apply, backup};
 
@@ -48,7 +48,7 @@ fn client(name: &str, status: MemberStatus) -> Member {
 }
 
 fn register(catalog: &mut Catalog, name: &str, id: &str, checks: &[&str]) {
-    let checks = checks.iter().map(|id| CheckState {
+    let checks = checks.iter().map(|id| CheckRegistration {
         id: CheckId::new(id).unwrap(),
         name: "Serf Health Status".to_owned(),
         status: HealthStatus::Passing,
@@ -60,7 +60,7 @@ fn register(catalog: &mut Catalog, name: &str, id: &str, checks: &[&str]) {
     });
     let registration = Registration {
         node: node(name),
-        machine: Some(RegisteredMachine {
+        node_info: Some(NodeAttributes {
             id: id.to_owned(),
             address: Address::new("10.9.9.9").unwrap(),
             tagged_addresses: BTreeMap::new(),
@@ -85,7 +85,7 @@ fn tell(catalog: &mut Catalog, commands: &[Command]) {
 fn show(command: &Command) -> String {
     match command {
         Command::Register(registration) | Command::Welcome(registration) => {
-            let Registration { node, machine, service, checks } = &**registration;
+            let Registration { node, node_info: machine, service, checks } = &**registration;
             let machine = machine.as_ref().map(|m| format!(" machine {:?} {}", m.id, m.address));
             let service = service.as_ref().map(|s| format!(" {}:{} {:?}", s.name, s.port, s.meta));
             let checks: Vec<_> = checks.iter().map(|c| format!(" {} {}", c.id, c.status)).collect();
@@ -283,8 +283,8 @@ fn restore(saved: &Catalog, now: Now, grace: Option<Duration>) -> Catalog {
     let (restore, bytes) = ("r".to_owned(), backup::encode(saved).into());
     let mut catalog = Catalog::default();
     for command in [
-        Command::StagePart(StagePart { restore: restore.clone(), number: 0, bytes }),
-        Command::Restore(Restore { restore, parts: 1, grace }),
+        Command::StagePart(StageRestorePart { restore: restore.clone(), number: 0, bytes }),
+        Command::Restore(CommitRestore { restore, parts: 1, grace }),
     ] {
         let revision = Revision(catalog.tables().applied.0 + 1);
         let (reply, _) = apply::apply(&mut catalog, revision, now, &command);

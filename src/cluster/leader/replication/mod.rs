@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::uuid_text::UuidText;
 use lictor_state::acl::replication::{
-    PrimaryAcls, SharedAcl, replica_description, replicated_revision,
+    PrimaryAcls, ReplicatedAcl, replica_description, replicated_revision,
 };
 use lictor_state::acl::stored::{AclPolicy, AclRole, AclToken};
 use lictor_state::catalog::command::AclDelete;
@@ -21,7 +21,7 @@ pub fn release_global_tokens(view: &View, initial: Option<&TokenSecret>) -> Vec<
     let mut tokens = view.acl_tokens();
     tokens.retain(|it| !it.is_local && !it.is_anonymous() && Some(&it.secret) != initial);
     let commands = tokens.iter().map(|token| {
-        if view.is_restored_global(token) {
+        if view.is_restored_global_token(token) {
             Command::AclTokenDelete(AclDelete { id: token.accessor.clone() })
         } else {
             Command::AclTokenSet(Box::new(AclToken { is_local: true, ..AclToken::clone(token) }))
@@ -37,11 +37,11 @@ pub fn replicate(view: &View, primary: &PrimaryAcls) -> Vec<Command> {
     let (mut commands, mut policies, mut roles) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     for row in &primary.rows {
         match row {
-            SharedAcl::Policy(policy) => {
+            ReplicatedAcl::Policy(policy) => {
                 policies.insert(&policy.id);
                 commands.extend(put_policy(view, policy));
             }
-            SharedAcl::Role(role) => {
+            ReplicatedAcl::Role(role) => {
                 roles.insert(&role.id);
                 commands.extend(put_role(view, role));
             }
@@ -65,7 +65,7 @@ pub fn replicate(view: &View, primary: &PrimaryAcls) -> Vec<Command> {
 }
 
 fn put_policy(view: &View, original: &AclPolicy) -> Option<Command> {
-    let holder = view.acl_policy_named(&original.name);
+    let holder = view.acl_policy_by_name(&original.name);
     let mut replica = AclPolicy {
         name: free_name(&original.name, &original.id, holder.as_ref().map(|it| &it.id)),
         description: replica_description(&original.description, original.modify_revision),
@@ -80,7 +80,7 @@ fn put_policy(view: &View, original: &AclPolicy) -> Option<Command> {
 }
 
 fn put_role(view: &View, original: &AclRole) -> Option<Command> {
-    let holder = view.acl_role_named(&original.name);
+    let holder = view.acl_role_by_name(&original.name);
     let mut replica = AclRole {
         name: free_name(&original.name, &original.id, holder.map(|it| &it.id)),
         description: replica_description(&original.description, original.modify_revision),

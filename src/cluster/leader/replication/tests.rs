@@ -4,7 +4,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_state::acl::replication::{PrimaryAcls, SharedAcl};
+use lictor_state::acl::replication::{PrimaryAcls, ReplicatedAcl};
 use lictor_state::acl::stored::{AclPolicy, AclToken};
 use lictor_state::catalog::{Catalog, Command, View, apply};
 use serde_json::json;
@@ -26,7 +26,7 @@ fn run(catalog: &mut Catalog, command: &Command) {
 
 /// Replicates until nothing differs, and returns the names of the stored policies in the order of their ids.
 fn converge(catalog: &mut Catalog, revision: u64, policies: &[AclPolicy]) -> Vec<String> {
-    let rows = policies.iter().cloned().map(Arc::new).map(SharedAcl::Policy).collect();
+    let rows = policies.iter().cloned().map(Arc::new).map(ReplicatedAcl::Policy).collect();
     let primary = PrimaryAcls { revision: Revision(revision), rows };
     for _ in 0..2 {
         for command in replicate(&View::new(catalog.clone()), &primary) {

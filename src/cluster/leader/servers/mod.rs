@@ -17,7 +17,7 @@ use lictor_base::model::autopilot::AutopilotConfig;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::Now;
-use lictor_state::cluster::{Cluster, PeerChange, RaftPeer};
+use lictor_state::cluster::{ClusterStatus, PeerChange, RaftPeer};
 
 use crate::leader::is_here;
 pub use crate::leader::servers::founding::{Founding, founding};
@@ -38,7 +38,7 @@ impl ServerClock {
     pub fn sample(
         &mut self,
         now: Now,
-        cluster: &Cluster,
+        cluster: &ClusterStatus,
         own: (&NodeName, &Datacenter),
         members: &[Member],
         settings: &AutopilotConfig,
@@ -83,7 +83,7 @@ impl ServerClock {
     fn voting(
         &self,
         now: Now,
-        cluster: &Cluster,
+        cluster: &ClusterStatus,
         servers: &[TaggedServer],
         settings: &AutopilotConfig,
     ) -> Option<PeerChange> {
@@ -100,7 +100,12 @@ impl ServerClock {
     }
 
     /// A server that has failed for a while, where the others are enough.
-    fn dead(&self, now: Now, cluster: &Cluster, settings: &AutopilotConfig) -> Option<PeerChange> {
+    fn dead(
+        &self,
+        now: Now,
+        cluster: &ClusterStatus,
+        settings: &AutopilotConfig,
+    ) -> Option<PeerChange> {
         let (all, failed) = (cluster.peers.len(), self.failed_since.len());
         let is_few = failed < all / 2;
         let is_enough = settings.min_quorum <= u64::try_from(all - failed).unwrap_or(u64::MAX);
@@ -143,7 +148,7 @@ fn server(member: &Member) -> Option<TaggedServer> {
 }
 
 /// A server that will not come back: it left, or its node has another number now, because its data was lost.
-fn gone(cluster: &Cluster, own: &NodeName, servers: &[TaggedServer]) -> Option<PeerChange> {
+fn gone(cluster: &ClusterStatus, own: &NodeName, servers: &[TaggedServer]) -> Option<PeerChange> {
     let others = cluster.peers.iter().filter(|peer| peer.node != *own);
     let is_gone = |peer: &&RaftPeer| {
         let has_left = |server: &TaggedServer| {
@@ -161,7 +166,7 @@ fn gone(cluster: &Cluster, own: &NodeName, servers: &[TaggedServer]) -> Option<P
 
 /// A server that is not in the cluster yet, or is reached elsewhere now.
 fn new<'a>(
-    cluster: &Cluster,
+    cluster: &ClusterStatus,
     servers: impl Iterator<Item = &'a TaggedServer>,
 ) -> Option<PeerChange> {
     let mut alive = servers.filter(|server| server.status == MemberStatus::Alive);

@@ -25,7 +25,7 @@ fn named(name: &str, id: u64, status: MemberStatus, tags: &[&str]) -> Member {
 }
 
 /// A cluster that `n1` leads, of voters and of servers without a vote; all say that they are well.
-fn cluster(voters: &[u64], others: &[u64]) -> Cluster {
+fn cluster(voters: &[u64], others: &[u64]) -> ClusterStatus {
     let peer = |id: &u64| server(&member(*id, MemberStatus::Alive, &[])).unwrap().peer;
     let others = others.iter().map(|id| RaftPeer { is_voter: false, ..peer(id) });
     let peers: Vec<RaftPeer> = voters.iter().map(peer).chain(others).collect();
@@ -41,19 +41,24 @@ fn cluster(voters: &[u64], others: &[u64]) -> Cluster {
         level: None,
     };
     let reports = peers.iter().map(report).collect();
-    Cluster {
+    ClusterStatus {
         peers,
         reports,
         leader: Some(1),
         is_leader: true,
         is_sound: true,
         last_log: 10,
-        ..Cluster::default()
+        ..ClusterStatus::default()
     }
 }
 
 /// What changes at these seconds, one after the other, while nothing else does.
-fn check(cluster: &Cluster, members: &[Member], seconds: &[u64], expected: &[Option<PeerChange>]) {
+fn check(
+    cluster: &ClusterStatus,
+    members: &[Member],
+    seconds: &[u64],
+    expected: &[Option<PeerChange>],
+) {
     let (own, dc) = (NodeName::new("n1").unwrap(), Datacenter::new("dc1").unwrap());
     let mut clock = ServerClock::default();
     let changes = seconds.iter().map(|second| {

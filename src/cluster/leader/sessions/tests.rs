@@ -5,7 +5,7 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::session::{Session, SessionBehavior, SessionId};
 use lictor_base::model::time::Now;
-use lictor_state::catalog::command::{RegisteredMachine, Registration, SessionDestroy};
+use lictor_state::catalog::command::{NodeAttributes, Registration, SessionDestroy};
 use lictor_state::catalog::{Catalog, Command, Reply, View, apply};
 
 use super::SessionTimers;
@@ -22,14 +22,14 @@ fn node() -> NodeName {
 
 fn with_node() -> Catalog {
     let mut catalog = Catalog::default();
-    let machine = RegisteredMachine {
+    let machine = NodeAttributes {
         id: String::new(),
         address: Address::new("10.0.0.1").unwrap(),
         tagged_addresses: BTreeMap::new(),
         meta: BTreeMap::new(),
     };
     let (machine, service, checks) = (Some(machine), None, Vec::new());
-    let registration = Registration { node: node(), machine, service, checks };
+    let registration = Registration { node: node(), node_info: machine, service, checks };
     tell(&mut catalog, &Command::Register(Box::new(registration)));
     catalog
 }

@@ -12,7 +12,7 @@ use lictor_base::model::name::KvKey;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::KvSet;
-use lictor_state::publish::publisher;
+use lictor_state::publish::view_channel;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt;
@@ -41,7 +41,7 @@ struct InMemory;
 impl StoreBuilder<TypeConfig, LogStore, StateMachine> for InMemory {
     async fn build(&self) -> Result<((), LogStore, StateMachine), StorageError<TypeConfig>> {
         let keeper = Keeper::new(None, Replica::default(), Arc::new(Health::new(None, 0)));
-        let publisher = Arc::new(publisher().0);
+        let publisher = Arc::new(view_channel().0);
         Ok((
             (),
             LogStore::in_memory(),
@@ -59,7 +59,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for OnDisk {
         let home = DataDir::open(dir.path()).unwrap();
         let health = Arc::new(Health::new(None, 0));
         let Parts { log, state, keeper, .. } = on_disk(home, health, serve).unwrap();
-        Ok((dir, log, StateMachine::new(state, Arc::new(publisher().0), keeper)))
+        Ok((dir, log, StateMachine::new(state, Arc::new(view_channel().0), keeper)))
     }
 }
 

@@ -170,7 +170,7 @@ impl Keeper {
 
     /// Takes a state that another server sent in the place of everything, durably.
     pub(in crate::raft) async fn install(self: &Arc<Self>, state: Replica) -> io::Result<()> {
-        let changes = Changes { is_everything: true, ..Changes::default() };
+        let changes = Changes { is_full_reset: true, ..Changes::default() };
         self.note(state, changes, 0, 0);
         self.persist().await
     }
@@ -262,7 +262,7 @@ impl Keeper {
             Ok(())
         };
         // All rows may have to be written.
-        let bytes = || self.state().catalog.stored_bytes();
+        let bytes = || self.state().catalog.estimated_bytes();
         let done = self.health.stalls.observe_bulk(spawn_blocking(locked), bytes).await;
         done.map_err(io::Error::other)?
     }

@@ -19,7 +19,7 @@ use futures_util::{Stream, StreamExt};
 use lictor_state::catalog::Reply;
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::reply::Changes;
-use lictor_state::publish::Publisher;
+use lictor_state::publish::ViewPublisher;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta};
 use tokio::sync::watch;
@@ -34,7 +34,7 @@ use crate::raft::types::{Entry, LogId, StoredMembership, TypeConfig};
 /// The state machine that openraft drives; it lives in one task and needs no lock.
 pub(in crate::raft) struct StateMachine {
     state: Replica,
-    publisher: Arc<Publisher>,
+    publisher: Arc<ViewPublisher>,
     /// Whether they go there.
     is_open: bool,
     /// The last entry that the published View contains.
@@ -61,7 +61,7 @@ struct Portion {
 impl StateMachine {
     pub(in crate::raft) fn new(
         state: Replica,
-        publisher: Arc<Publisher>,
+        publisher: Arc<ViewPublisher>,
         keeper: Arc<Keeper>,
     ) -> Self {
         Self { state, publisher, is_open: false, shown: watch::Sender::new(0), keeper }

@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 
 use lictor_base::model::number::Revision;
-use lictor_state::catalog::backup::{self, BackupFault};
+use lictor_state::catalog::backup::{self, BackupError};
 use lictor_state::catalog::{Catalog, View};
 use serde::{Deserialize, Serialize};
 
@@ -65,7 +65,7 @@ impl Saved {
     /// The bytes that go to the peer: `index_base` (little endian), then a backup. They are made while they are read.
     pub(in crate::raft) fn reader(&self) -> impl Read + Send + '_ {
         io::Cursor::new(self.index_base.to_le_bytes())
-            .chain(backup::BackupWriter::new(&self.catalog))
+            .chain(backup::BackupEncoder::new(&self.catalog))
     }
 }
 
@@ -73,19 +73,19 @@ impl Saved {
 pub(in crate::raft) struct SavedDecoder {
     /// The bytes of `index_base` that have arrived.
     index_base: Vec<u8>,
-    catalog: backup::Decoder,
+    catalog: backup::BackupDecoder,
 }
 
 impl SavedDecoder {
     pub(in crate::raft) fn new() -> Self {
-        Self { index_base: Vec::new(), catalog: backup::Decoder::with_staged() }
+        Self { index_base: Vec::new(), catalog: backup::BackupDecoder::with_staged() }
     }
 
     /// Reads the next bytes, wherever they are cut.
     ///
     /// # Errors
-    /// [`BackupFault`], where they cannot be those of a state.
-    pub(in crate::raft) fn push(&mut self, bytes: &[u8]) -> Result<(), BackupFault> {
+    /// [`BackupError`], where they cannot be those of a state.
+    pub(in crate::raft) fn push(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
         let missing = INDEX_BASE_BYTES.saturating_sub(self.index_base.len()).min(bytes.len());
         let (index_base, rest) = bytes.split_at(missing);
         self.index_base.extend_from_slice(index_base);
@@ -95,10 +95,11 @@ impl SavedDecoder {
     /// Ends the reading.
     ///
     /// # Errors
-    /// [`BackupFault`], where bytes are missing.
-    pub(in crate::raft) fn finish(self) -> Result<Saved, BackupFault> {
+    /// [`BackupError`], where bytes are missing.
+    pub(in crate::raft) fn finish(self) -> Result<Saved, BackupError> {
         let length = u64::try_from(self.index_base.len()).unwrap_or(u64::MAX);
-        let index_base = self.index_base.try_into().map_err(|_short| BackupFault::Short(length))?;
+        let index_base =
+            self.index_base.try_into().map_err(|_short| BackupError::Truncated(length))?;
         Ok(Saved { catalog: self.catalog.finish()?, index_base: u64::from_le_bytes(index_base) })
     }
 }

@@ -8,11 +8,11 @@ use lictor_base::model::name::KvKey;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::apply::apply;
-use lictor_state::catalog::backup::BackupFault;
+use lictor_state::catalog::backup::BackupError;
 use lictor_state::catalog::command::{Command, KvSet};
 use lictor_state::catalog::reply::Changes;
 use lictor_state::catalog::{Catalog, CommandLevel};
-use lictor_state::publish::publisher;
+use lictor_state::publish::view_channel;
 use openraft::storage::RaftStateMachine as _;
 use openraft::{EntryPayload, SnapshotMeta};
 use serde_json::json;
@@ -38,7 +38,7 @@ fn encode(saved: &Saved) -> Vec<u8> {
     bytes
 }
 
-fn decode(parts: &[&[u8]]) -> Result<Saved, BackupFault> {
+fn decode(parts: &[&[u8]]) -> Result<Saved, BackupError> {
     let mut decoder = SavedDecoder::new();
     parts.iter().try_for_each(|part| decoder.push(part))?;
     decoder.finish()
@@ -59,7 +59,7 @@ fn a_saved_state_that_is_cut_is_refused() {
         assert!(decode(&[&bytes[..end]]).is_err(), "cut at {end}");
         assert!(decode(&[&bytes[..end], &bytes[end..]]).is_ok(), "in two parts at {end}");
     }
-    assert!(matches!(decode(&[]), Err(BackupFault::Short(0))));
+    assert!(matches!(decode(&[]), Err(BackupError::Truncated(0))));
 }
 
 #[test]
@@ -78,7 +78,7 @@ async fn a_state_of_another_server_brings_its_position_along() {
     let health = Arc::new(Health::new(None, 0));
     let keeper = Arc::new(Keeper::new(Some(mirror), state, health));
     let mut machine =
-        StateMachine::new(Replica::default(), Arc::new(publisher().0), Arc::clone(&keeper));
+        StateMachine::new(Replica::default(), Arc::new(view_channel().0), Arc::clone(&keeper));
     let applied = Some(LogId { leader_id: LeaderId { term: 3, node_id: 9 }, index: 7 });
     let membership = StoredMembership::new(applied, Membership::new_with_defaults(vec![], [9]));
     let position = Position { applied, membership: membership.clone(), index_base: 1 << 40 };
@@ -120,7 +120,7 @@ async fn the_state_machine_stops_before_a_command_or_field_of_a_newer_version() 
     ] {
         let health = Arc::new(Health::new(None, 0));
         let keeper = Arc::new(Keeper::new(None, Replica::default(), Arc::clone(&health)));
-        let mut machine = StateMachine::new(Replica::default(), Arc::new(publisher().0), keeper);
+        let mut machine = StateMachine::new(Replica::default(), Arc::new(view_channel().0), keeper);
         let proposal = Proposal::decode(rmp_serde::to_vec_named(&command).unwrap().into(), Now(0));
         let payloads =
             [EntryPayload::Blank, EntryPayload::Normal(proposal.unwrap()), EntryPayload::Blank];

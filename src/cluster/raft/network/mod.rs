@@ -1,4 +1,4 @@
-//! openraft's messages to other servers → calls of the [`Transport`].
+//! openraft's messages to other servers → calls of the [`RpcTransport`].
 
 pub(in crate::raft) mod message;
 
@@ -13,7 +13,7 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::{Backoff, RPCOption};
 
 use lictor_base::model::lock::lock;
-use lictor_state::cluster::{Call, CallFault, Lane, Method, Transport};
+use lictor_state::cluster::{RpcCall, RpcError, RpcLane, RpcMethod, RpcTransport};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -39,7 +39,7 @@ pub(in crate::raft) struct Network {
     /// The number of this server.
     pub(in crate::raft) own: u64,
     pub(in crate::raft) cluster: Arc<ClusterId>,
-    transport: Arc<dyn Transport>,
+    transport: Arc<dyn RpcTransport>,
     pace: Pace,
     /// The log of the current run of the consensus, which has this server's latest vote.
     log: Option<LogStore>,
@@ -55,7 +55,7 @@ impl Network {
     pub(in crate::raft) fn new(
         own: u64,
         cluster: Arc<ClusterId>,
-        transport: Arc<dyn Transport>,
+        transport: Arc<dyn RpcTransport>,
     ) -> Self {
         let is_removed = Arc::new(watch::Sender::new(false));
         Self {
@@ -78,21 +78,21 @@ impl Network {
     /// Asks a server and waits for its answer, or until the server is somewhere else.
     ///
     /// # Errors
-    /// [`CallFault`]. An answer that cannot be read counts as none.
+    /// [`RpcError`]. An answer that cannot be read counts as none.
     pub(in crate::raft) async fn ask<Q: Serialize, A: DeserializeOwned>(
         &self,
         (to, address): (u64, SocketAddr),
-        (method, timeout): (Method, Duration),
+        (method, timeout): (RpcMethod, Duration),
         body: Q,
-    ) -> Result<A, CallFault> {
-        let is_for_leader = method.lane() == Lane::Requests;
+    ) -> Result<A, RpcError> {
+        let is_for_leader = method.lane() == RpcLane::Requests;
         let now = |known: &BTreeMap<u64, SocketAddr>| known.get(&to).copied().unwrap_or(address);
         let mut known = self.addresses.subscribe();
         let address = now(&known.borrow_and_update());
         let envelope = Envelope { cluster: self.cluster.known(), from: self.own, to, body };
         // Only what the leader is asked for may as well go to its successor.
         let connect_timeout = if is_for_leader { timeout.min(CONNECT_MAX) } else { timeout };
-        let call = Call { method, body: encode(&envelope), timeout, connect_timeout };
+        let call = RpcCall { method, body: encode(&envelope), timeout, connect_timeout };
         // The message may be large, and is encoded now.
         drop(envelope);
         let answer = tokio::select! {
@@ -101,10 +101,10 @@ impl Network {
             // What the leader works on ends with its connection; all else begins anew at the new address.
             Ok(_) = known.wait_for(|known| now(known) != address), if !is_for_leader => {
                 let reason = "the server is reached elsewhere now".to_owned();
-                return Err(CallFault::Unanswered { to: address, reason });
+                return Err(RpcError::Unanswered { to: address, reason });
             }
         };
-        decode(&answer).map_err(|fault| CallFault::Unanswered {
+        decode(&answer).map_err(|fault| RpcError::Unanswered {
             to: address,
             reason: format!("its answer cannot be read: {fault}"),
         })
@@ -116,12 +116,12 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: u64, node: &PeerNode) -> PeerConnection {
         let network = self.clone();
-        let append = (Method::Append, APPEND_MAX.max(self.pace.election_max()));
+        let append = (RpcMethod::Append, APPEND_MAX.max(self.pace.election_max()));
         PeerConnection { network, target: (target, node.address), append }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &PeerNode) -> PeerConnection {
-        let append = (Method::Heartbeat, self.pace.heartbeat());
+        let append = (RpcMethod::Heartbeat, self.pace.heartbeat());
         PeerConnection { append, ..self.new_client(target, node).await }
     }
 }
@@ -132,7 +132,7 @@ pub(in crate::raft) struct PeerConnection {
     /// The server's number and address.
     target: (u64, SocketAddr),
     /// How entries are sent, and how long an answer may take.
-    append: (Method, Duration),
+    append: (RpcMethod, Duration),
 }
 
 impl RaftNetworkV2<TypeConfig> for PeerConnection {
@@ -159,7 +159,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_vote((Method::Vote, option.hard_ttl()), request).await
+        self.ask_vote((RpcMethod::Vote, option.hard_ttl()), request).await
     }
 
     // The default grants without asking, which would defeat the pre-vote.
@@ -168,7 +168,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_vote((Method::PreVote, option.hard_ttl()), request).await
+        self.ask_vote((RpcMethod::PreVote, option.hard_ttl()), request).await
     }
 
     // openraft would give all of the state 200 ms.
@@ -191,7 +191,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let call = (Method::TakeOver, option.hard_ttl());
+        let call = (RpcMethod::TransferLeadership, option.hard_ttl());
         self.network.ask(self.target, call, request).await.map_err(|fault| explain(&fault))
     }
 
@@ -205,7 +205,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
 impl PeerConnection {
     async fn ask_vote(
         &self,
-        call: (Method, Duration),
+        call: (RpcMethod, Duration),
         request: VoteRequest<TypeConfig>,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         match self.network.ask(self.target, call, request).await {
@@ -237,7 +237,7 @@ impl PeerConnection {
             let message = StateMessage { vote, last, membership, number, is_last, bytes };
             // After the last part the other server writes all of them to its disk, one in a second at worst.
             let written = Duration::from_secs(if is_last { number } else { 0 });
-            let call = (Method::State, STATE_PART_MAX + written);
+            let call = (RpcMethod::InstallSnapshot, STATE_PART_MAX + written);
             let answer: SnapshotResponse<TypeConfig> = self
                 .network
                 .ask(self.target, call, message)
@@ -261,12 +261,12 @@ fn next_part(state: &mut impl Read) -> Bytes {
 }
 
 /// What openraft should make of a failed call: whether to pause before the next one.
-fn explain(fault: &CallFault) -> RPCError<TypeConfig> {
+fn explain(fault: &RpcError) -> RPCError<TypeConfig> {
     match fault {
-        CallFault::Unsent { .. } | CallFault::Refused(_) => {
+        RpcError::Unsent { .. } | RpcError::Refused(_) => {
             RPCError::Unreachable(Unreachable::new(fault))
         }
-        CallFault::Unanswered { .. } => RPCError::Network(NetworkError::new(fault)),
+        RpcError::Unanswered { .. } => RPCError::Network(NetworkError::new(fault)),
     }
 }
 
@@ -286,7 +286,7 @@ const STATE_PART_BYTES: usize = 1024 * 1024;
 
 #[cfg(test)]
 mod tests {
-    use lictor_state::cluster::NoTransport;
+    use lictor_state::cluster::NullTransport;
     use openraft::storage::RaftLogStorage as _;
 
     use super::*;
@@ -296,7 +296,7 @@ mod tests {
         let mut log = LogStore::in_memory();
         log.save_vote(&Vote::new_committed(5, 1)).await.unwrap();
         let mut network =
-            Network::new(1, Arc::default(), Arc::new(NoTransport)).at(Pace::new(1), log);
+            Network::new(1, Arc::default(), Arc::new(NullTransport)).at(Pace::new(1), log);
         let mut follower = network.new_client(2, &PeerNode::default()).await;
         for (term, is_held_back) in [(3, true), (5, false)] {
             let vote = Vote::new_committed(term, 1);

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lictor_state::cluster::{Answered, CallFault, CallHandler, Method};
+use lictor_state::cluster::{RpcError, RpcFuture, RpcHandler, RpcMethod};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
 };
@@ -25,62 +25,62 @@ use crate::raft::types::{Raft, TypeConfig};
 
 type RaftFailure = openraft::errors::RaftError<TypeConfig>;
 
-impl CallHandler for RaftNode {
-    fn answer(&self, method: Method, body: Bytes) -> Answered<'_> {
+impl RpcHandler for RaftNode {
+    fn handle(&self, method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
         Box::pin(async move {
             let consensus = self.inner.consensus.load_full();
             let raft = &consensus.raft;
             match method {
                 // They would queue up in memory for as long as the disk hangs.
-                Method::Heartbeat | Method::Append | Method::State
+                RpcMethod::Heartbeat | RpcMethod::Append | RpcMethod::InstallSnapshot
                     if self.inner.health.stalls.is_hung() =>
                 {
                     Err(refuse(hang_reason()))
                 }
-                Method::PreVote => {
+                RpcMethod::PreVote => {
                     let request = self.open(&body).await?;
                     self.vote(request, async |request| raft.pre_vote(request).await).await
                 }
-                Method::Vote => {
+                RpcMethod::Vote => {
                     let request = self.open(&body).await?;
                     self.vote(request, async |request| raft.vote(request).await).await
                 }
-                Method::Heartbeat => {
+                RpcMethod::Heartbeat => {
                     let message: AppendMessage = self.open(&body).await?;
                     self.follow_leader(message, |request| answer_heartbeat(raft, request)).await
                 }
-                Method::Append => {
+                RpcMethod::Append => {
                     let message: AppendMessage = self.open(&body).await?;
                     let append = async |request| raft.append_entries(request).await.map_err(refuse);
                     self.follow_leader(message, append).await
                 }
-                Method::State => {
+                RpcMethod::InstallSnapshot => {
                     let message = self.open(&body).await?;
                     Ok(encode(&self.take_state(raft, message).await?))
                 }
-                Method::TakeOver => {
+                RpcMethod::TransferLeadership => {
                     let request = self.open(&body).await?;
                     Ok(encode(&raft.handle_transfer_leader(request).await.map_err(refuse)?))
                 }
-                Method::Found => {
+                RpcMethod::Bootstrap => {
                     let Envelope { from, body, .. } = self.check(&body)?;
                     let (formation, current) = (&self.inner.formation, &self.inner.consensus);
                     Ok(encode(&formation.answer_founder(current, from, body).await?))
                 }
-                Method::Propose => self.obey::<Write>(&body).await,
-                Method::Renew => self.obey::<Renewal>(&body).await,
-                Method::ChangePeers => self.obey::<Change>(&body).await,
-                Method::Barrier => self.obey::<Barrier>(&body).await,
-                Method::Progress => {
+                RpcMethod::Propose => self.obey::<Write>(&body).await,
+                RpcMethod::RenewSession => self.obey::<Renewal>(&body).await,
+                RpcMethod::ChangePeers => self.obey::<Change>(&body).await,
+                RpcMethod::Barrier => self.obey::<Barrier>(&body).await,
+                RpcMethod::Progress => {
                     let LogProgress {} = self.open(&body).await?;
                     Ok(encode(&self.report()))
                 }
-                Method::Order
-                | Method::Follow
-                | Method::Resolve
-                | Method::FollowPrimary
-                | Method::Recall
-                | Method::FollowAbroad => {
+                RpcMethod::ClientRequest
+                | RpcMethod::Subscribe
+                | RpcMethod::Resolve
+                | RpcMethod::SubscribePrimary
+                | RpcMethod::Recall
+                | RpcMethod::SubscribeCrossDc => {
                     Err(refuse("the consensus does not answer agents that are no servers"))
                 }
             }
@@ -90,7 +90,7 @@ impl CallHandler for RaftNode {
 
 impl RaftNode {
     /// Reads a message that is for this server.
-    fn check<T: DeserializeOwned>(&self, body: &[u8]) -> Result<Envelope<T>, CallFault> {
+    fn check<T: DeserializeOwned>(&self, body: &[u8]) -> Result<Envelope<T>, RpcError> {
         let envelope: Envelope<T> = decode(body).map_err(refuse)?;
         let (name, id) = (&self.inner.own.name, self.inner.id);
         if envelope.to != id {
@@ -101,7 +101,7 @@ impl RaftNode {
     }
 
     /// Reads a message that is for this server and from its cluster.
-    pub(super) async fn open<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, CallFault> {
+    pub(super) async fn open<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, RpcError> {
         let envelope = self.check(body)?;
         // A server that lost the file with its cluster learns it again from the leader.
         let Some(theirs) = envelope.cluster else { return Ok(envelope.body) };
@@ -114,7 +114,7 @@ impl RaftNode {
         &self,
         request: VoteRequest<TypeConfig>,
         vote: impl AsyncFnOnce(VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, RaftFailure>,
-    ) -> Result<Bytes, CallFault> {
+    ) -> Result<Bytes, RpcError> {
         let members = self.metrics().committed_membership_config;
         let is_member = members.get_node(&request.vote.leader_id.node_id).is_some();
         if !is_member && request.last_log_id < *members.log_id() {
@@ -129,8 +129,8 @@ impl RaftNode {
         message: AppendMessage,
         append: impl AsyncFnOnce(
             AppendEntriesRequest<TypeConfig>,
-        ) -> Result<AppendEntriesResponse<TypeConfig>, CallFault>,
-    ) -> Result<Bytes, CallFault> {
+        ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError>,
+    ) -> Result<Bytes, RpcError> {
         let arrived = Instant::now();
         let request = message.decode().map_err(refuse)?;
         let (vote, committed) = (request.vote, request.leader_commit);
@@ -147,7 +147,7 @@ impl RaftNode {
         &self,
         raft: &Raft,
         message: StateMessage,
-    ) -> Result<SnapshotResponse<TypeConfig>, CallFault> {
+    ) -> Result<SnapshotResponse<TypeConfig>, RpcError> {
         let own = self.metrics().vote;
         if message.vote < own {
             // The sender does not lead any more.
@@ -183,7 +183,7 @@ impl RaftNode {
 async fn answer_heartbeat(
     raft: &Raft,
     request: AppendEntriesRequest<TypeConfig>,
-) -> Result<AppendEntriesResponse<TypeConfig>, CallFault> {
+) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
     let vote = request.vote;
     let answered = raft.append_entries(request);
     let follows = async {
@@ -200,8 +200,8 @@ async fn answer_heartbeat(
     }
 }
 
-pub(super) fn refuse(reason: impl Display) -> CallFault {
-    CallFault::Refused(reason.to_string())
+pub(super) fn refuse(reason: impl Display) -> RpcError {
+    RpcError::Refused(reason.to_string())
 }
 
 /// How long a heartbeat waits for the disk.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::FutureExt as _;
 use lictor_base::model::principal::Principal;
-use lictor_state::cluster::Propose as _;
+use lictor_state::cluster::Proposer as _;
 
 use crate::raft::RaftNode;
 use crate::raft::node::tests::{set, start_failing, start_guarded, start_in, write};

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use lictor_base::model::lock::lock;
 use lictor_base::supervise::in_current_process;
-use lictor_state::publish::Publisher;
+use lictor_state::publish::ViewPublisher;
 use openraft::StorageHelper;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::type_config::alias::WatchReceiverOf;
@@ -53,7 +53,7 @@ impl Consensus {
     pub(super) async fn start(
         parts: Parts,
         network: Network,
-        publisher: Arc<Publisher>,
+        publisher: Arc<ViewPublisher>,
         pace: Pace,
     ) -> Result<Self, RaftFault> {
         let Parts { id, mut log, state, keeper, .. } = parts;
@@ -92,7 +92,7 @@ impl Consensus {
         &self,
         id: u64,
         network: Network,
-        publisher: Arc<Publisher>,
+        publisher: Arc<ViewPublisher>,
         pace: Pace,
     ) -> Result<Self, RaftFault> {
         // From now on orders wait for the next run.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use futures_util::future::try_join_all;
 use lictor_base::model::lock::lock;
-use lictor_state::cluster::{CallFault, Method, ProposeFault, RaftPeer};
+use lictor_state::cluster::{ProposeError, RaftPeer, RpcError, RpcMethod};
 use openraft::errors::{InitializeError, RaftError};
 use serde::{Deserialize, Serialize};
 
@@ -68,8 +68,8 @@ impl ClusterFormation {
         &self,
         consensus: &ArcSwap<Consensus>,
         servers: Vec<RaftPeer>,
-    ) -> Result<(), ProposeFault> {
-        let fault = |text: String| ProposeFault::Peers(format!("cannot found a cluster: {text}"));
+    ) -> Result<(), ProposeError> {
+        let fault = |text: String| ProposeError::Peers(format!("cannot found a cluster: {text}"));
         {
             let mut founding = lock(&self.state);
             if let Founding::Promised { founder, .. } = &*founding
@@ -87,7 +87,7 @@ impl ClusterFormation {
         let others = servers.iter().filter(|server| server.id != self.network.own);
         let asked = others.map(|server| async move {
             let message = FoundingMessage::Promise { founder: self.own.address };
-            let call = (Method::Found, PROMISE_MAX);
+            let call = (RpcMethod::Bootstrap, PROMISE_MAX);
             self.network.ask::<_, ()>((server.id, server.address), call, message).await
         });
         let promised = try_join_all(asked).await;
@@ -127,7 +127,7 @@ impl ClusterFormation {
         consensus: &ArcSwap<Consensus>,
         founder: u64,
         message: FoundingMessage,
-    ) -> Result<(), CallFault> {
+    ) -> Result<(), RpcError> {
         let name = &self.own.name;
         match message {
             FoundingMessage::Yield => {
@@ -151,7 +151,7 @@ impl ClusterFormation {
     }
 
     /// Accepts a call from the server `from` of the cluster `theirs`, and joins that cluster if this server has none.
-    pub(super) async fn admit(&self, theirs: u64, from: u64) -> Result<(), CallFault> {
+    pub(super) async fn admit(&self, theirs: u64, from: u64) -> Result<(), RpcError> {
         let own = self.join(theirs).await?;
         if own != theirs {
             let name = &self.own.name;
@@ -177,7 +177,7 @@ impl ClusterFormation {
     }
 
     /// Has this server belong to an existing cluster, durably, and returns the cluster that it belongs to.
-    async fn join(&self, cluster: u64) -> Result<u64, CallFault> {
+    async fn join(&self, cluster: u64) -> Result<u64, RpcError> {
         let own = &self.network.cluster;
         if let Some(own) = own.known() {
             return Ok(own);
@@ -189,7 +189,7 @@ impl ClusterFormation {
     /// Goes over to `next`, where no founder of another cluster counts on this server. Of two founders the one with the
     /// lower
     /// `rank` wins.
-    async fn follow(&self, cluster: u64, rank: u64, next: Founding) -> Result<(), CallFault> {
+    async fn follow(&self, cluster: u64, rank: u64, next: Founding) -> Result<(), RpcError> {
         let name = &self.own.name;
         loop {
             let (other, address) = {
@@ -221,7 +221,7 @@ impl ClusterFormation {
                 }
                 (other, address)
             };
-            let (call, message) = ((Method::Found, YIELD_MAX), FoundingMessage::Yield);
+            let (call, message) = ((RpcMethod::Bootstrap, YIELD_MAX), FoundingMessage::Yield);
             let yielded = self.network.ask::<_, ()>((other, address), call, message).await;
             yielded.map_err(|fault| {
                 let text = "has promised to found a cluster with server";

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use lictor_base::model::lock::lock;
-use lictor_state::cluster::Propose as _;
+use lictor_state::cluster::Proposer as _;
 
 use crate::raft::node::RaftNode;
 use crate::raft::node::failover::election_delay;
@@ -58,7 +58,7 @@ impl NodeInside<'_> {
 
     /// Marks the current term as one whose leader is handing over.
     pub fn begin_handover(&self) {
-        self.0.inner.handing_over.store(self.0.cluster().term, Ordering::Release);
+        self.0.inner.handing_over.store(self.0.cluster_status().term, Ordering::Release);
     }
 
     /// Gives the core of the consensus something that panics there.

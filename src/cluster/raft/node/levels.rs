@@ -10,7 +10,7 @@ use std::time::Duration;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
 use lictor_state::catalog::CommandLevel;
-use lictor_state::cluster::{CallFault, Method, ProposeFault};
+use lictor_state::cluster::{ProposeError, RpcError, RpcMethod};
 
 use crate::raft::network::Network;
 use crate::raft::types::{PeerNode, Proposal, StoredMembership};
@@ -38,7 +38,7 @@ impl PeerLevels {
         &self,
         proposal: Proposal,
         servers: impl Iterator<Item = (&'a u64, &'a PeerNode)>,
-    ) -> Result<Proposal, ProposeFault> {
+    ) -> Result<Proposal, ProposeError> {
         let levels = lock(&self.0);
         fit(proposal, servers.map(|(id, peer)| (&peer.name, levels.get(id).copied().flatten())))
     }
@@ -49,19 +49,19 @@ pub(super) async fn probe_level(
     network: &Network,
     server: (u64, SocketAddr),
 ) -> Option<CommandLevel> {
-    match network.ask(server, (Method::Recall, PROBE_TIMEOUT), ()).await {
-        Err(CallFault::Refused(reason)) if reason.contains("knows no method") => {
+    match network.ask(server, (RpcMethod::Recall, PROBE_TIMEOUT), ()).await {
+        Err(RpcError::Refused(reason)) if reason.contains("knows no method") => {
             Some(CommandLevel::BASE)
         }
-        Ok(()) | Err(CallFault::Refused(_)) => Some(CommandLevel::ZONES),
-        Err(CallFault::Unsent { .. } | CallFault::Unanswered { .. }) => None,
+        Ok(()) | Err(RpcError::Refused(_)) => Some(CommandLevel::ZONES),
+        Err(RpcError::Unsent { .. } | RpcError::Unanswered { .. }) => None,
     }
 }
 
 fn fit<'a>(
     proposal: Proposal,
     servers: impl Iterator<Item = (&'a NodeName, Option<CommandLevel>)>,
-) -> Result<Proposal, ProposeFault> {
+) -> Result<Proposal, ProposeError> {
     let levels = servers.map(|(name, level)| (level.unwrap_or(UNREACHED_LEVEL), name));
     match levels.min() {
         Some((level, name)) if level < proposal.command().level() => {
@@ -73,8 +73,8 @@ fn fit<'a>(
 }
 
 /// Uses an existing variant, so that older agents can decode the error.
-pub(super) fn too_old(server: &NodeName) -> ProposeFault {
-    ProposeFault::Peers(format!(
+pub(super) fn too_old(server: &NodeName) -> ProposeError {
+    ProposeError::Peers(format!(
         "server `{server}` does not support this write: upgrade it, or remove it from the cluster"
     ))
 }

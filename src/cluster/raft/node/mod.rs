@@ -53,10 +53,10 @@ use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::{Command, Reply};
 use lictor_state::cluster::{
-    Cluster, Consistency, LeaderContact, PeerChange, PeerReport, Propose, ProposeFault, Proposed,
-    RaftPeer, Renewals, Transport,
+    ClusterStatus, LeaderContact, PeerChange, PeerReport, ProposeError, ProposeFuture, Proposer,
+    RaftPeer, ReadConsistency, RpcTransport, SessionRenewals,
 };
-use lictor_state::publish::Publisher;
+use lictor_state::publish::ViewPublisher;
 use openraft::RaftMetrics;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
@@ -90,7 +90,7 @@ pub struct RaftOptions {
     pub data_dir: Option<DataDir>,
     pub node: NodeName,
     /// The way to the other servers.
-    pub transport: Arc<dyn Transport>,
+    pub transport: Arc<dyn RpcTransport>,
     /// Where the RPC of this server is reached.
     pub address: SocketAddr,
     /// Whether it may found a cluster of its own.
@@ -134,7 +134,7 @@ struct Inner {
     handing_over: AtomicU64,
     snapshots: SnapshotReceiver,
     monitor: PeerMonitor,
-    publisher: Arc<Publisher>,
+    publisher: Arc<ViewPublisher>,
     /// Whether the disk can be written to.
     health: Arc<Health>,
     shedding: LoadShedding,
@@ -150,7 +150,7 @@ struct Inner {
     leader_hold: Duration,
     clock: fn() -> Now,
     /// Sessions that were renewed while this server leads.
-    renewals: Renewals,
+    renewals: SessionRenewals,
     /// What runs until the stop.
     tasks: Mutex<JoinSet<()>>,
     /// Cancelled once the consensus works no more, and cannot start again in this process.
@@ -172,7 +172,7 @@ impl RaftNode {
 
     /// Why this server has stopped applying the log, if it has.
     #[must_use]
-    pub fn failure(&self) -> Option<ProposeFault> {
+    pub fn failure(&self) -> Option<ProposeError> {
         self.inner.health.refusal()
     }
 
@@ -203,9 +203,9 @@ impl RaftNode {
     /// cluster, the others are then part of it. Does nothing on a server that belongs to a cluster.
     ///
     /// # Errors
-    /// [`ProposeFault::Peers`], where another server does not take part, for instance because it belongs to a cluster; that
+    /// [`ProposeError::Peers`], where another server does not take part, for instance because it belongs to a cluster; that
     /// cluster's leader has to add this server.
-    pub async fn found(&self, servers: Vec<RaftPeer>) -> Result<(), ProposeFault> {
+    pub async fn found(&self, servers: Vec<RaftPeer>) -> Result<(), ProposeError> {
         self.inner.formation.found(&self.inner.consensus, servers).await
     }
 
@@ -227,7 +227,7 @@ impl RaftNode {
 
     /// Sessions that are renewed while this server leads, for its timers.
     #[must_use]
-    pub fn renewals(&self) -> Renewals {
+    pub fn renewals(&self) -> SessionRenewals {
         self.inner.renewals.clone()
     }
 
@@ -247,7 +247,7 @@ impl RaftNode {
             drop(lock(&inner.home).take());
             closed
         });
-        let bytes = || self.consensus().keeper.state().catalog.stored_bytes();
+        let bytes = || self.consensus().keeper.state().catalog.estimated_bytes();
         let closed = time_limited(stop, bytes).await.flatten();
         closed.map_err(|source| RaftFault::Unwritten { path, source })
     }
@@ -258,7 +258,7 @@ impl RaftNode {
         NodeInside(self)
     }
 
-    fn describe(&self) -> Cluster {
+    fn describe(&self) -> ClusterStatus {
         let inner = &self.inner;
         let consensus = inner.consensus.load_full();
         let metrics = self.metrics();
@@ -272,7 +272,7 @@ impl RaftNode {
         let term = |id: Option<LogId>| id.map_or(0, |id| id.leader_id.term);
         let last_log = consensus.log.last();
         let is_leader = leader == Some(inner.id);
-        Cluster {
+        ClusterStatus {
             peers: peers.collect(),
             leader,
             is_leader,
@@ -280,14 +280,14 @@ impl RaftNode {
             term: metrics.current_term,
             last_log: index(last_log),
             last_log_term: term(last_log),
-            committed: index(metrics.local_committed),
-            applied: index(metrics.last_applied),
-            saved: index(metrics.snapshot),
-            saved_term: term(metrics.snapshot),
-            configured: index(*metrics.membership_config.log_id()),
+            commit_index: index(metrics.local_committed),
+            applied_index: index(metrics.last_applied),
+            snapshot_index: index(metrics.snapshot),
+            snapshot_term: term(metrics.snapshot),
+            membership_index: index(*metrics.membership_config.log_id()),
             is_sound: is_running,
             unchanged_for: inner.health.failed_since().unwrap_or_else(|| inner.contact.uptime()),
-            heartbeat: consensus.pace.heartbeat(),
+            heartbeat_interval: consensus.pace.heartbeat(),
             is_disk_full: inner.health.is_full(),
             reports: inner.monitor.reports(),
         }
@@ -296,7 +296,7 @@ impl RaftNode {
     /// What this server says of itself when another asks.
     fn report(&self) -> PeerReport {
         let pace = self.inner.monitor.own_pace(&self.consensus()).factor();
-        let report = self.describe().own_report(self.inner.id);
+        let report = self.describe().local_report(self.inner.id);
         let is_sound = report.is_sound && !self.inner.health.is_impaired();
         PeerReport { is_sound, pace, ..report }
     }
@@ -333,21 +333,25 @@ impl Inner {
     }
 }
 
-impl Propose for RaftNode {
-    fn propose<'a>(&'a self, principal: &'a Principal, command: Command) -> Proposed<'a, Reply> {
+impl Proposer for RaftNode {
+    fn propose<'a>(
+        &'a self,
+        principal: &'a Principal,
+        command: Command,
+    ) -> ProposeFuture<'a, Reply> {
         Box::pin(self.propose_command(principal, command))
     }
 
-    fn renew<'a>(&'a self, _: &'a Principal, session: SessionId) -> Proposed<'a, ()> {
+    fn renew_session<'a>(&'a self, _: &'a Principal, session: SessionId) -> ProposeFuture<'a, ()> {
         Box::pin(async move { self.order(&Renewal { session }).await })
     }
 
-    fn barrier(&self, consistency: Consistency) -> Proposed<'_, ()> {
+    fn read_barrier(&self, consistency: ReadConsistency) -> ProposeFuture<'_, ()> {
         Box::pin(async move {
             match consistency {
-                Consistency::Stale => Ok(()),
-                Consistency::Lease => self.confirm(false).await,
-                Consistency::Linearizable => {
+                ReadConsistency::Stale => Ok(()),
+                ReadConsistency::Lease => self.confirm(false).await,
+                ReadConsistency::Linearizable => {
                     let begun = Instant::now();
                     let confirmed = self.confirm(true).await;
                     time_confirmation(begun.elapsed());
@@ -357,11 +361,11 @@ impl Propose for RaftNode {
         })
     }
 
-    fn change_peers<'a>(&'a self, _: &'a Principal, change: PeerChange) -> Proposed<'a, ()> {
+    fn change_peers<'a>(&'a self, _: &'a Principal, change: PeerChange) -> ProposeFuture<'a, ()> {
         Box::pin(async move { self.order(&Change(change)).await })
     }
 
-    fn cluster(&self) -> Cluster {
+    fn cluster_status(&self) -> ClusterStatus {
         self.describe()
     }
 

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
 use lictor_state::catalog::CommandLevel;
-use lictor_state::cluster::{CallFault, Method, PeerReport, ProposeFault};
+use lictor_state::cluster::{PeerReport, ProposeError, RpcError, RpcMethod};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -80,12 +80,12 @@ impl PeerMonitor {
     /// The proposal in a form that every server supports.
     ///
     /// # Errors
-    /// [`ProposeFault::Peers`] with the name of the oldest server, if there is no such form.
+    /// [`ProposeError::Peers`] with the name of the oldest server, if there is no such form.
     pub(super) async fn fit_to_servers(
         &self,
         consensus: &ArcSwap<Consensus>,
         proposal: Proposal,
-    ) -> Result<Proposal, ProposeFault> {
+    ) -> Result<Proposal, ProposeError> {
         if !proposal.is_supported() {
             return Err(too_old(&self.name));
         }
@@ -106,7 +106,7 @@ impl PeerMonitor {
         &self,
         consensus: &ArcSwap<Consensus>,
         server: (u64, SocketAddr),
-    ) -> Result<PeerReport, CallFault> {
+    ) -> Result<PeerReport, RpcError> {
         let begun = Instant::now();
         let report = request_report(&self.network, server, REPORT_TIMEOUT).await;
         if report.is_ok() {
@@ -130,8 +130,8 @@ pub(super) async fn request_report(
     network: &Network,
     server: (u64, SocketAddr),
     timeout: Duration,
-) -> Result<PeerReport, CallFault> {
-    network.ask(server, (Method::Progress, timeout), LogProgress {}).await
+) -> Result<PeerReport, RpcError> {
+    network.ask(server, (RpcMethod::Progress, timeout), LogProgress {}).await
 }
 
 /// How long an answer may take.

@@ -1,6 +1,6 @@
 //! What only the leader can do → done here, or by the server that leads.
 //!
-//! An [`LeaderOrder`] is repeated while it certainly was not taken ([`Attempt`]): no leader was known, the leader could not be
+//! An [`LeaderOrder`] is repeated while it certainly was not taken ([`AttemptOutcome`]): no leader was known, the leader could not be
 //! reached, or the server that was asked did not lead. Its caller waits for an election as long as `leader_hold`.
 //!
 //! Read barriers and session renewals are defined here; writes are in `write.rs`, and membership changes in `peers.rs`.
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::session::SessionId;
-use lictor_state::cluster::{Attempt, CallFault, Method, ProposeFault, repeat};
+use lictor_state::cluster::{AttemptOutcome, ProposeError, RpcError, RpcMethod, retry_until_final};
 use openraft::LinearizerOption;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{LinearizableReadError, RaftError};
@@ -26,7 +26,7 @@ use crate::raft::types::PeerNode;
 /// Something that only the leader can do.
 pub(super) trait LeaderOrder: Serialize + DeserializeOwned + Send + Sync {
     /// The call that carries it to another server.
-    const METHOD: Method;
+    const METHOD: RpcMethod;
     /// Whether it does no harm to do it twice.
     const IS_REPEATABLE: bool;
     type Result: Serialize + DeserializeOwned + Send;
@@ -35,7 +35,7 @@ pub(super) trait LeaderOrder: Serialize + DeserializeOwned + Send + Sync {
     fn perform(
         &self,
         node: &RaftNode,
-    ) -> impl Future<Output = Result<Performed<Self::Result>, ProposeFault>> + Send;
+    ) -> impl Future<Output = Result<Performed<Self::Result>, ProposeError>> + Send;
 }
 
 /// What became of an order.
@@ -58,11 +58,11 @@ pub(super) struct Barrier {
 }
 
 impl LeaderOrder for Barrier {
-    const METHOD: Method = Method::Barrier;
+    const METHOD: RpcMethod = RpcMethod::Barrier;
     const IS_REPEATABLE: bool = true;
     type Result = ();
 
-    async fn perform(&self, node: &RaftNode) -> Result<Performed<()>, ProposeFault> {
+    async fn perform(&self, node: &RaftNode) -> Result<Performed<()>, ProposeError> {
         let consensus = node.inner.consensus.load_full();
         if node.inner.is_between_runs() {
             return Ok(Performed::NotLeader);
@@ -92,15 +92,15 @@ pub(super) struct Renewal {
 }
 
 impl LeaderOrder for Renewal {
-    const METHOD: Method = Method::Renew;
+    const METHOD: RpcMethod = RpcMethod::RenewSession;
     const IS_REPEATABLE: bool = true;
     type Result = ();
 
-    async fn perform(&self, node: &RaftNode) -> Result<Performed<()>, ProposeFault> {
+    async fn perform(&self, node: &RaftNode) -> Result<Performed<()>, ProposeError> {
         // A server that only believes that it leads must not say that the session lives on.
         let outcome = Barrier { is_linearizable: false }.perform(node).await?;
         if let Performed::Done { .. } = outcome {
-            node.inner.renewals.note(self.session);
+            node.inner.renewals.record(self.session);
         }
         Ok(outcome)
     }
@@ -108,13 +108,13 @@ impl LeaderOrder for Renewal {
 
 impl RaftNode {
     /// Has the leader do something. The local View shows it when this returns.
-    pub(super) async fn order<O: LeaderOrder>(&self, order: &O) -> Result<O::Result, ProposeFault> {
+    pub(super) async fn order<O: LeaderOrder>(&self, order: &O) -> Result<O::Result, ProposeError> {
         let give_up = Instant::now() + self.inner.leader_hold;
         let attempt = || self.attempt(order);
         let (shedding, health) = (&self.inner.shedding, &self.inner.health);
         let (index, result) = tokio::select! {
             biased;
-            done = repeat(attempt, |_| self.wait_for_leader(give_up)) => done?,
+            done = retry_until_final(attempt, |_| self.wait_for_leader(give_up)) => done?,
             fault = shedding.wait_for_disk_timeout(health) => return Err(unconfirmed::<O>(fault)),
         };
         if self.shows(index).await {
@@ -123,14 +123,14 @@ impl RaftNode {
         self.inner.health.check().map_err(unconfirmed::<O>)?;
         tracing::warn!(index, "this server is too far behind to show what the leader did");
         // What was written stays written.
-        if O::IS_REPEATABLE { Err(ProposeFault::NoLeader) } else { Ok(result) }
+        if O::IS_REPEATABLE { Err(ProposeError::NoLeader) } else { Ok(result) }
     }
 
     /// Waits until the published View is fresh enough for a lease read or a linearizable read.
-    pub(super) async fn confirm(&self, is_linearizable: bool) -> Result<(), ProposeFault> {
+    pub(super) async fn confirm(&self, is_linearizable: bool) -> Result<(), ProposeError> {
         let inner = &self.inner;
         if inner.is_stopping() {
-            return Err(ProposeFault::Stopping);
+            return Err(ProposeError::Stopping);
         }
         // A sole voter is its own majority: without it nothing can have been agreed on, so what it published
         // is the newest there is, even when its disk failed.
@@ -155,31 +155,33 @@ impl RaftNode {
     }
 
     /// Has the server do it that leads now. Returns the last log entry that a View must contain to show it, and the result.
-    async fn attempt<O: LeaderOrder>(&self, order: &O) -> Attempt<(u64, O::Result)> {
+    async fn attempt<O: LeaderOrder>(&self, order: &O) -> AttemptOutcome<(u64, O::Result)> {
         if self.inner.is_stopping() {
-            return Attempt::Settled(Err(ProposeFault::Stopping));
+            return AttemptOutcome::Final(Err(ProposeError::Stopping));
         }
         let leader = self.inner.consensus.load().other_leader(self.inner.id);
         let attempt = match leader {
             Some(leader) => self.forward(&leader, order).await,
-            None => Attempt::done(order.perform(self).await),
+            None => AttemptOutcome::from_server_result(order.perform(self).await),
         };
         match attempt {
-            Attempt::Settled(Ok(Performed::Done { index, result })) => {
-                Attempt::Settled(Ok((index, result)))
+            AttemptOutcome::Final(Ok(Performed::Done { index, result })) => {
+                AttemptOutcome::Final(Ok((index, result)))
             }
-            Attempt::Settled(Ok(Performed::NotLeader)) => Attempt::NotTaken(ProposeFault::NoLeader),
-            Attempt::Settled(Err(fault)) => Attempt::Settled(Err(fault)),
-            Attempt::NotTaken(fault) => Attempt::NotTaken(fault),
+            AttemptOutcome::Final(Ok(Performed::NotLeader)) => {
+                AttemptOutcome::Retryable(ProposeError::NoLeader)
+            }
+            AttemptOutcome::Final(Err(fault)) => AttemptOutcome::Final(Err(fault)),
+            AttemptOutcome::Retryable(fault) => AttemptOutcome::Retryable(fault),
         }
     }
 
     /// Does what another server asks the leader for.
-    pub(super) async fn obey<O: LeaderOrder>(&self, body: &[u8]) -> Result<Bytes, CallFault> {
+    pub(super) async fn obey<O: LeaderOrder>(&self, body: &[u8]) -> Result<Bytes, RpcError> {
         let order: O = self.open(body).await?;
         if self.inner.health.has_failed() {
             // Its caller waits for the next leader.
-            let nothing_done: Result<_, ProposeFault> = Ok(Performed::<O::Result>::NotLeader);
+            let nothing_done: Result<_, ProposeError> = Ok(Performed::<O::Result>::NotLeader);
             return Ok(encode(&nothing_done));
         }
         Ok(encode(&order.perform(self).await))
@@ -190,7 +192,7 @@ impl RaftNode {
         &self,
         (leader, node): &(u64, PeerNode),
         order: &O,
-    ) -> Attempt<Performed<O::Result>> {
+    ) -> AttemptOutcome<Performed<O::Result>> {
         let target = (*leader, node.address);
         let call = self.inner.network.ask(target, (O::METHOD, FORWARD_MAX), order);
         tokio::pin!(call);
@@ -201,11 +203,11 @@ impl RaftNode {
                 Err(_elapsed) if self.hears(*leader) => {}
                 Err(_elapsed) => {
                     let (to, reason) = (node.address, "it does not lead any more".to_owned());
-                    break Err(CallFault::Unanswered { to, reason });
+                    break Err(RpcError::Unanswered { to, reason });
                 }
             }
         };
-        Attempt::called(answered, O::IS_REPEATABLE)
+        AttemptOutcome::from_rpc_result(answered, O::IS_REPEATABLE)
     }
 
     /// Whether this server follows that leader and has heard it lately.
@@ -235,7 +237,7 @@ impl RaftNode {
 
     /// Waits for a moment in which there may be a leader again: an election takes less than a second, and who
     /// is told "no leader" would only come back.
-    pub(super) async fn wait_for_leader(&self, give_up: Instant) -> Result<(), ProposeFault> {
+    pub(super) async fn wait_for_leader(&self, give_up: Instant) -> Result<(), ProposeError> {
         // These change with the leader only. All others change with each question, so that two waits would wake each
         // other.
         let mut metrics = self.inner.consensus.load().raft.server_metrics();
@@ -246,19 +248,19 @@ impl RaftNode {
         // the wait ends by itself too.
         let changed = timeout_at(retry.min(give_up), metrics.changed()).await;
         if self.inner.is_stopping() {
-            return Err(ProposeFault::Stopping);
+            return Err(ProposeError::Stopping);
         }
         if matches!(changed, Ok(Err(_))) {
             // The consensus has ended; the next run of it begins soon.
             tokio::time::sleep_until(retry.min(give_up)).await;
         }
-        if give_up <= Instant::now() { Err(ProposeFault::NoLeader) } else { Ok(()) }
+        if give_up <= Instant::now() { Err(ProposeError::NoLeader) } else { Ok(()) }
     }
 }
 
 /// What to say of an order that the leader carried out, and that this server cannot show.
-fn unconfirmed<O: LeaderOrder>(fault: ProposeFault) -> ProposeFault {
-    if O::IS_REPEATABLE { fault } else { ProposeFault::Unconfirmed(fault.to_string()) }
+fn unconfirmed<O: LeaderOrder>(fault: ProposeError) -> ProposeError {
+    if O::IS_REPEATABLE { fault } else { ProposeError::Unconfirmed(fault.to_string()) }
 }
 
 /// How long to wait before another try while nobody is known to lead.

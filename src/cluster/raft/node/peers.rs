@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use lictor_state::cluster::{CallFault, Method, PeerChange, ProposeFault, RaftPeer};
+use lictor_state::cluster::{PeerChange, ProposeError, RaftPeer, RpcError, RpcMethod};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, ServerState};
@@ -25,11 +25,11 @@ use crate::raft::types::{PeerNode, Raft, TypeConfig};
 pub(super) struct Change(pub(super) PeerChange);
 
 impl LeaderOrder for Change {
-    const METHOD: Method = Method::ChangePeers;
+    const METHOD: RpcMethod = RpcMethod::ChangePeers;
     const IS_REPEATABLE: bool = false;
     type Result = ();
 
-    async fn perform(&self, node: &RaftNode) -> Result<Performed<()>, ProposeFault> {
+    async fn perform(&self, node: &RaftNode) -> Result<Performed<()>, ProposeError> {
         if !node.inner.consensus.load().leader().0 {
             return Ok(Performed::NotLeader);
         }
@@ -54,13 +54,13 @@ impl RaftNode {
     /// Why it cannot, for people: it belongs to another cluster, or has another number now.
     pub async fn invite(&self, peer: &RaftPeer) -> Result<(), String> {
         match request_report(&self.inner.network, (peer.id, peer.address), INVITE_MAX).await {
-            Err(CallFault::Refused(reason)) if peer.id != self.inner.id => Err(reason),
+            Err(RpcError::Refused(reason)) if peer.id != self.inner.id => Err(reason),
             _ => Ok(()),
         }
     }
 
     /// Adds a server that does not vote, or notes a new name or address of one that is there.
-    async fn add_peer(&self, peer: &RaftPeer) -> Result<Performed<()>, ProposeFault> {
+    async fn add_peer(&self, peer: &RaftPeer) -> Result<Performed<()>, ProposeError> {
         let node = PeerNode { name: peer.node.clone(), address: peer.address };
         let known = self.metrics().membership_config.get_node(&peer.id).cloned();
         let nodes = BTreeMap::from([(peer.id, node)]);
@@ -71,7 +71,7 @@ impl RaftNode {
         self.change_members(change, true).await
     }
 
-    async fn remove_peer(&self, id: u64) -> Result<Performed<()>, ProposeFault> {
+    async fn remove_peer(&self, id: u64) -> Result<Performed<()>, ProposeError> {
         if self.metrics().membership_config.voter_ids().any(|voter| voter == id) {
             return self.remove_voter(id, false).await;
         }
@@ -79,11 +79,11 @@ impl RaftNode {
     }
 
     /// Takes the vote from a server, which stays in the cluster or leaves it.
-    async fn remove_voter(&self, id: u64, stays: bool) -> Result<Performed<()>, ProposeFault> {
+    async fn remove_voter(&self, id: u64, stays: bool) -> Result<Performed<()>, ProposeError> {
         if self.metrics().membership_config.voter_ids().all(|voter| voter == id) {
             let text = "Need at least one voter in configuration: this is the only one, and what it keeps is kept \
                         nowhere else";
-            return Err(ProposeFault::Peers(text.to_owned()));
+            return Err(ProposeError::Peers(text.to_owned()));
         }
         self.change_members(Members::RemoveVoters(BTreeSet::from([id])), stays).await
     }
@@ -93,7 +93,7 @@ impl RaftNode {
         &self,
         change: Members,
         keeps_removed: bool,
-    ) -> Result<Performed<()>, ProposeFault> {
+    ) -> Result<Performed<()>, ProposeError> {
         let consensus = self.inner.consensus.load_full();
         let _turn = self.inner.changing.lock().await;
         // A leader that was removed stays in office for a moment. The change is left to its successor.
@@ -106,7 +106,7 @@ impl RaftNode {
             match timeout(self.inner.leader_hold, &mut changed).await {
                 Ok(changed) => break changed,
                 Err(_elapsed) if self.has_quorum(&consensus) => {}
-                Err(_elapsed) => return Err(ProposeFault::Unknown),
+                Err(_elapsed) => return Err(ProposeError::Unknown),
             }
         };
         match changed {
@@ -115,9 +115,9 @@ impl RaftNode {
                 Ok(Performed::NotLeader)
             }
             Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) => {
-                Err(ProposeFault::Unknown)
+                Err(ProposeError::Unknown)
             }
-            Err(fault) => Err(ProposeFault::Peers(fault.to_string())),
+            Err(fault) => Err(ProposeError::Peers(fault.to_string())),
         }
     }
 
@@ -130,7 +130,7 @@ impl RaftNode {
         true
     }
 
-    pub(super) async fn hand_over(&self, to: Option<u64>) -> Result<Performed<()>, ProposeFault> {
+    pub(super) async fn hand_over(&self, to: Option<u64>) -> Result<Performed<()>, ProposeError> {
         let inner = &self.inner;
         let cluster = self.describe();
         let others = cluster.peers.iter().filter(|peer| peer.is_voter && peer.id != inner.id);
@@ -149,7 +149,7 @@ impl RaftNode {
                 Some(_) => "that server does not vote, so it cannot lead",
                 None => "there is no other server that votes, so none that could lead",
             };
-            return Err(ProposeFault::Peers(format!("failed to transfer leadership: {text}")));
+            return Err(ProposeError::Peers(format!("failed to transfer leadership: {text}")));
         };
         let consensus = inner.consensus.load_full();
         // From now on the other one may lead before this one's lease is over.
@@ -164,7 +164,7 @@ impl RaftNode {
             Err(_elapsed) => {
                 let text =
                     format!("failed to transfer leadership: {} did not take over", found.node);
-                Err(ProposeFault::Peers(text))
+                Err(ProposeError::Peers(text))
             }
         }
     }

@@ -7,10 +7,10 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::backup::encode;
-use lictor_state::catalog::command::{Restore, StagePart};
+use lictor_state::catalog::command::{CommitRestore, StageRestorePart};
 use lictor_state::catalog::{Command, Reply, View};
-use lictor_state::cluster::Propose;
-use lictor_state::publish::Reader;
+use lictor_state::cluster::Proposer;
+use lictor_state::publish::ViewReader;
 
 use crate::raft::RaftNode;
 use crate::raft::node::tests::{copy_dir, set, start_in, write};
@@ -30,7 +30,7 @@ async fn stage(node: &RaftNode, bytes: &[u8]) -> u32 {
     let mut count = 0;
     for (number, part) in (0..).zip(bytes.chunks(64)) {
         let bytes = Bytes::copy_from_slice(part);
-        let part = StagePart { restore: "r".to_owned(), number, bytes };
+        let part = StageRestorePart { restore: "r".to_owned(), number, bytes };
         let reply = node.propose(&Principal::Agent, Command::StagePart(part)).await.unwrap();
         assert!(matches!(reply, Reply::Done(_)), "{reply:?}");
         count = number + 1;
@@ -39,7 +39,7 @@ async fn stage(node: &RaftNode, bytes: &[u8]) -> u32 {
 }
 
 async fn restore(node: &RaftNode, parts: u32) -> Revision {
-    let restore = Restore { restore: "r".to_owned(), parts, grace: None };
+    let restore = CommitRestore { restore: "r".to_owned(), parts, grace: None };
     match node.propose(&Principal::Agent, Command::Restore(restore)).await.unwrap() {
         Reply::Done(revision) => revision,
         other => panic!("{other:?}"),
@@ -47,7 +47,7 @@ async fn restore(node: &RaftNode, parts: u32) -> Revision {
 }
 
 /// Writes one more key; its revision.
-async fn next(node: &RaftNode, reader: &Reader) -> Revision {
+async fn next(node: &RaftNode, reader: &ViewReader) -> Revision {
     let value = format!("{}", reader.load().revision());
     let Reply::Done(revision) = node.propose(&Principal::Agent, set("next", &value)).await.unwrap()
     else {
@@ -62,7 +62,7 @@ fn keys(view: &View) -> Vec<String> {
 }
 
 /// The data dir as a kill at this moment leaves it, started again.
-async fn start_copy(dir: &Path) -> (tempfile::TempDir, RaftNode, Reader) {
+async fn start_copy(dir: &Path) -> (tempfile::TempDir, RaftNode, ViewReader) {
     let copy = tempfile::tempdir().unwrap();
     copy_dir(dir, copy.path());
     let (node, reader) = start_in(Some(copy.path())).await;
@@ -88,7 +88,7 @@ async fn a_restore_survives_kills_with_its_revisions() {
     let restored = restore(&node, parts).await;
     assert_eq!(restored, Revision(5_001));
     assert_eq!(keys(&reader.load()), ["saved"]);
-    assert!(reader.load().staged().is_none());
+    assert!(reader.load().staged_restore().is_none());
     assert_eq!(next(&node, &reader).await, Revision(5_002));
 
     // Killed afterwards, twice: the numbers go on.
@@ -109,7 +109,7 @@ async fn a_restore_in_memory_wakes_everybody() {
     let (node, reader) = start_in(None).await;
     write(&node, 0..20).await;
     let before = reader.load().revision();
-    let mut waiter = reader.waiter(vec![lictor_state::catalog::reply::Topic::Restore]);
+    let mut waiter = reader.register_waiter(vec![lictor_state::catalog::reply::Topic::Restore]);
     let parts = stage(&node, &bytes).await;
     assert!(before < restore(&node, parts).await);
     waiter.changed().await;

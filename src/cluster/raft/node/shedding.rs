@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use lictor_state::cluster::{Cluster, PeerReport, ProposeFault};
+use lictor_state::cluster::{ClusterStatus, PeerReport, ProposeError};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -34,7 +34,7 @@ impl LoadShedding {
 
     /// Waits until a request should stop waiting for openraft, which may be blocked on the disk: the disk hangs, or it is
     /// stalled and the client can use another server. A request that needs no disk has [`REQUEST_POLL`] to finish first.
-    pub(super) async fn wait_for_disk_timeout(&self, health: &Health) -> ProposeFault {
+    pub(super) async fn wait_for_disk_timeout(&self, health: &Health) -> ProposeError {
         loop {
             sleep(REQUEST_POLL).await;
             if health.stalls.longest().is_none() {
@@ -45,7 +45,7 @@ impl LoadShedding {
             }
             if self.is_active() {
                 let reason = "its disk is not responding; use another server";
-                return ProposeFault::Storage(reason.to_owned());
+                return ProposeError::Storage(reason.to_owned());
             }
         }
     }
@@ -79,13 +79,13 @@ pub(super) async fn shed_while_impaired(inner: Weak<Inner>) {
 }
 
 /// The reports of the other voters that work.
-fn working_voters(cluster: &Cluster) -> impl Iterator<Item = &PeerReport> {
+fn working_voters(cluster: &ClusterStatus) -> impl Iterator<Item = &PeerReport> {
     let is_voter = |id| cluster.peers.iter().any(|peer| peer.id == id && peer.is_voter);
     cluster.reports.iter().filter(move |report| report.is_sound && is_voter(report.id))
 }
 
 /// The voter that should take over, if this server leads and the others can elect a leader without it.
-pub(super) fn successor(cluster: &Cluster) -> Option<u64> {
+pub(super) fn successor(cluster: &ClusterStatus) -> Option<u64> {
     let voters = cluster.peers.iter().filter(|peer| peer.is_voter).count();
     let has_quorum = voters / 2 < working_voters(cluster).count();
     let best = working_voters(cluster).max_by_key(|report| report.last_log)?;

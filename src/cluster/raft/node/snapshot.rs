@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use lictor_base::model::lock::lock;
-use lictor_state::cluster::CallFault;
+use lictor_state::cluster::RpcError;
 
 use crate::raft::machine::Saved;
 use crate::raft::machine::state::SavedDecoder;
@@ -19,7 +19,7 @@ pub(super) struct SnapshotReceiver {
 
 impl SnapshotReceiver {
     /// Decodes a part, and returns the snapshot after the last one. An error discards the parts received so far.
-    pub(super) fn receive(&self, part: &StateMessage) -> Result<Option<Saved>, CallFault> {
+    pub(super) fn receive(&self, part: &StateMessage) -> Result<Option<Saved>, RpcError> {
         let mut partial = lock(&self.partial);
         let mut snapshot = partial.take();
         if part.number == 0 {

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use arc_swap::ArcSwap;
-use lictor_state::cluster::Renewals;
-use lictor_state::publish::Publisher;
+use lictor_state::cluster::SessionRenewals;
+use lictor_state::publish::ViewPublisher;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
@@ -43,7 +43,10 @@ use crate::raft::types::PeerNode;
 ///
 /// # Errors
 /// [`RaftFault`], where the data dir does not hold what was acknowledged.
-pub async fn start(mut options: RaftOptions, publisher: Publisher) -> Result<RaftNode, RaftFault> {
+pub async fn start(
+    mut options: RaftOptions,
+    publisher: ViewPublisher,
+) -> Result<RaftNode, RaftFault> {
     let home = options.data_dir.take();
     let counted = home.as_ref().map(|home| home.path().to_owned());
     let health = Arc::new(Health::new(counted, FREE_BYTES_MIN));
@@ -131,7 +134,7 @@ pub(in crate::raft) fn on_disk(
 /// Starts openraft on what was opened.
 pub(in crate::raft) async fn run(
     options: RaftOptions,
-    publisher: Publisher,
+    publisher: ViewPublisher,
     health: Arc<Health>,
     mut parts: Parts,
 ) -> Result<RaftNode, RaftFault> {
@@ -168,7 +171,7 @@ pub(in crate::raft) async fn run(
             is_stopping: AtomicBool::new(false),
             leader_hold: options.leader_hold,
             clock: options.clock,
-            renewals: Renewals::default(),
+            renewals: SessionRenewals::default(),
             tasks: Mutex::default(),
             ended: CancellationToken::new(),
         }),

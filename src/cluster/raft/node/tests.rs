@@ -17,8 +17,8 @@ use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::KvSet;
 use lictor_state::catalog::{Command, Reply, View};
-use lictor_state::cluster::{Consistency, NoTransport, Propose, ProposeFault};
-use lictor_state::publish::{Reader, publisher};
+use lictor_state::cluster::{NullTransport, ProposeError, Proposer, ReadConsistency};
+use lictor_state::publish::{ViewReader, view_channel};
 
 use crate::raft::data_dir::{DataDir, OpenLog};
 use crate::raft::health::Health;
@@ -33,7 +33,7 @@ fn options(data_dir: Option<&Path>) -> RaftOptions {
     RaftOptions {
         data_dir: data_dir.map(|path| DataDir::open(path).unwrap()),
         node: NodeName::new("n1").unwrap(),
-        transport: Arc::new(NoTransport),
+        transport: Arc::new(NullTransport),
         address: SocketAddr::from(([127, 0, 0, 1], 8300)),
         bootstrap: true,
         leader_hold: Duration::from_millis(300),
@@ -42,8 +42,8 @@ fn options(data_dir: Option<&Path>) -> RaftOptions {
     }
 }
 
-pub(super) async fn start_in(data_dir: Option<&Path>) -> (RaftNode, Reader) {
-    let (publisher, reader) = publisher();
+pub(super) async fn start_in(data_dir: Option<&Path>) -> (RaftNode, ViewReader) {
+    let (publisher, reader) = view_channel();
     (start(options(data_dir), publisher).await.unwrap(), reader)
 }
 
@@ -116,13 +116,13 @@ pub(super) fn copy_dir(source: &Path, target: &Path) {
 async fn only_who_leads_takes_renewals() {
     let session = SessionId::parse("00000000-0000-0000-0000-000000000001").unwrap();
     let (node, _reader) = start_in(None).await;
-    node.renew(&Principal::Agent, session).await.unwrap();
+    node.renew_session(&Principal::Agent, session).await.unwrap();
     assert_eq!(node.renewals().take(), BTreeSet::from([session]));
     node.shutdown().await.unwrap();
-    assert_eq!(node.renew(&Principal::Agent, session).await, Err(ProposeFault::Stopping));
-    let (publisher, _reader) = publisher();
+    assert_eq!(node.renew_session(&Principal::Agent, session).await, Err(ProposeError::Stopping));
+    let (publisher, _reader) = view_channel();
     let alone = start(RaftOptions { bootstrap: false, ..options(None) }, publisher).await.unwrap();
-    assert_eq!(alone.renew(&Principal::Agent, session).await, Err(ProposeFault::NoLeader));
+    assert_eq!(alone.renew_session(&Principal::Agent, session).await, Err(ProposeError::NoLeader));
     assert_eq!(alone.renewals().take(), BTreeSet::new());
     alone.shutdown().await.unwrap();
 }
@@ -131,36 +131,38 @@ async fn only_who_leads_takes_renewals() {
 async fn a_sole_voter_leads_at_once_and_reads_its_own_write() {
     let (node, reader) = start_in(None).await;
     assert!(reader.load().is_ready());
-    assert!(node.cluster().is_leader);
+    assert!(node.cluster_status().is_leader);
     let Reply::Done(revision) = node.propose(&Principal::Agent, set("a", "1")).await.unwrap()
     else {
         panic!()
     };
-    assert_eq!(reader.load().key("a").unwrap().modify_revision, revision);
-    for consistency in [Consistency::Stale, Consistency::Lease, Consistency::Linearizable] {
-        node.barrier(consistency).await.unwrap();
+    assert_eq!(reader.load().kv_pair("a").unwrap().modify_revision, revision);
+    for consistency in
+        [ReadConsistency::Stale, ReadConsistency::Lease, ReadConsistency::Linearizable]
+    {
+        node.read_barrier(consistency).await.unwrap();
     }
     node.shutdown().await.unwrap();
-    assert_eq!(node.propose(&Principal::Agent, set("a", "2")).await, Err(ProposeFault::Stopping));
-    assert_eq!(node.barrier(Consistency::Lease).await, Err(ProposeFault::Stopping));
+    assert_eq!(node.propose(&Principal::Agent, set("a", "2")).await, Err(ProposeError::Stopping));
+    assert_eq!(node.read_barrier(ReadConsistency::Lease).await, Err(ProposeError::Stopping));
 }
 
 #[tokio::test]
 async fn server_that_may_not_found_a_cluster_waits_unready() {
-    let (publisher, reader) = publisher();
+    let (publisher, reader) = view_channel();
     let options = RaftOptions { bootstrap: false, ..options(None) };
     let node = start(options, publisher).await.unwrap();
     assert!(!reader.load().is_ready());
     let begun = tokio::time::Instant::now();
-    assert_eq!(node.propose(&Principal::Agent, set("a", "1")).await, Err(ProposeFault::NoLeader));
-    assert_eq!(node.barrier(Consistency::Lease).await, Err(ProposeFault::NoLeader));
+    assert_eq!(node.propose(&Principal::Agent, set("a", "1")).await, Err(ProposeError::NoLeader));
+    assert_eq!(node.read_barrier(ReadConsistency::Lease).await, Err(ProposeError::NoLeader));
     let held = begun.elapsed();
     assert!(Duration::from_millis(600) <= held, "an election may be under way: {held:?}");
-    assert_eq!(node.barrier(Consistency::Stale).await, Ok(()));
-    assert_eq!(node.cluster().leader, None);
+    assert_eq!(node.read_barrier(ReadConsistency::Stale).await, Ok(()));
+    assert_eq!(node.cluster_status().leader, None);
     let stop = async { node.shutdown().await.unwrap() };
     let (told, ()) = tokio::join!(node.propose(&Principal::Agent, set("a", "1")), stop);
-    let is_stopped = matches!(told, Err(ProposeFault::Stopping | ProposeFault::Unconfirmed(_)));
+    let is_stopped = matches!(told, Err(ProposeError::Stopping | ProposeError::Unconfirmed(_)));
     assert!(is_stopped, "a stop does not wait for a leader: {told:?}");
 }
 
@@ -171,7 +173,7 @@ async fn a_command_that_is_too_large_is_refused() {
         .propose(&Principal::Agent, set("a", &"x".repeat(COMMAND_BYTES_MAX)))
         .await
         .unwrap_err();
-    assert!(matches!(fault, ProposeFault::TooLarge { .. }), "{fault}");
+    assert!(matches!(fault, ProposeError::TooLarge { .. }), "{fault}");
     node.propose(&Principal::Agent, set("a", &"x".repeat(COMMAND_BYTES_MAX - 100))).await.unwrap();
     node.shutdown().await.unwrap();
 }
@@ -181,13 +183,13 @@ async fn what_was_written_is_there_after_a_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     let (node, reader) = start_in(Some(dir.path())).await;
     write(&node, 0..100).await;
-    let (cluster, before) = (node.cluster(), rows(&reader.load()));
+    let (cluster, before) = (node.cluster_status(), rows(&reader.load()));
     node.shutdown().await.unwrap();
     let (node, reader) = start_in(Some(dir.path())).await;
     assert_eq!(rows(&reader.load()), before);
-    assert_eq!(node.cluster().peers, cluster.peers);
-    assert!(cluster.term < node.cluster().term);
-    node.barrier(Consistency::Linearizable).await.unwrap();
+    assert_eq!(node.cluster_status().peers, cluster.peers);
+    assert!(cluster.term < node.cluster_status().term);
+    node.read_barrier(ReadConsistency::Linearizable).await.unwrap();
     node.shutdown().await.unwrap();
 }
 
@@ -260,7 +262,7 @@ async fn a_mirror_that_is_older_than_the_log_begins_is_refused() {
     purge(&node).await;
     node.shutdown().await.unwrap();
     fs::remove_dir_all(dir.path().join("state")).unwrap();
-    let fault = start(options(Some(dir.path())), publisher().0).await.err().unwrap();
+    let fault = start(options(Some(dir.path())), view_channel().0).await.err().unwrap();
     let text = format!("{fault}: {}", std::error::Error::source(&fault).unwrap());
     assert!(text.contains("/state` is damaged"), "{text}");
     assert!(text.contains("it ends at entry nothing, but the log begins after entry"), "{text}");
@@ -273,8 +275,8 @@ async fn a_new_address_is_told_to_the_cluster() {
     node.shutdown().await.unwrap();
     let address = SocketAddr::from(([127, 0, 0, 1], 9300));
     let moved = RaftOptions { address, ..options(Some(dir.path())) };
-    let node = start(moved, publisher().0).await.unwrap();
-    assert_eq!(node.cluster().leader_address(), Some(address));
+    let node = start(moved, view_channel().0).await.unwrap();
+    assert_eq!(node.cluster_status().leader_address(), Some(address));
     node.shutdown().await.unwrap();
 }
 
@@ -283,7 +285,7 @@ async fn a_damaged_journal_opens_whole_or_not_at_all() {
     let dir = tempfile::tempdir().unwrap();
     let (node, _) = start_in(Some(dir.path())).await;
     write(&node, 0..30).await;
-    let acknowledged = node.cluster().last_log;
+    let acknowledged = node.cluster_status().last_log;
     let kept = keep_dir(dir.path());
     node.shutdown().await.unwrap();
 
@@ -376,19 +378,22 @@ impl<F: FnMut() -> io::Result<()> + Send + 'static> Journal for Guarded<F> {
 pub(super) async fn start_guarded(
     dir: &Path,
     guard: impl FnMut() -> io::Result<()> + Send + 'static,
-) -> (RaftNode, Reader) {
+) -> (RaftNode, ViewReader) {
     let health = Arc::new(Health::new(Some(dir.to_owned()), 0));
     let home = DataDir::open(dir).unwrap();
     let guarded = |OpenLog { disk, journal, meta, extent, .. }: OpenLog, health| {
         LogStore::on_disk(disk, (meta, extent), Guarded { disk: journal, guard }, health)
     };
     let parts = on_disk(home, Arc::clone(&health), guarded).unwrap();
-    let (publisher, reader) = publisher();
+    let (publisher, reader) = view_channel();
     (Box::pin(run(options(None), publisher, health, parts)).await.unwrap(), reader)
 }
 
 /// Starts on a disk that fails when the flag says so.
-pub(super) async fn start_failing(dir: &Path, is_broken: &Arc<AtomicBool>) -> (RaftNode, Reader) {
+pub(super) async fn start_failing(
+    dir: &Path,
+    is_broken: &Arc<AtomicBool>,
+) -> (RaftNode, ViewReader) {
     let is_broken = Arc::clone(is_broken);
     let guard = move || {
         let is_broken = is_broken.load(Ordering::Acquire);
@@ -417,12 +422,12 @@ async fn a_proposal_whose_writer_left_counts_until_it_is_done() {
     drop(release);
     let all = u32::try_from(PROPOSED_BYTES_MAX).unwrap();
     drop(node.inner.room.acquire_many(all).await.unwrap());
-    assert!(reader.load().key("a").is_some());
+    assert!(reader.load().kv_pair("a").is_some());
     node.shutdown().await.unwrap();
 }
 
 /// Starts on a disk that hangs after three writes, until the sender is dropped. Pauses the clock.
-async fn start_hanging(dir: &Path) -> (RaftNode, Reader, mpsc::Sender<()>) {
+async fn start_hanging(dir: &Path) -> (RaftNode, ViewReader, mpsc::Sender<()>) {
     let (release, released) = mpsc::channel::<()>();
     let is_stuck = Arc::new(AtomicBool::new(false));
     let stuck = Arc::clone(&is_stuck);
@@ -443,13 +448,13 @@ async fn a_disk_that_hangs_refuses_writes_until_it_answers() {
     let dir = tempfile::tempdir().unwrap();
     let (node, reader, release) = start_hanging(dir.path()).await;
     let text = "the disk did not answer for 60 s; reads go on, writes as soon as it answers";
-    let refused = ProposeFault::Storage(text.to_owned());
+    let refused = ProposeError::Storage(text.to_owned());
     // The disk may still do what it was asked for.
-    let unconfirmed = ProposeFault::Unconfirmed(refused.to_string());
+    let unconfirmed = ProposeError::Unconfirmed(refused.to_string());
     assert_eq!(node.propose(&Principal::Agent, set("lost", "x")).await, Err(unconfirmed));
     assert_eq!(node.propose(&Principal::Agent, set("a", "1")).await, Err(refused));
     assert_eq!(reader.load().keys().count(), 3);
-    assert_eq!(node.barrier(Consistency::Linearizable).await, Ok(()));
+    assert_eq!(node.read_barrier(ReadConsistency::Linearizable).await, Ok(()));
     assert!(!*node.shedding().borrow(), "client agents have no other server");
     tokio::time::resume();
     drop(release);
@@ -480,20 +485,22 @@ async fn a_failed_disk_refuses_writes_and_goes_on_reading() {
     is_broken.store(true, Ordering::Release);
     let text =
         "a write to the log failed: input/output error; reads go on, writes only after a restart";
-    let refused = ProposeFault::Storage(text.to_owned());
+    let refused = ProposeError::Storage(text.to_owned());
     let proposed = futures_util::future::join_all(
         (0..8).map(|n| node.propose(&Principal::Agent, set(&format!("lost{n}"), "x"))),
     );
-    let unconfirmed = ProposeFault::Unconfirmed(refused.to_string());
+    let unconfirmed = ProposeError::Unconfirmed(refused.to_string());
     assert_eq!(proposed.await, vec![Err(unconfirmed); 8]);
     // A disk that comes back is not trusted before a restart.
     is_broken.store(false, Ordering::Release);
     assert_eq!(node.propose(&Principal::Agent, set("a", "1")).await, Err(refused));
     assert_eq!(reader.load().keys().count(), 3);
-    for consistency in [Consistency::Stale, Consistency::Lease, Consistency::Linearizable] {
-        assert_eq!(node.barrier(consistency).await, Ok(()));
+    for consistency in
+        [ReadConsistency::Stale, ReadConsistency::Lease, ReadConsistency::Linearizable]
+    {
+        assert_eq!(node.read_barrier(consistency).await, Ok(()));
     }
-    assert_eq!((node.cluster().leader, node.cluster().is_leader), (None, false));
+    assert_eq!((node.cluster_status().leader, node.cluster_status().is_leader), (None, false));
     node.shutdown().await.unwrap();
     let (node, reader) = start_in(Some(dir.path())).await;
     assert_eq!(reader.load().keys().count(), 3);
@@ -521,7 +528,7 @@ async fn a_panic_of_the_database_leaves_no_writer_waiting() {
     let fault = told.expect("the writer is told").unwrap_err().to_string();
     assert!(fault.contains("a journal that makes no sense"), "{fault}");
     assert_eq!(reader.load().keys().count(), 3);
-    assert_eq!(node.barrier(Consistency::Linearizable).await, Ok(()));
+    assert_eq!(node.read_barrier(ReadConsistency::Linearizable).await, Ok(()));
     node.shutdown().await.unwrap();
     let (node, reader) = start_in(Some(dir.path())).await;
     assert_eq!(reader.load().keys().count(), 3);
@@ -539,7 +546,7 @@ async fn a_disk_that_fails_at_the_start_still_shows_what_it_holds() {
     assert!(reader.load().is_ready());
     assert!(matches!(
         node.propose(&Principal::Agent, set("a", "1")).await,
-        Err(ProposeFault::Storage(_))
+        Err(ProposeError::Storage(_))
     ));
     node.shutdown().await.unwrap();
 }
@@ -550,12 +557,12 @@ async fn a_full_disk_is_refused_before_it_fails() {
     let health = Arc::new(Health::new(Some(dir.path().to_owned()), u64::MAX));
     let home = DataDir::open(dir.path()).unwrap();
     let parts = on_disk(home, Arc::clone(&health), serve).unwrap();
-    let (publisher, reader) = publisher();
+    let (publisher, reader) = view_channel();
     let node = Box::pin(run(options(None), publisher, health, parts)).await.unwrap();
     let fault = node.propose(&Principal::Agent, set("a", "1")).await.unwrap_err().to_string();
     assert!(fault.starts_with("this server does not accept writes: disk is full: "), "{fault}");
     assert!(fault.ends_with(" MiB free, 17592186044415 MiB needed"), "{fault}");
     assert!(reader.load().is_ready());
-    assert_eq!(node.barrier(Consistency::Linearizable).await, Ok(()));
+    assert_eq!(node.read_barrier(ReadConsistency::Linearizable).await, Ok(()));
     node.shutdown().await.unwrap();
 }

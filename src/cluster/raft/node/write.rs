@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use lictor_base::model::principal::Principal;
 use lictor_state::catalog::{Command, Reply};
-use lictor_state::cluster::{Method, ProposeFault};
+use lictor_state::cluster::{ProposeError, RpcMethod};
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal};
@@ -31,12 +31,12 @@ pub(super) struct Write {
 }
 
 impl LeaderOrder for Write {
-    const METHOD: Method = Method::Propose;
+    const METHOD: RpcMethod = RpcMethod::Propose;
     // Another client may have overwritten the value meanwhile.
     const IS_REPEATABLE: bool = false;
     type Result = Reply;
 
-    async fn perform(&self, node: &RaftNode) -> Result<Performed<Reply>, ProposeFault> {
+    async fn perform(&self, node: &RaftNode) -> Result<Performed<Reply>, ProposeError> {
         let (monitor, consensus) = (&node.inner.monitor, &node.inner.consensus);
         node.admit(&monitor.fit_to_servers(consensus, self.proposal.clone()).await?).await
     }
@@ -47,7 +47,7 @@ impl RaftNode {
         &self,
         principal: &Principal,
         command: Command,
-    ) -> Result<Reply, ProposeFault> {
+    ) -> Result<Reply, ProposeError> {
         let (names, begun) = (command.metrics(), Instant::now());
         metrics::counter!("consul.client.rpc").increment(1);
         let result = self.agree_on(principal, command).await;
@@ -61,9 +61,9 @@ impl RaftNode {
         &self,
         principal: &Principal,
         command: Command,
-    ) -> Result<Reply, ProposeFault> {
+    ) -> Result<Reply, ProposeError> {
         if self.inner.is_stopping() {
-            return Err(ProposeFault::Stopping);
+            return Err(ProposeError::Stopping);
         }
         // Without its disk this server could not show what it has written.
         self.inner.health.check()?;
@@ -73,7 +73,7 @@ impl RaftNode {
     }
 
     /// Has a command agreed on once there is room for it.
-    async fn admit(&self, proposal: &Proposal) -> Result<Performed<Reply>, ProposeFault> {
+    async fn admit(&self, proposal: &Proposal) -> Result<Performed<Reply>, ProposeError> {
         let inner = &self.inner;
         let consensus = inner.consensus.load_full();
         inner.health.check()?;
@@ -83,13 +83,15 @@ impl RaftNode {
         if let Command::Restore(_) = proposal.command() {
             // What was set aside is written once more, beside what it replaces.
             let state = consensus.keeper.state();
-            inner.health.find_room(state.catalog.staged().map_or(0, |staged| staged.bytes()))?;
+            inner.health.find_room(
+                state.catalog.staged_restore().map_or(0, |staged| staged.size_bytes()),
+            )?;
         }
         // COMMAND_BYTES_MAX is below the budget, so one command always fits.
         let share = u32::try_from(proposal.bytes().len()).unwrap_or(u32::MAX);
         let room = Arc::clone(&inner.room);
         let permit =
-            room.acquire_many_owned(share).await.map_err(|_closed| ProposeFault::Stopping)?;
+            room.acquire_many_owned(share).await.map_err(|_closed| ProposeError::Stopping)?;
         // After the wait for the budget: who waited long must find room now.
         inner.health.admit(proposal.bytes().len())?;
         self.write(&consensus, proposal.proposed_at((inner.clock)()), permit).await
@@ -101,7 +103,7 @@ impl RaftNode {
         consensus: &Consensus,
         proposal: Proposal,
         room: OwnedSemaphorePermit,
-    ) -> Result<Performed<Reply>, ProposeFault> {
+    ) -> Result<Performed<Reply>, ProposeError> {
         metrics::counter!("consul.raft.apply").increment(1);
         let begun = Instant::now();
         let (responder, response) = Responder::new(room);
@@ -117,12 +119,12 @@ impl RaftNode {
             }
             Err(ClientWriteError::ForwardToLeader(_)) => Ok(Performed::NotLeader),
             // The next leader may have it in its log.
-            Err(ClientWriteError::LogEntryDiscarded(_)) => Err(ProposeFault::Unknown),
+            Err(ClientWriteError::LogEntryDiscarded(_)) => Err(ProposeError::Unknown),
             // These concern changes of the servers only.
             Err(
                 ClientWriteError::PreconditionFailed(_)
                 | ClientWriteError::ChangeMembershipError(_),
-            ) => Err(ProposeFault::NoLeader),
+            ) => Err(ProposeError::NoLeader),
         }
     }
 
@@ -132,14 +134,14 @@ impl RaftNode {
         &self,
         consensus: &Consensus,
         mut response: Response<ClientWriteResult<TypeConfig>>,
-    ) -> Result<Option<ClientWriteResult<TypeConfig>>, ProposeFault> {
+    ) -> Result<Option<ClientWriteResult<TypeConfig>>, ProposeError> {
         loop {
             match timeout(self.inner.leader_hold, &mut response).await {
                 Ok(Ok((written, _room))) => return Ok(Some(written)),
                 Ok(Err(_dropped)) => return Ok(None),
                 // The disk is slow, and has a time limit of its own.
                 Err(_elapsed) if self.has_quorum(consensus) => {}
-                Err(_elapsed) => return Err(ProposeFault::Unknown),
+                Err(_elapsed) => return Err(ProposeError::Unknown),
             }
         }
     }
@@ -152,30 +154,30 @@ impl RaftNode {
     }
 
     /// Why nobody said what became of a command. Other servers may have got it, and the disk may have kept it.
-    async fn explain_silence(&self, consensus: &Consensus) -> ProposeFault {
+    async fn explain_silence(&self, consensus: &Consensus) -> ProposeError {
         let fault = match consensus.raft.with_raft_state(|_| ()).await {
             Err(fatal) => self.explain(&fatal),
-            Ok(()) if self.inner.is_stopping() => ProposeFault::Stopping,
+            Ok(()) if self.inner.is_stopping() => ProposeError::Stopping,
             Ok(()) => {
                 let known = self.inner.health.refusal();
                 known.unwrap_or_else(|| refusal("the consensus forgot a write"))
             }
         };
         match fault {
-            ProposeFault::Unknown => fault,
-            _ => ProposeFault::Unconfirmed(fault.to_string()),
+            ProposeError::Unknown => fault,
+            _ => ProposeError::Unconfirmed(fault.to_string()),
         }
     }
 
     /// Why the consensus stopped, for a caller whose request it never got.
-    pub(super) fn explain(&self, fatal: &Fatal<TypeConfig>) -> ProposeFault {
+    pub(super) fn explain(&self, fatal: &Fatal<TypeConfig>) -> ProposeError {
         if self.inner.is_stopping() {
-            return ProposeFault::Stopping;
+            return ProposeError::Stopping;
         }
         match self.inner.health.refusal() {
             Some(known) => known,
             // It starts again, and only then knows what it had written.
-            None if self.inner.can_restart() => ProposeFault::Unknown,
+            None if self.inner.can_restart() => ProposeError::Unknown,
             None => refusal(&format!("the consensus stopped ({fatal})")),
         }
     }

@@ -10,8 +10,8 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::KvSet;
-use lictor_state::cluster::{CallHandler, Propose as _, ProposeFault, RaftPeer};
-use lictor_state::publish::{Reader, publisher};
+use lictor_state::cluster::{ProposeError, Proposer as _, RaftPeer, RpcHandler};
+use lictor_state::publish::{ViewReader, view_channel};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -83,7 +83,7 @@ struct Net {
 }
 
 impl Net {
-    fn listen(&self, address: SocketAddr, answer: Arc<dyn CallHandler>) {
+    fn listen(&self, address: SocketAddr, answer: Arc<dyn RpcHandler>) {
         let clients = Arc::new(ConnectionLimiter::new(CLIENT_METRICS, 100, 0));
         let options = ServeOptions { clients, lost: Arc::new(|_| {}), http: None };
         let serving =
@@ -98,8 +98,8 @@ async fn start_on(
     number: u64,
     data_dir: &Path,
     bootstrap: bool,
-) -> Result<(RaftNode, Reader), RaftFault> {
-    let (publisher, reader) = publisher();
+) -> Result<(RaftNode, ViewReader), RaftFault> {
+    let (publisher, reader) = view_channel();
     let PeerNode { name, address } = node(number);
     let calls = ClientOptions { own: None, lost: Arc::new(|_| {}) };
     let options = RaftOptions {
@@ -118,11 +118,11 @@ async fn start_on(
 }
 
 /// Starts a server that may found a cluster of its own.
-async fn start_in(data_dir: &Path) -> Result<(RaftNode, Reader), RaftFault> {
+async fn start_in(data_dir: &Path) -> Result<(RaftNode, ViewReader), RaftFault> {
     start_on(&Net::default(), 1, data_dir, true).await
 }
 
-async fn write(node: &RaftNode, key: &str) -> Result<(), ProposeFault> {
+async fn write(node: &RaftNode, key: &str) -> Result<(), ProposeError> {
     let key = KvKey::new(key).unwrap();
     let command = Command::KvSet(KvSet { key, value: "v".into(), flags: 0, cas: None });
     node.propose(&Principal::Agent, command).await.map(|_| ())
@@ -162,7 +162,7 @@ async fn the_last_of_three_servers_goes_on_alone_with_everything() {
     node.shutdown().await.unwrap();
     add(dir.path(), &[2, 3]);
     let (node, _reader) = start_in(dir.path()).await.unwrap();
-    assert_eq!(write(&node, "b").await, Err(ProposeFault::NoLeader));
+    assert_eq!(write(&node, "b").await, Err(ProposeError::NoLeader));
     node.shutdown().await.unwrap();
 
     let cluster = || fs::read_to_string(dir.path().join("cluster")).unwrap();
@@ -176,8 +176,8 @@ async fn the_last_of_three_servers_goes_on_alone_with_everything() {
 
     let (node, reader) = start_in(dir.path()).await.unwrap();
     write(&node, "b").await.unwrap();
-    assert!(["a", "b"].iter().all(|key| reader.load().key(key).is_some()));
-    assert_eq!(node.cluster().peers.len(), 1);
+    assert!(["a", "b"].iter().all(|key| reader.load().kv_pair(key).is_some()));
+    assert_eq!(node.cluster_status().peers.len(), 1);
     node.shutdown().await.unwrap();
     assert!(!dir.path().join("raft/peers.json").exists());
     assert_ne!(cluster(), before);
@@ -211,9 +211,9 @@ async fn two_of_five_servers_go_on_together() {
     }
     let nodes = start().await;
     write(&nodes[1].0, "b").await.unwrap();
-    assert!(["a", "b"].iter().all(|key| nodes[1].1.load().key(key).is_some()));
+    assert!(["a", "b"].iter().all(|key| nodes[1].1.load().kv_pair(key).is_some()));
     for (node, _) in nodes {
-        assert_eq!(node.cluster().peers.len(), 2);
+        assert_eq!(node.cluster_status().peers.len(), 2);
         node.shutdown().await.unwrap();
     }
 }

@@ -12,17 +12,17 @@ use lictor_base::model::name::{NodeName, ServiceId};
 use lictor_base::model::number::Revision;
 use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
-use lictor_state::acl::Grants;
+use lictor_state::acl::TokenGrants;
 use lictor_state::catalog::excerpt::NodeExcerpt;
 use lictor_state::catalog::reply::Changes;
-use lictor_state::catalog::view::{AskedMark, ExcerptNames};
+use lictor_state::catalog::view::{AccessFlag, ExcerptSet};
 use lictor_state::catalog::{Catalog, Excerpt, ExcerptKey, View, apply};
 
 /// The excerpts that an agent holds, and the catalog that is made of them.
 #[derive(Default)]
 pub struct Excerpts {
     catalog: Catalog,
-    names: ExcerptNames,
+    names: ExcerptSet,
     held: BTreeMap<ExcerptKey, HeldExcerpt>,
 }
 
@@ -32,9 +32,9 @@ struct HeldExcerpt {
     revision: Revision,
     nodes: BTreeMap<NodeName, NodeExcerpt>,
     /// What a token grants.
-    grants: Option<Arc<Grants>>,
+    grants: Option<Arc<TokenGrants>>,
     /// Whether somebody asked for it since `asked_at`.
-    mark: AskedMark,
+    mark: AccessFlag,
     asked_at: Now,
 }
 
@@ -52,7 +52,7 @@ impl Excerpts {
             return None;
         }
         let held = self.held.entry(key.clone()).or_insert_with(|| {
-            let mark = AskedMark::default();
+            let mark = AccessFlag::default();
             self.names.insert(key, &mark);
             HeldExcerpt {
                 revision: Revision(0),
@@ -135,7 +135,7 @@ impl Excerpts {
     /// What there is to publish.
     #[must_use]
     pub fn view(&self) -> View {
-        View::of_excerpts(self.catalog.clone(), self.names.clone())
+        View::from_excerpts(self.catalog.clone(), self.names.clone())
     }
 
     /// Notes which excerpts were asked for until now. Whoever keeps answers looks at a new View before the next one, so
@@ -175,10 +175,15 @@ impl Excerpts {
         let mut changes = Changes::default();
         for name in touched {
             let after = self.merge(name);
-            changes.merge(apply::put_node(&mut self.catalog, revision, name, after.as_ref()));
+            changes.merge(apply::put_node_excerpt(
+                &mut self.catalog,
+                revision,
+                name,
+                after.as_ref(),
+            ));
         }
         if touched.is_empty() {
-            apply::skip_to(&mut self.catalog, revision);
+            apply::advance_revision(&mut self.catalog, revision);
         }
         changes
     }
@@ -188,7 +193,7 @@ impl Excerpts {
         let ExcerptKey::Token(secret) = key else { return Changes::default() };
         let grants = self.held.get(key).and_then(|held| held.grants.as_ref());
         let revision = self.catalog.tables().applied;
-        apply::put_grants(&mut self.catalog, revision, *secret, grants)
+        apply::put_cached_grants(&mut self.catalog, revision, *secret, grants)
     }
 
     /// What all excerpts say of a node together.

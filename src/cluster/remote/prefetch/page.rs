@@ -130,7 +130,7 @@ fn visible_services<'v>(
 ) -> Option<Vec<&'v ServiceEntry>> {
     let acl = request.rules.authorizer();
     let mut instances_left = usize::try_from(request.instances_max).unwrap_or(usize::MAX);
-    let visible = view.services().filter(|service| acl.service_read(&service.name));
+    let visible = view.services().filter(|service| acl.can_read_service(&service.name));
     let within_limit = visible.map(|service| {
         instances_left = instances_left.checked_sub(service.instances.len())?;
         Some(&**service)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::lock::lock;
-use lictor_state::cluster::{Call, CallFault, Method, Transport};
+use lictor_state::cluster::{RpcCall, RpcError, RpcMethod, RpcTransport};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -87,23 +87,23 @@ impl ServerRoute {
     /// Calls a server. One that does not answer loses its place.
     pub(super) async fn call(
         &self,
-        transport: &dyn Transport,
+        transport: &dyn RpcTransport,
         server: SocketAddr,
-        method: Method,
+        method: RpcMethod,
         body: Bytes,
         timeout: Duration,
-    ) -> Result<Bytes, CallFault> {
-        let call = Call { method, body, timeout, connect_timeout: CONNECT_TIMEOUT };
+    ) -> Result<Bytes, RpcError> {
+        let call = RpcCall { method, body, timeout, connect_timeout: CONNECT_TIMEOUT };
         let begun = Instant::now();
         let answered = transport.call(server, call).await;
         match &answered {
-            Ok(_) | Err(CallFault::Refused(_)) => self.hear(server),
+            Ok(_) | Err(RpcError::Refused(_)) => self.hear(server),
             // Its connection lasted all the time: the server is slow, and not gone.
-            Err(CallFault::Unanswered { .. }) if timeout <= begun.elapsed() => self.hear(server),
-            Err(CallFault::Unsent { .. }) if begun.elapsed() < CONNECT_TIMEOUT => {
+            Err(RpcError::Unanswered { .. }) if timeout <= begun.elapsed() => self.hear(server),
+            Err(RpcError::Unsent { .. }) if begun.elapsed() < CONNECT_TIMEOUT => {
                 self.lose(server, Loss::Closed);
             }
-            Err(CallFault::Unsent { .. } | CallFault::Unanswered { .. }) => {
+            Err(RpcError::Unsent { .. } | RpcError::Unanswered { .. }) => {
                 self.lose(server, Loss::Silent);
             }
         }

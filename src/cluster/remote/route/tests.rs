@@ -1,6 +1,6 @@
 use std::net::IpAddr;
 
-use lictor_state::cluster::Answered;
+use lictor_state::cluster::RpcFuture;
 use tokio::time::sleep;
 
 use super::*;
@@ -81,7 +81,8 @@ impl Servers {
         let begun = Instant::now();
         let answered = route.retry((PATIENCE, true), || async {
             let (server, limit) = (route.known().await, Duration::from_secs(3));
-            let answered = route.call(self, server, Method::Follow, Bytes::new(), limit).await;
+            let answered =
+                route.call(self, server, RpcMethod::Subscribe, Bytes::new(), limit).await;
             answered.map_err(|fault| fault.to_string())
         });
         let is_answered = answered.await.is_ok();
@@ -89,24 +90,24 @@ impl Servers {
     }
 }
 
-impl Transport for Servers {
-    fn call(&self, to: SocketAddr, call: Call) -> Answered<'_> {
+impl RpcTransport for Servers {
+    fn call(&self, to: SocketAddr, call: RpcCall) -> RpcFuture<'_> {
         let does = *lock(&self.0);
         Box::pin(async move {
             let reason = String::new();
             match does {
                 Does::Answer(after) if call.timeout <= after => {
                     sleep(call.timeout).await;
-                    Err(CallFault::Unanswered { to, reason })
+                    Err(RpcError::Unanswered { to, reason })
                 }
                 Does::Answer(after) => {
                     sleep(after).await;
                     Ok(Bytes::new())
                 }
-                Does::Refuse => Err(CallFault::Unsent { to, reason }),
+                Does::Refuse => Err(RpcError::Unsent { to, reason }),
                 Does::Nothing => {
                     sleep(call.connect_timeout).await;
-                    Err(CallFault::Unsent { to, reason })
+                    Err(RpcError::Unsent { to, reason })
                 }
             }
         })

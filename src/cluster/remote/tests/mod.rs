@@ -23,9 +23,9 @@ use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::{Catalog, Command, ExcerptKey, Reply, View};
 use lictor_state::cluster::{
-    Answered, Call, CallFault, Method, Propose as _, ProposeFault, Transport,
+    ProposeError, Proposer as _, RpcCall, RpcError, RpcFuture, RpcMethod, RpcTransport,
 };
-use lictor_state::publish::{Publisher, Reader, publisher};
+use lictor_state::publish::{ViewPublisher, ViewReader, view_channel};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -41,15 +41,15 @@ struct World {
     /// How long ago the servers heard a leader.
     age: Mutex<Duration>,
     /// What servers say of writes that they do not take.
-    orders: Mutex<BTreeMap<SocketAddr, Result<ProposeFault, CallFault>>>,
+    orders: Mutex<BTreeMap<SocketAddr, Result<ProposeError, RpcError>>>,
     /// Whether the servers have a version without prefetching.
     ignores_prefetch: AtomicBool,
     answer_bytes: AtomicUsize,
 }
 
 struct Server {
-    publisher: Publisher,
-    reader: Reader,
+    publisher: ViewPublisher,
+    reader: ViewReader,
     is_up: watch::Sender<bool>,
 }
 
@@ -75,7 +75,7 @@ fn node(name: &str) -> ExcerptKey {
 impl World {
     fn new() -> Arc<Self> {
         let server = |number| {
-            let ((publisher, reader), is_up) = (publisher(), watch::Sender::new(true));
+            let ((publisher, reader), is_up) = (view_channel(), watch::Sender::new(true));
             publisher.replace(View::new(Catalog::default()));
             (address(number), Server { publisher, reader, is_up })
         };
@@ -139,12 +139,12 @@ impl World {
 
     /// Starts an agent that knows both servers.
     fn agent(self: &Arc<Self>, file: Option<PathBuf>, now: Now) -> Agent {
-        self.agent_by(Method::Follow, vec![node("own")], file, now)
+        self.agent_by(RpcMethod::Subscribe, vec![node("own")], file, now)
     }
 
     fn agent_by(
         self: &Arc<Self>,
-        method: Method,
+        method: RpcMethod,
         always: Vec<ExcerptKey>,
         file: Option<PathBuf>,
         now: Now,
@@ -163,7 +163,7 @@ struct Network(Arc<World>);
 
 impl Network {
     /// What a server makes of a write.
-    fn order(&self, to: SocketAddr) -> Result<Bytes, CallFault> {
+    fn order(&self, to: SocketAddr) -> Result<Bytes, RpcError> {
         let said = match self.0.orders.lock().unwrap().get(&to).cloned() {
             Some(refused) => Err(refused?),
             None => Ok(serde_json::json!({"reply": {"Done": 2}, "revision": 0})),
@@ -172,12 +172,12 @@ impl Network {
     }
 }
 
-impl Transport for Network {
-    fn call(&self, to: SocketAddr, call: Call) -> Answered<'_> {
+impl RpcTransport for Network {
+    fn call(&self, to: SocketAddr, call: RpcCall) -> RpcFuture<'_> {
         let audience = match call.method {
-            Method::Follow => Audience::Datacenter,
-            Method::FollowAbroad => Audience::Abroad,
-            Method::Order => return Box::pin(std::future::ready(self.order(to))),
+            RpcMethod::Subscribe => Audience::Datacenter,
+            RpcMethod::SubscribeCrossDc => Audience::Abroad,
+            RpcMethod::ClientRequest => return Box::pin(std::future::ready(self.order(to))),
             other => panic!("{other:?}"),
         };
         self.0.calls.fetch_add(1, Ordering::Relaxed);
@@ -193,7 +193,7 @@ impl Transport for Network {
                 biased;
                 () = gone => {
                     let reason = "it is gone".to_owned();
-                    Err(CallFault::Unanswered { to, reason })
+                    Err(RpcError::Unanswered { to, reason })
                 }
                 answer = answer_follower(&server.reader, audience, &body, age) => {
                     let bytes = answer.as_ref().map_or(0, Bytes::len);
@@ -455,12 +455,13 @@ async fn another_datacenter_learns_of_tokens_that_count_in_all_and_of_nothing_el
     world.register("n1", "web", "passing");
     world.token("a1", false);
     world.token("b1", true);
-    let other = world.agent_by(Method::FollowAbroad, Vec::new(), None, Now(0));
+    let other = world.agent_by(RpcMethod::SubscribeCrossDc, Vec::new(), None, Now(0));
     settle().await;
     assert_eq!(world.call_count(), 0, "nobody asked about anything");
-    let token = |secret: &str| ExcerptKey::Token(SecretHash::of(secret));
-    let grants =
-        |secret: &str| other.held.reader().load().grants_by(SecretHash::of(secret)).is_some();
+    let token = |secret: &str| ExcerptKey::Token(SecretHash::from_secret(secret));
+    let grants = |secret: &str| {
+        other.held.reader().load().grants_for_secret(SecretHash::from_secret(secret)).is_some()
+    };
     assert_eq!(other.held.follow(&token("a1")).await, Ok(Followed::Held));
     assert!(grants("a1"));
     for hidden in [token("b1"), token("c1"), token("anonymous"), service("web"), node("n1")] {
@@ -488,8 +489,12 @@ async fn an_agent_that_starts_again_knows_where_servers_were() {
     settle().await;
     agent.kill().await;
     let route = ServerRoute::new(2);
-    let options =
-        HeldOptions { always: vec![node("own")], file, method: Method::Follow, now: Now(1_000) };
+    let options = HeldOptions {
+        always: vec![node("own")],
+        file,
+        method: RpcMethod::Subscribe,
+        now: Now(1_000),
+    };
     let held = HeldCatalog::new(Arc::new(Network(Arc::clone(&world))), route.clone(), options);
     assert_eq!(route.servers(), [address(1), address(2)]);
     world.register("n1", "web", "passing");
@@ -534,8 +539,8 @@ async fn what_one_server_does_not_take_another_one_does() {
         servers.propose(&Principal::Agent, command).await
     };
     for refusal in [
-        Err(CallFault::Refused("this agent is about to stop".to_owned())),
-        Ok(ProposeFault::Stopping),
+        Err(RpcError::Refused("this agent is about to stop".to_owned())),
+        Ok(ProposeError::Stopping),
     ] {
         // Whichever is asked first.
         for server in [1, 2] {
@@ -547,15 +552,15 @@ async fn what_one_server_does_not_take_another_one_does() {
         }
     }
     // A write that may have been taken is nobody's to repeat.
-    let lost = CallFault::Unanswered { to: address(1), reason: "it is gone".to_owned() };
+    let lost = RpcError::Unanswered { to: address(1), reason: "it is gone".to_owned() };
     let fates = [1, 2].map(|server| (address(server), Err(lost.clone())));
     world.orders.lock().unwrap().extend(fates);
-    assert_eq!(write().await, Err(ProposeFault::Unknown));
+    assert_eq!(write().await, Err(ProposeError::Unknown));
     // Both refuse: the reason is told once the time is over.
-    let stops = [1, 2].map(|server| (address(server), Ok(ProposeFault::Stopping)));
+    let stops = [1, 2].map(|server| (address(server), Ok(ProposeError::Stopping)));
     world.orders.lock().unwrap().extend(stops);
     let begun = Instant::now();
-    assert_eq!(write().await, Err(ProposeFault::Stopping));
+    assert_eq!(write().await, Err(ProposeError::Stopping));
     assert_eq!(begun.elapsed().as_secs(), 7);
     agent.stop().await;
 }

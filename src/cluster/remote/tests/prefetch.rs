@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 use lictor_base::model::limits::{EXCERPT_INSTANCES_MAX, PREFETCH_FALLBACK_AFTER};
-use lictor_state::acl::{Access, Authorizer, DefaultPolicy, Named, RuleSet};
+use lictor_state::acl::{AccessLevel, Authorizer, DefaultPolicy, NamedResource, RuleSet};
 use lictor_state::catalog::fixture::random_command;
 
 use super::*;
@@ -12,8 +12,12 @@ fn scope(instances_max: u32) -> PrefetchScope {
 }
 
 fn scope_of_prefix(prefix: &str) -> PrefetchScope {
-    let rules = RuleSet::new(DefaultPolicy::Deny).prefix(Named::Service, prefix, Access::Read);
-    PrefetchScope { rules: Authorizer::by(rules).catalog_rules(), ..scope(100) }
+    let rules = RuleSet::new(DefaultPolicy::Deny).with_prefix_rule(
+        NamedResource::Service,
+        prefix,
+        AccessLevel::Read,
+    );
+    PrefetchScope { rules: Authorizer::from_rules(rules).catalog_rules(), ..scope(100) }
 }
 
 impl World {

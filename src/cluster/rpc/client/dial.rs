@@ -8,7 +8,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use lictor_base::model::limits::RPC_HANDSHAKE_TIMEOUT;
 use lictor_base::tls::{AgentConnection, AgentTls};
-use lictor_state::cluster::Lane;
+use lictor_state::cluster::RpcLane;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -82,7 +82,7 @@ pub async fn open_http<D: Dial>(
     to: SocketAddr,
     over_limit: &LogThrottle,
 ) -> Result<D::Stream, String> {
-    let opened = open(dial, to, Hello::new(Lane::Http, None), over_limit, || true).await;
+    let opened = open(dial, to, Hello::new(RpcLane::Http, None), over_limit, || true).await;
     opened.map_err(|fault| fault.reason)
 }
 

@@ -9,7 +9,7 @@ use std::task::{Poll, Waker};
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use lictor_base::model::lock::lock;
-use lictor_state::cluster::{Call, CallFault};
+use lictor_state::cluster::{RpcCall, RpcError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -42,18 +42,18 @@ struct LinkState {
 }
 
 struct Queued {
-    call: Call,
+    call: RpcCall,
     deadline: Instant,
     caller: Caller,
 }
 
-type Caller = oneshot::Sender<Result<Bytes, CallFault>>;
+type Caller = oneshot::Sender<Result<Bytes, RpcError>>;
 
 /// A call that waits for its answer. Dropping it takes the call back, or has the other agent drop it.
 pub(super) struct PendingCall {
     link: Arc<CallLink>,
     id: u64,
-    pub(super) answer: oneshot::Receiver<Result<Bytes, CallFault>>,
+    pub(super) answer: oneshot::Receiver<Result<Bytes, RpcError>>,
 }
 
 impl CallLink {
@@ -62,7 +62,7 @@ impl CallLink {
         Self { to, state: Mutex::new(state) }
     }
 
-    pub(super) fn begin(self: &Arc<Self>, call: Call, deadline: Instant) -> PendingCall {
+    pub(super) fn begin(self: &Arc<Self>, call: RpcCall, deadline: Instant) -> PendingCall {
         let (caller, answer) = oneshot::channel();
         let mut state = self.lock();
         state.last_id += 1;
@@ -106,7 +106,7 @@ impl CallLink {
     }
 
     /// Gives a caller what the other agent says of its call. Nobody waits for those that were cancelled.
-    pub(super) fn settle(&self, id: u64, result: Result<Bytes, CallFault>) {
+    pub(super) fn settle(&self, id: u64, result: Result<Bytes, RpcError>) {
         let caller = self.lock().sent.remove(&id);
         if let Some(caller) = caller {
             let _ = caller.send(result);
@@ -132,12 +132,12 @@ impl CallLink {
             let mut state = self.lock();
             let queued = std::mem::take(&mut state.queued).into_iter();
             let (refused, queued): (BTreeMap<_, _>, _) =
-                queued.partition(|(_, queued)| queued.call.method.is_for_agents());
+                queued.partition(|(_, queued)| queued.call.method.is_open_to_clients());
             state.queued = queued;
             refused
         };
         for queued in refused.into_values() {
-            let fault = CallFault::Unsent { to: self.to, reason: reason.to_owned() };
+            let fault = RpcError::Unsent { to: self.to, reason: reason.to_owned() };
             let _ = queued.caller.send(Err(fault));
         }
     }
@@ -153,8 +153,8 @@ impl CallLink {
         self.lock().queued.is_empty()
     }
 
-    pub(super) fn unanswered(&self, reason: String) -> CallFault {
-        CallFault::Unanswered { to: self.to, reason }
+    pub(super) fn unanswered(&self, reason: String) -> RpcError {
+        RpcError::Unanswered { to: self.to, reason }
     }
 
     fn lock(&self) -> MutexGuard<'_, LinkState> {
@@ -178,14 +178,14 @@ impl PendingCall {
     }
 
     /// Gives up, because the time of the call is over.
-    pub(super) fn expire(&self) -> CallFault {
+    pub(super) fn expire(&self) -> RpcError {
         let mut state = self.link.lock();
         // Taken out at once: the connection's task must not send what is called unsent.
         if state.queued.remove(&self.id).is_none() {
             return self.link.unanswered("its time is over".to_owned());
         }
         let reason = state.fault.clone().unwrap_or_else(|| "the connection is busy".to_owned());
-        CallFault::Unsent { to: self.link.to, reason }
+        RpcError::Unsent { to: self.link.to, reason }
     }
 }
 
@@ -212,7 +212,7 @@ mod tests {
         let link = Arc::new(CallLink::new(address(1)));
         let pending = link.begin(call("once"), Instant::now() + Duration::from_secs(1));
         assert!(!link.is_empty());
-        assert!(matches!(pending.expire(), CallFault::Unsent { .. }));
+        assert!(matches!(pending.expire(), RpcError::Unsent { .. }));
         assert!(link.is_empty());
         drop(pending);
     }

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use lictor_base::model::limits::RPC_BODY_BYTES_MAX;
 use lictor_base::model::lock::lock;
 use lictor_base::supervise::{TaskSupervisor, in_current_process};
-use lictor_state::cluster::{Answered, Call, CallFault, Lane, Transport};
+use lictor_state::cluster::{RpcCall, RpcError, RpcFuture, RpcLane, RpcTransport};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
@@ -50,7 +50,7 @@ struct ClientInner<D> {
     dial: D,
     options: ClientOptions,
     /// Links with a connection, and those with calls that wait for one.
-    links: Mutex<HashMap<(SocketAddr, Lane), Arc<CallLink>>>,
+    links: Mutex<HashMap<(SocketAddr, RpcLane), Arc<CallLink>>>,
     /// Throttles the warning about a server's connection limit.
     over_limit: LogThrottle,
 }
@@ -76,7 +76,7 @@ impl<D: Dial> Client<D> {
     }
 
     /// Queues a call, for a new connection if there is none.
-    fn begin(&self, to: SocketAddr, call: Call, deadline: Instant) -> PendingCall {
+    fn begin(&self, to: SocketAddr, call: RpcCall, deadline: Instant) -> PendingCall {
         let lane = call.method.lane();
         let mut links = lock(&self.shared.links);
         if let Some(link) = links.get(&(to, lane)) {
@@ -99,13 +99,13 @@ impl<D: Dial> Client<D> {
     }
 }
 
-impl<D: Dial> Transport for Client<D> {
-    fn call(&self, to: SocketAddr, call: Call) -> Answered<'_> {
+impl<D: Dial> RpcTransport for Client<D> {
+    fn call(&self, to: SocketAddr, call: RpcCall) -> RpcFuture<'_> {
         Box::pin(async move {
             let bytes = call.body.len();
             if RPC_BODY_BYTES_MAX < bytes {
                 let reason = format!("a call of {bytes} bytes is more than {RPC_BODY_BYTES_MAX}");
-                return Err(CallFault::Refused(reason));
+                return Err(RpcError::Refused(reason));
             }
             let begun = Instant::now();
             let deadline = begun + call.timeout.min(TIMEOUT_MAX);
@@ -127,7 +127,7 @@ impl<D: Dial> Transport for Client<D> {
 
 impl<D: Dial> ClientInner<D> {
     /// Keeps a link connected for as long as it has a connection or calls.
-    async fn keep(&self, to: SocketAddr, lane: Lane, link: &Arc<CallLink>) {
+    async fn keep(&self, to: SocketAddr, lane: RpcLane, link: &Arc<CallLink>) {
         loop {
             let hello = Hello::new(lane, self.options.own);
             if let Some(stream) = dial::reach(&self.dial, to, hello, &self.over_limit, link).await {
@@ -184,7 +184,7 @@ fn take(frame: Frame, link: &CallLink) -> Result<(), Broken> {
     let text = |reason: Bytes| String::from_utf8_lossy(&reason).into_owned();
     match frame {
         Frame::Answer { id, body } => link.settle(id, Ok(body)),
-        Frame::Refusal { id, reason } => link.settle(id, Err(CallFault::Refused(text(reason)))),
+        Frame::Refusal { id, reason } => link.settle(id, Err(RpcError::Refused(text(reason)))),
         Frame::Failure { id, reason } => link.settle(id, Err(link.unanswered(text(reason)))),
         Frame::Alive => {}
         Frame::Call { .. } | Frame::Cancel { .. } => {

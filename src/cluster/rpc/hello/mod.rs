@@ -11,7 +11,7 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use bytes::{Buf as _, BufMut as _};
-use lictor_state::cluster::Lane;
+use lictor_state::cluster::RpcLane;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 /// What a client says of itself.
@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 pub(in crate::rpc) struct Hello {
     /// The oldest and the newest version that it speaks.
     pub(in crate::rpc) versions: (u8, u8),
-    pub(in crate::rpc) lane: Lane,
+    pub(in crate::rpc) lane: RpcLane,
     /// Where the client's own RPC is reached, if it serves one.
     pub(in crate::rpc) own: Option<SocketAddr>,
 }
@@ -38,7 +38,7 @@ pub(in crate::rpc) enum HelloFault {
 }
 
 impl Hello {
-    pub(in crate::rpc) fn new(lane: Lane, own: Option<SocketAddr>) -> Self {
+    pub(in crate::rpc) fn new(lane: RpcLane, own: Option<SocketAddr>) -> Self {
         Self { versions: VERSIONS, lane, own }
     }
 
@@ -68,7 +68,7 @@ impl Hello {
     /// lictor agent, or whose lane is refused.
     pub(in crate::rpc) async fn accept(
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-        refusal: impl FnOnce(Lane) -> Option<String>,
+        refusal: impl FnOnce(RpcLane) -> Option<String>,
     ) -> Result<Self, HelloFault> {
         // Read on its own: other protocols may begin with less than a whole hello, and wait for an answer.
         let magic = stream.read_u64().await?;
@@ -183,8 +183,8 @@ pub(in crate::rpc) const TOO_MANY_CONNECTIONS: &str =
 const REFUSED: u8 = 0;
 
 /// Lanes by their numbers in a hello.
-pub(in crate::rpc) const LANES: [Lane; 5] =
-    [Lane::Urgent, Lane::Log, Lane::State, Lane::Requests, Lane::Http];
+pub(in crate::rpc) const LANES: [RpcLane; 5] =
+    [RpcLane::Urgent, RpcLane::Log, RpcLane::State, RpcLane::Requests, RpcLane::Http];
 
 /// How a client begins. No text, no TLS and none of Consul's protocols does so.
 const CLIENT_MAGIC: u64 = u64::from_be_bytes(*b"\xFFlictor>");

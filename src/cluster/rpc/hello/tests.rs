@@ -17,7 +17,7 @@ async fn check(sent: &[u8], expected: &str, answer: &str) {
 }
 
 fn hello() -> Hello {
-    Hello::new(Lane::Log, Some(SocketAddr::from(([10, 0, 0, 1], 8300))))
+    Hello::new(RpcLane::Log, Some(SocketAddr::from(([10, 0, 0, 1], 8300))))
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::FuturesUnordered;
 use lictor_base::model::limits::{RPC_BODY_BYTES_MAX, RPC_REASON_BYTES_MAX};
 use lictor_base::supervise::{CaughtPanic, catch_panic};
-use lictor_state::cluster::{Answered, CallFault, CallHandler, Method};
+use lictor_state::cluster::{RpcError, RpcFuture, RpcHandler, RpcMethod};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -20,9 +20,9 @@ use crate::rpc::frame::Frame;
 
 /// The calls that are being answered. All run in the task of the connection, and begin in the order in which they came.
 pub(super) struct Calls<'a> {
-    answer: &'a dyn CallHandler,
+    answer: &'a dyn RpcHandler,
     /// Which calls this connection may carry.
-    may_call: Box<dyn Fn(Method) -> bool + Send + Sync + 'a>,
+    may_call: Box<dyn Fn(RpcMethod) -> bool + Send + Sync + 'a>,
     running: FuturesUnordered<Abortable<RunningCall<'a>>>,
     known: HashMap<u64, KnownCall, RandomState>,
     /// What the calls take of the connection's share.
@@ -31,7 +31,7 @@ pub(super) struct Calls<'a> {
 
 struct RunningCall<'a> {
     id: u64,
-    answered: Answered<'a>,
+    answered: RpcFuture<'a>,
 }
 
 struct KnownCall {
@@ -44,8 +44,8 @@ struct KnownCall {
 
 impl<'a> Calls<'a> {
     pub(super) fn new(
-        answer: &'a dyn CallHandler,
-        may_call: impl Fn(Method) -> bool + Send + Sync + 'a,
+        answer: &'a dyn RpcHandler,
+        may_call: impl Fn(RpcMethod) -> bool + Send + Sync + 'a,
     ) -> Self {
         let (running, known) = (FuturesUnordered::new(), HashMap::default());
         Self { answer, may_call: Box::new(may_call), running, known, bytes: 0 }
@@ -68,7 +68,7 @@ impl<'a> Calls<'a> {
         body: Bytes,
         room: OwnedSemaphorePermit,
     ) -> Option<Frame> {
-        let Some(method) = Method::of(method) else {
+        let Some(method) = RpcMethod::from_u8(method) else {
             return Some(refusal(id, &format!("this agent knows no method {method}: update it")));
         };
         if !(self.may_call)(method) {
@@ -77,7 +77,7 @@ impl<'a> Calls<'a> {
         if self.known.contains_key(&id) {
             return Some(refusal(id, "the id of this call is in use"));
         }
-        let answered = match catch_panic(|| self.answer.answer(method, body)) {
+        let answered = match catch_panic(|| self.answer.handle(method, body)) {
             Ok(answered) => answered,
             Err(panic) => return Some(bug(id, &panic)),
         };
@@ -125,7 +125,7 @@ impl<'a> Calls<'a> {
 }
 
 impl Future for RunningCall<'_> {
-    type Output = (u64, Result<Result<Bytes, CallFault>, CaughtPanic>);
+    type Output = (u64, Result<Result<Bytes, RpcError>, CaughtPanic>);
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let result = match catch_panic(|| self.answered.as_mut().poll(context)) {
@@ -138,7 +138,7 @@ impl Future for RunningCall<'_> {
 }
 
 pub(super) fn refusal(id: u64, reason: &str) -> Frame {
-    frame(id, Err(CallFault::Refused(reason.to_owned())))
+    frame(id, Err(RpcError::Refused(reason.to_owned())))
 }
 
 fn bug(id: u64, panic: &CaughtPanic) -> Frame {
@@ -146,7 +146,7 @@ fn bug(id: u64, panic: &CaughtPanic) -> Frame {
     Frame::Failure { id, reason: reason(format!("a bug ended it: {panic}")) }
 }
 
-fn frame(id: u64, result: Result<Bytes, CallFault>) -> Frame {
+fn frame(id: u64, result: Result<Bytes, RpcError>) -> Frame {
     match result {
         Ok(body) if RPC_BODY_BYTES_MAX < body.len() => {
             let text =
@@ -155,10 +155,10 @@ fn frame(id: u64, result: Result<Bytes, CallFault>) -> Frame {
         }
         Ok(body) => Frame::Answer { id, body },
         // A call that this agent could not pass on was carried out by nobody.
-        Err(fault @ (CallFault::Refused(_) | CallFault::Unsent { .. })) => {
+        Err(fault @ (RpcError::Refused(_) | RpcError::Unsent { .. })) => {
             Frame::Refusal { id, reason: reason(fault.to_string()) }
         }
-        Err(fault @ CallFault::Unanswered { .. }) => {
+        Err(fault @ RpcError::Unanswered { .. }) => {
             Frame::Failure { id, reason: reason(fault.to_string()) }
         }
     }

@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 use lictor_base::model::limits::{RPC_CALL_OVERHEAD_BYTES, RPC_CONNECTION_BYTES_MAX};
-use lictor_state::cluster::{CallHandler, Method};
+use lictor_state::cluster::{RpcHandler, RpcMethod};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Interval, MissedTickBehavior, interval};
@@ -46,8 +46,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> CallConversation<'a, S> {
     /// A connection on which `answer` answers the calls that it may carry, with a share of what its lane may hold.
     pub(super) fn new(
         stream: S,
-        answer: &'a dyn CallHandler,
-        may_call: impl Fn(Method) -> bool + Send + Sync + 'a,
+        answer: &'a dyn RpcHandler,
+        may_call: impl Fn(RpcMethod) -> bool + Send + Sync + 'a,
         lane: &Arc<Semaphore>,
     ) -> Self {
         let mut ticks = interval(ALIVE_TICK);

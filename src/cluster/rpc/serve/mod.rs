@@ -17,7 +17,7 @@ use lictor_base::accept::{
 use lictor_base::model::limits::{RPC_HANDSHAKE_TIMEOUT, RPC_LANE_BYTES_MAX};
 use lictor_base::supervise::in_current_process;
 use lictor_base::tls::{self, AgentConnection, AgentTls, PeerRestriction};
-use lictor_state::cluster::{CallHandler, Lane, Method};
+use lictor_state::cluster::{RpcHandler, RpcLane, RpcMethod};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -56,7 +56,7 @@ pub trait HttpHandler: Send + Sync {
 
 /// What all connections of a listener share.
 struct ListenerContext {
-    answer: Arc<dyn CallHandler>,
+    answer: Arc<dyn RpcHandler>,
     options: ServeOptions,
     /// Bytes that calls may hold, for each lane that carries some.
     lanes: [Arc<Semaphore>; 4],
@@ -80,7 +80,7 @@ struct PreparedListener<L>(L, AgentTls);
 pub async fn serve(
     listener: impl Accept<Stream = TcpStream, Peer = SocketAddr> + Sync,
     tls: AgentTls,
-    answer: Arc<dyn CallHandler>,
+    answer: Arc<dyn RpcHandler>,
     options: ServeOptions,
     stop: CancellationToken,
 ) {
@@ -90,7 +90,7 @@ pub async fn serve(
 /// The same over any streams.
 pub async fn serve_streams<L>(
     listener: L,
-    answer: Arc<dyn CallHandler>,
+    answer: Arc<dyn RpcHandler>,
     options: ServeOptions,
     stop: CancellationToken,
 ) where
@@ -156,7 +156,7 @@ impl Arrival for (TcpStream, AgentTls) {
 }
 
 impl ListenerContext {
-    fn new(answer: Arc<dyn CallHandler>, options: ServeOptions, stop: CancellationToken) -> Self {
+    fn new(answer: Arc<dyn RpcHandler>, options: ServeOptions, stop: CancellationToken) -> Self {
         let lanes = [(); 4].map(|()| Arc::new(Semaphore::new(RPC_LANE_BYTES_MAX)));
         Self { answer, options, lanes, refusals: LogThrottle::default(), stop }
     }
@@ -184,8 +184,8 @@ impl ListenerContext {
     ) {
         let answers_http = self.options.http.as_ref().is_some_and(|http| http.is_open());
         let accept = Hello::accept(&mut stream, |lane| {
-            let is_for_servers = matches!(lane, Lane::Urgent | Lane::Log | Lane::State);
-            let has_none = (lane == Lane::Http && !answers_http).then_some(NO_HTTP);
+            let is_for_servers = matches!(lane, RpcLane::Urgent | RpcLane::Log | RpcLane::State);
+            let has_none = (lane == RpcLane::Http && !answers_http).then_some(NO_HTTP);
             restriction.refusal_reason(is_for_servers).or(has_none).map(str::to_owned)
         });
         let accept = timeout(RPC_HANDSHAKE_TIMEOUT, accept);
@@ -203,11 +203,11 @@ impl ListenerContext {
         };
         let [urgent, log, state, requests] = &self.lanes;
         let lane = match hello.lane {
-            Lane::Urgent => urgent,
-            Lane::Log => log,
-            Lane::State => state,
-            Lane::Requests => requests,
-            Lane::Http => {
+            RpcLane::Urgent => urgent,
+            RpcLane::Log => log,
+            RpcLane::State => state,
+            RpcLane::Requests => requests,
+            RpcLane::Http => {
                 if let Some(http) = &self.options.http {
                     http.serve(Box::new(stream), peer, &self.stop).await;
                 }
@@ -215,8 +215,8 @@ impl ListenerContext {
             }
         };
         let is_restricted = restriction.refusal_reason(true).is_some();
-        let may_call = |method: Method| {
-            method.lane() == hello.lane && (!is_restricted || method.is_for_agents())
+        let may_call = |method: RpcMethod| {
+            method.lane() == hello.lane && (!is_restricted || method.is_open_to_clients())
         };
         let mut conversation = CallConversation::new(stream, &*self.answer, may_call, lane);
         if let Err(broken) = conversation.run(&self.stop).await {

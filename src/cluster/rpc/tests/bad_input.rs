@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lictor_state::cluster::Lane;
+use lictor_state::cluster::RpcLane;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::Instant;
 
@@ -35,7 +35,7 @@ async fn a_client_that_breaks_the_protocol_is_cut_off() {
     ];
     for (name, bytes, seconds) in cases {
         let mut stream = network.connect(&agent).await;
-        Hello::new(Lane::Requests, None).offer(&mut stream).await.unwrap();
+        Hello::new(RpcLane::Requests, None).offer(&mut stream).await.unwrap();
         let begun = Instant::now();
         stream.write_all(&bytes).await.unwrap();
         assert_eq!(agent.ask("echo").await, "echo", "{name}");
@@ -65,7 +65,7 @@ async fn one_connection_too_many_is_refused_with_a_reason() {
     let mut open = Vec::new();
     for _ in 0..3 {
         let mut stream = network.connect(&agent).await;
-        Hello::new(Lane::Log, None).offer(&mut stream).await.unwrap();
+        Hello::new(RpcLane::Log, None).offer(&mut stream).await.unwrap();
         open.push(stream);
     }
     let reason = "this address has too many open connections (limits.rpc_max_conns_per_client)";
@@ -79,7 +79,7 @@ async fn calls_that_make_no_sense_are_refused_one_by_one() {
     let network = Network::default();
     let agent = network.agent(1);
     let mut stream = network.connect(&agent).await;
-    Hello::new(Lane::Requests, None).offer(&mut stream).await.unwrap();
+    Hello::new(RpcLane::Requests, None).offer(&mut stream).await.unwrap();
     let mut wire = Wire::new(stream);
     let call = |id, method, body: &'static str| {
         let timeout = Duration::from_secs(30);
@@ -110,7 +110,7 @@ async fn a_call_ends_with_its_time_even_if_nobody_cancels_it() {
     let network = Network::default();
     let agent = network.agent(1);
     let mut stream = network.connect(&agent).await;
-    Hello::new(Lane::Requests, None).offer(&mut stream).await.unwrap();
+    Hello::new(RpcLane::Requests, None).offer(&mut stream).await.unwrap();
     let begun = Instant::now();
     stream.write_all(&[head(10, 1, 8), b"wait 90000".to_vec()].concat()).await.unwrap();
     agent.ended(1).await;

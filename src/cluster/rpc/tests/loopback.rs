@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use lictor_base::accept::ConnectionLimiter;
 use lictor_base::tls::AgentTls;
-use lictor_state::cluster::Transport as _;
+use lictor_state::cluster::RpcTransport as _;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::mpsc;

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use lictor_base::model::limits::{RPC_BODY_BYTES_MAX, RPC_CONNECTION_BYTES_MAX};
-use lictor_state::cluster::{Call, CallFault, Method, Transport as _};
+use lictor_state::cluster::{RpcCall, RpcError, RpcMethod, RpcTransport as _};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::rpc::fixture::{Agent, Network, address, call, text};
@@ -81,7 +81,7 @@ async fn a_call_waits_no_longer_than_its_time() {
     let network = Network::default();
     let agent = network.agent(1);
     let begun = Instant::now();
-    let call = Call { timeout: Duration::from_millis(700), ..call("wait 60000") };
+    let call = RpcCall { timeout: Duration::from_millis(700), ..call("wait 60000") };
     let answer = text(network.client.call(agent.address, call).await);
     assert_eq!(answer, "no answer from 10.0.0.1:8300: its time is over");
     assert_eq!(begun.elapsed(), Duration::from_millis(700));
@@ -108,7 +108,7 @@ async fn a_call_reaches_an_agent_that_starts_later() {
 #[tokio::test(start_paused = true)]
 async fn a_call_waits_for_a_connection_only_as_long_as_it_says() {
     let network = Network::default();
-    let call = |body| Call { connect_timeout: Duration::from_millis(200), ..call(body) };
+    let call = |body| RpcCall { connect_timeout: Duration::from_millis(200), ..call(body) };
     let begun = Instant::now();
     let refused = "cannot reach 10.0.0.1:8300: connection refused";
     assert_eq!(text(network.client.call(address(1), call("echo")).await), refused);
@@ -131,9 +131,9 @@ async fn a_call_that_nobody_got_is_unsent() {
     sleep(Duration::from_secs(60)).await;
     assert!(network.dialled() <= dialled + 1);
     let body = vec![0; RPC_BODY_BYTES_MAX + 1].into();
-    let large = Call { body, ..call("") };
+    let large = RpcCall { body, ..call("") };
     let answer = network.client.call(address(1), large).await;
-    assert!(matches!(answer, Err(CallFault::Refused(_))), "{answer:?}");
+    assert!(matches!(answer, Err(RpcError::Refused(_))), "{answer:?}");
 }
 
 /// Ways around the world, and some that are worse.
@@ -143,7 +143,7 @@ async fn an_agent_that_is_far_away_is_reached() {
         let network = Network::default();
         let agent = network.agent(1);
         network.memory.delay(Duration::from_millis(ms));
-        let call = || Call { connect_timeout: Duration::from_millis(500), ..call("echo") };
+        let call = || RpcCall { connect_timeout: Duration::from_millis(500), ..call("echo") };
         let begun = Instant::now();
         // Callers come and go while the connection opens.
         while network.client.call(agent.address, call()).await.is_err() {
@@ -204,7 +204,7 @@ async fn calls_without_room_wait_and_delay_only_their_own_connection() {
     let large = join_all((0..4).map(|_| agent.ask(&body)));
     let small = async {
         sleep(Duration::from_millis(500)).await;
-        let heartbeat = Call { method: Method::Heartbeat, ..call("echo") };
+        let heartbeat = RpcCall { method: RpcMethod::Heartbeat, ..call("echo") };
         assert_eq!(text(network.client.call(agent.address, heartbeat).await), "echo");
         begun.elapsed()
     };

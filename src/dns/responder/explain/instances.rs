@@ -86,7 +86,7 @@ pub(super) fn judge_by(
             port: instance.service.port,
             status: instance.status(),
             check: instance
-                .deciding_check()
+                .worst_check()
                 .filter(|_| verdict == InstanceVerdict::Critical)
                 .map(|check| check.id.to_string()),
             verdict,
@@ -232,7 +232,7 @@ fn printable(letter: char) -> char {
 
 /// What the check says that decides about an instance.
 fn show_check(instance: &Instance) -> String {
-    show_check_of(instance.deciding_check())
+    show_check_of(instance.worst_check())
 }
 
 /// What a check says, since when, and the first line of its output; of a maintenance, its reason.

@@ -7,7 +7,7 @@ use lictor_base::model::explanation::InstanceVerdict;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::number::Revision;
 use lictor_state::acl::Authorizer;
-use lictor_state::catalog::prepared::{FoundQuery, InstanceFilter, Ruling};
+use lictor_state::catalog::prepared::{FilterVerdict, InstanceFilter, ResolvedQuery};
 use lictor_state::catalog::{Instance, View};
 
 use crate::responder::answer::Scene;
@@ -25,7 +25,9 @@ pub(super) fn judge_all(
     name: &str,
     viewer: &Authorizer,
 ) -> Vec<ReportDraft> {
-    let Ok(Some(FoundQuery { query, filter, .. })) = scene.known.view.find_prepared(name) else {
+    let Ok(Some(ResolvedQuery { query, filter, .. })) =
+        scene.known.view.resolve_prepared_query(name)
+    else {
         return Vec::new();
     };
     let Ok(acl) = authorizer(&query, scene.known) else { return Vec::new() };
@@ -49,7 +51,7 @@ pub(super) fn judge_all(
 /// When what a prepared query is made of last changed.
 pub(super) fn revision(view: &View, name: &str) -> Revision {
     let queries = view.tables().prepared_queries;
-    match view.find_prepared(name) {
+    match view.resolve_prepared_query(name) {
         Ok(Some(found)) => queries.max(view.service_revision(&found.filter.service)),
         Ok(None) | Err(_) => queries,
     }
@@ -59,7 +61,7 @@ pub(super) fn revision(view: &View, name: &str) -> Revision {
 pub(super) fn show(executed: &Executed<'_>, viewer: &Authorizer) -> String {
     let query = &executed.found.query;
     // One without a name is asked by its id: who asks knows it.
-    let is_seen = query.acl_name().is_none_or(|name| viewer.query_read(name));
+    let is_seen = query.acl_name().is_none_or(|name| viewer.can_read_query(name));
     if !is_seen {
         return "a query that you may not see".to_owned();
     }
@@ -72,27 +74,29 @@ pub(super) fn show(executed: &Executed<'_>, viewer: &Authorizer) -> String {
 }
 
 fn judge(instance: &Instance, filter: &InstanceFilter) -> JudgedInstance {
-    let (verdict, reason) = match filter.judge(instance) {
-        Ruling::Kept => (InstanceVerdict::Eligible, why_kept(instance, filter)),
-        Ruling::Critical => (InstanceVerdict::Critical, deciding_check(instance, filter)),
-        Ruling::Warning => {
+    let (verdict, reason) = match filter.evaluate(instance) {
+        FilterVerdict::Included => (InstanceVerdict::Eligible, why_kept(instance, filter)),
+        FilterVerdict::Critical => (InstanceVerdict::Critical, deciding_check(instance, filter)),
+        FilterVerdict::Warning => {
             let check = deciding_check(instance, filter);
             (InstanceVerdict::Warning, format!("{check}, and `OnlyPassing` is set"))
         }
-        Ruling::NodeMeta => {
+        FilterVerdict::NodeMeta => {
             (InstanceVerdict::OtherMeta, format!("its node's metadata is {:?}", instance.node.meta))
         }
-        Ruling::ServiceMeta => {
+        FilterVerdict::ServiceMeta => {
             (InstanceVerdict::OtherMeta, format!("its metadata is {:?}", instance.service.meta))
         }
-        Ruling::Tags => (InstanceVerdict::OtherTag, show_tags(&instance.service.tags)),
-        Ruling::Mesh => (InstanceVerdict::Mesh, "it is no proxy of a service mesh".to_owned()),
+        FilterVerdict::Tags => (InstanceVerdict::OtherTag, show_tags(&instance.service.tags)),
+        FilterVerdict::Mesh => {
+            (InstanceVerdict::Mesh, "it is no proxy of a service mesh".to_owned())
+        }
     };
     JudgedInstance { verdict, reason }
 }
 
 fn why_kept(instance: &Instance, filter: &InstanceFilter) -> String {
-    let ignored = instance.checks().filter(|check| !filter.counts(check)).count();
+    let ignored = instance.checks().filter(|check| !filter.should_consider(check)).count();
     let counted = instance.checks().count() - ignored;
     let checks = match (filter.status(instance), counted) {
         (_, 0) => "it has no checks that count".to_owned(),
@@ -108,6 +112,6 @@ fn why_kept(instance: &Instance, filter: &InstanceFilter) -> String {
 /// What the check says that decides, of those that count.
 fn deciding_check(instance: &Instance, filter: &InstanceFilter) -> String {
     let status = filter.status(instance);
-    let decides = |check: &&Arc<Check>| filter.counts(check) && check.status == status;
+    let decides = |check: &&Arc<Check>| filter.should_consider(check) && check.status == status;
     show_check_of(instance.checks().find(decides))
 }

@@ -6,7 +6,7 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::apply::apply;
-use lictor_state::catalog::command::{RegisteredMachine, Registration};
+use lictor_state::catalog::command::{NodeAttributes, Registration};
 use lictor_state::catalog::{Catalog, Command, View};
 
 use super::*;
@@ -23,7 +23,7 @@ fn view(instances: u32, addresses: u32) -> View {
         let (id, tagged_addresses, meta) = Default::default();
         let registration = Registration {
             node: NodeName::new(&format!("n{at}")).unwrap(),
-            machine: Some(RegisteredMachine { id, address, tagged_addresses, meta }),
+            node_info: Some(NodeAttributes { id, address, tagged_addresses, meta }),
             service: Some(service("web")),
             checks: Vec::new(),
         };

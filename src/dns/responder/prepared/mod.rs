@@ -5,9 +5,11 @@ use std::sync::Arc;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::prepared_query::PreparedQuery;
 use lictor_base::model::principal::Principal;
-use lictor_state::acl::{Authorizer, TokenFault};
-use lictor_state::catalog::coordinates::{NEAR_CLIENT, Seeker};
-use lictor_state::catalog::prepared::{FoundQuery, InstanceFilter, Origin, Ruling, TemplateFault};
+use lictor_state::acl::{Authorizer, TokenError};
+use lictor_state::catalog::coordinates::{NEAR_CLIENT, NearContext};
+use lictor_state::catalog::prepared::{
+    FilterVerdict, InstanceFilter, QueryOrigin, ResolvedQuery, TemplateError,
+};
 use lictor_state::catalog::state::ServiceEntry;
 use lictor_state::catalog::{Instance, View};
 
@@ -26,7 +28,7 @@ use crate::responder::verdict::is_seen;
 #[derive(Clone, Debug)]
 pub(super) struct Executed<'k> {
     /// The query as the name means it.
-    pub(super) found: FoundQuery,
+    pub(super) found: ResolvedQuery,
     /// The service whose instances it means.
     pub(super) service: &'k ServiceEntry,
     /// What it may see of them.
@@ -45,12 +47,13 @@ pub(super) fn resolve_query<'k>(
     let view = known.view;
     let lent = known.outside.visitor().and_then(|visitor| visitor.query.clone());
     let is_lent = lent.is_some();
-    let found = match lent.map_or_else(|| view.find_prepared(name), |query| Ok(Some(query))) {
-        Ok(Some(found)) => found,
-        // A template's own id is nobody's name.
-        Ok(None) | Err(TemplateFault::ById) => return absent(view, name, Reason::UnknownQuery),
-        Err(_) => return Outcome::NotReady(Why::Unrendered),
-    };
+    let found =
+        match lent.map_or_else(|| view.resolve_prepared_query(name), |query| Ok(Some(query))) {
+            Ok(Some(found)) => found,
+            // A template's own id is nobody's name.
+            Ok(None) | Err(TemplateError::ById) => return absent(view, name, Reason::UnknownQuery),
+            Err(_) => return Outcome::NotReady(Why::Unrendered),
+        };
     let Ok(acl) = authorizer(&found.query, known) else {
         return Outcome::NotReady(Why::TokenRefused);
     };
@@ -65,15 +68,15 @@ pub(super) fn resolve_query<'k>(
         return look_elsewhere(asked, &found, asker, known)
             .unwrap_or_else(|| absent(view, name, why));
     };
-    let seeker = Seeker { agent: &known.config.node, client: asker.client };
-    let near = view.near_node(&found.query.service.near, &seeker);
+    let seeker = NearContext { agent: &known.config.node, client: asker.client };
+    let near = view.resolve_near(&found.query.service.near, &seeker);
     Outcome::Prepared(Box::new(Executed { found, service, acl, near }))
 }
 
 /// What other datacenters say, where a query has no instance here; nothing where it asks none that is known.
 fn look_elsewhere<'k>(
     asked: &Asked<'_>,
-    found: &FoundQuery,
+    found: &ResolvedQuery,
     asker: Asker,
     known: &Known<'k>,
 ) -> Option<Outcome<'k>> {
@@ -90,13 +93,13 @@ fn look_elsewhere<'k>(
 
 /// Whether a query means an instance and may see it.
 fn is_told(instance: &Instance, filter: &InstanceFilter, acl: &Authorizer) -> bool {
-    filter.judge(instance) == Ruling::Kept && is_seen(instance, acl)
+    filter.evaluate(instance) == FilterVerdict::Included && is_seen(instance, acl)
 }
 
 /// A name that finds nothing. `_tcp.query.consul` has `_web._tcp.query.consul` below it, and a dotted name of a query
 /// stands below another one (RFC 4592 §2.2.2).
 fn absent<'k>(view: &View, name: &str, reason: Reason) -> Outcome<'k> {
-    if name.starts_with('_') || view.has_prepared_below(name) {
+    if name.starts_with('_') || view.has_prepared_query_below(name) {
         return Outcome::NoData;
     }
     Outcome::NoName(reason)
@@ -105,11 +108,11 @@ fn absent<'k>(view: &View, name: &str, reason: Reason) -> Outcome<'k> {
 /// What a query may see: its own token decides, if it has one.
 ///
 /// # Errors
-/// [`TokenFault`], where that opens nothing.
+/// [`TokenError`], where that opens nothing.
 pub(super) fn authorizer(
     query: &PreparedQuery,
     known: &Known<'_>,
-) -> Result<Authorizer, TokenFault> {
+) -> Result<Authorizer, TokenError> {
     match query.token.as_str() {
         "" => Ok(known.acl.clone()),
         own => known.tokens.authorizer(&Principal::from_secret(Some(own))),
@@ -117,20 +120,21 @@ pub(super) fn authorizer(
 }
 
 /// Why a query means no instance.
-fn why_nobody(view: &View, found: &FoundQuery, acl: &Authorizer) -> Reason {
+fn why_nobody(view: &View, found: &ResolvedQuery, acl: &Authorizer) -> Reason {
     let name = &found.filter.service;
-    let service = view.service(name).filter(|service| acl.service_read(&service.name));
+    let service = view.service(name).filter(|service| acl.can_read_service(&service.name));
     let Some(service) = service else {
-        let is_hidden = is_hidden(acl, || ServiceName::new(name), Authorizer::service_read);
+        let is_hidden = is_hidden(acl, || ServiceName::new(name), Authorizer::can_read_service);
         return if is_hidden { Reason::Hidden } else { Reason::UnknownService };
     };
     let seen = service.instances.values().filter(|instance| is_seen(instance, acl));
-    let rulings: Vec<Ruling> = seen.map(|instance| found.filter.judge(instance)).collect();
+    let rulings: Vec<FilterVerdict> =
+        seen.map(|instance| found.filter.evaluate(instance)).collect();
     let count = |ruling| rulings.iter().filter(|found| **found == ruling).count();
-    let (critical, warning) = (count(Ruling::Critical), count(Ruling::Warning));
+    let (critical, warning) = (count(FilterVerdict::Critical), count(FilterVerdict::Warning));
     if rulings.is_empty() {
         Reason::Hidden
-    } else if 0 < count(Ruling::Mesh) {
+    } else if 0 < count(FilterVerdict::Mesh) {
         Reason::Absent(Absence::Mesh)
     } else if critical + warning == 0 {
         Reason::Unfit { instances: rulings.len() }
@@ -158,7 +162,7 @@ impl Executed<'_> {
         let is_ranked_anew =
             !query.service.near.is_empty() && (self.is_for_client() || !answer.is_drawn);
         let is_own = is_ranked_anew || !query.token.is_empty();
-        if is_own || self.found.origin == Origin::Unbounded {
+        if is_own || self.found.origin == QueryOrigin::Unbounded {
             return None;
         }
         if !answer.authorities.is_empty() {
@@ -182,7 +186,7 @@ impl Scene<'_> {
         };
         let mut told: Vec<_> = executed.service.instances.values().filter(is_told).collect();
         rng.shuffle(&mut told);
-        self.known.view.rank(&mut told, near);
+        self.known.view.sort_by_proximity(&mut told, near);
         Answer {
             order: AnswerOrder::Ranked,
             is_for_client,

@@ -8,7 +8,7 @@ use lictor_base::model::prepared_query::PreparedQueryId;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::command::{
-    CoordinateUpdate, PreparedQueryDelete, RegisteredMachine, Registration,
+    CoordinateUpdate, NodeAttributes, PreparedQueryDelete, Registration,
 };
 use lictor_state::catalog::{Catalog, Command};
 use serde_json::json;
@@ -50,10 +50,10 @@ fn parse(line: &str, has_query: bool) -> Command {
             let (tagged_addresses, meta) = Default::default();
             let address = Address::new(address).unwrap();
             let machine =
-                Some(RegisteredMachine { id: String::new(), address, tagged_addresses, meta });
+                Some(NodeAttributes { id: String::new(), address, tagged_addresses, meta });
             let service = Some(service(name));
             let (node, checks) = (NodeName::new(node).unwrap(), Vec::new());
-            Command::Register(Box::new(Registration { node, machine, service, checks }))
+            Command::Register(Box::new(Registration { node, node_info: machine, service, checks }))
         }
         _ => panic!("no command: {line}"),
     }

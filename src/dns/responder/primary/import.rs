@@ -12,7 +12,7 @@ use lictor_base::model::limits::{
 use lictor_base::model::zone_update::{
     UpdatePrerequisite, UpdateReceipt, ZoneChange, ZoneRecord, ZoneUpdate,
 };
-use lictor_state::catalog::apply::is_newer;
+use lictor_state::catalog::apply::is_newer_serial;
 use lictor_state::catalog::zones::DynamicZone;
 
 use crate::responder::primary::update::UNSUPPORTED;
@@ -78,7 +78,7 @@ impl ZoneImport {
     fn refill(self, reset: &DynamicZone, receipt: UpdateReceipt) -> ZoneUpdate {
         let Self { apex, mut records } = self;
         let (mut prerequisites, mut deletions) = (Vec::new(), Vec::new());
-        for old in reset.at(&apex) {
+        for old in reset.records_at(&apex) {
             let is_same = |(owner, new): &(String, ZoneRecord)| {
                 *owner == apex && new.kind == old.kind && new.data == old.data
             };
@@ -89,7 +89,7 @@ impl ZoneImport {
                 ));
                 // RFC 2136 §3.4.2.2: an SOA record with an older serial would be ignored.
                 for (_, new) in &mut records {
-                    if new.serial().is_some_and(|own| !is_newer(own, serial)) {
+                    if new.serial().is_some_and(|own| !is_newer_serial(own, serial)) {
                         new.set_serial(serial.wrapping_add(1));
                     }
                 }

@@ -63,7 +63,7 @@ impl LiveZone<'_> {
                 .into_iter()
                 .collect());
         }
-        for entry in view.nodes().filter(|entry| acl.node_read(&entry.node.name)) {
+        for entry in view.nodes().filter(|entry| acl.can_read_node(&entry.node.name)) {
             self.node(&entry.node, see);
         }
         let (mut spelled, mut cut) = (HashSet::new(), None);

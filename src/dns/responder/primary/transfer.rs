@@ -3,7 +3,7 @@
 use hickory_proto::op::{OpCode, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
 use lictor_base::model::time::Now;
-use lictor_state::catalog::apply::is_newer;
+use lictor_state::catalog::apply::is_newer_serial;
 
 use crate::responder::answer::AnswerOrder;
 use crate::responder::cursor::Cursor;
@@ -54,7 +54,8 @@ impl<'k> ZoneSource<'k> {
 
     /// The same for a transfer. Secondaries would replace their copy by an empty zone where a token was lost.
     fn to_transfer(apex: &QName<'_>, known: &'k Known<'k>) -> Result<Self, Refusal> {
-        let sees_a_node = || known.view.nodes().any(|entry| known.acl.node_read(&entry.node.name));
+        let sees_a_node =
+            || known.view.nodes().any(|entry| known.acl.can_read_node(&entry.node.name));
         match Self::at(apex, known)? {
             Self::Live(_) if !sees_a_node() => Err(Refusal::new(
                 ResponseCode::ServFail,
@@ -125,7 +126,8 @@ pub fn transfer(
     let serials = source
         .serial()
         .zip(serial_of_client(incoming.bytes).filter(|_| asked.kind == RecordType::IXFR));
-    if !has_one_reply(incoming) && serials.is_none_or(|(own, theirs)| is_newer(own, theirs)) {
+    if !has_one_reply(incoming) && serials.is_none_or(|(own, theirs)| is_newer_serial(own, theirs))
+    {
         match &source {
             ZoneSource::Live(zone) => {
                 if let Some(service) = zone.each_set(&mut |set| writer.add(&set)) {

@@ -148,8 +148,10 @@ fn match_unfolded(section: Vec<Stated>, zone: Option<&DynamicZone>) -> Vec<State
     let mut matched = Vec::with_capacity(section.len());
     for Stated { name, class, record } in section {
         let unfolded = unfolded_by_name.entry(name.clone()).or_insert_with(|| {
-            let folded =
-                zone.at(&name).iter().map(|stored| (stored, fold_rdata(stored.kind, &stored.data)));
+            let folded = zone
+                .records_at(&name)
+                .iter()
+                .map(|stored| (stored, fold_rdata(stored.kind, &stored.data)));
             folded.filter(|(stored, folded)| stored.data != *folded).collect::<Vec<_>>()
         });
         let is_equal =
@@ -158,7 +160,7 @@ fn match_unfolded(section: Vec<Stated>, zone: Option<&DynamicZone>) -> Vec<State
             .iter()
             .filter(|(stored, folded)| stored.kind == record.kind && record.data == *folded);
         let mut forms: Vec<_> = equal.map(|(stored, _)| stored.data.clone()).collect();
-        if forms.is_empty() || zone.at(&name).iter().any(is_equal) {
+        if forms.is_empty() || zone.records_at(&name).iter().any(is_equal) {
             forms.push(record.data.clone());
         }
         matched.extend(forms.into_iter().map(|data| {

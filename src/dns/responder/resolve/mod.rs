@@ -182,10 +182,10 @@ fn resolve_in_place<'k>(
         Zone::Domain(_) | Zone::Reverse4 | Zone::Reverse6 if known.is_too_old() => {
             Outcome::NotReady(Why::TooOld(known.age))
         }
-        Zone::Domain(_) if !known.view.is_whole() => held::missing(asked, target, asker, known)
+        Zone::Domain(_) if !known.view.is_complete() => held::missing(asked, target, asker, known)
             .unwrap_or_else(|| resolve_meaning(asked, target, asker, known)),
         Zone::Domain(_) => resolve_meaning(asked, target, asker, known),
-        Zone::Reverse4 | Zone::Reverse6 if !known.view.is_whole() => {
+        Zone::Reverse4 | Zone::Reverse6 if !known.view.is_complete() => {
             held::resolve_reverse(asked, asker, known)
         }
         Zone::Reverse4 | Zone::Reverse6 => {
@@ -260,9 +260,9 @@ fn resolve_meaning<'k>(
         Meaning::ServiceTypes => Outcome::Listed(browse::service_types(&asked.name, known)),
         Meaning::BrowseDomain => Outcome::Listed(browse::domain(&asked.name).into_iter().collect()),
         Meaning::Node { name } => {
-            match view.node(name).filter(|entry| acl.node_read(&entry.node.name)) {
+            match view.node(name).filter(|entry| acl.can_read_node(&entry.node.name)) {
                 Some(entry) => Outcome::Node(&entry.node),
-                None if is_hidden(acl, || NodeName::new(name), Authorizer::node_read) => {
+                None if is_hidden(acl, || NodeName::new(name), Authorizer::can_read_node) => {
                     Outcome::NoName(Reason::Hidden)
                 }
                 None => Outcome::NoName(Reason::UnknownNode),
@@ -313,11 +313,11 @@ pub(super) fn is_hidden<N>(
 /// The machine wins over services; of several, the first by name, so that the answer stays the same.
 fn resolve_reverse<'k>(known: &Known<'k>, ip: IpAddr) -> Outcome<'k> {
     let (view, acl) = (known.view, known.acl);
-    if let Some(entry) = view.nodes_at(ip).find(|entry| acl.node_read(&entry.node.name)) {
+    if let Some(entry) = view.nodes_by_ip(ip).find(|entry| acl.can_read_node(&entry.node.name)) {
         return Outcome::NodeAt(&entry.node);
     }
-    let is_seen = |(name, node): &(&ServiceName, &NodeName)| acl.instance_read(node, name);
-    match view.services_at(ip).find(is_seen) {
+    let is_seen = |(name, node): &(&ServiceName, &NodeName)| acl.can_read_instance(node, name);
+    match view.services_by_ip(ip).find(is_seen) {
         Some((name, _)) => Outcome::ServiceAt(name),
         None => Outcome::NoName(Reason::UnknownAddress),
     }
@@ -326,8 +326,8 @@ fn resolve_reverse<'k>(known: &Known<'k>, ip: IpAddr) -> Outcome<'k> {
 /// Whether a machine or a service that may be seen has an address there.
 fn is_somebody_in(known: &Known<'_>, network: IpNet) -> bool {
     let (view, acl) = (known.view, known.acl);
-    view.nodes_in(network).any(|entry| acl.node_read(&entry.node.name))
-        || view.services_in(network).any(|(name, node)| acl.instance_read(node, name))
+    view.nodes_in_network(network).any(|entry| acl.can_read_node(&entry.node.name))
+        || view.services_in_network(network).any(|(name, node)| acl.can_read_instance(node, name))
 }
 
 /// The machines that run a healthy server; without one, the agent's own.
@@ -345,7 +345,7 @@ pub(super) fn servers<'k>(known: &Known<'k>) -> Vec<&'k Arc<Node>> {
     }
     if nodes.is_empty() {
         let own = view.node(config.node.folded()).map(|entry| &entry.node);
-        nodes.extend(own.filter(|node| is_usable(node) && acl.node_read(&node.name)));
+        nodes.extend(own.filter(|node| is_usable(node) && acl.can_read_node(&node.name)));
     }
     nodes
 }

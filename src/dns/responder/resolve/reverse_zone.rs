@@ -38,7 +38,7 @@ pub(super) fn add_catalog<'k>(
     if known.is_too_old() {
         return Outcome::NotReady(Why::TooOld(known.age));
     }
-    let exists = if known.view.is_whole() {
+    let exists = if known.view.is_complete() {
         let exists = is_somebody_in(known, network);
         if exists && wants_pointer {
             return resolve_reverse(known, network.addr());

@@ -14,11 +14,12 @@ use crate::responder::{Known, browse};
 
 pub(super) fn resolve_service<'k>(known: &Known<'k>, name: &str, tag: Option<&str>) -> Outcome<'k> {
     let Known { view, config, acl, .. } = known;
-    let Some(service) = view.service(name).filter(|service| acl.service_read(&service.name)) else {
+    let Some(service) = view.service(name).filter(|service| acl.can_read_service(&service.name))
+    else {
         // `_tcp.service.consul` has `_web._tcp.service.consul` below it (RFC 4592 §2.2.2).
         return if tag.is_none() && name.starts_with('_') {
             Outcome::NoData
-        } else if is_hidden(acl, || ServiceName::new(name), Authorizer::service_read) {
+        } else if is_hidden(acl, || ServiceName::new(name), Authorizer::can_read_service) {
             Outcome::NoName(Reason::Hidden)
         } else {
             Outcome::NoName(Reason::UnknownService)

@@ -16,7 +16,7 @@ use lictor_cluster::leader::alive_servers;
 use lictor_cluster::remote::{FollowFault, ResolveRequest, ServerRoute};
 use lictor_cluster::rpc::Tcp;
 use lictor_config::{Config, JoinSettings};
-use lictor_state::cluster::{CallFault, Transport};
+use lictor_state::cluster::{RpcError, RpcTransport};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
@@ -29,7 +29,7 @@ pub(in crate::server) struct KnownDatacenters(Arc<DatacentersInner>);
 
 struct DatacentersInner {
     own: Datacenter,
-    transport: Arc<dyn Transport>,
+    transport: Arc<dyn RpcTransport>,
     tls: AgentTls,
     bind_addr: IpAddr,
     /// How long a request waits for a server.
@@ -55,7 +55,7 @@ impl KnownDatacenters {
     /// Knows only this datacenter, until somebody [follows](Self::follow) the pool of all servers.
     pub(in crate::server) fn new(
         config: &Config,
-        transport: Arc<dyn Transport>,
+        transport: Arc<dyn RpcTransport>,
         tls: AgentTls,
         stop: CancellationToken,
     ) -> Self {
@@ -81,7 +81,7 @@ impl KnownDatacenters {
     pub(in crate::server) async fn follow_primary(
         &self,
         body: Bytes,
-    ) -> Option<Result<Bytes, CallFault>> {
+    ) -> Option<Result<Bytes, RpcError>> {
         let route = self.route_to_primary()?;
         Some(route.follow_abroad(&*self.0.transport, body).await)
     }
@@ -91,7 +91,7 @@ impl KnownDatacenters {
         self.0.primary.as_ref().map(|(_, route)| route.clone())
     }
 
-    pub(super) fn transport(&self) -> Arc<dyn Transport> {
+    pub(super) fn transport(&self) -> Arc<dyn RpcTransport> {
         Arc::clone(&self.0.transport)
     }
 

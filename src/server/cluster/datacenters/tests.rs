@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use expect_test::expect;
 use lictor_base::model::coordinate::CoordinateValues;
-use lictor_state::cluster::NoTransport;
+use lictor_state::cluster::NullTransport;
 
 use super::*;
 
@@ -30,7 +30,7 @@ fn at(milliseconds: f64) -> Coordinate {
 #[test]
 fn the_nearest_datacenter_with_a_living_server_comes_first() {
     let (config, stop) = (Config::new(false), CancellationToken::new());
-    let known = KnownDatacenters::new(&config, Arc::new(NoTransport), AgentTls::default(), stop);
+    let known = KnownDatacenters::new(&config, Arc::new(NullTransport), AgentTls::default(), stop);
     let names = |known: &KnownDatacenters| -> Vec<String> {
         known.list().iter().map(|area| area.datacenter.to_string()).collect()
     };

@@ -12,7 +12,7 @@ use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::tls::AgentTls;
 use lictor_config::Config;
-use lictor_state::cluster::{Answered, Call, Transport};
+use lictor_state::cluster::{RpcCall, RpcFuture, RpcTransport};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -23,8 +23,8 @@ use crate::server::dns::servers::tests::{Agent, Network, Server, config};
 #[derive(Clone, Default)]
 struct World(Arc<Mutex<BTreeMap<SocketAddr, Arc<Server>>>>);
 
-impl Transport for World {
-    fn call(&self, to: SocketAddr, call: Call) -> Answered<'_> {
+impl RpcTransport for World {
+    fn call(&self, to: SocketAddr, call: RpcCall) -> RpcFuture<'_> {
         let server = Arc::clone(&self.0.lock().unwrap()[&to]);
         Box::pin(async move { Network(server).call(to, call).await })
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use lictor_base::model::dns_config::STALE_AGE_MIN;
 use lictor_base::model::limits::STORED_CATALOG_WAIT_MAX;
 use lictor_state::catalog::reply::Topic;
-use lictor_state::cluster::Propose;
+use lictor_state::cluster::Proposer;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -34,11 +34,11 @@ impl Front {
     /// Samples the age of this server's catalog until `stop`.
     pub(in crate::server) async fn watch_age(
         self: Arc<Self>,
-        propose: Arc<dyn Propose>,
+        propose: Arc<dyn Proposer>,
         stop: CancellationToken,
     ) {
         loop {
-            let cluster = propose.cluster();
+            let cluster = propose.cluster_status();
             let age = cluster.last_contact;
             let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
             self.age.age_ms.store(age_ms, Ordering::Relaxed);
@@ -57,7 +57,7 @@ impl Front {
     /// Whether this server has just restarted and is about to publish its catalog. A server that belongs to no cluster
     /// has none to wait for.
     pub(super) fn is_loading_stored_catalog(&self) -> bool {
-        let is_member = |propose: &Arc<dyn Propose>| 0 < propose.cluster().last_log;
+        let is_member = |propose: &Arc<dyn Proposer>| 0 < propose.cluster_status().last_log;
         !self.reader.load().is_ready()
             && Instant::now() < self.age.load_deadline
             && self.primary.propose.as_ref().is_some_and(is_member)
@@ -69,7 +69,7 @@ impl Front {
             return;
         }
         // The first publication wakes every waiter.
-        let mut published = self.reader.waiter(vec![Topic::Restore]);
+        let mut published = self.reader.register_waiter(vec![Topic::Restore]);
         if self.is_loading_stored_catalog() {
             let _ = timeout_at(self.age.load_deadline, published.changed()).await;
         }

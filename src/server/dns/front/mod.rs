@@ -20,10 +20,10 @@ use lictor_dns::responder::{
     self, CookieSecret, DnsTransport, Incoming, Known, Outgoing, Said, Setup, Worker,
 };
 use lictor_dns::zone::Zones;
-use lictor_state::acl::{Authorizer, Tokens};
+use lictor_state::acl::{Authorizer, TokenResolver};
 use lictor_state::catalog::View;
-use lictor_state::cluster::CallFault;
-use lictor_state::publish::Reader;
+use lictor_state::cluster::RpcError;
+use lictor_state::publish::ViewReader;
 use tracing::Level;
 
 use crate::server::clock;
@@ -40,7 +40,7 @@ use crate::server::dns::token::DnsToken;
 
 /// The View and the settings that answers are made of.
 pub(in crate::server) struct Front {
-    pub(in crate::server::dns) reader: Reader,
+    pub(in crate::server::dns) reader: ViewReader,
     /// Says what clients may see.
     pub(in crate::server) token: DnsToken,
     /// The settings; a reload swaps them.
@@ -76,7 +76,7 @@ impl Front {
     /// A front whose shuffles and cookies come from `rng`.
     pub(in crate::server) fn new(
         catalog: DnsCatalog,
-        tokens: Arc<dyn Tokens>,
+        tokens: Arc<dyn TokenResolver>,
         config: DnsConfig,
         zones: Zones,
         forwarder: Arc<Forwarder>,
@@ -177,8 +177,8 @@ impl Front {
     pub(in crate::server) async fn answer_agent(
         self: &Arc<Self>,
         body: &[u8],
-    ) -> Result<Bytes, CallFault> {
-        let refused = || CallFault::Refused("such a query is not answered".to_owned());
+    ) -> Result<Bytes, RpcError> {
+        let refused = || RpcError::Refused("such a query is not answered".to_owned());
         let request = ResolveRequest::read(body)?;
         let (query, nonce) = (request.query.clone(), request.nonce);
         self.token.look_up().await;
@@ -205,7 +205,7 @@ impl Front {
         };
         // SERVFAIL would reach the client. After a refusal, the agent asks another server or repeats an earlier answer.
         if is_outdated && reply.as_deref().is_some_and(is_servfail) {
-            return Err(CallFault::Refused("this server has no current catalog".to_owned()));
+            return Err(RpcError::Refused("this server has no current catalog".to_owned()));
         }
         reply.map(Bytes::from).ok_or_else(refused)
     }

@@ -6,7 +6,7 @@ use lictor_dns::responder::QueryOptions;
 use lictor_dns::responder::outside::{Ask, Fetched};
 use lictor_state::acl::AclsDisabled;
 use lictor_state::catalog::{Catalog, View};
-use lictor_state::publish::publisher;
+use lictor_state::publish::view_channel;
 
 use super::*;
 
@@ -26,7 +26,7 @@ async fn a_query_that_meets_a_bug_is_answered_with_servfail() {
     let recursors = vec![Recursor::Address(recursor.local_addr().unwrap())];
     let forward = ForwardConfig { recursors, ..ForwardConfig::default() };
     let forwarder = Arc::new(Forwarder::new(&forward, Vec::new(), 1, 1).await.unwrap());
-    let (publisher, reader) = publisher();
+    let (publisher, reader) = view_channel();
     publisher.replace(View::new(Catalog::default()));
     let (datacenter, node) = (Datacenter::new("dc1").unwrap(), NodeName::new("n1").unwrap());
     let (config, mut rng) = (DnsConfig::new(datacenter, node), fastrand::Rng::with_seed(1));

@@ -21,8 +21,8 @@ use lictor_dns::zone::Zones;
 use lictor_state::acl::AclsDisabled;
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::{Catalog, Command, ExcerptKey, Reply, View};
-use lictor_state::cluster::{Answered, Call, CallFault, Method, Transport as Calls};
-use lictor_state::publish::{Publisher, Reader, publisher};
+use lictor_state::cluster::{RpcCall, RpcError, RpcFuture, RpcMethod, RpcTransport as Calls};
+use lictor_state::publish::{ViewPublisher, ViewReader, view_channel};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -35,8 +35,8 @@ use crate::server::dns::front::Front;
 /// A server, as the agent reaches it.
 pub(in crate::server::dns) struct Server {
     catalog: Mutex<Catalog>,
-    publisher: Publisher,
-    reader: Reader,
+    publisher: ViewPublisher,
+    reader: ViewReader,
     front: Arc<Front>,
     pub(in crate::server::dns) is_up: watch::Sender<bool>,
     calls: AtomicUsize,
@@ -65,7 +65,7 @@ impl Server {
         datacenter: &str,
         others: Option<KnownDatacenters>,
     ) -> Arc<Self> {
-        let (publisher, reader) = publisher();
+        let (publisher, reader) = view_channel();
         let front = front(DnsCatalog::Own(reader.clone(), others, None), config(datacenter, "s1"));
         let (catalog, is_up) = (Mutex::default(), watch::Sender::new(true));
         let server = Self { catalog, publisher, reader, front, is_up, calls: AtomicUsize::new(0) };
@@ -93,19 +93,19 @@ impl Server {
 pub(in crate::server::dns) struct Network(pub(in crate::server::dns) Arc<Server>);
 
 impl Calls for Network {
-    fn call(&self, to: SocketAddr, call: Call) -> Answered<'_> {
+    fn call(&self, to: SocketAddr, call: RpcCall) -> RpcFuture<'_> {
         let server = &self.0;
         server.calls.fetch_add(1, Ordering::Relaxed);
         let mut is_up = server.is_up.subscribe();
         let answer = async move {
             match call.method {
-                Method::Follow => {
+                RpcMethod::Subscribe => {
                     answer_follower(&server.reader, Audience::Datacenter, &call.body, || {
                         Duration::ZERO
                     })
                     .await
                 }
-                Method::Resolve => server.front.answer_agent(&call.body).await,
+                RpcMethod::Resolve => server.front.answer_agent(&call.body).await,
                 method => panic!("{method:?}"),
             }
         };
@@ -113,7 +113,7 @@ impl Calls for Network {
             tokio::select! {
                 biased;
                 _ = is_up.wait_for(|is_up| !is_up) => {
-                    Err(CallFault::Unanswered { to, reason: "it is gone".to_owned() })
+                    Err(RpcError::Unanswered { to, reason: "it is gone".to_owned() })
                 }
                 answer = answer => answer,
             }
@@ -140,7 +140,7 @@ impl Agent {
             ExcerptKey::Node(NodeName::new("own").unwrap()),
             ExcerptKey::Service(ServiceName::new("consul").unwrap()),
         ];
-        let options = HeldOptions { always, file: None, method: Method::Follow, now: Now(0) };
+        let options = HeldOptions { always, file: None, method: RpcMethod::Subscribe, now: Now(0) };
         let held = HeldCatalog::new(Arc::new(Network(Arc::clone(server))), route, options);
         let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
         tasks.spawn(held.clone().run(stop.clone()));

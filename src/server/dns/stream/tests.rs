@@ -10,7 +10,7 @@ use lictor_base::model::limits::{
     DNS_TCP_WRITE_TIMEOUT, TLS_HANDSHAKE_TIMEOUT,
 };
 use lictor_dns::responder::{QueryOptions, query};
-use lictor_state::publish::publisher;
+use lictor_state::publish::view_channel;
 use tokio::io::{DuplexStream, duplex};
 use tokio::time::{Instant, sleep};
 
@@ -22,7 +22,7 @@ const CLIENT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALH
 
 /// How many whole seconds a connection lasts whose client does this, and then nothing.
 async fn lasts<T>(client: impl AsyncFnOnce(DuplexStream, &StreamService) -> T) -> Duration {
-    let front = front(DnsCatalog::from(&publisher().1), config("dc1", "n1"));
+    let front = front(DnsCatalog::from(&view_channel().1), config("dc1", "n1"));
     let service = StreamService::new(&front, Places::new(4, 2));
     let ((near, far), begun) = (duplex(1 << 20), Instant::now());
     let (_kept, ended) = tokio::join!(client(near, &service), async {

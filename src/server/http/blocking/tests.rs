@@ -11,7 +11,7 @@ use lictor_base::model::limits::HTTP_HEAD_BYTES_MAX;
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
-use lictor_state::publish::{Publisher, Reader, publisher};
+use lictor_state::publish::{ViewPublisher, ViewReader, view_channel};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -25,7 +25,7 @@ struct Watched {
     hall: Hall,
     tasks: JoinSet<()>,
     /// What wakes who waits.
-    publisher: Publisher,
+    publisher: ViewPublisher,
     sight: Arc<Sight>,
 }
 
@@ -40,7 +40,7 @@ struct Sight {
 
 impl Watched {
     fn new() -> Self {
-        let (publisher, reader) = publisher();
+        let (publisher, reader) = view_channel();
         let sight = Arc::<Sight>::default();
         let router = Router::new().route("/watch", get(watch)).layer(Extension(reader));
         let router = router.layer(Extension(Arc::clone(&sight)));
@@ -93,10 +93,10 @@ impl Watched {
 
 /// Waits for the number to change, as the API does for a key.
 async fn watch(
-    Extension(reader): Extension<Reader>,
+    Extension(reader): Extension<ViewReader>,
     Extension(sight): Extension<Arc<Sight>>,
 ) -> String {
-    let mut waiter = reader.waiter(vec![Topic::Nodes]);
+    let mut waiter = reader.register_waiter(vec![Topic::Nodes]);
     let look = || {
         sight.looks.fetch_add(1, Ordering::Relaxed);
         Revision(sight.number.load(Ordering::Relaxed))

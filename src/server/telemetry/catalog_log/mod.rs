@@ -16,9 +16,9 @@ use lictor_base::model::repeats::{RepeatSummary, RepeatSuppressor};
 use lictor_base::model::session::SessionBehavior;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_state::catalog::View;
-use lictor_state::catalog::reply::{EndedSession, SessionEnd};
-use lictor_state::cluster::{Cluster, Propose};
-use lictor_state::publish::Reader;
+use lictor_state::catalog::reply::{InvalidatedSession, InvalidationCause};
+use lictor_state::cluster::{ClusterStatus, Proposer};
+use lictor_state::publish::ViewReader;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::Level;
@@ -29,8 +29,8 @@ use crate::server::telemetry::catalog_log::difference::{Changed, differences};
 /// What is looked at, and what was seen of it.
 pub(in crate::server) struct CatalogLog {
     node: NodeName,
-    reader: Reader,
-    propose: Arc<dyn Propose>,
+    reader: ViewReader,
+    propose: Arc<dyn Proposer>,
     /// The catalog at the last look.
     seen: Arc<View>,
     /// The leader's number at the last look.
@@ -54,8 +54,8 @@ impl CatalogLog {
     /// Tells of what happens from now on.
     pub(in crate::server) fn new(
         node: &NodeName,
-        reader: &Reader,
-        propose: &Arc<dyn Propose>,
+        reader: &ViewReader,
+        propose: &Arc<dyn Proposer>,
     ) -> Self {
         Self {
             node: node.clone(),
@@ -79,7 +79,7 @@ impl CatalogLog {
 
     fn look(&mut self, now: Now) {
         self.look_at_leader();
-        for ended in self.reader.take_ended() {
+        for ended in self.reader.take_ended_sessions() {
             if self.repeats.record(&LogSubject::Locks(ended.session.node.clone()), now) {
                 tell_ended(&ended);
             }
@@ -101,7 +101,7 @@ impl CatalogLog {
     }
 
     fn look_at_leader(&mut self) {
-        let cluster = self.propose.cluster();
+        let cluster = self.propose.cluster_status();
         let before = std::mem::replace(&mut self.leader, cluster.leader);
         if before == cluster.leader {
             return;
@@ -119,7 +119,7 @@ impl CatalogLog {
     }
 }
 
-fn name_of(cluster: &Cluster, id: u64) -> Option<&str> {
+fn name_of(cluster: &ClusterStatus, id: u64) -> Option<&str> {
     cluster.peers.iter().find(|peer| peer.id == id).map(|peer| peer.node.as_str())
 }
 
@@ -150,17 +150,17 @@ fn tell(changed: &Changed<'_>) {
     }
 }
 
-fn tell_ended(ended: &EndedSession) {
-    let EndedSession { session, locks, cause } = ended;
+fn tell_ended(ended: &InvalidatedSession) {
+    let InvalidatedSession { session, locks, cause } = ended;
     let name = Some(session.name.as_str()).filter(|name| !name.is_empty());
     let node = session.node.as_str();
     let named: Vec<String> = locks.iter().take(LOCKS_LISTED_MAX).map(ToString::to_string).collect();
     let more = Some(locks.len().saturating_sub(named.len())).filter(|more| 0 < *more);
     let (cause, check) = match cause {
-        SessionEnd::Destroyed => ("destroyed", None),
-        SessionEnd::Expired => ("TTL expired", None),
-        SessionEnd::NodeGone => ("its node is gone", None),
-        SessionEnd::CheckFailed(check) => ("its check failed", Some(check.as_str())),
+        InvalidationCause::Destroyed => ("destroyed", None),
+        InvalidationCause::Expired => ("TTL expired", None),
+        InvalidationCause::NodeDeregistered => ("its node is gone", None),
+        InvalidationCause::CheckFailed(check) => ("its check failed", Some(check.as_str())),
     };
     let keys = match session.behavior {
         SessionBehavior::Release => "released",

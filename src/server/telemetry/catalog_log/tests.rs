@@ -22,7 +22,7 @@ impl Told {
         for line in commands.lines() {
             let revision = Revision(self.catalog.tables().applied.0 + 1);
             let (_, changes) = apply::apply(&mut self.catalog, revision, Now(1), &command(line));
-            lines.extend(changes.ended.iter().map(|ended| {
+            lines.extend(changes.invalidated_sessions.iter().map(|ended| {
                 let locks: Vec<String> = ended.locks.iter().map(ToString::to_string).collect();
                 format!("lost {} {:?}", locks.join(","), ended.cause)
             }));

@@ -28,7 +28,7 @@ impl Catalog {
 }
 
 /// Puts settings in place. Those that are there already keep their revision.
-pub(super) fn set(
+pub(super) fn set_config(
     catalog: &mut Catalog,
     revision: Revision,
     set: &AutopilotSet,

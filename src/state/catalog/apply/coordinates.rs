@@ -7,12 +7,12 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 
 use crate::catalog::command::CoordinateUpdate;
-use crate::catalog::reply::{Changes, Reject, Reply, Topic};
+use crate::catalog::reply::{Changes, Rejection, Reply, Topic};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
 /// Notes where a node is. One that is not there may have gone while the message was under way.
-pub(super) fn update(
+pub(super) fn update_coordinate(
     catalog: &mut Catalog,
     revision: Revision,
     update: &CoordinateUpdate,
@@ -20,35 +20,43 @@ pub(super) fn update(
 ) -> Reply {
     let Some(entry) = catalog.nodes.get(&update.node) else { return Reply::Done(revision) };
     let node = entry.node.name.clone();
-    let mut known =
-        catalog.coordinates.get(&node).map(|known| (**known).clone()).unwrap_or_default();
-    let before = known.segments.get(&update.segment);
+    let mut coordinates = catalog
+        .coordinates
+        .get(&node)
+        .map(|coordinates| (**coordinates).clone())
+        .unwrap_or_default();
+    let before = coordinates.segments.get(&update.segment);
     if before == Some(&update.coordinate) {
         return Reply::Done(revision);
     }
-    if before.is_none() && COORDINATE_SEGMENTS_MAX <= known.segments.len() {
-        return Reply::Rejected(Reject::CoordinateSegments(node));
+    if before.is_none() && COORDINATE_SEGMENTS_MAX <= coordinates.segments.len() {
+        return Reply::Rejected(Rejection::CoordinateSegments(node));
     }
-    known.segments.insert(update.segment.clone(), update.coordinate);
-    known.revision = revision;
-    catalog.coordinates.insert(node.clone(), Arc::new(known));
-    note(catalog, revision, &node, changes);
+    coordinates.segments.insert(update.segment.clone(), update.coordinate);
+    coordinates.revision = revision;
+    catalog.coordinates.insert(node.clone(), Arc::new(coordinates));
+    record_change(catalog, revision, &node, changes);
     Reply::Done(revision)
 }
 
 /// Forgets where a node was.
-pub(super) fn forget(
+pub(super) fn remove_coordinates(
     catalog: &mut Catalog,
     revision: Revision,
     node: &NodeName,
     changes: &mut Changes,
 ) {
     if catalog.coordinates.remove(node).is_some() {
-        note(catalog, revision, node, changes);
+        record_change(catalog, revision, node, changes);
     }
 }
 
-fn note(catalog: &mut Catalog, revision: Revision, node: &NodeName, changes: &mut Changes) {
+fn record_change(
+    catalog: &mut Catalog,
+    revision: Revision,
+    node: &NodeName,
+    changes: &mut Changes,
+) {
     catalog.tables.coordinates = revision;
     changes.rows.insert(RowKey::Coordinates(node.clone()));
     changes.topics.insert(Topic::Coordinates);

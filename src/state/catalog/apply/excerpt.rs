@@ -8,10 +8,11 @@ use lictor_base::model::node::Node;
 use lictor_base::model::number::Revision;
 use lictor_base::model::service::Service;
 
-use crate::acl::Grants;
+use crate::acl::TokenGrants;
 use crate::acl::stored::SecretHash;
 use crate::catalog::apply::registration::{
-    note_node, note_services, remove_check, remove_node, remove_service, store_check,
+    record_node_change, record_service_changes, remove_check, remove_node, remove_service,
+    store_check,
 };
 use crate::catalog::excerpt::NodeExcerpt;
 use crate::catalog::reply::{Changes, Topic};
@@ -20,7 +21,7 @@ use crate::catalog::state::Catalog;
 /// Puts a node with all that is held about it in the place of what was there; nothing where nothing is held any more.
 /// `revision` is the agent's own and above all before it, since two servers may tell parts of one change. Nodes,
 /// services and checks keep the revisions that the servers gave them.
-pub fn put_node(
+pub fn put_node_excerpt(
     catalog: &mut Catalog,
     revision: Revision,
     name: &NodeName,
@@ -28,7 +29,7 @@ pub fn put_node(
 ) -> Changes {
     let mut changes = Changes::default();
     match after.filter(|after| !is_renamed(catalog, &after.node)) {
-        Some(after) => replace(catalog, revision, after, &mut changes),
+        Some(after) => replace_node(catalog, revision, after, &mut changes),
         None => remove_node(catalog, revision, name, &mut changes),
     }
     catalog.tables.applied = catalog.tables.applied.max(revision);
@@ -36,15 +37,15 @@ pub fn put_node(
 }
 
 /// Puts what a token grants in the place of what was known of it; nothing where nobody has the secret.
-pub fn put_grants(
+pub fn put_cached_grants(
     catalog: &mut Catalog,
     revision: Revision,
     secret: SecretHash,
-    grants: Option<&Arc<Grants>>,
+    grants: Option<&Arc<TokenGrants>>,
 ) -> Changes {
     match grants {
-        Some(grants) => catalog.acl.held.insert(secret, Arc::clone(grants)),
-        None => catalog.acl.held.remove(&secret),
+        Some(grants) => catalog.acl.cached_grants.insert(secret, Arc::clone(grants)),
+        None => catalog.acl.cached_grants.remove(&secret),
     };
     catalog.tables.acl = revision;
     catalog.tables.applied = catalog.tables.applied.max(revision);
@@ -52,14 +53,19 @@ pub fn put_grants(
 }
 
 /// Counts on without a change, so that whoever compares revisions looks again.
-pub fn skip_to(catalog: &mut Catalog, revision: Revision) {
+pub fn advance_revision(catalog: &mut Catalog, revision: Revision) {
     catalog.tables.applied = catalog.tables.applied.max(revision);
 }
 
-fn replace(catalog: &mut Catalog, revision: Revision, after: &NodeExcerpt, changes: &mut Changes) {
+fn replace_node(
+    catalog: &mut Catalog,
+    revision: Revision,
+    after: &NodeExcerpt,
+    changes: &mut Changes,
+) {
     let name = &after.node.name;
     remove_missing(catalog, revision, after, changes);
-    put_machine(catalog, revision, &after.node, changes);
+    put_node_info(catalog, revision, &after.node, changes);
     for service in &after.services {
         put_service(catalog, revision, name, service, changes);
     }
@@ -98,28 +104,34 @@ fn remove_missing(
     }
 }
 
-fn put_machine(catalog: &mut Catalog, revision: Revision, node: &Arc<Node>, changes: &mut Changes) {
+fn put_node_info(
+    catalog: &mut Catalog,
+    revision: Revision,
+    node: &Arc<Node>,
+    changes: &mut Changes,
+) {
     if catalog.nodes.get(&node.name).is_some_and(|entry| entry.node == *node) {
         return;
     }
     // The machine had another name before.
-    if let Some(old) = namesake(catalog, node).map(|old| old.name.clone()) {
+    if let Some(old) = other_node_with_id(catalog, node).map(|old| old.name.clone()) {
         remove_node(catalog, revision, &old, changes);
     }
     catalog.put_node(node, revision);
     catalog.tables.nodes = revision;
     changes.topics.insert(Topic::Nodes);
-    note_node(catalog, &node.name, changes);
-    note_services(catalog, &node.name, None, changes);
+    record_node_change(catalog, &node.name, changes);
+    record_service_changes(catalog, &node.name, None, changes);
 }
 
 /// Whether a machine has another name since: an excerpt that is about to be renewed may still have the old one.
 fn is_renamed(catalog: &Catalog, node: &Node) -> bool {
-    namesake(catalog, node).is_some_and(|other| node.modify_revision < other.modify_revision)
+    other_node_with_id(catalog, node)
+        .is_some_and(|other| node.modify_revision < other.modify_revision)
 }
 
 /// The machine under its other name.
-fn namesake<'c>(catalog: &'c Catalog, node: &Node) -> Option<&'c Arc<Node>> {
+fn other_node_with_id<'c>(catalog: &'c Catalog, node: &Node) -> Option<&'c Arc<Node>> {
     let name = catalog.node_ids.get(&node.id).filter(|name| **name != node.name)?;
     catalog.nodes.get(name).map(|entry| &entry.node)
 }
@@ -138,6 +150,6 @@ fn put_service(
     catalog.put_service(node, service, revision);
     catalog.tables.services = revision;
     changes.topics.insert(Topic::Services);
-    note_node(catalog, node, changes);
-    note_services(catalog, node, Some(&service.id), changes);
+    record_node_change(catalog, node, changes);
+    record_service_changes(catalog, node, Some(&service.id), changes);
 }

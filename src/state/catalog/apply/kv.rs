@@ -8,13 +8,13 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::session::SessionId;
 
 use crate::catalog::command::{KvDelete, KvDeleteTree, KvLock, KvSet, ReapTombstones};
-use crate::catalog::reply::{Changes, NoLock, Reject, Reply, Topic};
+use crate::catalog::reply::{Changes, LockFailure, Rejection, Reply, Topic};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
 /// Puts a value under a key. A value that is there already keeps its revision and wakes nobody; who holds
 /// the lock keeps it.
-pub(super) fn set(
+pub(super) fn set_key(
     catalog: &mut Catalog,
     revision: Revision,
     set: &KvSet,
@@ -36,56 +36,56 @@ pub(super) fn set(
         create_revision: revision,
         modify_revision: revision,
     };
-    store(catalog, revision, before, after, changes);
+    store_pair(catalog, revision, before, after, changes);
     Reply::Done(revision)
 }
 
 /// Puts a value under a key for who has its lock or gets it now.
-pub(super) fn acquire(
+pub(super) fn acquire_lock(
     catalog: &mut Catalog,
     revision: Revision,
     lock: &KvLock,
     changes: &mut Changes,
 ) -> Reply {
     if !catalog.sessions.contains_key(&lock.session) {
-        return Reply::Rejected(Reject::SessionUnknown(lock.session));
+        return Reply::Rejected(Rejection::SessionUnknown(lock.session));
     }
     if catalog.lock_delays.contains_key(&lock.key) {
-        return Reply::NoLock(NoLock::Delayed);
+        return Reply::LockFailed(LockFailure::Delayed);
     }
     let before = catalog.kv.get(&lock.key).cloned();
     let before = before.as_deref();
-    let acquired = before.map_or(0, |entry| entry.lock_index);
+    let previous_index = before.map_or(0, |entry| entry.lock_index);
     let lock_index = match before.and_then(|entry| entry.session) {
-        Some(holder) if holder != lock.session => return Reply::NoLock(NoLock::Held),
-        Some(_) => acquired,
-        None => acquired + 1,
+        Some(holder) if holder != lock.session => return Reply::LockFailed(LockFailure::Held),
+        Some(_) => previous_index,
+        None => previous_index + 1,
     };
-    let after = locked(lock, lock_index, Some(lock.session), revision);
-    store(catalog, revision, before, after, changes);
+    let after = pair_from_lock(lock, lock_index, Some(lock.session), revision);
+    store_pair(catalog, revision, before, after, changes);
     Reply::Done(revision)
 }
 
 /// Puts a value under a key for who has its lock, and frees that.
-pub(super) fn release(
+pub(super) fn release_lock(
     catalog: &mut Catalog,
     revision: Revision,
     lock: &KvLock,
     changes: &mut Changes,
 ) -> Reply {
     let Some(before) = catalog.kv.get(&lock.key).cloned() else {
-        return Reply::NoLock(NoLock::NotHeld);
+        return Reply::LockFailed(LockFailure::NotHeld);
     };
     if before.session != Some(lock.session) {
-        return Reply::NoLock(NoLock::NotHeld);
+        return Reply::LockFailed(LockFailure::NotHeld);
     }
-    let after = locked(lock, before.lock_index, None, revision);
-    store(catalog, revision, Some(&before), after, changes);
+    let after = pair_from_lock(lock, before.lock_index, None, revision);
+    store_pair(catalog, revision, Some(&before), after, changes);
     Reply::Done(revision)
 }
 
 /// Frees a lock whose holder is gone; the value stays.
-pub(super) fn unlock(
+pub(super) fn force_unlock(
     catalog: &mut Catalog,
     revision: Revision,
     key: &KvKey,
@@ -93,24 +93,24 @@ pub(super) fn unlock(
 ) {
     let Some(before) = catalog.kv.get(key).cloned() else { return };
     let after = KvPair { session: None, modify_revision: revision, ..(*before).clone() };
-    store(catalog, revision, Some(&before), after, changes);
+    store_pair(catalog, revision, Some(&before), after, changes);
 }
 
 /// Takes a key away and says so.
-pub(super) fn remove(
+pub(super) fn remove_key(
     catalog: &mut Catalog,
     revision: Revision,
     key: &KvKey,
     changes: &mut Changes,
 ) {
-    catalog.remove_pair(key);
+    catalog.remove_kv_pair(key);
     catalog.tombstones.insert(key.clone(), revision);
     changes.rows.insert(RowKey::Tombstone(key.clone()));
-    note_key(catalog, revision, key, changes);
+    record_key_change(catalog, revision, key, changes);
     changes.topics.insert(Topic::Key(key.clone()));
 }
 
-fn locked(
+fn pair_from_lock(
     lock: &KvLock,
     lock_index: u64,
     session: Option<SessionId>,
@@ -129,7 +129,7 @@ fn locked(
 
 /// Puts an entry in the place of another one, which it shares the time of creation with. One that is there
 /// already keeps its revision and wakes nobody.
-fn store(
+fn store_pair(
     catalog: &mut Catalog,
     revision: Revision,
     before: Option<&KvPair>,
@@ -145,15 +145,15 @@ fn store(
         after.modify_revision = revision;
     }
     let key = after.key.clone();
-    catalog.put_pair(&Arc::new(after));
+    catalog.put_kv_pair(&Arc::new(after));
     catalog.tombstones.remove(&key);
     changes.rows.insert(RowKey::Tombstone(key.clone()));
-    note_key(catalog, revision, &key, changes);
+    record_key_change(catalog, revision, &key, changes);
     changes.topics.insert(Topic::Key(key));
 }
 
 /// Takes a key away. A check-and-set on a key that is not there succeeds, as Consul's does.
-pub(super) fn delete(
+pub(super) fn delete_key(
     catalog: &mut Catalog,
     revision: Revision,
     delete: &KvDelete,
@@ -163,7 +163,7 @@ pub(super) fn delete(
     if delete.cas.is_some_and(|cas| cas != before.modify_revision) {
         return Reply::CasMismatch;
     }
-    remove(catalog, revision, &delete.key, changes);
+    remove_key(catalog, revision, &delete.key, changes);
     Reply::Done(revision)
 }
 
@@ -177,12 +177,12 @@ pub(super) fn delete_tree(
 ) -> Reply {
     let prefix = tree.prefix.as_bytes();
     let keys: Vec<KvKey> =
-        catalog.keys_with_prefix(prefix).map(|entry| entry.key.clone()).collect();
+        catalog.pairs_with_prefix(prefix).map(|entry| entry.key.clone()).collect();
     if keys.is_empty() {
         return Reply::Done(revision);
     }
     for key in &keys {
-        catalog.remove_pair(key);
+        catalog.remove_kv_pair(key);
     }
     let older: Vec<KvKey> =
         catalog.tombstones_with_prefix(prefix).map(|(key, _)| key.clone()).collect();
@@ -195,7 +195,7 @@ pub(super) fn delete_tree(
     }
     catalog.tables.kv = revision;
     // One row and one topic for all: naming each of a million keys would cost more than the deletion.
-    changes.trees.insert(tree.prefix.clone());
+    changes.deleted_trees.insert(tree.prefix.clone());
     changes.topics.insert(Topic::KeyTree(tree.prefix.clone()));
     Reply::Done(revision)
 }
@@ -211,18 +211,23 @@ pub(super) fn reap_tombstones(
     let old: Vec<(KvKey, Revision)> = catalog
         .tombstones
         .iter()
-        .filter(|(_, at)| **at <= reap.revision)
-        .map(|(key, at)| (key.clone(), *at))
+        .filter(|(_, deleted_at)| **deleted_at <= reap.revision)
+        .map(|(key, deleted_at)| (key.clone(), *deleted_at))
         .collect();
-    for (key, at) in old {
-        catalog.tables.tombstones_reaped = catalog.tables.tombstones_reaped.max(at);
+    for (key, deleted_at) in old {
+        catalog.tables.tombstones_reaped = catalog.tables.tombstones_reaped.max(deleted_at);
         catalog.tombstones.remove(&key);
         changes.rows.insert(RowKey::Tombstone(key));
     }
     Reply::Done(revision)
 }
 
-fn note_key(catalog: &mut Catalog, revision: Revision, key: &KvKey, changes: &mut Changes) {
+fn record_key_change(
+    catalog: &mut Catalog,
+    revision: Revision,
+    key: &KvKey,
+    changes: &mut Changes,
+) {
     catalog.tables.kv = revision;
     changes.rows.insert(RowKey::Key(key.clone()));
 }

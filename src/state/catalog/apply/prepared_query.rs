@@ -7,7 +7,7 @@ use lictor_base::model::prepared_query::{PreparedQuery, PreparedQueryId};
 use lictor_base::model::session::SessionId;
 
 use crate::catalog::command::PreparedQueryDelete;
-use crate::catalog::reply::{Changes, Reject, Reply, Topic};
+use crate::catalog::reply::{Changes, Rejection, Reply, Topic};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
@@ -18,10 +18,10 @@ pub(super) fn create(
     query: &PreparedQuery,
     changes: &mut Changes,
 ) -> Reply {
-    if let Err(reject) = check(catalog, query) {
+    if let Err(reject) = validate_query(catalog, query) {
         return Reply::Rejected(reject);
     }
-    put(catalog, revision, query, changes);
+    put_query(catalog, revision, query, changes);
     Reply::Done(revision)
 }
 
@@ -33,7 +33,7 @@ pub(super) fn update(
     changes: &mut Changes,
 ) -> Reply {
     if catalog.prepared_query(&query.id).is_none() {
-        return Reply::Rejected(Reject::PreparedQueryUnknown(query.id.clone()));
+        return Reply::Rejected(Rejection::PreparedQueryUnknown(query.id.clone()));
     }
     create(catalog, revision, query, changes)
 }
@@ -46,60 +46,70 @@ pub(super) fn delete(
     changes: &mut Changes,
 ) -> Reply {
     if catalog.prepared_query(&delete.id).is_none() {
-        return Reply::Rejected(Reject::PreparedQueryUnknown(delete.id.clone()));
+        return Reply::Rejected(Rejection::PreparedQueryUnknown(delete.id.clone()));
     }
-    catalog.remove_prepared(&delete.id);
-    note(catalog, revision, &delete.id, changes);
+    catalog.remove_prepared_query(&delete.id);
+    record_change(catalog, revision, &delete.id, changes);
     Reply::Done(revision)
 }
 
 /// Takes the queries away that were to end with a session.
-pub(super) fn end_with_session(
+pub(super) fn delete_for_session(
     catalog: &mut Catalog,
     revision: Revision,
     session: SessionId,
     changes: &mut Changes,
 ) {
-    for id in catalog.prepared_of_session(session) {
-        catalog.remove_prepared(&id);
-        note(catalog, revision, &id, changes);
+    for id in catalog.prepared_queries_for_session(session) {
+        catalog.remove_prepared_query(&id);
+        record_change(catalog, revision, &id, changes);
     }
 }
 
 /// What other queries forbid: names and ids are looked up alike, so that each stands for one query.
-fn check(catalog: &Catalog, query: &PreparedQuery) -> Result<(), Reject> {
+fn validate_query(catalog: &Catalog, query: &PreparedQuery) -> Result<(), Rejection> {
     let name = query.folded_name();
     let is_another = |other: Option<&PreparedQueryId>| other.is_some_and(|id| *id != query.id);
     if is_another(catalog.prepared_names.get(&name)) {
-        return Err(Reject::PreparedNameTaken(query.name.clone()));
+        return Err(Rejection::PreparedNameTaken(query.name.clone()));
     }
     if query.is_template() && is_another(catalog.prepared_templates.get(&name)) {
-        return Err(Reject::PreparedTemplateTaken);
+        return Err(Rejection::PreparedTemplateTaken);
     }
-    let named = PreparedQueryId::new(&query.name).ok();
-    if named.is_some_and(|id| catalog.prepared.contains_key(&id)) {
-        return Err(Reject::PreparedNameIsId(query.name.clone()));
+    let name_as_id = PreparedQueryId::new(&query.name).ok();
+    if name_as_id.is_some_and(|id| catalog.prepared_queries.contains_key(&id)) {
+        return Err(Rejection::PreparedNameIsId(query.name.clone()));
     }
     match query.session.filter(|session| catalog.session(*session).is_none()) {
-        Some(session) => Err(Reject::SessionUnknown(session)),
+        Some(session) => Err(Rejection::SessionUnknown(session)),
         None => Ok(()),
     }
 }
 
-fn put(catalog: &mut Catalog, revision: Revision, query: &PreparedQuery, changes: &mut Changes) {
+fn put_query(
+    catalog: &mut Catalog,
+    revision: Revision,
+    query: &PreparedQuery,
+    changes: &mut Changes,
+) {
     let before = catalog.prepared_query(&query.id);
     let create_revision = before.map_or(revision, |before| before.create_revision);
     let modify_revision = before.map_or(revision, |before| before.modify_revision);
-    let same = PreparedQuery { create_revision, modify_revision, ..query.clone() };
+    let candidate = PreparedQuery { create_revision, modify_revision, ..query.clone() };
     // What is there already keeps its revision and wakes nobody.
-    if before.is_some_and(|before| **before == same) {
+    if before.is_some_and(|before| **before == candidate) {
         return;
     }
-    catalog.put_prepared(&Arc::new(PreparedQuery { modify_revision: revision, ..same }));
-    note(catalog, revision, &query.id, changes);
+    catalog.put_prepared_query(&Arc::new(PreparedQuery { modify_revision: revision, ..candidate }));
+    record_change(catalog, revision, &query.id, changes);
 }
 
-fn note(catalog: &mut Catalog, revision: Revision, id: &PreparedQueryId, changes: &mut Changes) {
+fn record_change(
+    catalog: &mut Catalog,
+    revision: Revision,
+    id: &PreparedQueryId,
+    changes: &mut Changes,
+) {
     catalog.tables.prepared_queries = revision;
     changes.rows.insert(RowKey::PreparedQuery(id.clone()));
     changes.topics.insert(Topic::PreparedQueries);

@@ -13,9 +13,9 @@ use lictor_base::model::service::Service;
 use crate::catalog::apply::coordinates;
 use crate::catalog::apply::session;
 use crate::catalog::command::{
-    CheckState, Deregistration, DeregistrationTarget, RegisteredMachine, Registration,
+    CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
 };
-use crate::catalog::reply::{Changes, Reject, Reply, Topic};
+use crate::catalog::reply::{Changes, Rejection, Reply, Topic};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::{Catalog, NodeEntry};
 
@@ -26,11 +26,11 @@ pub(super) fn register(
     registration: &Registration,
     changes: &mut Changes,
 ) -> Reply {
-    if let Err(reject) = check_registration(catalog, registration) {
+    if let Err(reject) = validate_registration(catalog, registration) {
         return Reply::Rejected(reject);
     }
-    if let Some(machine) = &registration.machine {
-        put_node(catalog, revision, &registration.node, machine, changes);
+    if let Some(node_info) = &registration.node_info {
+        put_node(catalog, revision, &registration.node, node_info, changes);
     }
     if let Some(service) = &registration.service {
         put_service(catalog, revision, &registration.node, service, changes);
@@ -42,14 +42,14 @@ pub(super) fn register(
 }
 
 /// Does the same, but leaves a node as it is that is there already.
-pub(super) fn welcome(
+pub(super) fn register_keeping_node(
     catalog: &mut Catalog,
     revision: Revision,
     registration: &Registration,
     changes: &mut Changes,
 ) -> Reply {
     if catalog.nodes.contains_key(&registration.node) {
-        let rest = Registration { machine: None, ..registration.clone() };
+        let rest = Registration { node_info: None, ..registration.clone() };
         return register(catalog, revision, &rest, changes);
     }
     register(catalog, revision, registration, changes)
@@ -72,39 +72,40 @@ pub(super) fn deregister(
 }
 
 /// Finds the rule that forbids a registration, before anything is touched.
-fn check_registration(catalog: &Catalog, registration: &Registration) -> Result<(), Reject> {
+fn validate_registration(catalog: &Catalog, registration: &Registration) -> Result<(), Rejection> {
     let name = &registration.node;
     let entry = catalog.nodes.get(name);
-    match &registration.machine {
-        None if entry.is_none() => return Err(Reject::NodeUnknown(name.clone())),
-        Some(machine) => check_identity(catalog, name, machine)?,
+    match &registration.node_info {
+        None if entry.is_none() => return Err(Rejection::NodeUnknown(name.clone())),
+        Some(node_info) => validate_node_identity(catalog, name, node_info)?,
         None => {}
     }
     for check in &registration.checks {
         let Some(id) = &check.service_id else { continue };
         let is_new = registration.service.as_ref().is_some_and(|service| service.id == *id);
-        let is_known = entry.is_some_and(|entry| entry.services.contains_key(id));
-        if !is_new && !is_known {
-            return Err(Reject::ServiceUnknown { node: name.clone(), service_id: id.clone() });
+        let is_registered = entry.is_some_and(|entry| entry.services.contains_key(id));
+        if !is_new && !is_registered {
+            return Err(Rejection::ServiceUnknown { node: name.clone(), service_id: id.clone() });
         }
     }
     Ok(())
 }
 
 /// A name that belongs to another UUID may be taken over only while its owner is not alive.
-fn check_identity(
+fn validate_node_identity(
     catalog: &Catalog,
     name: &NodeName,
-    machine: &RegisteredMachine,
-) -> Result<(), Reject> {
+    node_info: &NodeAttributes,
+) -> Result<(), Rejection> {
     let Some(entry) = catalog.nodes.get(name) else { return Ok(()) };
     let owner = &entry.node;
-    let is_same = machine.id.is_empty() || owner.id.is_empty() || owner.id == machine.id;
-    let is_alive = serf_health(entry).is_some_and(|check| check.status != HealthStatus::Critical);
+    let is_same = node_info.id.is_empty() || owner.id.is_empty() || owner.id == node_info.id;
+    let is_alive =
+        serf_health_check(entry).is_some_and(|check| check.status != HealthStatus::Critical);
     if is_same || !is_alive {
         return Ok(());
     }
-    Err(Reject::NodeNameReserved {
+    Err(Rejection::NodeNameReserved {
         node: owner.name.clone(),
         owner_id: owner.id.clone(),
         owner_address: owner.address.to_string(),
@@ -112,7 +113,7 @@ fn check_identity(
 }
 
 /// The check that the gossip reports for a node, if an agent runs there.
-fn serf_health(entry: &NodeEntry) -> Option<&Arc<Check>> {
+fn serf_health_check(entry: &NodeEntry) -> Option<&Arc<Check>> {
     // Looked up by the folded form, as every name is.
     entry.checks.get(SERF_HEALTH.to_ascii_lowercase().as_str())
 }
@@ -121,20 +122,20 @@ fn put_node(
     catalog: &mut Catalog,
     revision: Revision,
     name: &NodeName,
-    machine: &RegisteredMachine,
+    node_info: &NodeAttributes,
     changes: &mut Changes,
 ) {
     // A machine that comes back under another name is renamed: its old entry goes.
-    if let Some(old) = catalog.node_ids.get(&machine.id).filter(|old| *old != name).cloned() {
+    if let Some(old) = catalog.node_ids.get(&node_info.id).filter(|old| *old != name).cloned() {
         remove_node(catalog, revision, &old, changes);
     }
     let before = catalog.nodes.get(name).map(|entry| Arc::clone(&entry.node));
     let mut after = Node {
         name: name.clone(),
-        id: machine.id.clone(),
-        address: machine.address.clone(),
-        tagged_addresses: machine.tagged_addresses.clone(),
-        meta: machine.meta.clone(),
+        id: node_info.id.clone(),
+        address: node_info.address.clone(),
+        tagged_addresses: node_info.tagged_addresses.clone(),
+        meta: node_info.meta.clone(),
         create_revision: revision,
         modify_revision: revision,
     };
@@ -154,8 +155,8 @@ fn put_node(
     catalog.put_node(&Arc::new(after), revision);
     catalog.tables.nodes = revision;
     changes.topics.insert(Topic::Nodes);
-    note_node(catalog, name, changes);
-    note_services(catalog, name, None, changes);
+    record_node_change(catalog, name, changes);
+    record_service_changes(catalog, name, None, changes);
 }
 
 fn put_service(
@@ -168,7 +169,7 @@ fn put_service(
     let before = catalog.nodes.get(node).and_then(|entry| entry.services.get(&service.id)).cloned();
     let mut after =
         Service { create_revision: revision, modify_revision: revision, ..service.clone() };
-    catalog.share_service(&mut after);
+    catalog.intern_service_strings(&mut after);
     if let Some(before) = before {
         after.create_revision = before.create_revision;
         after.modify_revision = before.modify_revision;
@@ -182,7 +183,7 @@ fn put_service(
         }
     }
     let id = after.id.clone();
-    let name_before = before_name(catalog, node, &id);
+    let name_before = current_service_name(catalog, node, &id);
     let state = if name_before.is_some() { "changed" } else { "registered" };
     changes.history.push(HistoryEntry::for_service(node, &after, state));
     catalog.put_service(node, &Arc::new(after), revision);
@@ -193,17 +194,17 @@ fn put_service(
     }
     changes.rows.insert(RowKey::Service(node.clone(), id.clone()));
     changes.topics.insert(Topic::Services);
-    note_node(catalog, node, changes);
-    note_services(catalog, node, Some(&id), changes);
-    refresh_checked_service(catalog, revision, node, &id, changes);
+    record_node_change(catalog, node, changes);
+    record_service_changes(catalog, node, Some(&id), changes);
+    refresh_service_checks(catalog, revision, node, &id, changes);
 }
 
-fn before_name(catalog: &Catalog, node: &NodeName, id: &ServiceId) -> Option<ServiceName> {
+fn current_service_name(catalog: &Catalog, node: &NodeName, id: &ServiceId) -> Option<ServiceName> {
     Some(catalog.nodes.get(node)?.services.get(id)?.name.clone())
 }
 
 /// Checks show their service's name and tags: keeps them up to date.
-fn refresh_checked_service(
+fn refresh_service_checks(
     catalog: &mut Catalog,
     revision: Revision,
     node: &NodeName,
@@ -227,7 +228,7 @@ fn put_check(
     catalog: &mut Catalog,
     revision: Revision,
     node: &NodeName,
-    state: &CheckState,
+    state: &CheckRegistration,
     changes: &mut Changes,
 ) {
     let Some(entry) = catalog.nodes.get(node) else { return };
@@ -259,11 +260,11 @@ fn put_check(
             changes.history.push(HistoryEntry::for_check(&after));
         }
         // A node without an agent is looked after by programs like consul-esm, which wait for their own reports.
-        if after == *before && serf_health(entry).is_some() {
+        if after == *before && serf_health_check(entry).is_some() {
             return;
         }
         after.modify_revision = revision;
-        note_checked(catalog, node, &before, changes);
+        record_check_targets(catalog, node, &before, changes);
     } else if after.is_maintenance() {
         changes.history.push(HistoryEntry::for_maintenance(&after, "in maintenance"));
     }
@@ -280,10 +281,10 @@ pub(super) fn store_check(
     catalog.tables.checks = revision;
     changes.rows.insert(RowKey::Check(check.node.clone(), check.id.clone()));
     changes.topics.insert(Topic::Checks);
-    note_node(catalog, &check.node, changes);
-    note_checked(catalog, &check.node, check, changes);
+    record_node_change(catalog, &check.node, changes);
+    record_check_targets(catalog, &check.node, check, changes);
     if check.status == HealthStatus::Critical {
-        session::end_with_check(catalog, revision, &check.node, &check.id, changes);
+        session::invalidate_for_check(catalog, revision, &check.node, &check.id, changes);
     }
 }
 
@@ -294,20 +295,20 @@ pub(super) fn remove_node(
     changes: &mut Changes,
 ) {
     let Some(entry) = catalog.nodes.get(node).cloned() else { return };
-    session::end_with_node(catalog, revision, node, changes);
+    session::invalidate_for_node(catalog, revision, node, changes);
     for id in entry.services.keys() {
         remove_service(catalog, revision, node, id, changes);
     }
     for id in entry.checks.keys() {
         remove_check(catalog, revision, node, id, changes);
     }
-    coordinates::forget(catalog, revision, node, changes);
-    catalog.remove_bare_node(node);
+    coordinates::remove_coordinates(catalog, revision, node, changes);
+    catalog.remove_empty_node(node);
     changes.history.push(HistoryEntry::for_node(node, "deregistered"));
     catalog.tables.nodes = revision;
     catalog.tables.node_extinction = revision;
     changes.topics.insert(Topic::Nodes);
-    note_node(catalog, node, changes);
+    record_node_change(catalog, node, changes);
 }
 
 pub(super) fn remove_service(
@@ -332,7 +333,7 @@ pub(super) fn remove_service(
     changes.rows.insert(RowKey::ServiceRevision(service.name.clone()));
     changes.topics.insert(Topic::Services);
     changes.topics.insert(Topic::Service(service.name.clone()));
-    note_node(catalog, node, changes);
+    record_node_change(catalog, node, changes);
 }
 
 pub(super) fn remove_check(
@@ -353,37 +354,42 @@ pub(super) fn remove_check(
     catalog.tables.checks = revision;
     changes.rows.insert(RowKey::Check(node.clone(), id.clone()));
     changes.topics.insert(Topic::Checks);
-    note_node(catalog, node, changes);
-    note_checked(catalog, node, &check, changes);
-    session::end_with_check(catalog, revision, node, id, changes);
+    record_node_change(catalog, node, changes);
+    record_check_targets(catalog, node, &check, changes);
+    session::invalidate_for_check(catalog, revision, node, id, changes);
 }
 
 /// Notes that something on a node changed.
-pub(super) fn note_node(catalog: &Catalog, node: &NodeName, changes: &mut Changes) {
+pub(super) fn record_node_change(catalog: &Catalog, node: &NodeName, changes: &mut Changes) {
     let name = catalog.nodes.get(node).map_or(node, |entry| &entry.node.name).clone();
     changes.rows.insert(RowKey::Node(name.clone()));
     changes.topics.insert(Topic::Node(name));
 }
 
 /// Notes the services that a check decides about.
-fn note_checked(catalog: &Catalog, node: &NodeName, check: &Check, changes: &mut Changes) {
-    note_services(catalog, node, check.service.as_ref().map(|service| &service.id), changes);
+fn record_check_targets(catalog: &Catalog, node: &NodeName, check: &Check, changes: &mut Changes) {
+    record_service_changes(
+        catalog,
+        node,
+        check.service.as_ref().map(|service| &service.id),
+        changes,
+    );
 }
 
 /// Notes that one service of a node, or all of them, look different.
-pub(super) fn note_services(
+pub(super) fn record_service_changes(
     catalog: &Catalog,
     node: &NodeName,
     id: Option<&ServiceId>,
     changes: &mut Changes,
 ) {
     let Some(entry) = catalog.nodes.get(node) else { return };
-    let mut note = |service: &Service| {
+    let mut record = |service: &Service| {
         changes.rows.insert(RowKey::ServiceRevision(service.name.clone()));
         changes.topics.insert(Topic::Service(service.name.clone()));
     };
     match id {
-        Some(id) => entry.services.get(id).into_iter().for_each(|service| note(service)),
-        None => entry.services.values().for_each(|service| note(service)),
+        Some(id) => entry.services.get(id).into_iter().for_each(|service| record(service)),
+        None => entry.services.values().for_each(|service| record(service)),
     }
 }

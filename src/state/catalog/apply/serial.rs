@@ -30,15 +30,16 @@ pub(super) struct DnsTables {
 }
 
 impl DnsTables {
-    pub(super) fn of(catalog: &Catalog) -> Self {
+    pub(super) fn from_catalog(catalog: &Catalog) -> Self {
         Self { nodes: catalog.nodes.clone(), services: catalog.services.clone() }
     }
 
     /// Whether DNS can see any of these changes, which led from here to `after`.
-    pub(super) fn differs(&self, after: &Self, changes: &Changes) -> bool {
-        let differs =
-            |node: &NodeName, id: &ServiceId| self.shown(node, id) != after.shown(node, id);
-        let is_seen = |row: &RowKey| match row {
+    pub(super) fn has_visible_change(&self, after: &Self, changes: &Changes) -> bool {
+        let differs = |node: &NodeName, id: &ServiceId| {
+            self.visible_instance(node, id) != after.visible_instance(node, id)
+        };
+        let is_visible = |row: &RowKey| match row {
             RowKey::Service(node, id) => differs(node, id),
             // The check may be new, gone, or about another service than before.
             RowKey::Check(node, id) => {
@@ -51,13 +52,17 @@ impl DnsTables {
             }
             _ => false,
         };
-        changes.is_everything
+        changes.is_full_reset
             || changes.topics.contains(&Topic::Nodes)
-            || changes.rows.iter().any(is_seen)
+            || changes.rows.iter().any(is_visible)
     }
 
     /// What DNS may show of an instance. Warnings count, since each agent decides about them by its own settings.
-    fn shown(&self, node: &NodeName, id: &ServiceId) -> Option<(HealthStatus, &Arc<Service>)> {
+    fn visible_instance(
+        &self,
+        node: &NodeName,
+        id: &ServiceId,
+    ) -> Option<(HealthStatus, &Arc<Service>)> {
         let service = self.nodes.get(node)?.services.get(id)?;
         let status =
             self.services.get(&service.name)?.instances.get(&(node.clone(), id.clone()))?.status();
@@ -69,38 +74,38 @@ impl Catalog {
     /// The serial of the live domain. Where no command has set one, as at a client agent, the revision stands in.
     #[must_use]
     pub fn dns_serial(&self) -> u32 {
-        self.tables.dns_serial.unwrap_or_else(|| low_bits(self.tables.applied.0))
+        self.tables.dns_serial.unwrap_or_else(|| low_32_bits(self.tables.applied.0))
     }
 
     /// The serial after this one, by the arithmetic of RFC 1982.
-    pub(super) fn serial_after(&self, serial: u32) -> u32 {
-        let seconds = low_bits(self.tables.clock.0 / 1_000);
-        if is_newer(seconds, serial) { seconds } else { serial.wrapping_add(1) }
+    pub(super) fn next_serial(&self, serial: u32) -> u32 {
+        let seconds = low_32_bits(self.tables.clock.0 / 1_000);
+        if is_newer_serial(seconds, serial) { seconds } else { serial.wrapping_add(1) }
     }
 }
 
-pub(super) fn advance(catalog: &mut Catalog) {
-    catalog.tables.dns_serial = Some(catalog.serial_after(catalog.dns_serial()));
+pub(super) fn advance_serial(catalog: &mut Catalog) {
+    catalog.tables.dns_serial = Some(catalog.next_serial(catalog.dns_serial()));
 }
 
-pub(super) fn note_settings(
+pub(super) fn record_dns_settings(
     catalog: &mut Catalog,
     revision: Revision,
     digest: u64,
     _: &mut Changes,
 ) -> Reply {
     catalog.tables.dns_settings = Some(digest);
-    advance(catalog);
+    advance_serial(catalog);
     Reply::Done(revision)
 }
 
 /// Whether one serial is after another (RFC 1982 §3.2).
 #[must_use]
-pub fn is_newer(serial: u32, other: u32) -> bool {
+pub fn is_newer_serial(serial: u32, other: u32) -> bool {
     0 < serial.wrapping_sub(other).cast_signed()
 }
 
-fn low_bits(number: u64) -> u32 {
+fn low_32_bits(number: u64) -> u32 {
     u32::try_from(number & 0xFFFF_FFFF).unwrap_or_default()
 }
 
@@ -113,7 +118,7 @@ mod tests {
     use crate::catalog::apply::apply;
 
     #[test]
-    fn only_what_dns_can_see_has_a_new_serial() {
+    fn serial_advances_only_on_changes_visible_in_dns() {
         let check = |id: Option<&str>, status, output| {
             json!({ "op": "register", "node": "n1",
             "checks": [{ "id": id.unwrap_or("node"), "service_id": id, "status": status, "output": output }] })

@@ -13,47 +13,47 @@ use lictor_base::model::time::Now;
 
 use crate::catalog::apply::{apply, transaction};
 use crate::catalog::command::Command;
-use crate::catalog::fixture::{parse, random_command};
+use crate::catalog::fixture::{parse_command, random_command};
 use crate::catalog::reply::Topic;
-use crate::catalog::row::tree_rows;
+use crate::catalog::row::kv_row_prefixes;
 use crate::catalog::{Catalog, Reply};
 
 /// Applies lines, the first at revision 1 and at second 0, and shows each Reply and what is asked about the end.
-pub(super) fn check(lines: &str, ask: impl FnOnce(&Catalog) -> String, expected: &Expect) {
+pub(super) fn check(lines: &str, inspect: impl FnOnce(&Catalog) -> String, expected: &Expect) {
     let mut catalog = Catalog::default();
-    let mut shown = String::new();
+    let mut output = String::new();
     let mut now = Now(0);
     for (revision, line) in (1..).zip(lines.lines().map(str::trim)) {
         let command = match line.strip_prefix('@').and_then(|rest| rest.split_once(' ')) {
             Some((seconds, rest)) => {
                 now = Now(seconds.parse::<u64>().unwrap() * 1000);
-                parse(rest)
+                parse_command(rest)
             }
-            None => parse(line),
+            None => parse_command(line),
         };
         let (reply, changes) = apply(&mut catalog, Revision(revision), now, &command);
         let reply = match reply {
             Reply::Done(_) => "done".to_owned(),
             Reply::Updated(outcome) => format!("{outcome:?}"),
             Reply::CasMismatch => "mismatch".to_owned(),
-            Reply::NoLock(why) => format!("{why:?}"),
+            Reply::LockFailed(reason) => format!("{reason:?}"),
             Reply::Rejected(reject) => reject.to_string(),
-            Reply::Transacted(found) => transaction::tests::show_found(&found),
-            Reply::Aborted(failures) => transaction::tests::show_failures(&failures),
+            Reply::Transacted(found) => transaction::tests::format_outcomes(&found),
+            Reply::Aborted(failures) => transaction::tests::format_failures(&failures),
         };
         let wakes = if changes.topics.is_empty() { "" } else { ", wakes" };
-        writeln!(shown, "{revision} {line}: {reply}{wakes}").unwrap();
+        writeln!(output, "{revision} {line}: {reply}{wakes}").unwrap();
         assert_eq!(catalog.audit(), Vec::<String>::new(), "after {line}");
     }
-    expected.assert_eq(&format!("{shown}{}\n", ask(&catalog)));
+    expected.assert_eq(&format!("{output}{}\n", inspect(&catalog)));
 }
 
-fn nothing(_: &Catalog) -> String {
+fn no_summary(_: &Catalog) -> String {
     String::new()
 }
 
 #[test]
-fn check_and_set_needs_the_right_revision() {
+fn cas_requires_matching_revision() {
     let lines = "set a 1 cas 7
         set a 1 cas 0
         set a 2 cas 0
@@ -63,7 +63,7 @@ fn check_and_set_needs_the_right_revision() {
         delete a cas 4";
     check(
         lines,
-        nothing,
+        no_summary,
         &expect![[r"
         1 set a 1 cas 7: mismatch
         2 set a 1 cas 0: done, wakes
@@ -78,11 +78,11 @@ fn check_and_set_needs_the_right_revision() {
 }
 
 #[test]
-fn a_set_that_changes_nothing_keeps_the_revision_and_wakes_nobody() {
-    let ask = |catalog: &Catalog| catalog.key_revision("a").to_string();
+fn no_op_set_keeps_revision_and_wakes_no_watcher() {
+    let inspect = |catalog: &Catalog| catalog.key_revision("a").to_string();
     check(
         "set a 1\nset a 1\nset b 1",
-        ask,
+        inspect,
         &expect![[r"
         1 set a 1: done, wakes
         2 set a 1: done
@@ -93,7 +93,7 @@ fn a_set_that_changes_nothing_keeps_the_revision_and_wakes_nobody() {
 }
 
 #[test]
-fn revisions_of_prefixes_do_not_go_back_when_keys_go() {
+fn prefix_revision_is_monotonic_across_deletes() {
     let lines = "set a/1 x
         set a/2 x
         set b x
@@ -101,12 +101,12 @@ fn revisions_of_prefixes_do_not_go_back_when_keys_go() {
         reap 3
         reap 4
         set a/2 x";
-    let ask = |catalog: &Catalog| {
+    let inspect = |catalog: &Catalog| {
         format!("a/ {}, b {}", catalog.prefix_revision("a/"), catalog.prefix_revision("b"))
     };
     check(
         lines,
-        ask,
+        inspect,
         &expect![[r"
         1 set a/1 x: done, wakes
         2 set a/2 x: done, wakes
@@ -121,15 +121,15 @@ fn revisions_of_prefixes_do_not_go_back_when_keys_go() {
 }
 
 #[test]
-fn a_deleted_tree_leaves_one_tombstone() {
+fn deleted_tree_leaves_one_tombstone() {
     let lines = "set a/1 x\nset a/2 x\nset b x\ndelete a/2\ndelete-tree a/\ndelete-tree nothing";
-    let ask = |catalog: &Catalog| {
+    let inspect = |catalog: &Catalog| {
         let keys: Vec<_> = catalog.keys().map(KvKey::to_string).collect();
         format!("{keys:?}, tombstones {}", catalog.tombstone_count())
     };
     check(
         lines,
-        ask,
+        inspect,
         &expect![[r#"
             1 set a/1 x: done, wakes
             2 set a/2 x: done, wakes
@@ -143,7 +143,7 @@ fn a_deleted_tree_leaves_one_tombstone() {
 }
 
 #[test]
-fn an_unknown_service_has_the_revision_of_the_last_extinction() {
+fn unknown_service_has_revision_of_last_extinction() {
     let lines = "node n
         service n web1 web
         service n web2 web
@@ -151,13 +151,18 @@ fn an_unknown_service_has_the_revision_of_the_last_extinction() {
         gone n service web1
         gone n service web2
         set a 1";
-    let ask = |catalog: &Catalog| {
-        let of = |name| catalog.service_revision(name);
-        format!("web {}, db {}, never {}", of("web"), of("db"), of("never"))
+    let inspect = |catalog: &Catalog| {
+        let revision_of = |name| catalog.service_revision(name);
+        format!(
+            "web {}, db {}, never {}",
+            revision_of("web"),
+            revision_of("db"),
+            revision_of("never")
+        )
     };
     check(
         lines,
-        ask,
+        inspect,
         &expect![[r"
         1 node n: done, wakes
         2 service n web1 web: done, wakes
@@ -172,12 +177,12 @@ fn an_unknown_service_has_the_revision_of_the_last_extinction() {
 }
 
 #[test]
-fn a_check_follows_its_service_to_another_name() {
+fn check_follows_service_rename() {
     let lines = "node n
         service n s1 web v1
         check n c passing s1
         service n s1 api v2";
-    let ask = |catalog: &Catalog| {
+    let inspect = |catalog: &Catalog| {
         let entry = catalog.node("n").unwrap();
         let check = entry.checks.get("c").unwrap();
         let service = check.service.as_ref().unwrap();
@@ -187,7 +192,7 @@ fn a_check_follows_its_service_to_another_name() {
     };
     check(
         lines,
-        ask,
+        inspect,
         &expect![[r#"
         1 node n: done, wakes
         2 service n s1 web v1: done, wakes
@@ -199,7 +204,7 @@ fn a_check_follows_its_service_to_another_name() {
 }
 
 #[test]
-fn what_belongs_to_nothing_is_refused_whole() {
+fn orphan_service_or_check_is_rejected() {
     let lines = "service n web web
         check n c passing
         node n
@@ -208,7 +213,7 @@ fn what_belongs_to_nothing_is_refused_whole() {
         gone m";
     check(
         lines,
-        nothing,
+        no_summary,
         &expect![[r#"
         1 service n web web: failed inserting service: Missing node registration for "n"
         2 check n c passing: failed inserting service: Missing node registration for "n"
@@ -222,7 +227,7 @@ fn what_belongs_to_nothing_is_refused_whole() {
 }
 
 #[test]
-fn a_name_is_taken_over_only_from_a_node_that_is_not_alive() {
+fn node_name_is_reserved_while_owner_is_alive() {
     let lines = &format!(
         "node n id-1
         check n {SERF_HEALTH} passing
@@ -231,14 +236,14 @@ fn a_name_is_taken_over_only_from_a_node_that_is_not_alive() {
         node n id-2
         node N"
     );
-    let ask = |catalog: &Catalog| {
+    let inspect = |catalog: &Catalog| {
         let node = &catalog.node("n").unwrap().node;
-        let by = |id| catalog.node_by_id(id).is_some();
-        format!("{} {}, id-1 {}, id-2 {}", node.name, node.id, by("id-1"), by("id-2"))
+        let has_id = |id| catalog.node_by_id(id).is_some();
+        format!("{} {}, id-1 {}, id-2 {}", node.name, node.id, has_id("id-1"), has_id("id-2"))
     };
     check(
         lines,
-        ask,
+        inspect,
         &expect![[r#"
             1 node n id-1: done, wakes
             2 check n serfHealth passing: done, wakes
@@ -252,15 +257,15 @@ fn a_name_is_taken_over_only_from_a_node_that_is_not_alive() {
 }
 
 #[test]
-fn a_machine_under_a_new_name_leaves_the_old_one() {
+fn renaming_node_removes_old_entry() {
     let lines = "node old id-1\nservice old web web\nnode new id-1";
-    let ask = |catalog: &Catalog| {
+    let inspect = |catalog: &Catalog| {
         let names: Vec<_> = catalog.nodes().map(|entry| entry.node.name.as_str()).collect();
         format!("{names:?}, web {}", catalog.service("web").is_some())
     };
     check(
         lines,
-        ask,
+        inspect,
         &expect![[r#"
         1 node old id-1: done, wakes
         2 service old web web: done, wakes
@@ -271,7 +276,7 @@ fn a_machine_under_a_new_name_leaves_the_old_one() {
 }
 
 #[test]
-fn a_welcome_leaves_a_known_machine_as_it_is() {
+fn welcome_leaves_existing_node_unchanged() {
     let lines = "welcome n1 id1 2\nwelcome n1 id1 3";
     let address = |catalog: &Catalog| catalog.node("n1").unwrap().node.address.to_string();
     check(
@@ -286,16 +291,16 @@ fn a_welcome_leaves_a_known_machine_as_it_is() {
 }
 
 #[test]
-fn names_differ_only_by_more_than_case() {
+fn names_are_case_insensitive() {
     let lines = "node Alpha\nservice ALPHA Web Web\ncheck alpha c warning web";
-    let ask = |catalog: &Catalog| {
+    let inspect = |catalog: &Catalog| {
         let instances = &catalog.service("web").unwrap().instances;
         let states: Vec<_> = instances.values().map(|i| i.status().as_str()).collect();
         format!("{} node, {states:?}", catalog.nodes().count())
     };
     check(
         lines,
-        ask,
+        inspect,
         &expect![[r#"
         1 node Alpha: done, wakes
         2 service ALPHA Web Web: done, wakes
@@ -306,18 +311,18 @@ fn names_differ_only_by_more_than_case() {
 }
 
 #[test]
-fn a_tree_of_keys_is_announced_as_one() {
+fn tree_delete_publishes_one_topic() {
     let mut catalog = Catalog::default();
     for (revision, line) in (1..).zip(["set a/1 x", "set a/2 x", "set b x"]) {
-        apply(&mut catalog, Revision(revision), Now(0), &parse(line));
+        apply(&mut catalog, Revision(revision), Now(0), &parse_command(line));
     }
-    let mut topics = |line| apply(&mut catalog, Revision(9), Now(0), &parse(line)).1.topics;
+    let mut topics = |line| apply(&mut catalog, Revision(9), Now(0), &parse_command(line)).1.topics;
     assert_eq!(topics("delete-tree a/"), BTreeSet::from([Topic::KeyTree(KvPrefix::new("a/"))]));
     assert_eq!(topics("delete-tree a/"), BTreeSet::new(), "nobody wakes for nothing");
 }
 
 #[test]
-fn a_command_of_a_newer_peer_changes_nothing_and_is_survived() {
+fn unknown_command_is_a_no_op() {
     #[derive(serde::Serialize)]
     #[serde(tag = "op", rename_all = "snake_case")]
     enum Newer {
@@ -353,7 +358,7 @@ fn replicas_stay_byte_identical_under_random_commands() {
             let (other_reply, other_changes) = apply(&mut other, revision, now, &read);
             assert_eq!(reply, other_reply, "seed {seed}");
             assert_eq!(changes.rows, other_changes.rows, "seed {seed}");
-            assert_eq!(changes.trees, other_changes.trees, "seed {seed}");
+            assert_eq!(changes.deleted_trees, other_changes.deleted_trees, "seed {seed}");
             assert_eq!(one.audit(), Vec::<String>::new(), "seed {seed}, {revision}: {command:?}");
         }
         assert!(one.rows().eq(other.rows()), "seed {seed}");
@@ -362,7 +367,7 @@ fn replicas_stay_byte_identical_under_random_commands() {
 
 /// The mirror writes only the rows that a Command names: they must be all that changed.
 #[test]
-fn changed_rows_are_exactly_those_that_are_named() {
+fn changes_list_every_changed_row() {
     for seed in 100..140 {
         let mut rng = Rng::with_seed(seed);
         let mut catalog = Catalog::default();
@@ -371,11 +376,11 @@ fn changed_rows_are_exactly_those_that_are_named() {
             let revision = Revision(catalog.tables().applied.0 + 1);
             let (now, command) = (random_now(&mut rng), random_command(&mut rng));
             let (_, changes) = apply(&mut catalog, revision, now, &command);
-            if changes.is_everything {
+            if changes.is_full_reset {
                 mirror = catalog.rows().map(|(key, value)| (key.to_bytes(), value)).collect();
             }
-            for beginning in changes.trees.iter().flat_map(tree_rows) {
-                mirror.retain(|key, _| !key.starts_with(&beginning) || catalog.has_tree_row(key));
+            for prefix in changes.deleted_trees.iter().flat_map(kv_row_prefixes) {
+                mirror.retain(|key, _| !key.starts_with(&prefix) || catalog.has_kv_row(key));
             }
             for key in &changes.rows {
                 match catalog.row(key) {
@@ -391,7 +396,7 @@ fn changed_rows_are_exactly_those_that_are_named() {
 
 /// What a reader was told never becomes younger again, or blocking queries would miss changes.
 #[test]
-fn revisions_never_go_back() {
+fn revisions_are_monotonic() {
     for seed in 200..240 {
         let mut rng = Rng::with_seed(seed);
         let mut catalog = Catalog::default();

@@ -13,13 +13,13 @@ use lictor_base::model::zone_update::{
     UpdateOutcome, UpdatePrerequisite, ZoneChange, ZoneRecord, ZoneUpdate,
 };
 
-use crate::catalog::apply::is_newer;
+use crate::catalog::apply::is_newer_serial;
 use crate::catalog::reply::{Changes, Reply, Topic};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
-use crate::catalog::zones::{DynamicZone, data_bytes};
+use crate::catalog::zones::{DynamicZone, total_rdata_bytes};
 
-pub(super) fn update(
+pub(super) fn update_zone(
     catalog: &mut Catalog,
     _: Revision,
     update: &ZoneUpdate,
@@ -30,62 +30,70 @@ pub(super) fn update(
     }
     // Two clocks have to agree: a leader's that is ahead would drop receipts whose signatures other servers accept.
     let now = catalog.tables.clock.min(update.receipt.signed_after());
-    while let Some(&(oldest, _)) = catalog.receipts.get_min()
+    while let Some(&(oldest, _)) = catalog.update_receipts.get_min()
         && oldest.until < now
     {
-        catalog.receipts.remove(&oldest);
+        catalog.update_receipts.remove(&oldest);
         changes.rows.insert(RowKey::Receipt(oldest));
     }
-    let outcome = update_once(catalog, update, changes);
-    catalog.receipts.insert(update.receipt, outcome);
+    let outcome = apply_update(catalog, update, changes);
+    catalog.update_receipts.insert(update.receipt, outcome);
     changes.rows.insert(RowKey::Receipt(update.receipt));
     Reply::Updated(outcome)
 }
 
 /// Works on a copy, so that all changes are made or none (§3.7).
-fn update_once(catalog: &mut Catalog, update: &ZoneUpdate, changes: &mut Changes) -> UpdateOutcome {
+fn apply_update(
+    catalog: &mut Catalog,
+    update: &ZoneUpdate,
+    changes: &mut Changes,
+) -> UpdateOutcome {
     let apex = &update.zone;
     let before = catalog
         .zones
         .get(apex)
         .cloned()
         .unwrap_or_else(|| DynamicZone::new(apex, update.seed.clone()));
-    if let Some(unmet) =
-        update.prerequisites.iter().find_map(|(name, it)| unmet(before.at(name), it))
+    if let Some(unmet) = update
+        .prerequisites
+        .iter()
+        .find_map(|(name, it)| check_prerequisite(before.records_at(name), it))
     {
         return unmet;
     }
     // A message can change one name thousands of times, so each name is copied and sorted only once.
     let (mut edited, mut outcome) = (BTreeMap::new(), UpdateOutcome::Done);
     for (number, (name, change)) in update.changes.iter().enumerate() {
-        let records = edited.entry(name).or_insert_with(|| before.at(name).to_vec());
+        let records = edited.entry(name).or_insert_with(|| before.records_at(name).to_vec());
         if !apply_change(records, change, name == apex) {
             outcome = UpdateOutcome::DoneWithout(number);
         }
     }
     let (mut after, mut names) = (before.clone(), Vec::new());
     for (name, records) in edited {
-        after.put(name, records);
-        if before.at(name) != after.at(name) {
+        after.set_records(name, records);
+        if before.records_at(name) != after.records_at(name) {
             names.push(name);
         }
     }
     let is_full = |records: &[ZoneRecord]| {
-        DYNAMIC_NAME_RECORDS_MAX < records.len() || DYNAMIC_NAME_BYTES_MAX < data_bytes(records)
+        DYNAMIC_NAME_RECORDS_MAX < records.len()
+            || DYNAMIC_NAME_BYTES_MAX < total_rdata_bytes(records)
     };
-    if names.iter().any(|name| is_full(after.at(name))) {
+    if names.iter().any(|name| is_full(after.records_at(name))) {
         return UpdateOutcome::NameFull;
     }
-    if DYNAMIC_ZONE_RECORDS_MAX < after.records || DYNAMIC_ZONE_BYTES_MAX < after.bytes {
+    if DYNAMIC_ZONE_RECORDS_MAX < after.record_count || DYNAMIC_ZONE_BYTES_MAX < after.rdata_bytes {
         return UpdateOutcome::ZoneFull;
     }
     // Older servers do not see a change of spelling, so it must neither create a zone nor advance its serial.
-    let is_changed = names.iter().any(|name| !is_same_data(before.at(name), after.at(name)));
+    let is_changed =
+        names.iter().any(|name| !is_same_data(before.records_at(name), after.records_at(name)));
     if is_changed || !names.is_empty() && catalog.zones.contains_key(apex) {
         // §3.6: unless the update has a new serial itself.
-        let old = serial(before.at(apex));
-        if is_changed && serial(after.at(apex)) == old {
-            set_serial(&mut after, apex, catalog.serial_after(old));
+        let old = soa_serial(before.records_at(apex));
+        if is_changed && soa_serial(after.records_at(apex)) == old {
+            set_soa_serial(&mut after, apex, catalog.next_serial(old));
         }
         after.is_reset &= !is_changed;
         catalog.zones.insert(apex.clone(), after);
@@ -101,40 +109,53 @@ fn update_once(catalog: &mut Catalog, update: &ZoneUpdate, changes: &mut Changes
 }
 
 /// After a restore: gives each zone a serial above its own, and above that of the state before.
-pub(super) fn outnumber(catalog: &mut Catalog, before: &OrdMap<String, DynamicZone>) {
+pub(super) fn advance_zone_serials(catalog: &mut Catalog, before: &OrdMap<String, DynamicZone>) {
     for (apex, mut zone) in catalog.zones.clone() {
-        let own = serial(zone.at(&apex));
-        let newer =
-            before.get(&apex).map(|old| serial(old.at(&apex))).filter(|old| is_newer(*old, own));
-        set_serial(&mut zone, &apex, catalog.serial_after(newer.unwrap_or(own)));
+        let restored_serial = soa_serial(zone.records_at(&apex));
+        let newer = before
+            .get(&apex)
+            .map(|old| soa_serial(old.records_at(&apex)))
+            .filter(|old| is_newer_serial(*old, restored_serial));
+        set_soa_serial(&mut zone, &apex, catalog.next_serial(newer.unwrap_or(restored_serial)));
         catalog.zones.insert(apex, zone);
     }
     // A zone that the backup lacks is empty now, which its secondaries have to hear too.
     for (apex, old) in before.clone().relative_complement(catalog.zones.clone()) {
         let mut zone = DynamicZone::new(
             &apex,
-            old.at(&apex).iter().filter(|it| matches!(it.kind, SOA | NS)).cloned().collect(),
+            old.records_at(&apex)
+                .iter()
+                .filter(|it| matches!(it.kind, SOA | NS))
+                .cloned()
+                .collect(),
         );
-        set_serial(&mut zone, &apex, catalog.serial_after(serial(old.at(&apex))));
+        set_soa_serial(&mut zone, &apex, catalog.next_serial(soa_serial(old.records_at(&apex))));
         zone.is_reset = true;
         catalog.zones.insert(apex, zone);
     }
 }
 
-fn unmet(records: &[ZoneRecord], prerequisite: &UpdatePrerequisite) -> Option<UpdateOutcome> {
-    let set = |kind: u16| records.iter().filter(move |it| it.kind == kind).map(|it| &it.data);
-    let (holds, otherwise) = match prerequisite {
+fn check_prerequisite(
+    records: &[ZoneRecord],
+    prerequisite: &UpdatePrerequisite,
+) -> Option<UpdateOutcome> {
+    let rrset = |record_type: u16| {
+        records.iter().filter(move |it| it.kind == record_type).map(|it| &it.data)
+    };
+    let (is_met, failure) = match prerequisite {
         UpdatePrerequisite::Present(None) => (!records.is_empty(), UpdateOutcome::NameAbsent),
         UpdatePrerequisite::Absent(None) => (records.is_empty(), UpdateOutcome::NamePresent),
-        UpdatePrerequisite::Present(Some(kind)) => {
-            (set(*kind).next().is_some(), UpdateOutcome::SetAbsent)
+        UpdatePrerequisite::Present(Some(record_type)) => {
+            (rrset(*record_type).next().is_some(), UpdateOutcome::SetAbsent)
         }
-        UpdatePrerequisite::Absent(Some(kind)) => {
-            (set(*kind).next().is_none(), UpdateOutcome::SetPresent)
+        UpdatePrerequisite::Absent(Some(record_type)) => {
+            (rrset(*record_type).next().is_none(), UpdateOutcome::SetPresent)
         }
-        UpdatePrerequisite::Equal(kind, data) => (set(*kind).eq(data), UpdateOutcome::SetAbsent),
+        UpdatePrerequisite::Equal(record_type, data) => {
+            (rrset(*record_type).eq(data), UpdateOutcome::SetAbsent)
+        }
     };
-    (!holds).then_some(otherwise)
+    (!is_met).then_some(failure)
 }
 
 /// Compares records without their spelling.
@@ -145,7 +166,7 @@ fn is_same_data(one: &[ZoneRecord], other: &[ZoneRecord]) -> bool {
 
 /// Changes the records of a name. Returns `false` and changes nothing if a CNAME would coexist with other types.
 fn apply_change(records: &mut Vec<ZoneRecord>, change: &ZoneChange, is_apex: bool) -> bool {
-    let is_needed = |kind| is_apex && matches!(kind, SOA | NS);
+    let is_protected = |record_type| is_apex && matches!(record_type, SOA | NS);
     match change {
         ZoneChange::Add(new)
             if records.iter().any(|it| (it.kind == CNAME) != (new.kind == CNAME)) =>
@@ -153,7 +174,8 @@ fn apply_change(records: &mut Vec<ZoneRecord>, change: &ZoneChange, is_apex: boo
             return false;
         }
         ZoneChange::Add(new)
-            if new.kind == SOA && !(is_apex && is_newer(serial([new]), serial(&*records))) => {}
+            if new.kind == SOA
+                && !(is_apex && is_newer_serial(soa_serial([new]), soa_serial(&*records))) => {}
         ZoneChange::Add(new) => {
             records.retain(|it| {
                 it.kind != new.kind || !(matches!(it.kind, SOA | CNAME) || it.data == new.data)
@@ -162,28 +184,33 @@ fn apply_change(records: &mut Vec<ZoneRecord>, change: &ZoneChange, is_apex: boo
             records.iter_mut().filter(|it| it.kind == new.kind).for_each(|it| it.ttl = new.ttl);
             records.push(new.clone());
         }
-        ZoneChange::DeleteSets(kind) => {
-            records.retain(|it| is_needed(it.kind) || kind.is_some_and(|kind| kind != it.kind));
+        ZoneChange::DeleteSets(record_type) => {
+            records.retain(|it| {
+                is_protected(it.kind)
+                    || record_type.is_some_and(|record_type| record_type != it.kind)
+            });
         }
-        ZoneChange::DeleteRecord(kind, data) => {
-            if !is_needed(*kind) || 1 < records.iter().filter(|it| it.kind == *kind).count() {
-                records.retain(|it| it.kind != *kind || it.data != *data);
+        ZoneChange::DeleteRecord(record_type, data) => {
+            if !is_protected(*record_type)
+                || 1 < records.iter().filter(|it| it.kind == *record_type).count()
+            {
+                records.retain(|it| it.kind != *record_type || it.data != *data);
             }
         }
     }
     true
 }
 
-fn serial<'r>(records: impl IntoIterator<Item = &'r ZoneRecord>) -> u32 {
+fn soa_serial<'r>(records: impl IntoIterator<Item = &'r ZoneRecord>) -> u32 {
     records.into_iter().find_map(ZoneRecord::serial).unwrap_or(0)
 }
 
-fn set_serial(zone: &mut DynamicZone, apex: &str, serial: u32) {
-    let mut records = zone.at(apex).to_vec();
+fn set_soa_serial(zone: &mut DynamicZone, apex: &str, serial: u32) {
+    let mut records = zone.records_at(apex).to_vec();
     for record in &mut records {
         record.set_serial(serial);
     }
-    zone.put(apex, records);
+    zone.set_records(apex, records);
 }
 
 const NS: u16 = 2;
@@ -202,7 +229,7 @@ mod tests {
     use crate::catalog::apply::apply;
 
     /// Adds so many names, each with a record of so many bytes, in a message that is signed at this second.
-    fn add(catalog: &mut Catalog, now: u64, names: usize, bytes: usize) -> Reply {
+    fn add_names(catalog: &mut Catalog, now: u64, names: usize, bytes: usize) -> Reply {
         let record = ZoneRecord { kind: 16, ttl: 0, data: vec![0; bytes].into(), spelling: None };
         let update = ZoneUpdate {
             zone: "z.".to_owned(),
@@ -217,20 +244,20 @@ mod tests {
     }
 
     #[test]
-    fn an_update_beyond_a_limit_changes_nothing_and_old_receipts_go() {
+    fn oversized_update_is_rejected_and_receipts_expire() {
         let catalog = &mut Catalog::default();
         assert_eq!(
-            add(catalog, 1, 1, DYNAMIC_NAME_BYTES_MAX + 1),
+            add_names(catalog, 1, 1, DYNAMIC_NAME_BYTES_MAX + 1),
             Reply::Updated(UpdateOutcome::NameFull)
         );
         assert_eq!(
-            add(catalog, 2, 1_000, DYNAMIC_NAME_BYTES_MAX),
+            add_names(catalog, 2, 1_000, DYNAMIC_NAME_BYTES_MAX),
             Reply::Updated(UpdateOutcome::ZoneFull)
         );
-        assert_eq!((catalog.zones.len(), catalog.receipts.len()), (0, 2));
-        assert_eq!(add(catalog, 2_000, 1, 1), Reply::Updated(UpdateOutcome::Done));
-        assert_eq!((catalog.zones["z."].records, catalog.receipts.len()), (1, 1));
-        catalog.zones["z."].records = DYNAMIC_ZONE_RECORDS_MAX;
-        assert_eq!(add(catalog, 2_001, 2, 1), Reply::Updated(UpdateOutcome::ZoneFull));
+        assert_eq!((catalog.zones.len(), catalog.update_receipts.len()), (0, 2));
+        assert_eq!(add_names(catalog, 2_000, 1, 1), Reply::Updated(UpdateOutcome::Done));
+        assert_eq!((catalog.zones["z."].record_count, catalog.update_receipts.len()), (1, 1));
+        catalog.zones["z."].record_count = DYNAMIC_ZONE_RECORDS_MAX;
+        assert_eq!(add_names(catalog, 2_001, 2, 1), Reply::Updated(UpdateOutcome::ZoneFull));
     }
 }

@@ -19,23 +19,23 @@ mod read;
 
 mod records;
 
-mod seal;
+mod trailer;
 
-mod inventory;
+mod stats;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
-pub use self::inventory::{KindCount, inventory};
-pub use self::read::{Archive, ArchiveFault, read};
-pub use self::records::{LeftOut, Provenance, RuleParser};
-pub use self::write::{pack, write};
+pub use self::read::{Archive, ArchiveError, read};
+pub use self::records::{AclRuleParser, ArchiveProvenance, SkippedRecords};
+pub use self::stats::{TableStats, table_stats};
+pub use self::write::{write, write_with_state};
 
 /// `meta.json`: what a snapshot says about itself, under Consul's names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Description {
+pub struct ArchiveMeta {
     pub version: u32,
     /// Term, index and the milliseconds since 1970.
     #[serde(rename = "ID")]
@@ -48,7 +48,7 @@ pub struct Description {
     #[serde(default)]
     pub peers: Option<String>,
     #[serde(default)]
-    pub configuration: Configuration,
+    pub configuration: ArchivedRaftConfig,
     /// When the servers last changed; Consul tells it, nothing follows from it.
     #[serde(default)]
     pub configuration_index: u64,
@@ -59,7 +59,7 @@ pub struct Description {
 /// The servers of the cluster that made it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Configuration {
+pub struct ArchivedRaftConfig {
     #[serde(default)]
     pub servers: Vec<ArchivedServer>,
 }
@@ -76,18 +76,18 @@ pub struct ArchivedServer {
     pub address: String,
 }
 
-impl Description {
+impl ArchiveMeta {
     /// Describes a state; its size is for the writer to say.
     #[must_use]
     pub fn new(index: u64, term: u64, time_ms: u64, servers: Vec<ArchivedServer>) -> Self {
         let addresses: Vec<&str> = servers.iter().map(|server| server.address.as_str()).collect();
         Self {
-            version: VERSION,
+            version: META_VERSION,
             id: format!("{term}-{index}-{time_ms}"),
             index,
             term,
             peers: rmp_serde::to_vec(&addresses).ok().map(|bytes| STANDARD.encode(bytes)),
-            configuration: Configuration { servers },
+            configuration: ArchivedRaftConfig { servers },
             configuration_index: 1,
             size: 0,
         }
@@ -95,14 +95,14 @@ impl Description {
 }
 
 /// The version of a description, Consul's too.
-const VERSION: u32 = 1;
+const META_VERSION: u32 = 1;
 
-const META: &str = "meta.json";
+const META_FILE: &str = "meta.json";
 
-const STATE: &str = "state.bin";
+const STATE_FILE: &str = "state.bin";
 
 /// SHA-256 of both, a line each.
-const SUMS: &str = "SHA256SUMS";
+const SUMS_FILE: &str = "SHA256SUMS";
 
 #[cfg(test)]
 mod tests;

@@ -9,9 +9,9 @@ use lictor_base::model::limits::{
 use lictor_base::model::number::Revision;
 use sha2::{Digest, Sha256};
 
-use crate::catalog::archive::records::{self, Provenance, RuleParser};
-use crate::catalog::archive::seal::{Unsealing, hex};
-use crate::catalog::archive::{Description, META, STATE, SUMS};
+use crate::catalog::archive::records::{self, AclRuleParser, ArchiveProvenance};
+use crate::catalog::archive::trailer::{TrailerReader, to_hex};
+use crate::catalog::archive::{ArchiveMeta, META_FILE, STATE_FILE, SUMS_FILE};
 use crate::catalog::backup;
 use crate::catalog::state::Catalog;
 
@@ -19,14 +19,14 @@ use crate::catalog::state::Catalog;
 #[derive(Debug)]
 pub struct Archive {
     /// What it says about itself.
-    pub description: Description,
+    pub meta: ArchiveMeta,
     pub catalog: Catalog,
-    pub provenance: Provenance,
+    pub provenance: ArchiveProvenance,
 }
 
 /// Why a file is no snapshot that can be restored. Where Consul has a text for it, it begins so.
 #[derive(Debug, thiserror::Error)]
-pub enum ArchiveFault {
+pub enum ArchiveError {
     /// It is no gzip file.
     #[error("failed to decompress snapshot: {0}")]
     Gzip(&'static str),
@@ -34,7 +34,7 @@ pub enum ArchiveFault {
     #[error(
         "failed to read snapshot file: failed to read or write snapshot data: {0}; copy the file again, or save a new one"
     )]
-    Data(io::Error),
+    Io(io::Error),
     /// It is not made of what snapshots are made of.
     #[error("failed to read snapshot file: {0}")]
     Content(String),
@@ -49,46 +49,46 @@ pub enum ArchiveFault {
         "failed to read snapshot file: it is not as it was written: cut short, changed, or packed anew by another \
          program"
     )]
-    Seal,
+    Trailer,
     /// The state in it does not hold together.
-    #[error("failed to read snapshot file: {STATE}: {0}")]
+    #[error("failed to read snapshot file: {STATE_FILE}: {0}")]
     State(String),
 }
 
 /// Reads a snapshot of lictor's or Consul's to its end.
 ///
 /// # Errors
-/// [`ArchiveFault`], where anything is missing, was added or changed, or is too large.
-pub fn read(source: impl Read, rules: RuleParser) -> Result<Archive, ArchiveFault> {
-    let mut source = Unsealing::new(source);
-    check_head(source.head().map_err(ArchiveFault::Data)?)?;
+/// [`ArchiveError`], where anything is missing, was added or changed, or is too large.
+pub fn read(source: impl Read, rule_parser: AclRuleParser) -> Result<Archive, ArchiveError> {
+    let mut source = TrailerReader::new(source);
+    check_gzip_header(source.peek_gzip_header().map_err(ArchiveError::Io)?)?;
     let gzip = GzDecoder::new(BufReader::new(source));
     let mut tar = tar::Archive::new(gzip);
-    let content = read_files(&mut tar, rules)?;
+    let content = read_files(&mut tar, rule_parser)?;
     // To the end of the gzip member, whose checksum stands there.
     let mut padding = tar.into_inner().take(SNAPSHOT_PADDING_BYTES_MAX + 1);
-    io::copy(&mut padding, &mut io::sink()).map_err(ArchiveFault::Data)?;
+    io::copy(&mut padding, &mut io::sink()).map_err(ArchiveError::Io)?;
     if padding.limit() == 0 {
         let text = format!("more than {SNAPSHOT_PADDING_BYTES_MAX} bytes follow its last file");
-        return Err(ArchiveFault::Content(text));
+        return Err(ArchiveError::Content(text));
     }
     let source = padding.into_inner().into_inner();
-    let is_sealed = source.buffer().is_empty()
-        && source.into_inner().find_seal().map_err(ArchiveFault::Data)?;
-    let archive = content.check()?;
-    if !is_sealed && !archive.provenance.is_consuls {
-        return Err(ArchiveFault::Seal);
+    let has_trailer = source.buffer().is_empty()
+        && source.into_inner().verify_trailer().map_err(ArchiveError::Io)?;
+    let archive = content.verify()?;
+    if !has_trailer && !archive.provenance.is_from_consul {
+        return Err(ArchiveError::Trailer);
     }
     Ok(archive)
 }
 
 /// Whether a gzip file begins, in the words of Go's decoder.
-fn check_head(head: &[u8]) -> Result<(), ArchiveFault> {
+fn check_gzip_header(head: &[u8]) -> Result<(), ArchiveError> {
     match head {
-        [] => Err(ArchiveFault::Gzip("EOF")),
-        short if short.len() < 10 => Err(ArchiveFault::Gzip("unexpected EOF")),
+        [] => Err(ArchiveError::Gzip("EOF")),
+        short if short.len() < 10 => Err(ArchiveError::Gzip("unexpected EOF")),
         [0x1f, 0x8b, 8, ..] => Ok(()),
-        _ => Err(ArchiveFault::Gzip("gzip: invalid header")),
+        _ => Err(ArchiveError::Gzip("gzip: invalid header")),
     }
 }
 
@@ -103,114 +103,122 @@ struct SnapshotFiles {
 
 struct StateFile {
     /// A fault counts only once the sums say that the bytes are as they were written.
-    content: Result<(Catalog, Provenance), String>,
+    content: Result<(Catalog, ArchiveProvenance), String>,
     size: u64,
-    sum: String,
+    checksum: String,
 }
 
 fn read_files<R: Read>(
     tar: &mut tar::Archive<R>,
-    rules: RuleParser,
-) -> Result<SnapshotFiles, ArchiveFault> {
+    rule_parser: AclRuleParser,
+) -> Result<SnapshotFiles, ArchiveError> {
     let mut content = SnapshotFiles::default();
     // Raw: no long names and no extended headers, which the library would gather in memory.
-    for entry in tar.entries().map_err(ArchiveFault::Data)?.raw(true) {
-        let mut entry = entry.map_err(ArchiveFault::Data)?;
+    for entry in tar.entries().map_err(ArchiveError::Io)?.raw(true) {
+        let mut entry = entry.map_err(ArchiveError::Io)?;
         let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
         match name.as_str() {
-            META if content.meta.is_none() => content.meta = Some(text(&mut entry, META)?),
-            SUMS if content.sums.is_none() => content.sums = Some(text(&mut entry, SUMS)?),
-            STATE if content.state.is_none() => {
+            META_FILE if content.meta.is_none() => {
+                content.meta = Some(read_text_file(&mut entry, META_FILE)?)
+            }
+            SUMS_FILE if content.sums.is_none() => {
+                content.sums = Some(read_text_file(&mut entry, SUMS_FILE)?)
+            }
+            STATE_FILE if content.state.is_none() => {
                 if SNAPSHOT_STATE_BYTES_MAX < entry.size() {
-                    return Err(too_large(STATE, SNAPSHOT_STATE_BYTES_MAX));
+                    return Err(too_large_error(STATE_FILE, SNAPSHOT_STATE_BYTES_MAX));
                 }
-                content.state = Some(state(&mut entry, rules).map_err(ArchiveFault::Data)?);
+                content.state =
+                    Some(read_state_file(&mut entry, rule_parser).map_err(ArchiveError::Io)?);
             }
             _ => {
-                return Err(ArchiveFault::Content(format!("unexpected file {name:?} in snapshot")));
+                return Err(ArchiveError::Content(format!("unexpected file {name:?} in snapshot")));
             }
         }
     }
     Ok(content)
 }
 
-fn text(entry: &mut impl Read, name: &str) -> Result<Vec<u8>, ArchiveFault> {
+fn read_text_file(entry: &mut impl Read, name: &str) -> Result<Vec<u8>, ArchiveError> {
     let mut bytes = Vec::new();
     let mut limited = entry.take(SNAPSHOT_META_BYTES_MAX + 1);
-    let read = limited.read_to_end(&mut bytes).map_err(ArchiveFault::Data)?;
+    let read = limited.read_to_end(&mut bytes).map_err(ArchiveError::Io)?;
     if SNAPSHOT_META_BYTES_MAX < u64::try_from(read).unwrap_or(u64::MAX) {
-        return Err(too_large(name, SNAPSHOT_META_BYTES_MAX));
+        return Err(too_large_error(name, SNAPSHOT_META_BYTES_MAX));
     }
     Ok(bytes)
 }
 
-fn state(entry: &mut impl Read, rules: RuleParser) -> io::Result<StateFile> {
-    let mut counted = CountedSource { source: entry, hash: Sha256::new(), count: 0, fault: None };
+fn read_state_file(entry: &mut impl Read, rule_parser: AclRuleParser) -> io::Result<StateFile> {
+    let mut hashing = HashingReader { source: entry, hash: Sha256::new(), count: 0, error: None };
     let mut head = Vec::new();
-    counted.by_ref().take(backup::MAGIC.len() as u64).read_to_end(&mut head)?;
-    let mut whole = BufReader::new(head.chain(&mut counted));
+    hashing.by_ref().take(backup::MAGIC.len() as u64).read_to_end(&mut head)?;
+    let mut reader = BufReader::new(head.chain(&mut hashing));
     let content = if head == backup::MAGIC {
-        let catalog = backup::read(whole).map_err(|fault| fault.to_string());
-        catalog.map(|catalog| (catalog, Provenance::default()))
+        let catalog = backup::read(reader).map_err(|error| error.to_string());
+        catalog.map(|catalog| (catalog, ArchiveProvenance::default()))
     } else {
-        records::load(&mut whole, rules)
+        records::load(&mut reader, rule_parser)
     };
     // Where the bytes give out, the archive is to blame, not what it holds.
-    if let Some(fault) = counted.fault.take() {
-        return Err(io::Error::other(fault));
+    if let Some(error) = hashing.error.take() {
+        return Err(io::Error::other(error));
     }
-    io::copy(&mut counted, &mut io::sink())?;
-    Ok(StateFile { content, size: counted.count, sum: hex(&counted.hash.finalize()) })
+    io::copy(&mut hashing, &mut io::sink())?;
+    Ok(StateFile { content, size: hashing.count, checksum: to_hex(&hashing.hash.finalize()) })
 }
 
-fn too_large(name: &str, bytes_max: u64) -> ArchiveFault {
-    ArchiveFault::Content(format!("{name:?} is larger than the {bytes_max} bytes that are allowed"))
+fn too_large_error(name: &str, bytes_max: u64) -> ArchiveError {
+    ArchiveError::Content(format!("{name:?} is larger than the {bytes_max} bytes that are allowed"))
 }
 
 impl SnapshotFiles {
     /// Compares the files with each other.
-    fn check(self) -> Result<Archive, ArchiveFault> {
-        let missing = |name| ArchiveFault::Content(format!("file {name:?} is missing in snapshot"));
-        let meta = self.meta.ok_or_else(|| missing(META))?;
-        let StateFile { content, size, sum: state_sum } =
-            self.state.ok_or_else(|| missing(STATE))?;
-        let sums = self.sums.ok_or_else(|| missing(SUMS))?;
+    fn verify(self) -> Result<Archive, ArchiveError> {
+        let missing = |name| ArchiveError::Content(format!("file {name:?} is missing in snapshot"));
+        let meta_json = self.meta.ok_or_else(|| missing(META_FILE))?;
+        let StateFile { content, size, checksum: state_sum } =
+            self.state.ok_or_else(|| missing(STATE_FILE))?;
+        let sums = self.sums.ok_or_else(|| missing(SUMS_FILE))?;
         let sums = String::from_utf8_lossy(&sums);
-        for (name, sum) in [(META, hex(&Sha256::digest(&meta))), (STATE, state_sum)] {
+        for (name, sum) in
+            [(META_FILE, to_hex(&Sha256::digest(&meta_json))), (STATE_FILE, state_sum)]
+        {
             if !sums.lines().any(|line| line == format!("{sum}  {name}")) {
-                return Err(ArchiveFault::Hash(name));
+                return Err(ArchiveError::Hash(name));
             }
         }
-        let description: Description = serde_json::from_slice(&meta)
-            .map_err(|fault| ArchiveFault::Content(format!("failed to decode {META}: {fault}")))?;
-        let (mut catalog, provenance) = content.map_err(ArchiveFault::State)?;
+        let meta: ArchiveMeta = serde_json::from_slice(&meta_json).map_err(|error| {
+            ArchiveError::Content(format!("failed to decode {META_FILE}: {error}"))
+        })?;
+        let (mut catalog, provenance) = content.map_err(ArchiveError::State)?;
         let indexes = catalog.tables.applied.0..INDEX_MAX;
-        if description.size != size || !indexes.contains(&description.index) {
-            let text = format!("{META} does not describe {STATE}");
-            return Err(ArchiveFault::Content(text));
+        if meta.size != size || !indexes.contains(&meta.index) {
+            let text = format!("{META_FILE} does not describe {STATE_FILE}");
+            return Err(ArchiveError::Content(text));
         }
         // Consul also counts entries of its log that changed no table.
-        catalog.tables.applied = Revision(description.index);
+        catalog.tables.applied = Revision(meta.index);
         match catalog.audit().first() {
-            None => Ok(Archive { description, catalog, provenance }),
-            Some(wrong) => Err(ArchiveFault::State(wrong.clone())),
+            None => Ok(Archive { meta, catalog, provenance }),
+            Some(violation) => Err(ArchiveError::State(violation.clone())),
         }
     }
 }
 
 /// A source whose bytes are counted and summed.
-struct CountedSource<R> {
+struct HashingReader<R> {
     source: R,
     /// Why the source failed, if it did.
-    fault: Option<String>,
+    error: Option<String>,
     hash: Sha256,
     count: u64,
 }
 
-impl<R: Read> Read for CountedSource<R> {
+impl<R: Read> Read for HashingReader<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let count =
-            self.source.read(out).inspect_err(|fault| self.fault = Some(fault.to_string()))?;
+            self.source.read(out).inspect_err(|error| self.error = Some(error.to_string()))?;
         let read = out.get(..count).unwrap_or_default();
         self.hash.update(read);
         self.count += u64::try_from(count).unwrap_or(u64::MAX);

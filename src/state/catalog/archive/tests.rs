@@ -15,21 +15,21 @@ use lictor_base::model::time::Now;
 
 use crate::acl::stored::AclPolicy;
 use crate::catalog::apply::apply;
-use crate::catalog::archive::RuleParser;
-use crate::catalog::archive::seal::Sealing;
+use crate::catalog::archive::AclRuleParser;
+use crate::catalog::archive::trailer::TrailerWriter;
 use crate::catalog::archive::{
-    Archive, ArchiveFault, ArchivedServer, Description, inventory, read, write,
+    Archive, ArchiveError, ArchiveMeta, ArchivedServer, read, table_stats, write,
 };
 use crate::catalog::backup::encode;
-use crate::catalog::fixture::{random_command, set};
+use crate::catalog::fixture::{kv_set, random_command};
 use crate::catalog::{Catalog, Command};
 
 /// A catalog after random Commands.
-fn catalog(commands: u64) -> Catalog {
-    catalog_of(5, commands)
+fn random_catalog(commands: u64) -> Catalog {
+    seeded_catalog(5, commands)
 }
 
-fn catalog_of(seed: u64, commands: u64) -> Catalog {
+fn seeded_catalog(seed: u64, commands: u64) -> Catalog {
     let mut rng = Rng::with_seed(seed);
     let mut catalog = Catalog::default();
     for revision in (1..=commands).map(Revision) {
@@ -41,18 +41,18 @@ fn catalog_of(seed: u64, commands: u64) -> Catalog {
     catalog.without_staged()
 }
 
-fn describe(catalog: &Catalog) -> Description {
+fn meta_for(catalog: &Catalog) -> ArchiveMeta {
     let address = "127.0.0.1:8300".to_owned();
     let server = ArchivedServer { suffrage: 0, id: "7d6434d6".to_owned(), address };
-    Description::new(catalog.tables().applied.0, 2, 1_795_578_639_576, vec![server])
+    ArchiveMeta::new(catalog.tables().applied.0, 2, 1_795_578_639_576, vec![server])
 }
 
-fn pack(catalog: &Catalog) -> Vec<u8> {
+fn write_archive(catalog: &Catalog) -> Vec<u8> {
     let mut bytes = Vec::new();
     write(
         catalog,
         &Datacenter::new("dc1").unwrap(),
-        describe(catalog),
+        meta_for(catalog),
         Now(1_795_578_639_576),
         &mut bytes,
     )
@@ -61,7 +61,7 @@ fn pack(catalog: &Catalog) -> Vec<u8> {
 }
 
 /// What a snapshot unpacks to, as any other program sees it.
-fn unpack(bytes: &[u8]) -> Vec<u8> {
+fn gunzip(bytes: &[u8]) -> Vec<u8> {
     let mut unpacked = Vec::new();
     flate2::read::MultiGzDecoder::new(bytes).read_to_end(&mut unpacked).unwrap();
     unpacked
@@ -70,7 +70,7 @@ fn unpack(bytes: &[u8]) -> Vec<u8> {
 /// A tar of these files, packed and sealed.
 fn pack_files(files: &[(&str, &[u8])]) -> Vec<u8> {
     let mut bytes = Vec::new();
-    let gzip = GzEncoder::new(Sealing::new(&mut bytes), Compression::fast());
+    let gzip = GzEncoder::new(TrailerWriter::new(&mut bytes), Compression::fast());
     let mut tar = tar::Builder::new(gzip);
     for (name, content) in files {
         let mut header = tar::Header::new_ustar();
@@ -82,15 +82,15 @@ fn pack_files(files: &[(&str, &[u8])]) -> Vec<u8> {
 }
 
 /// Packs these files with the sums of the first two.
-fn pack_summed(meta: &[u8], state: &[u8]) -> Vec<u8> {
+fn pack_with_checksums(meta: &[u8], state: &[u8]) -> Vec<u8> {
     use sha2::{Digest, Sha256};
-    let hex = |bytes: &[u8]| crate::catalog::archive::seal::hex(&Sha256::digest(bytes));
+    let hex = |bytes: &[u8]| crate::catalog::archive::trailer::to_hex(&Sha256::digest(bytes));
     let sums = format!("{}  meta.json\n{}  state.bin\n", hex(meta), hex(state));
     pack_files(&[("meta.json", meta), ("state.bin", state), ("SHA256SUMS", sums.as_bytes())])
 }
 
 /// All random policies have the rules of the built-in one.
-pub(super) const RULES: RuleParser = RuleParser {
+pub(super) const RULE_PARSER: AclRuleParser = AclRuleParser {
     policy: |text| {
         if text == "bad" {
             Err("no rules".to_owned())
@@ -101,49 +101,49 @@ pub(super) const RULES: RuleParser = RuleParser {
     legacy: |_| Ok(Vec::new()),
 };
 
-fn open(bytes: &[u8]) -> Result<Archive, ArchiveFault> {
-    read(bytes, RULES)
+fn read_archive(bytes: &[u8]) -> Result<Archive, ArchiveError> {
+    read(bytes, RULE_PARSER)
 }
 
-fn check(bytes: &[u8], expected: &Expect) {
-    expected.assert_eq(&open(bytes).unwrap_err().to_string());
+fn check_error(bytes: &[u8], expected: &Expect) {
+    expected.assert_eq(&read_archive(bytes).unwrap_err().to_string());
 }
 
 #[test]
-fn a_snapshot_gives_the_same_catalog_back() {
+fn snapshot_round_trips() {
     for seed in 0..100 {
-        let before = catalog_of(seed, seed * 3);
-        let archive = open(&pack(&before)).unwrap();
+        let before = seeded_catalog(seed, seed * 3);
+        let archive = read_archive(&write_archive(&before)).unwrap();
         assert_eq!(before.rows().count(), archive.catalog.rows().count(), "{seed}");
         for (key, row) in before.rows() {
-            let shown = |row: Vec<u8>| row.escape_ascii().to_string();
-            assert_eq!(archive.catalog.row(&key).map(shown), Some(shown(row)), "{seed}");
+            let escape = |row: Vec<u8>| row.escape_ascii().to_string();
+            assert_eq!(archive.catalog.row(&key).map(escape), Some(escape(row)), "{seed}");
         }
-        assert_eq!(archive.provenance.left_out, []);
-        let size = archive.description.size;
-        assert_eq!(archive.description, Description { size, ..describe(&before) });
+        assert_eq!(archive.provenance.skipped, []);
+        let size = archive.meta.size;
+        assert_eq!(archive.meta, ArchiveMeta { size, ..meta_for(&before) });
     }
 }
 
 /// Pieces as small as they come: nothing depends on where they are cut.
 #[test]
-fn a_snapshot_may_come_byte_by_byte() {
-    struct Drip<'a>(&'a [u8]);
-    impl Read for Drip<'_> {
+fn snapshot_can_be_read_byte_by_byte() {
+    struct OneByteReader<'a>(&'a [u8]);
+    impl Read for OneByteReader<'_> {
         fn read(&mut self, out: &mut [u8]) -> std::io::Result<usize> {
             let count = out.len().min(1);
             self.0.read(&mut out[..count])
         }
     }
-    let before = catalog(60);
-    let archive = read(Drip(&pack(&before)), RULES).unwrap();
+    let before = random_catalog(60);
+    let archive = read(OneByteReader(&write_archive(&before)), RULE_PARSER).unwrap();
     assert!(before.rows().eq(archive.catalog.rows()));
 }
 
 #[test]
-fn other_programs_read_it_too() {
-    let before = catalog(40);
-    let unpacked = unpack(&pack(&before));
+fn snapshot_is_a_standard_gzip_tar() {
+    let before = random_catalog(40);
+    let unpacked = gunzip(&write_archive(&before));
     let mut tar = tar::Archive::new(&*unpacked);
     let mut files = Vec::new();
     for entry in tar.entries().unwrap() {
@@ -163,17 +163,17 @@ fn other_programs_read_it_too() {
 }
 
 #[test]
-fn a_snapshot_that_is_cut_anywhere_is_refused() {
-    let bytes = pack(&catalog(30));
+fn truncated_snapshot_is_rejected() {
+    let bytes = write_archive(&random_catalog(30));
     for end in 0..bytes.len() {
-        assert!(open(&bytes[..end]).is_err(), "cut at {end} of {}", bytes.len());
+        assert!(read_archive(&bytes[..end]).is_err(), "cut at {end} of {}", bytes.len());
     }
 }
 
 /// Every byte once, the bit at random; and all bits of those bytes that mean nothing to gzip.
 #[test]
-fn a_snapshot_with_one_other_bit_is_refused() {
-    let mut bytes = pack(&catalog(30));
+fn bit_flip_is_rejected() {
+    let mut bytes = write_archive(&random_catalog(30));
     let mut rng = Rng::with_seed(1);
     let length = bytes.len();
     for at in 0..length {
@@ -181,40 +181,43 @@ fn a_snapshot_with_one_other_bit_is_refused() {
         let bits = if is_edge { 0..8 } else { rng.u8(0..8)..8 };
         for bit in bits.take(if is_edge { 8 } else { 1 }) {
             bytes[at] ^= 1 << bit;
-            assert!(open(&bytes).is_err(), "bit {bit} of byte {at} of {length}");
+            assert!(read_archive(&bytes).is_err(), "bit {bit} of byte {at} of {length}");
             bytes[at] ^= 1 << bit;
         }
     }
-    open(&bytes).unwrap();
+    read_archive(&bytes).unwrap();
 }
 
 #[test]
-fn what_is_no_snapshot_is_called_so() {
-    check(b"", &expect!["failed to decompress snapshot: EOF"]);
-    check(b"junk", &expect!["failed to decompress snapshot: unexpected EOF"]);
-    check(b"127.0.0.1 localhost", &expect!["failed to decompress snapshot: gzip: invalid header"]);
+fn non_gzip_input_is_rejected() {
+    check_error(b"", &expect!["failed to decompress snapshot: EOF"]);
+    check_error(b"junk", &expect!["failed to decompress snapshot: unexpected EOF"]);
+    check_error(
+        b"127.0.0.1 localhost",
+        &expect!["failed to decompress snapshot: gzip: invalid header"],
+    );
 }
 
 #[test]
-fn a_snapshot_that_was_packed_anew_is_refused() {
-    let unpacked = unpack(&pack(&catalog(30)));
+fn recompressed_snapshot_is_rejected() {
+    let unpacked = gunzip(&write_archive(&random_catalog(30)));
     let mut gzip = GzEncoder::new(Vec::new(), Compression::best());
     gzip.write_all(&unpacked).unwrap();
-    check(
+    check_error(
         &gzip.finish().unwrap(),
         &expect![[r"
         failed to read snapshot file: it is not as it was written: cut short, changed, or packed anew by another program"]],
     );
-    let mut longer = pack(&catalog(30));
+    let mut longer = write_archive(&random_catalog(30));
     longer.push(0);
-    assert!(open(&longer).is_err(), "something stands behind it");
+    assert!(read_archive(&longer).is_err(), "something stands behind it");
 }
 
 #[test]
-fn state_of_another_program_is_told_from_a_damaged_one() {
-    let meta = serde_json::to_vec(&describe(&Catalog::default())).unwrap();
-    check(
-        &pack_summed(&meta, b"\x82\xa5Index"),
+fn foreign_state_file_has_its_own_error() {
+    let meta = serde_json::to_vec(&meta_for(&Catalog::default())).unwrap();
+    check_error(
+        &pack_with_checksums(&meta, b"\x82\xa5Index"),
         &expect![
             "failed to read snapshot file: state.bin: neither Consul nor lictor wrote it; save the snapshot again"
         ],
@@ -222,29 +225,29 @@ fn state_of_another_program_is_told_from_a_damaged_one() {
 }
 
 #[test]
-fn contents_that_do_not_belong_together_are_refused() {
-    let state = encode(&catalog(30));
+fn inconsistent_files_are_rejected() {
+    let state = encode(&random_catalog(30));
     let meta = |index, size| {
-        let description = Description::new(index, 1, 0, Vec::new());
-        serde_json::to_vec(&Description { size, ..description }).unwrap()
+        let description = ArchiveMeta::new(index, 1, 0, Vec::new());
+        serde_json::to_vec(&ArchiveMeta { size, ..description }).unwrap()
     };
     let size = state.len() as u64;
-    open(&pack_summed(&meta(30, size), &state)).unwrap();
+    read_archive(&pack_with_checksums(&meta(30, size), &state)).unwrap();
     for meta in [meta(29, size), meta(30, size + 1)] {
-        check(
-            &pack_summed(&meta, &state),
+        check_error(
+            &pack_with_checksums(&meta, &state),
             &expect!["failed to read snapshot file: meta.json does not describe state.bin"],
         );
     }
-    check(
+    check_error(
         &pack_files(&[("meta.json", &meta(30, size)), ("state.bin", &state)]),
         &expect![[r#"failed to read snapshot file: file "SHA256SUMS" is missing in snapshot"#]],
     );
-    check(
+    check_error(
         &pack_files(&[("etc/passwd", b"")]),
         &expect![[r#"failed to read snapshot file: unexpected file "etc/passwd" in snapshot"#]],
     );
-    check(
+    check_error(
         &pack_files(&[("meta.json", b"{}"), ("state.bin", &state), ("SHA256SUMS", b"00  x\n")]),
         &expect![[
             r#"failed to read snapshot file: failed checking integrity of snapshot: hash check failed for "meta.json"; copy the file again, or save a new one"#
@@ -252,24 +255,25 @@ fn contents_that_do_not_belong_together_are_refused() {
     );
     let mut damaged = state.clone();
     damaged[20] ^= 1;
-    let text = open(&pack_summed(&meta(30, size), &damaged)).unwrap_err().to_string();
+    let text =
+        read_archive(&pack_with_checksums(&meta(30, size), &damaged)).unwrap_err().to_string();
     assert!(text.starts_with("failed to read snapshot file: state.bin: "), "{text}");
 }
 
 #[test]
-fn a_snapshot_that_compresses_very_well_is_read() {
+fn highly_compressible_snapshot_is_read() {
     let (mut before, value) = (Catalog::default(), " ".repeat(KV_VALUE_BYTES_MAX));
     for number in 1..=34 {
-        apply(&mut before, Revision(number), Now(0), &set(number.to_string(), &value, None));
+        apply(&mut before, Revision(number), Now(0), &kv_set(number.to_string(), &value, None));
     }
-    let bytes = pack(&before);
-    let archive = open(&bytes).unwrap();
-    assert!(200 * (bytes.len() as u64) < archive.description.size, "{} bytes", bytes.len());
+    let bytes = write_archive(&before);
+    let archive = read_archive(&bytes).unwrap();
+    assert!(200 * (bytes.len() as u64) < archive.meta.size, "{} bytes", bytes.len());
     assert!(before.rows().eq(archive.catalog.rows()));
 }
 
 #[test]
-fn the_unpacked_size_is_limited() {
+fn unpacked_size_is_limited() {
     let gzip = |content: &[u8]| {
         let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
         gzip.write_all(content).unwrap();
@@ -280,20 +284,20 @@ fn the_unpacked_size_is_limited() {
     header.set_path("state.bin").unwrap();
     header.set_size(SNAPSHOT_STATE_BYTES_MAX + 1);
     header.set_cksum();
-    check(
+    check_error(
         &gzip(header.as_bytes()),
         &expect![[
             r#"failed to read snapshot file: "state.bin" is larger than the 2147483648 bytes that are allowed"#
         ]],
     );
-    let mut padded = unpack(&pack(&catalog(30)));
+    let mut padded = gunzip(&write_archive(&random_catalog(30)));
     padded.resize(padded.len() + usize::try_from(SNAPSHOT_PADDING_BYTES_MAX).unwrap(), 0);
-    check(
+    check_error(
         &gzip(&padded),
         &expect!["failed to read snapshot file: more than 16777216 bytes follow its last file"],
     );
     let large = vec![b'x'; 64 * 1024 + 1];
-    check(
+    check_error(
         &pack_files(&[("meta.json", &large)]),
         &expect![[
             r#"failed to read snapshot file: "meta.json" is larger than the 65536 bytes that are allowed"#
@@ -302,10 +306,10 @@ fn the_unpacked_size_is_limited() {
 }
 
 #[test]
-fn an_inventory_counts_what_people_know() {
-    let catalog = catalog(200);
+fn table_stats_count_keys_and_nodes() {
+    let catalog = random_catalog(200);
     let kinds: Vec<(&str, usize)> =
-        inventory(&catalog).into_iter().map(|kind| (kind.name, kind.count)).collect();
+        table_stats(&catalog).into_iter().map(|kind| (kind.name, kind.count)).collect();
     let count = |name| kinds.iter().find(|(kind, _)| *kind == name).map_or(0, |(_, count)| *count);
     assert_eq!(count("keys"), catalog.keys().count());
     assert_eq!(count("nodes"), catalog.node_count());

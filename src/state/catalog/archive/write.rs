@@ -10,8 +10,8 @@ use lictor_base::model::time::Now;
 use sha2::{Digest, Sha256};
 
 use crate::catalog::archive::records;
-use crate::catalog::archive::seal::{Sealing, hex};
-use crate::catalog::archive::{Description, META, STATE, SUMS};
+use crate::catalog::archive::trailer::{TrailerWriter, to_hex};
+use crate::catalog::archive::{ArchiveMeta, META_FILE, STATE_FILE, SUMS_FILE};
 use crate::catalog::state::Catalog;
 
 /// Writes a snapshot of a datacenter's catalog.
@@ -21,13 +21,13 @@ use crate::catalog::state::Catalog;
 pub fn write(
     catalog: &Catalog,
     datacenter: &Datacenter,
-    description: Description,
+    meta: ArchiveMeta,
     now: Now,
     sink: impl Write,
 ) -> io::Result<()> {
     // What is set aside belongs to a restore under way here, not to the state.
     let catalog = catalog.without_staged();
-    pack(|| Ok(records::save(&catalog, datacenter)), description, now, sink)
+    write_with_state(|| Ok(records::state_reader(&catalog, datacenter)), meta, now, sink)
 }
 
 /// Writes a snapshot around a `state.bin`. A tar says how long a file is before the file begins, so `open_state` is
@@ -35,18 +35,18 @@ pub fn write(
 ///
 /// # Errors
 /// Those of the state and of the sink.
-pub fn pack<R: Read>(
+pub fn write_with_state<R: Read>(
     open_state: impl Fn() -> io::Result<R>,
-    description: Description,
+    meta: ArchiveMeta,
     now: Now,
     sink: impl Write,
 ) -> io::Result<()> {
-    let (size, state_sum) = measure(open_state()?)?;
-    let meta = serde_json::to_vec(&Description { size, ..description })?;
-    let (meta_size, meta_sum) = measure(&*meta)?;
-    let sums = format!("{meta_sum}  {META}\n{state_sum}  {STATE}\n");
+    let (size, state_sum) = size_and_sha256(open_state()?)?;
+    let meta_json = serde_json::to_vec(&ArchiveMeta { size, ..meta })?;
+    let (meta_size, meta_sum) = size_and_sha256(&*meta_json)?;
+    let sums = format!("{meta_sum}  {META_FILE}\n{state_sum}  {STATE_FILE}\n");
 
-    let gzip = GzEncoder::new(Sealing::new(sink), Compression::fast());
+    let gzip = GzEncoder::new(TrailerWriter::new(sink), Compression::fast());
     let mut tar = tar::Builder::new(io::BufWriter::with_capacity(SNAPSHOT_CHUNK_BYTES, gzip));
     let mut append = |name, size, content: &mut dyn Read| -> io::Result<()> {
         let mut header = tar::Header::new_ustar();
@@ -55,15 +55,15 @@ pub fn pack<R: Read>(
         header.set_mtime(now.0 / 1_000);
         tar.append_data(&mut header, name, content)
     };
-    append(META, meta_size, &mut &*meta)?;
-    append(STATE, size, &mut open_state()?)?;
-    append(SUMS, u64::try_from(sums.len()).unwrap_or(u64::MAX), &mut sums.as_bytes())?;
+    append(META_FILE, meta_size, &mut &*meta_json)?;
+    append(STATE_FILE, size, &mut open_state()?)?;
+    append(SUMS_FILE, u64::try_from(sums.len()).unwrap_or(u64::MAX), &mut sums.as_bytes())?;
     tar.into_inner()?.into_inner()?.finish()?.finish()
 }
 
 /// Size and SHA-256 of all that there is to read.
-fn measure(mut source: impl Read) -> io::Result<(u64, String)> {
+fn size_and_sha256(mut source: impl Read) -> io::Result<(u64, String)> {
     let mut hash = Sha256::new();
     let size = io::copy(&mut source, &mut hash)?;
-    Ok((size, hex(&hash.finalize())))
+    Ok((size, to_hex(&hash.finalize())))
 }

@@ -6,23 +6,23 @@
 
 use std::io::{self, Read};
 
-use crate::catalog::row::{RowFault, RowKey, is_staged};
+use crate::catalog::row::{RowError, RowKey, is_staged_row};
 use crate::catalog::state::Catalog;
 
 /// Why bytes are no backup.
 #[derive(Debug, thiserror::Error)]
-pub enum BackupFault {
+pub enum BackupError {
     /// They do not begin as one.
     #[error("this is no backup, or one of a newer format")]
     Format,
     /// They end too early.
     #[error("the backup is cut short at byte {0}")]
-    Short(u64),
+    Truncated(u64),
     #[error("the backup is damaged: its checksum does not match")]
     Checksum,
     /// A row is damaged.
     #[error(transparent)]
-    Row(#[from] RowFault),
+    Row(#[from] RowError),
     /// Where they come from gave out.
     #[error("the backup cannot be read: {0}")]
     Io(io::Error),
@@ -31,8 +31,8 @@ pub enum BackupFault {
 #[must_use]
 pub fn encode(catalog: &Catalog) -> Vec<u8> {
     let mut bytes = Vec::new();
-    if let Err(fault) = BackupWriter::new(catalog).read_to_end(&mut bytes) {
-        unreachable!("rows are in memory and a Vec takes every write: {fault}");
+    if let Err(error) = BackupEncoder::new(catalog).read_to_end(&mut bytes) {
+        unreachable!("rows are in memory and a Vec takes every write: {error}");
     }
     bytes
 }
@@ -40,9 +40,9 @@ pub fn encode(catalog: &Catalog) -> Vec<u8> {
 /// Reads a backup that is here as a whole, with what is set aside in it.
 ///
 /// # Errors
-/// [`BackupFault`], where a byte is missing, was added or changed.
-pub fn decode(bytes: &[u8]) -> Result<Catalog, BackupFault> {
-    let mut decoder = Decoder::with_staged();
+/// [`BackupError`], where a byte is missing, was added or changed.
+pub fn decode(bytes: &[u8]) -> Result<Catalog, BackupError> {
+    let mut decoder = BackupDecoder::with_staged();
     decoder.push(bytes)?;
     decoder.finish()
 }
@@ -50,101 +50,103 @@ pub fn decode(bytes: &[u8]) -> Result<Catalog, BackupFault> {
 /// Reads a backup to its end, which must be the source's, without what is set aside in it.
 ///
 /// # Errors
-/// [`BackupFault`], where a byte is missing, was added or changed, or the source fails.
-pub fn read(mut source: impl Read) -> Result<Catalog, BackupFault> {
-    let mut decoder = Decoder::default();
-    let mut piece = vec![0; PIECE_BYTES];
+/// [`BackupError`], where a byte is missing, was added or changed, or the source fails.
+pub fn read(mut source: impl Read) -> Result<Catalog, BackupError> {
+    let mut decoder = BackupDecoder::default();
+    let mut chunk = vec![0; READ_CHUNK_BYTES];
     loop {
-        match source.read(&mut piece) {
+        match source.read(&mut chunk) {
             Ok(0) => return decoder.finish(),
-            Ok(count) => decoder.push(piece.get(..count).unwrap_or_default())?,
-            Err(fault) if fault.kind() == io::ErrorKind::Interrupted => {}
-            Err(fault) => return Err(BackupFault::Io(fault)),
+            Ok(count) => decoder.push(chunk.get(..count).unwrap_or_default())?,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(BackupError::Io(error)),
         }
     }
 }
 
 /// A backup that is read as its bytes arrive.
 #[derive(Clone, Debug, Default)]
-pub struct Decoder {
+pub struct BackupDecoder {
     /// The rows so far.
     catalog: Catalog,
     /// Bytes of a row that is not whole yet.
-    waiting: Vec<u8>,
+    buffer: Vec<u8>,
     /// The checksum of what was read.
-    sum: crc32fast::Hasher,
+    checksum: crc32fast::Hasher,
     /// How much was read.
-    count: u64,
+    bytes_read: u64,
     /// What the next bytes are.
-    due: BackupPart,
+    next_section: BackupSection,
     /// Whether a backup that is set aside in this one is read too. What people restore never holds one, and backups in
     /// backups without end would exhaust the stack.
-    keeps_staged: bool,
+    includes_staged: bool,
 }
 
 /// What a backup consists of, in this order.
 #[derive(Clone, Copy, Debug, Default)]
-enum BackupPart {
+enum BackupSection {
     #[default]
     Magic,
     /// A row, or the zeros after the last one.
     Row,
-    Sum,
+    Checksum,
     End,
 }
 
-impl Decoder {
+impl BackupDecoder {
     /// A decoder that reads what is set aside in a backup too, as one server sends it to another.
     #[must_use]
     pub fn with_staged() -> Self {
-        Self { keeps_staged: true, ..Self::default() }
+        Self { includes_staged: true, ..Self::default() }
     }
 
     /// Reads the next bytes, wherever they are cut.
     ///
     /// # Errors
-    /// [`BackupFault`], where they cannot be those of a backup.
-    pub fn push(&mut self, bytes: &[u8]) -> Result<(), BackupFault> {
-        let mut waiting = std::mem::take(&mut self.waiting);
-        waiting.extend_from_slice(bytes);
+    /// [`BackupError`], where they cannot be those of a backup.
+    pub fn push(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
+        let mut buffer = std::mem::take(&mut self.buffer);
+        buffer.extend_from_slice(bytes);
         let mut read = 0;
-        while let Some(count) = self.step(waiting.get(read..).unwrap_or_default())? {
+        while let Some(count) = self.decode_section(buffer.get(read..).unwrap_or_default())? {
             read += count;
         }
-        waiting.drain(..read);
-        self.waiting = waiting;
+        buffer.drain(..read);
+        self.buffer = buffer;
         Ok(())
     }
 
     /// Ends the reading.
     ///
     /// # Errors
-    /// [`BackupFault`], where bytes are missing.
-    pub fn finish(self) -> Result<Catalog, BackupFault> {
-        match self.due {
-            BackupPart::End => Ok(self.catalog),
-            BackupPart::Magic => Err(BackupFault::Format),
-            BackupPart::Row | BackupPart::Sum => Err(BackupFault::Short(self.count)),
+    /// [`BackupError`], where bytes are missing.
+    pub fn finish(self) -> Result<Catalog, BackupError> {
+        match self.next_section {
+            BackupSection::End => Ok(self.catalog),
+            BackupSection::Magic => Err(BackupError::Format),
+            BackupSection::Row | BackupSection::Checksum => {
+                Err(BackupError::Truncated(self.bytes_read))
+            }
         }
     }
 
     /// Reads what is due. Returns how many bytes that took, or nothing where it is not whole yet.
-    fn step(&mut self, bytes: &[u8]) -> Result<Option<usize>, BackupFault> {
-        match self.due {
-            BackupPart::Magic => {
+    fn decode_section(&mut self, bytes: &[u8]) -> Result<Option<usize>, BackupError> {
+        match self.next_section {
+            BackupSection::Magic => {
                 let Some((magic, _)) = bytes.split_first_chunk() else { return Ok(None) };
                 if magic != MAGIC {
-                    return Err(BackupFault::Format);
+                    return Err(BackupError::Format);
                 }
-                self.due = BackupPart::Row;
-                Ok(Some(self.note(magic)))
+                self.next_section = BackupSection::Row;
+                Ok(Some(self.consume(magic)))
             }
-            BackupPart::Row => {
+            BackupSection::Row => {
                 let Some((key_bytes, rest)) = split_length(bytes) else { return Ok(None) };
                 let Some((value_bytes, rest)) = split_length(rest) else { return Ok(None) };
                 if key_bytes == 0 {
-                    self.due = BackupPart::Sum;
-                    return Ok(Some(self.note(bytes.get(..8).unwrap_or_default())));
+                    self.next_section = BackupSection::Checksum;
+                    return Ok(Some(self.consume(bytes.get(..8).unwrap_or_default())));
                 }
                 let value_end = key_bytes.saturating_add(value_bytes);
                 let (Some(key), Some(value)) =
@@ -152,28 +154,28 @@ impl Decoder {
                 else {
                     return Ok(None);
                 };
-                if self.keeps_staged || !is_staged(key) {
+                if self.includes_staged || !is_staged_row(key) {
                     self.catalog.load_row(key, value)?;
                 }
-                Ok(Some(self.note(bytes.get(..8 + value_end).unwrap_or_default())))
+                Ok(Some(self.consume(bytes.get(..8 + value_end).unwrap_or_default())))
             }
-            BackupPart::Sum => {
-                let Some((stated, _)) = bytes.split_first_chunk() else { return Ok(None) };
-                if u32::from_le_bytes(*stated) != self.sum.clone().finalize() {
-                    return Err(BackupFault::Checksum);
+            BackupSection::Checksum => {
+                let Some((expected, _)) = bytes.split_first_chunk() else { return Ok(None) };
+                if u32::from_le_bytes(*expected) != self.checksum.clone().finalize() {
+                    return Err(BackupError::Checksum);
                 }
-                self.due = BackupPart::End;
-                Ok(Some(stated.len()))
+                self.next_section = BackupSection::End;
+                Ok(Some(expected.len()))
             }
-            BackupPart::End if bytes.is_empty() => Ok(None),
-            BackupPart::End => Err(BackupFault::Checksum),
+            BackupSection::End if bytes.is_empty() => Ok(None),
+            BackupSection::End => Err(BackupError::Checksum),
         }
     }
 
     /// Counts and sums bytes; returns how many they are.
-    fn note(&mut self, bytes: &[u8]) -> usize {
-        self.sum.update(bytes);
-        self.count += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+    fn consume(&mut self, bytes: &[u8]) -> usize {
+        self.checksum.update(bytes);
+        self.bytes_read += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         bytes.len()
     }
 }
@@ -184,65 +186,70 @@ fn split_length(bytes: &[u8]) -> Option<(usize, &[u8])> {
 }
 
 /// A backup as something to read: made row by row, while it is read.
-pub struct BackupWriter<R> {
+pub struct BackupEncoder<R> {
     /// Rows that are still to come.
     rows: R,
     /// The checksum of what was made.
-    sum: crc32fast::Hasher,
+    checksum: crc32fast::Hasher,
     /// What was made and is not read yet.
-    made: Vec<u8>,
+    buffer: Vec<u8>,
     /// How much of it is read.
-    at: usize,
+    position: usize,
     /// Whether the end was made.
-    is_ended: bool,
+    is_finished: bool,
 }
 
-impl<'a> BackupWriter<Box<dyn Iterator<Item = (RowKey, Vec<u8>)> + Send + 'a>> {
+impl<'a> BackupEncoder<Box<dyn Iterator<Item = (RowKey, Vec<u8>)> + Send + 'a>> {
     #[must_use]
     pub fn new(catalog: &'a Catalog) -> Self {
         let rows = Box::new(catalog.rows());
-        let mut writer =
-            Self { rows, sum: crc32fast::Hasher::new(), made: Vec::new(), at: 0, is_ended: false };
-        writer.made.extend_from_slice(MAGIC);
-        writer.sum.update(MAGIC);
-        writer
+        let mut encoder = Self {
+            rows,
+            checksum: crc32fast::Hasher::new(),
+            buffer: Vec::new(),
+            position: 0,
+            is_finished: false,
+        };
+        encoder.buffer.extend_from_slice(MAGIC);
+        encoder.checksum.update(MAGIC);
+        encoder
     }
 }
 
-impl<R: Iterator<Item = (RowKey, Vec<u8>)>> BackupWriter<R> {
+impl<R: Iterator<Item = (RowKey, Vec<u8>)>> BackupEncoder<R> {
     /// Makes the next row, or the end.
-    fn make(&mut self) {
-        self.made.clear();
-        self.at = 0;
+    fn encode_next_row(&mut self) {
+        self.buffer.clear();
+        self.position = 0;
         let Some((key, value)) = self.rows.next() else {
-            self.is_ended = true;
-            self.made.extend_from_slice(&[0; 8]);
-            self.sum.update(&self.made);
-            self.made.extend_from_slice(&self.sum.clone().finalize().to_le_bytes());
+            self.is_finished = true;
+            self.buffer.extend_from_slice(&[0; 8]);
+            self.checksum.update(&self.buffer);
+            self.buffer.extend_from_slice(&self.checksum.clone().finalize().to_le_bytes());
             return;
         };
         let key = key.to_bytes();
-        self.made.extend_from_slice(&length(&key));
-        self.made.extend_from_slice(&length(&value));
-        self.made.extend_from_slice(&key);
-        self.made.extend_from_slice(&value);
-        self.sum.update(&self.made);
+        self.buffer.extend_from_slice(&length_prefix(&key));
+        self.buffer.extend_from_slice(&length_prefix(&value));
+        self.buffer.extend_from_slice(&key);
+        self.buffer.extend_from_slice(&value);
+        self.checksum.update(&self.buffer);
     }
 }
 
-impl<R: Iterator<Item = (RowKey, Vec<u8>)>> Read for BackupWriter<R> {
+impl<R: Iterator<Item = (RowKey, Vec<u8>)>> Read for BackupEncoder<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        if self.at == self.made.len() && !self.is_ended {
-            self.make();
+        if self.position == self.buffer.len() && !self.is_finished {
+            self.encode_next_row();
         }
-        let mut rest = self.made.get(self.at..).unwrap_or_default();
+        let mut rest = self.buffer.get(self.position..).unwrap_or_default();
         let count = rest.read(out)?;
-        self.at += count;
+        self.position += count;
         Ok(count)
     }
 }
 
-fn length(bytes: &[u8]) -> [u8; 4] {
+fn length_prefix(bytes: &[u8]) -> [u8; 4] {
     // Keys and values are bounded by `limits`, far below 4 GiB.
     u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes()
 }
@@ -251,7 +258,7 @@ fn length(bytes: &[u8]) -> [u8; 4] {
 pub(in crate::catalog) const MAGIC: &[u8; 8] = b"LICTORB1";
 
 /// How much of a source is read at a time.
-const PIECE_BYTES: usize = 64 * 1024;
+const READ_CHUNK_BYTES: usize = 64 * 1024;
 
 #[cfg(test)]
 mod tests;

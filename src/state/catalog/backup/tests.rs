@@ -6,11 +6,11 @@ use lictor_base::model::time::Now;
 
 use crate::catalog::Catalog;
 use crate::catalog::apply::apply;
-use crate::catalog::backup::{BackupFault, decode, encode};
+use crate::catalog::backup::{BackupError, decode, encode};
 use crate::catalog::fixture::random_command;
 
 /// A catalog after random Commands.
-fn catalog(seed: u64) -> Catalog {
+fn random_catalog(seed: u64) -> Catalog {
     let mut rng = Rng::with_seed(seed);
     let mut catalog = Catalog::default();
     for _ in 1..200 {
@@ -21,9 +21,9 @@ fn catalog(seed: u64) -> Catalog {
 }
 
 #[test]
-fn a_backup_gives_the_same_catalog_back() {
+fn backup_round_trips() {
     for seed in 0..40 {
-        let before = catalog(seed);
+        let before = random_catalog(seed);
         let bytes = encode(&before);
         let after = decode(&bytes).unwrap();
         assert!(before.rows().eq(after.rows()), "seed {seed}");
@@ -33,9 +33,9 @@ fn a_backup_gives_the_same_catalog_back() {
 }
 
 #[test]
-fn a_restored_catalog_goes_on_like_the_original() {
+fn restored_catalog_behaves_like_the_original() {
     for seed in 0..40 {
-        let mut original = catalog(seed);
+        let mut original = random_catalog(seed);
         let mut restored = decode(&encode(&original)).unwrap();
         let mut rng = Rng::with_seed(seed + 1_000);
         for _ in 0..100 {
@@ -51,22 +51,22 @@ fn a_restored_catalog_goes_on_like_the_original() {
 }
 
 #[test]
-fn an_empty_catalog_has_a_backup() {
+fn empty_catalog_round_trips() {
     let bytes = encode(&Catalog::default());
     assert_eq!(encode(&decode(&bytes).unwrap()), bytes);
 }
 
 #[test]
-fn a_backup_that_is_cut_anywhere_is_refused() {
-    let bytes = encode(&catalog(1));
+fn truncated_backup_is_rejected() {
+    let bytes = encode(&random_catalog(1));
     for end in 0..bytes.len() {
         assert!(decode(&bytes[..end]).is_err(), "cut at {end}");
     }
 }
 
 #[test]
-fn a_backup_with_one_other_bit_is_refused() {
-    let mut bytes = encode(&catalog(2));
+fn bit_flip_is_rejected() {
+    let mut bytes = encode(&random_catalog(2));
     for at in 0..bytes.len() {
         bytes[at] ^= 1 << (at % 8);
         assert!(decode(&bytes).is_err(), "bit flipped at {at}");
@@ -75,15 +75,15 @@ fn a_backup_with_one_other_bit_is_refused() {
 }
 
 #[test]
-fn a_backup_with_something_behind_it_is_refused() {
-    let mut bytes = encode(&catalog(3));
+fn trailing_bytes_are_rejected() {
+    let mut bytes = encode(&random_catalog(3));
     bytes.push(0);
     assert!(decode(&bytes).is_err());
 }
 
 #[test]
-fn what_is_no_backup_is_called_so() {
+fn wrong_magic_is_a_format_error() {
     for bytes in [&b""[..], b"LICTORB", b"LICTORB2\0\0\0\0", b"{}"] {
-        assert!(matches!(decode(bytes), Err(BackupFault::Format)), "{bytes:?}");
+        assert!(matches!(decode(bytes), Err(BackupError::Format)), "{bytes:?}");
     }
 }

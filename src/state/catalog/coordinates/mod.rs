@@ -26,15 +26,17 @@ impl NodeCoordinates {
     /// As Consul does, the one segment of a node decides, be it this one's or the other's: only servers are in many.
     #[must_use]
     pub fn round_trip(&self, other: &Self) -> Option<Duration> {
-        let only = |of: &Self| (of.segments.len() == 1).then(|| of.segments.keys().next().cloned());
-        let segment = only(self).or_else(|| only(other)).flatten().unwrap_or_default();
+        let only_segment =
+            |node: &Self| (node.segments.len() == 1).then(|| node.segments.keys().next().cloned());
+        let segment =
+            only_segment(self).or_else(|| only_segment(other)).flatten().unwrap_or_default();
         Some(self.segments.get(&segment)?.estimate_rtt(other.segments.get(&segment)?))
     }
 }
 
 /// Who looks for what is near.
 #[derive(Clone, Copy, Debug)]
-pub struct Seeker<'s> {
+pub struct NearContext<'s> {
     /// The agent that is asked: `_agent`.
     pub agent: &'s NodeName,
     /// The client's address: `_ip`.
@@ -42,20 +44,20 @@ pub struct Seeker<'s> {
 }
 
 /// A node from which distances are measured.
-pub struct Near<'a> {
+pub struct RttSorter<'a> {
     /// The catalog that knows the others.
     catalog: &'a Catalog,
     /// Where the node is.
-    from: &'a NodeCoordinates,
+    origin: &'a NodeCoordinates,
 }
 
-impl Near<'_> {
+impl RttSorter<'_> {
     /// Sorts by the estimated round trip to the node that each item is on. Those as far as each other keep their
     /// order, and so do those of unknown distance, behind all others.
     pub fn sort<T>(&self, items: &mut [T], node_of: impl Fn(&T) -> &NodeName) {
         items.sort_by_cached_key(|item| {
             let to = self.catalog.coordinates.get(node_of(item));
-            let distance = to.and_then(|to| self.from.round_trip(to));
+            let distance = to.and_then(|to| self.origin.round_trip(to));
             (distance.is_none(), distance)
         });
     }
@@ -64,12 +66,12 @@ impl Near<'_> {
 impl Catalog {
     /// The node that a `near` means; nothing where it is no node's name, or that of none at the client's address.
     #[must_use]
-    pub fn near_node(&self, near: &str, seeker: &Seeker<'_>) -> Option<NodeName> {
+    pub fn resolve_near(&self, near: &str, context: &NearContext<'_>) -> Option<NodeName> {
         match near {
-            NEAR_AGENT => Some(seeker.agent.clone()),
+            NEAR_AGENT => Some(context.agent.clone()),
             NEAR_CLIENT => {
-                let ip = seeker.client.to_canonical();
-                self.nodes_at(ip).next().map(|entry| entry.node.name.clone())
+                let ip = context.client.to_canonical();
+                self.nodes_by_ip(ip).next().map(|entry| entry.node.name.clone())
             }
             name => NodeName::new(name).ok(),
         }
@@ -77,9 +79,9 @@ impl Catalog {
 
     /// Measures from a node, by folded name; nothing where it is not known where that is.
     #[must_use]
-    pub fn near(&self, folded_node: &str) -> Option<Near<'_>> {
+    pub fn rtt_sorter(&self, folded_node: &str) -> Option<RttSorter<'_>> {
         let from = self.coordinates.get(folded_node)?;
-        Some(Near { catalog: self, from })
+        Some(RttSorter { catalog: self, origin: from })
     }
 
     /// Where a node is, by folded name.
@@ -90,15 +92,19 @@ impl Catalog {
 
     /// All nodes of which it is known where they are, by name.
     pub fn coordinates(&self) -> impl Iterator<Item = (&NodeEntry, &NodeCoordinates)> {
-        let known = self.coordinates.iter();
-        known.filter_map(|(name, known)| Some((self.nodes.get(name)?.as_ref(), known.as_ref())))
+        let coordinates = self.coordinates.iter();
+        coordinates.filter_map(|(name, coordinates)| {
+            Some((self.nodes.get(name)?.as_ref(), coordinates.as_ref()))
+        })
     }
 
     /// When it last changed where a node is; for an unknown one, when a node last vanished.
     #[must_use]
     pub fn node_coordinates_revision(&self, folded_node: &str) -> Revision {
-        let known = self.node_coordinates(folded_node);
-        known.map_or(self.tables.node_extinction, |known| known.revision).max(self.tables.restored)
+        let coordinates = self.node_coordinates(folded_node);
+        coordinates
+            .map_or(self.tables.node_extinction, |coordinates| coordinates.revision)
+            .max(self.tables.restored)
     }
 }
 

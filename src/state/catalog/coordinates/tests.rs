@@ -7,23 +7,22 @@ use lictor_base::model::time::Now;
 
 use crate::catalog::apply::apply;
 use crate::catalog::command::{
-    Command, CoordinateUpdate, Deregistration, DeregistrationTarget, RegisteredMachine,
-    Registration,
+    Command, CoordinateUpdate, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
 };
 use crate::catalog::{Catalog, Reply};
 
 /// `node NAME`, `gone NAME`, `at NAME SECONDS [SEGMENT]`.
-fn parse(line: &str) -> Command {
+fn parse_command(line: &str) -> Command {
     let words: Vec<&str> = line.split(' ').collect();
     let node = NodeName::new(words[1]).unwrap();
     match words[0] {
         "node" => {
             let (tagged_addresses, meta) = Default::default();
             let address = Address::new("10.0.0.1").unwrap();
-            let machine =
-                Some(RegisteredMachine { id: String::new(), address, tagged_addresses, meta });
+            let node_info =
+                Some(NodeAttributes { id: String::new(), address, tagged_addresses, meta });
             let (service, checks) = (None, Vec::new());
-            Command::Register(Box::new(Registration { node, machine, service, checks }))
+            Command::Register(Box::new(Registration { node, node_info, service, checks }))
         }
         "gone" => {
             let target = DeregistrationTarget::Node;
@@ -43,7 +42,7 @@ fn parse(line: &str) -> Command {
 fn apply_all(catalog: &mut Catalog, lines: &[&str]) -> Vec<bool> {
     let mut wakes = Vec::new();
     for (revision, line) in (1..).zip(lines) {
-        let (_, changes) = apply(catalog, Revision(revision), Now(0), &parse(line));
+        let (_, changes) = apply(catalog, Revision(revision), Now(0), &parse_command(line));
         assert_eq!(catalog.audit(), Vec::<String>::new(), "after {line}");
         wakes.push(!changes.topics.is_empty());
     }
@@ -51,7 +50,7 @@ fn apply_all(catalog: &mut Catalog, lines: &[&str]) -> Vec<bool> {
 }
 
 #[test]
-fn coordinates_come_and_go_with_their_node() {
+fn coordinates_are_deleted_with_their_node() {
     let mut catalog = Catalog::default();
     let lines = ["at n 1", "node n", "at N 1", "at n 1", "at n 2 x", "gone n", "node n"];
     let wakes = apply_all(&mut catalog, &lines);
@@ -62,11 +61,11 @@ fn coordinates_come_and_go_with_their_node() {
 }
 
 #[test]
-fn a_node_has_coordinates_in_a_bounded_number_of_segments() {
+fn segments_per_node_are_limited() {
     let mut catalog = Catalog::default();
     apply_all(&mut catalog, &["node n"]);
     let mut update = |segment: usize| {
-        apply(&mut catalog, Revision(2), Now(0), &parse(&format!("at n 1 {segment}"))).0
+        apply(&mut catalog, Revision(2), Now(0), &parse_command(&format!("at n 1 {segment}"))).0
     };
     for segment in 0..COORDINATE_SEGMENTS_MAX {
         assert_eq!(update(segment), Reply::Done(Revision(2)));
@@ -76,7 +75,7 @@ fn a_node_has_coordinates_in_a_bounded_number_of_segments() {
 }
 
 #[test]
-fn what_is_near_comes_first_and_what_is_unknown_last() {
+fn nearest_sorts_first_and_unknown_last() {
     let mut catalog = Catalog::default();
     let lines = [
         "node a", "node b", "node C", "node d", "node e", "at a 5", "at b 2", "at C 4", "at C 9 x",
@@ -85,7 +84,7 @@ fn what_is_near_comes_first_and_what_is_unknown_last() {
     apply_all(&mut catalog, &lines);
     let sorted = |from: &str| {
         let mut nodes: Vec<_> = catalog.nodes().map(|entry| entry.node.name.clone()).collect();
-        catalog.near(from)?.sort(&mut nodes, |name| name);
+        catalog.rtt_sorter(from)?.sort(&mut nodes, |name| name);
         Some(nodes.iter().map(NodeName::as_str).collect::<String>())
     };
     // `e` is in two segments, so that the one of `b` decides, and there `e` is nowhere.
@@ -97,10 +96,10 @@ fn what_is_near_comes_first_and_what_is_unknown_last() {
 }
 
 #[test]
-fn those_as_far_as_each_other_keep_their_order() {
+fn equal_distances_keep_their_order() {
     let mut catalog = Catalog::default();
     apply_all(&mut catalog, &["node a", "node b", "node c", "at a 1", "at b 1", "at c 0"]);
     let mut nodes = ["b", "x", "a", "c", "b"].map(|name| NodeName::new(name).unwrap());
-    catalog.near("c").unwrap().sort(&mut nodes, |name| name);
+    catalog.rtt_sorter("c").unwrap().sort(&mut nodes, |name| name);
     assert_eq!(nodes.map(|name| name.as_str().to_owned()), ["c", "b", "a", "b", "x"]);
 }

@@ -16,11 +16,11 @@ pub struct InstanceFilter {
     /// Whether instances that warn are left out too.
     only_passing: bool,
     /// Ids of checks that do not count, folded.
-    ignored: Vec<String>,
+    ignored_checks: Vec<String>,
     /// Tags that are needed, folded.
-    needed: Vec<String>,
+    required_tags: Vec<String>,
     /// Tags that are forbidden, folded.
-    forbidden: Vec<String>,
+    forbidden_tags: Vec<String>,
     /// Metadata of the node.
     node_meta: BTreeMap<String, String>,
     /// Metadata of the service.
@@ -31,8 +31,8 @@ pub struct InstanceFilter {
 
 /// Whether an instance is meant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ruling {
-    Kept,
+pub enum FilterVerdict {
+    Included,
     /// A check is critical that counts.
     Critical,
     /// A check warns that counts, and `OnlyPassing` is set.
@@ -51,14 +51,14 @@ impl InstanceFilter {
     #[must_use]
     pub fn new(service: &ServiceQuery) -> Self {
         let folded = |text: &String| text.to_lowercase();
-        let needed = service.tags.iter().filter(|tag| !tag.starts_with('!')).map(folded);
+        let required = service.tags.iter().filter(|tag| !tag.starts_with('!')).map(folded);
         let forbidden = service.tags.iter().filter_map(|tag| tag.strip_prefix('!'));
         Self {
             service: service.service.to_lowercase(),
             only_passing: service.only_passing,
-            ignored: service.ignore_check_ids.iter().map(folded).collect(),
-            needed: needed.collect(),
-            forbidden: forbidden.map(str::to_lowercase).collect(),
+            ignored_checks: service.ignore_check_ids.iter().map(folded).collect(),
+            required_tags: required.collect(),
+            forbidden_tags: forbidden.map(str::to_lowercase).collect(),
             node_meta: service.node_meta.clone(),
             service_meta: service.service_meta.clone(),
             is_mesh: service.connect,
@@ -73,39 +73,41 @@ impl InstanceFilter {
 
     /// Judges an instance: the first rule that says no, health last.
     #[must_use]
-    pub fn judge(&self, instance: &Instance) -> Ruling {
+    pub fn evaluate(&self, instance: &Instance) -> FilterVerdict {
         if self.is_mesh {
-            return Ruling::Mesh;
+            return FilterVerdict::Mesh;
         }
-        let carries = |meta: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>| {
+        let has_meta = |meta: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>| {
             wanted.iter().all(|(key, value)| meta.get(key) == Some(value))
         };
-        if !carries(&instance.node.meta, &self.node_meta) {
-            return Ruling::NodeMeta;
+        if !has_meta(&instance.node.meta, &self.node_meta) {
+            return FilterVerdict::NodeMeta;
         }
-        if !carries(&instance.service.meta, &self.service_meta) {
-            return Ruling::ServiceMeta;
+        if !has_meta(&instance.service.meta, &self.service_meta) {
+            return FilterVerdict::ServiceMeta;
         }
         let has = |tag: &String| instance.has_tag(tag);
-        if !self.needed.iter().all(has) || self.forbidden.iter().any(has) {
-            return Ruling::Tags;
+        if !self.required_tags.iter().all(has) || self.forbidden_tags.iter().any(has) {
+            return FilterVerdict::Tags;
         }
         match self.status(instance) {
-            HealthStatus::Critical => Ruling::Critical,
-            HealthStatus::Warning if self.only_passing => Ruling::Warning,
-            HealthStatus::Passing | HealthStatus::Warning => Ruling::Kept,
+            HealthStatus::Critical => FilterVerdict::Critical,
+            HealthStatus::Warning if self.only_passing => FilterVerdict::Warning,
+            HealthStatus::Passing | HealthStatus::Warning => FilterVerdict::Included,
         }
     }
 
     /// The worst word of the checks that count.
     #[must_use]
     pub fn status(&self, instance: &Instance) -> HealthStatus {
-        HealthStatus::worst(instance.checks().filter(|check| self.counts(check)).map(|c| c.status))
+        HealthStatus::worst(
+            instance.checks().filter(|check| self.should_consider(check)).map(|c| c.status),
+        )
     }
 
     /// Whether a check counts.
     #[must_use]
-    pub fn counts(&self, check: &Check) -> bool {
-        !self.ignored.iter().any(|id| check.id.folded() == id)
+    pub fn should_consider(&self, check: &Check) -> bool {
+        !self.ignored_checks.iter().any(|id| check.id.folded() == id)
     }
 }

@@ -1,164 +1,192 @@
-//! Letters of a template → [`Text`].
+//! Letters of a template → [`InterpolatedString`].
 
 use lictor_base::model::limits::QUERY_TEMPLATE_DEPTH_MAX;
 
-use crate::catalog::prepared::text::{
-    Arithmetic, Expression, Piece, Text, TextFlaw, TextPosition, Variable,
+use crate::catalog::prepared::interpolation::{
+    ArithmeticOp, InterpolatedString, InterpolationError, InterpolationExpr, InterpolationSegment,
+    InterpolationVariable, TemplatePosition,
 };
 
 /// What was not read yet of a text.
-pub(in crate::catalog::prepared) struct TextParser<'t> {
-    whole: &'t str,
+pub(in crate::catalog::prepared) struct InterpolationParser<'t> {
+    input: &'t str,
     /// The rest of it.
     rest: &'t str,
     /// How many texts, parentheses and calls are open.
     depth: usize,
     /// The first thing that could be read and not be worked out: what cannot be read comes before it.
-    flaw: Option<TextFlaw>,
+    deferred_error: Option<InterpolationError>,
 }
 
-impl<'t> TextParser<'t> {
-    pub(in crate::catalog::prepared) fn new(whole: &'t str) -> Self {
-        Self { whole, rest: whole, depth: 0, flaw: None }
+impl<'t> InterpolationParser<'t> {
+    pub(in crate::catalog::prepared) fn new(input: &'t str) -> Self {
+        Self { input, rest: input, depth: 0, deferred_error: None }
     }
 
     /// Reads to the end.
-    pub(in crate::catalog::prepared) fn whole(mut self) -> Result<Text, TextFlaw> {
-        let text = self.text(Enclosure::Nothing)?;
+    pub(in crate::catalog::prepared) fn parse(
+        mut self,
+    ) -> Result<InterpolatedString, InterpolationError> {
+        let text = self.parse_string(StringDelimiter::Bare)?;
         if !self.rest.is_empty() {
-            return Err(TextFlaw::Syntax);
+            return Err(InterpolationError::Syntax);
         }
-        self.flaw.map_or(Ok(text), Err)
+        self.deferred_error.map_or(Ok(text), Err)
     }
 
-    fn text(&mut self, inside: Enclosure) -> Result<Text, TextFlaw> {
-        let (mut pieces, mut plain) = (Vec::new(), String::new());
-        while let Some(letter) = self.rest.chars().next() {
-            if self.take("$$") {
-                plain.push('$');
-            } else if self.take("${") {
-                if !plain.is_empty() {
-                    pieces.push(Piece::Plain(std::mem::take(&mut plain)));
+    fn parse_string(
+        &mut self,
+        delimiter: StringDelimiter,
+    ) -> Result<InterpolatedString, InterpolationError> {
+        let (mut segments, mut literal) = (Vec::new(), String::new());
+        while let Some(ch) = self.rest.chars().next() {
+            if self.consume("$$") {
+                literal.push('$');
+            } else if self.consume("${") {
+                if !literal.is_empty() {
+                    segments.push(InterpolationSegment::Literal(std::mem::take(&mut literal)));
                 }
-                pieces.push(Piece::Worked(self.deeper(Self::sum)?));
+                segments
+                    .push(InterpolationSegment::Interpolated(self.parse_nested(Self::parse_sum)?));
                 self.expect("}")?;
-            } else if letter == '"' && inside == Enclosure::Quotes {
+            } else if ch == '"' && delimiter == StringDelimiter::Quotes {
                 break;
-            } else if letter == '\\' && inside == Enclosure::Quotes {
-                plain.push(self.escaped());
+            } else if ch == '\\' && delimiter == StringDelimiter::Quotes {
+                literal.push(self.parse_escape());
             } else {
-                plain.push(letter);
-                self.skip(letter);
+                literal.push(ch);
+                self.skip_char(ch);
             }
         }
-        if !plain.is_empty() {
-            pieces.push(Piece::Plain(plain));
+        if !literal.is_empty() {
+            segments.push(InterpolationSegment::Literal(literal));
         }
-        Ok(Text { pieces })
+        Ok(InterpolatedString { segments })
     }
 
     /// A letter behind a backslash; the backslash itself where it means nothing.
-    fn escaped(&mut self) -> char {
-        for (spelled, letter) in [("\\n", '\n'), ("\\\"", '"'), ("\\\\", '\\')] {
-            if self.take(spelled) {
-                return letter;
+    fn parse_escape(&mut self) -> char {
+        for (escape, ch) in [("\\n", '\n'), ("\\\"", '"'), ("\\\\", '\\')] {
+            if self.consume(escape) {
+                return ch;
             }
         }
-        self.skip('\\');
+        self.skip_char('\\');
         '\\'
     }
 
-    fn sum(&mut self) -> Result<Expression, TextFlaw> {
-        let mut left = self.product()?;
+    fn parse_sum(&mut self) -> Result<InterpolationExpr, InterpolationError> {
+        let mut left = self.parse_product()?;
         loop {
             let Some(operator) =
-                self.operator(&[('+', Arithmetic::Add), ('-', Arithmetic::Subtract)])
+                self.parse_operator(&[('+', ArithmeticOp::Add), ('-', ArithmeticOp::Subtract)])
             else {
                 return Ok(left);
             };
-            left = Expression::Both(Box::new(left), operator, Box::new(self.product()?));
+            left = InterpolationExpr::Binary(
+                Box::new(left),
+                operator,
+                Box::new(self.parse_product()?),
+            );
         }
     }
 
-    fn product(&mut self) -> Result<Expression, TextFlaw> {
-        let mut left = self.factor()?;
-        let operators =
-            [('*', Arithmetic::Multiply), ('/', Arithmetic::Divide), ('%', Arithmetic::Remainder)];
-        while let Some(operator) = self.operator(&operators) {
-            left = Expression::Both(Box::new(left), operator, Box::new(self.factor()?));
+    fn parse_product(&mut self) -> Result<InterpolationExpr, InterpolationError> {
+        let mut left = self.parse_factor()?;
+        let operators = [
+            ('*', ArithmeticOp::Multiply),
+            ('/', ArithmeticOp::Divide),
+            ('%', ArithmeticOp::Remainder),
+        ];
+        while let Some(operator) = self.parse_operator(&operators) {
+            left =
+                InterpolationExpr::Binary(Box::new(left), operator, Box::new(self.parse_factor()?));
         }
         Ok(left)
     }
 
-    fn factor(&mut self) -> Result<Expression, TextFlaw> {
-        self.skip_blanks();
-        if self.take("-") {
-            return Ok(Expression::Negative(Box::new(self.deeper(Self::factor)?)));
+    fn parse_factor(&mut self) -> Result<InterpolationExpr, InterpolationError> {
+        self.skip_whitespace();
+        if self.consume("-") {
+            return Ok(InterpolationExpr::Negative(Box::new(
+                self.parse_nested(Self::parse_factor)?,
+            )));
         }
-        if self.take("(") {
-            let inner = self.deeper(Self::sum)?;
+        if self.consume("(") {
+            let inner = self.parse_nested(Self::parse_sum)?;
             self.expect(")")?;
             return Ok(inner);
         }
-        if self.take("\"") {
-            let text = self.deeper(|parser| parser.text(Enclosure::Quotes))?;
-            return if self.take("\"") {
-                Ok(Expression::Quoted(text))
+        if self.consume("\"") {
+            let text = self.parse_nested(|parser| parser.parse_string(StringDelimiter::Quotes))?;
+            return if self.consume("\"") {
+                Ok(InterpolationExpr::Quoted(text))
             } else {
-                Err(TextFlaw::Syntax)
+                Err(InterpolationError::Syntax)
             };
         }
-        let place = self.place();
-        let word = self.word();
-        if word.starts_with(|letter: char| letter.is_ascii_digit()) {
-            return word.parse().map(Expression::Number).map_err(|_| TextFlaw::Syntax);
+        let position = self.position();
+        let word = self.parse_word();
+        if word.starts_with(|ch: char| ch.is_ascii_digit()) {
+            return word
+                .parse()
+                .map(InterpolationExpr::Number)
+                .map_err(|_| InterpolationError::Syntax);
         }
-        self.skip_blanks();
+        self.skip_whitespace();
         match word {
-            "" => Err(TextFlaw::Syntax),
-            _ if self.take("(") => self.call(place, word),
-            "name.full" => Ok(Expression::Variable(Variable::Full)),
-            "name.prefix" => Ok(Expression::Variable(Variable::Prefix)),
-            "name.suffix" => Ok(Expression::Variable(Variable::Suffix)),
-            "agent.segment" => Ok(Expression::Variable(Variable::Segment)),
-            unknown => Ok(self.unusable(TextFlaw::Variable(place, unknown.to_owned()))),
+            "" => Err(InterpolationError::Syntax),
+            _ if self.consume("(") => self.parse_call(position, word),
+            "name.full" => Ok(InterpolationExpr::Variable(InterpolationVariable::Full)),
+            "name.prefix" => Ok(InterpolationExpr::Variable(InterpolationVariable::Prefix)),
+            "name.suffix" => Ok(InterpolationExpr::Variable(InterpolationVariable::Suffix)),
+            "agent.segment" => Ok(InterpolationExpr::Variable(InterpolationVariable::Segment)),
+            unknown => {
+                Ok(self
+                    .defer_error(InterpolationError::UnknownVariable(position, unknown.to_owned())))
+            }
         }
     }
 
     /// What stands behind a function's name and `(`.
-    fn call(&mut self, place: TextPosition, function: &str) -> Result<Expression, TextFlaw> {
+    fn parse_call(
+        &mut self,
+        position: TemplatePosition,
+        function: &str,
+    ) -> Result<InterpolationExpr, InterpolationError> {
         let mut arguments = Vec::new();
-        self.skip_blanks();
-        while !self.take(")") {
+        self.skip_whitespace();
+        while !self.consume(")") {
             if !arguments.is_empty() {
                 self.expect(",")?;
             }
-            arguments.push(self.deeper(Self::sum)?);
-            self.skip_blanks();
+            arguments.push(self.parse_nested(Self::parse_sum)?);
+            self.skip_whitespace();
         }
         if function != "match" {
-            return Ok(self.unusable(TextFlaw::Function(place, function.to_owned())));
+            return Ok(self
+                .defer_error(InterpolationError::UnknownFunction(position, function.to_owned())));
         }
         let count = arguments.len();
         match (arguments.pop(), count) {
-            (Some(group), 1) => Ok(Expression::Match(Box::new(group))),
-            _ => Ok(self.unusable(TextFlaw::Arguments(place, count))),
+            (Some(group), 1) => Ok(InterpolationExpr::Match(Box::new(group))),
+            _ => Ok(self.defer_error(InterpolationError::ArgumentCount(position, count))),
         }
     }
 
     /// Something that is read on behind and refused in the end.
-    fn unusable(&mut self, flaw: TextFlaw) -> Expression {
-        self.flaw.get_or_insert(flaw);
-        Expression::Number(0)
+    fn defer_error(&mut self, error: InterpolationError) -> InterpolationExpr {
+        self.deferred_error.get_or_insert(error);
+        InterpolationExpr::Number(0)
     }
 
     /// Reads something that stands in something else. Each level takes room on the stack.
-    fn deeper<T>(
+    fn parse_nested<T>(
         &mut self,
-        read: impl FnOnce(&mut Self) -> Result<T, TextFlaw>,
-    ) -> Result<T, TextFlaw> {
+        read: impl FnOnce(&mut Self) -> Result<T, InterpolationError>,
+    ) -> Result<T, InterpolationError> {
         if QUERY_TEMPLATE_DEPTH_MAX <= self.depth {
-            return Err(TextFlaw::Syntax);
+            return Err(InterpolationError::Syntax);
         }
         self.depth += 1;
         let found = read(self);
@@ -166,52 +194,52 @@ impl<'t> TextParser<'t> {
         found
     }
 
-    fn operator(&mut self, known: &[(char, Arithmetic)]) -> Option<Arithmetic> {
-        self.skip_blanks();
-        let letter = self.rest.chars().next()?;
-        let (_, operator) = known.iter().find(|(known, _)| *known == letter)?;
-        self.skip(letter);
+    fn parse_operator(&mut self, candidates: &[(char, ArithmeticOp)]) -> Option<ArithmeticOp> {
+        self.skip_whitespace();
+        let ch = self.rest.chars().next()?;
+        let (_, operator) = candidates.iter().find(|(candidates, _)| *candidates == ch)?;
+        self.skip_char(ch);
         Some(*operator)
     }
 
-    fn word(&mut self) -> &'t str {
-        let is_in_word = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '.');
-        let end = self.rest.find(|letter| !is_in_word(letter)).unwrap_or(self.rest.len());
+    fn parse_word(&mut self) -> &'t str {
+        let is_in_word = |ch: char| ch.is_alphanumeric() || matches!(ch, '_' | '.');
+        let end = self.rest.find(|ch| !is_in_word(ch)).unwrap_or(self.rest.len());
         let (word, rest) = self.rest.split_at(end);
         self.rest = rest;
         word
     }
 
-    fn place(&self) -> TextPosition {
-        let read = self.whole.strip_suffix(self.rest).unwrap_or_default();
+    fn position(&self) -> TemplatePosition {
+        let read = self.input.strip_suffix(self.rest).unwrap_or_default();
         let line = read.rsplit('\n').next().unwrap_or_default();
-        TextPosition { line: 1 + read.matches('\n').count(), column: 1 + line.chars().count() }
+        TemplatePosition { line: 1 + read.matches('\n').count(), column: 1 + line.chars().count() }
     }
 
-    fn skip_blanks(&mut self) {
+    fn skip_whitespace(&mut self) {
         self.rest = self.rest.trim_start();
     }
 
-    fn expect(&mut self, word: &str) -> Result<(), TextFlaw> {
-        self.skip_blanks();
-        if self.take(word) { Ok(()) } else { Err(TextFlaw::Syntax) }
+    fn expect(&mut self, word: &str) -> Result<(), InterpolationError> {
+        self.skip_whitespace();
+        if self.consume(word) { Ok(()) } else { Err(InterpolationError::Syntax) }
     }
 
-    fn take(&mut self, word: &str) -> bool {
+    fn consume(&mut self, word: &str) -> bool {
         let rest = self.rest.strip_prefix(word);
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()
     }
 
-    fn skip(&mut self, letter: char) {
-        self.rest = self.rest.get(letter.len_utf8()..).unwrap_or_default();
+    fn skip_char(&mut self, ch: char) {
+        self.rest = self.rest.get(ch.len_utf8()..).unwrap_or_default();
     }
 }
 
 /// What a text stands in.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Enclosure {
+enum StringDelimiter {
     /// A field of a prepared query.
-    Nothing,
+    Bare,
     Quotes,
 }

@@ -15,13 +15,13 @@ use super::*;
 use crate::catalog::apply::apply;
 use crate::catalog::backup;
 use crate::catalog::command::{
-    CheckState, Command, PreparedQueryDelete, RegisteredMachine, Registration, SessionDestroy,
+    CheckRegistration, Command, NodeAttributes, PreparedQueryDelete, Registration, SessionDestroy,
 };
-use crate::catalog::fixture::prepared::id;
+use crate::catalog::fixture::prepared::query_id;
 
 /// `create ID NAME [template|session=S] [service=S]`, `update …`, `delete ID`, `node NAME`,
 /// `session ID NODE`, `end ID`; a name of `-` is none.
-fn parse(line: &str) -> Command {
+fn parse_command(line: &str) -> Command {
     let words: Vec<&str> = line.split(' ').collect();
     let query = |id: &str, name: &str, rest: &[&str]| {
         let value = |key: &str| rest.iter().find_map(|word| word.strip_prefix(key));
@@ -32,7 +32,7 @@ fn parse(line: &str) -> Command {
         };
         let service = value("service=").unwrap_or("web").to_owned();
         Box::new(PreparedQuery {
-            id: self::id(id),
+            id: self::query_id(id),
             name: if name == "-" { String::new() } else { name.to_owned() },
             session: value("session=").map(session_id),
             token: String::new(),
@@ -49,10 +49,10 @@ fn parse(line: &str) -> Command {
         ["node", name] => {
             let address = Address::new("192.0.2.1").unwrap();
             let (tagged_addresses, meta) = Default::default();
-            let machine =
-                Some(RegisteredMachine { id: String::new(), address, tagged_addresses, meta });
+            let node_info =
+                Some(NodeAttributes { id: String::new(), address, tagged_addresses, meta });
             let (node, checks) = (NodeName::new(name).unwrap(), Vec::new());
-            Command::Register(Box::new(Registration { node, machine, service: None, checks }))
+            Command::Register(Box::new(Registration { node, node_info, service: None, checks }))
         }
         ["session", id, node] => Command::SessionCreate(Box::new(Session {
             id: session_id(id),
@@ -70,7 +70,9 @@ fn parse(line: &str) -> Command {
         ["end", id] => {
             Command::SessionDestroy(SessionDestroy { id: session_id(id), is_expired: false })
         }
-        ["delete", id] => Command::PreparedQueryDelete(PreparedQueryDelete { id: self::id(id) }),
+        ["delete", id] => {
+            Command::PreparedQueryDelete(PreparedQueryDelete { id: self::query_id(id) })
+        }
         _ => panic!("no command: {line}"),
     }
 }
@@ -80,47 +82,48 @@ fn session_id(digit: &str) -> SessionId {
 }
 
 /// Applies lines, the first at revision 1; the catalog with what is said of each.
-fn applied(lines: &str) -> (Catalog, String) {
+fn apply_lines(lines: &str) -> (Catalog, String) {
     let mut catalog = Catalog::default();
-    let mut shown = String::new();
+    let mut output = String::new();
     for (revision, line) in (1..).zip(lines.lines().map(str::trim)) {
-        let (reply, changes) = apply(&mut catalog, Revision(revision), Now(0), &parse(line));
-        let reply = match reply.is_done() {
+        let (reply, changes) =
+            apply(&mut catalog, Revision(revision), Now(0), &parse_command(line));
+        let reply = match reply.into_result() {
             Ok(is_done) => if is_done { "done" } else { "mismatch" }.to_owned(),
             Err(reject) => reject.to_string(),
         };
         let wakes = if changes.topics.is_empty() { "" } else { ", wakes" };
-        writeln!(shown, "{line}: {reply}{wakes}").unwrap();
+        writeln!(output, "{line}: {reply}{wakes}").unwrap();
         assert_eq!(catalog.audit(), Vec::<String>::new(), "after {line}");
     }
-    let again = backup::decode(&backup::encode(&catalog)).unwrap();
-    assert!(catalog.rows().eq(again.rows()));
-    assert_eq!(again.audit(), Vec::<String>::new());
-    (again, shown)
+    let restored = backup::decode(&backup::encode(&catalog)).unwrap();
+    assert!(catalog.rows().eq(restored.rows()));
+    assert_eq!(restored.audit(), Vec::<String>::new());
+    (restored, output)
 }
 
 fn check(lines: &str, expected: &Expect) {
-    expected.assert_eq(&applied(lines).1);
+    expected.assert_eq(&apply_lines(lines).1);
 }
 
 /// Which query each name finds.
-fn check_found(lines: &str, names: &[&str], expected: &Expect) {
-    let (catalog, _) = applied(lines);
-    let show = |name: &&str| {
-        let found = match catalog.find_prepared(name) {
+fn check_resolved(lines: &str, names: &[&str], expected: &Expect) {
+    let (catalog, _) = apply_lines(lines);
+    let format_one = |name: &&str| {
+        let found = match catalog.resolve_prepared_query(name) {
             Ok(Some(found)) => {
                 format!("{} {:?} {}", found.query.name, found.origin, found.query.service.service)
             }
             Ok(None) => "nothing".to_owned(),
-            Err(fault) => fault.to_string(),
+            Err(error) => error.to_string(),
         };
         format!("{name}: {found}\n")
     };
-    expected.assert_eq(&names.iter().map(show).collect::<String>());
+    expected.assert_eq(&names.iter().map(format_one).collect::<String>());
 }
 
 #[test]
-fn names_stand_for_one_query() {
+fn query_names_are_unique() {
     check(
         "create 1 q1
         create 2 Q1
@@ -150,7 +153,7 @@ fn names_stand_for_one_query() {
 }
 
 #[test]
-fn one_template_answers_all_names() {
+fn only_one_catch_all_template_is_allowed() {
     check(
         "create 1 - template
         create 2 - template
@@ -172,7 +175,7 @@ fn one_template_answers_all_names() {
 }
 
 #[test]
-fn what_changes_nothing_wakes_nobody() {
+fn no_op_update_wakes_no_watcher() {
     check(
         "create 1 q1
         create 1 q1
@@ -188,7 +191,7 @@ fn what_changes_nothing_wakes_nobody() {
 }
 
 #[test]
-fn queries_end_with_their_session() {
+fn queries_are_deleted_with_their_session() {
     check(
         "create 1 q1 session=7
         node n
@@ -224,7 +227,7 @@ fn queries_end_with_their_session() {
 }
 
 #[test]
-fn the_longest_template_answers() {
+fn longest_prefix_template_wins() {
     let lines = "create 1 - template service=all-${name.full}
         create 2 geo- template service=${name.suffix}
         create 3 geo-db template service=fixed
@@ -248,7 +251,7 @@ fn the_longest_template_answers() {
         "",
         "11111111-0000-0000-0000-000000000000",
     ];
-    check_found(
+    check_resolved(
         lines,
         &names,
         &expect![[r"
@@ -272,8 +275,8 @@ fn the_longest_template_answers() {
 }
 
 #[test]
-fn ids_find_before_names() {
-    check_found(
+fn queries_resolve_by_id_or_name() {
+    check_resolved(
         "create 1 q1\ncreate 2 q9",
         &["q1", "Q1", "q2", "11111111-0000-0000-0000-000000000000", &"x".repeat(256)],
         &expect![[r#"
@@ -287,16 +290,16 @@ fn ids_find_before_names() {
 }
 
 #[test]
-fn dotted_names_stand_below_others() {
-    let (catalog, _) = applied("create 1 a.B.c\ncreate 2 ab.c\ncreate 3 d");
-    let below = |name: &str| catalog.has_prepared_below(name);
+fn dotted_names_create_empty_non_terminals() {
+    let (catalog, _) = apply_lines("create 1 a.B.c\ncreate 2 ab.c\ncreate 3 d");
+    let below = |name: &str| catalog.has_prepared_query_below(name);
     assert!(below("c") && below("b.c"));
     assert!(!below("a.b.c") && !below("d") && !below("ab.c") && !below(""));
 }
 
 /// What a service query keeps of three instances: `n1` passes with tags `a` and `V1`, `n2` warns with `a` and `b`,
 /// `n3` is critical with `b`; their metadata is `rack=r1`, `r2`, `r1` and `v=1`, `2`, `1`.
-fn check_kept(change: impl FnOnce(&mut ServiceQuery), expected: &Expect) {
+fn check_matching(change: impl FnOnce(&mut ServiceQuery), expected: &Expect) {
     let mut catalog = Catalog::default();
     let instances = [
         ("n1", "passing", vec!["a", "V1"], "r1", "1"),
@@ -305,7 +308,7 @@ fn check_kept(change: impl FnOnce(&mut ServiceQuery), expected: &Expect) {
     ];
     for (octet, (node, status, tags, rack, version)) in (1..).zip(instances) {
         let meta = |key: &str, value: &str| BTreeMap::from([(key.to_owned(), value.to_owned())]);
-        let machine = RegisteredMachine {
+        let node_info = NodeAttributes {
             id: String::new(),
             address: Address::new(&format!("192.0.2.{octet}")).unwrap(),
             tagged_addresses: BTreeMap::new(),
@@ -326,7 +329,7 @@ fn check_kept(change: impl FnOnce(&mut ServiceQuery), expected: &Expect) {
             modify_revision: Revision(0),
         };
         let (name, notes, output, kind) = Default::default();
-        let check = CheckState {
+        let check = CheckRegistration {
             id: CheckId::new("alive").unwrap(),
             name,
             status: HealthStatus::parse(status).unwrap(),
@@ -338,7 +341,7 @@ fn check_kept(change: impl FnOnce(&mut ServiceQuery), expected: &Expect) {
         };
         let registration = Registration {
             node: NodeName::new(node).unwrap(),
-            machine: Some(machine),
+            node_info: Some(node_info),
             service: Some(service),
             checks: vec![check],
         };
@@ -346,37 +349,37 @@ fn check_kept(change: impl FnOnce(&mut ServiceQuery), expected: &Expect) {
     }
     let mut service = ServiceQuery { service: "Web".to_owned(), ..ServiceQuery::default() };
     change(&mut service);
-    let kept = catalog.instances_of(&InstanceFilter::new(&service));
-    let names: Vec<&str> = kept.iter().map(|instance| instance.node.name.as_str()).collect();
+    let matching = catalog.matching_instances(&InstanceFilter::new(&service));
+    let names: Vec<&str> = matching.iter().map(|instance| instance.node.name.as_str()).collect();
     expected.assert_eq(&names.join(" "));
 }
 
-fn texts(texts: &[&str]) -> Vec<String> {
+fn to_strings(texts: &[&str]) -> Vec<String> {
     texts.iter().map(|&text| text.to_owned()).collect()
 }
 
 #[test]
-fn health_decides_unless_a_check_is_ignored() {
-    check_kept(|_| {}, &expect!["n1 n2"]);
-    check_kept(|query| query.only_passing = true, &expect!["n1"]);
-    check_kept(|query| query.ignore_check_ids = texts(&["Alive"]), &expect!["n1 n2 n3"]);
-    check_kept(|query| query.connect = true, &expect![""]);
-    check_kept(|query| query.service = "db".to_owned(), &expect![""]);
+fn health_filters_unless_check_is_ignored() {
+    check_matching(|_| {}, &expect!["n1 n2"]);
+    check_matching(|query| query.only_passing = true, &expect!["n1"]);
+    check_matching(|query| query.ignore_check_ids = to_strings(&["Alive"]), &expect!["n1 n2 n3"]);
+    check_matching(|query| query.connect = true, &expect![""]);
+    check_matching(|query| query.service = "db".to_owned(), &expect![""]);
 }
 
 #[test]
-fn tags_are_needed_or_forbidden() {
-    check_kept(|query| query.tags = texts(&["A"]), &expect!["n1 n2"]);
-    check_kept(|query| query.tags = texts(&["a", "!B"]), &expect!["n1"]);
-    check_kept(|query| query.tags = texts(&["!a"]), &expect![""]);
-    check_kept(|query| query.tags = texts(&["!"]), &expect!["n1 n2"]);
-    check_kept(|query| query.tags = texts(&[""]), &expect![""]);
+fn tags_are_required_or_forbidden() {
+    check_matching(|query| query.tags = to_strings(&["A"]), &expect!["n1 n2"]);
+    check_matching(|query| query.tags = to_strings(&["a", "!B"]), &expect!["n1"]);
+    check_matching(|query| query.tags = to_strings(&["!a"]), &expect![""]);
+    check_matching(|query| query.tags = to_strings(&["!"]), &expect!["n1 n2"]);
+    check_matching(|query| query.tags = to_strings(&[""]), &expect![""]);
 }
 
 #[test]
-fn metadata_is_needed() {
+fn metadata_must_match() {
     let pair = |key: &str, value: &str| BTreeMap::from([(key.to_owned(), value.to_owned())]);
-    check_kept(|query| query.node_meta = pair("rack", "r1"), &expect!["n1"]);
-    check_kept(|query| query.node_meta = pair("rack", ""), &expect![""]);
-    check_kept(|query| query.service_meta = pair("v", "2"), &expect!["n2"]);
+    check_matching(|query| query.node_meta = pair("rack", "r1"), &expect!["n1"]);
+    check_matching(|query| query.node_meta = pair("rack", ""), &expect![""]);
+    check_matching(|query| query.service_meta = pair("v", "2"), &expect!["n2"]);
 }

@@ -54,22 +54,22 @@ macro_rules! tables {
             pub fn row(&self, key: &RowKey) -> Option<Vec<u8>> {
                 let $catalog = self;
                 match key {
-                    $(RowKey::$table $(($($part),+))? => Some(encode(&$value)),)+
+                    $(RowKey::$table $(($($part),+))? => Some(encode_row(&$value)),)+
                 }
             }
 
             /// Puts a stored row back. Rows must come in the order of their keys.
             ///
             /// # Errors
-            /// [`RowFault`], where the row is none that [`Catalog::rows`] could have written here.
-            pub fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), RowFault> {
+            /// [`RowError`], where the row is none that [`Catalog::rows`] could have written here.
+            pub fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), RowError> {
                 let $catalog = self;
                 match key.first().copied() {
                     $(Some($letter) => load(key, value, |$loaded| {
                         $load;
                         Some(())
                     }),)+
-                    _ => Err(RowFault::Table(key.to_vec())),
+                    _ => Err(RowError::UnknownTable(key.to_vec())),
                 }
             }
         }
@@ -85,20 +85,20 @@ mod key;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::row::key::{KEYS, TOMBSTONES};
-pub use crate::catalog::row::key::{is_staged, tree_rows};
+use crate::catalog::row::key::{KV_TABLE, TOMBSTONE_TABLE};
+pub use crate::catalog::row::key::{is_staged_row, kv_row_prefixes};
 pub use crate::catalog::row::tables::RowKey;
 use crate::catalog::state::Catalog;
 
 /// What a row could not be read for.
 #[derive(Debug, thiserror::Error)]
-pub enum RowFault {
+pub enum RowError {
     /// The key is none that this version writes.
     #[error("a row of an unknown table: {0:?}")]
-    Table(Vec<u8>),
+    UnknownTable(Vec<u8>),
     /// The value does not decode.
     #[error("the row {key:?} cannot be read")]
-    Value { key: String, source: rmp_serde::decode::Error },
+    Decode { key: String, source: rmp_serde::decode::Error },
     /// A service or check without its node.
     #[error("the row {0:?} belongs to a node that is not there")]
     Orphan(String),
@@ -107,27 +107,30 @@ pub enum RowFault {
 impl Catalog {
     /// Whether there is a row of a key or tombstone, by the row's own key.
     #[must_use]
-    pub fn has_tree_row(&self, row: &[u8]) -> bool {
+    pub fn has_kv_row(&self, row: &[u8]) -> bool {
         match row.split_first() {
-            Some((&KEYS, key)) => self.kv.contains_key(key),
-            Some((&TOMBSTONES, key)) => self.tombstones.contains_key(key),
+            Some((&KV_TABLE, key)) => self.kv.contains_key(key),
+            Some((&TOMBSTONE_TABLE, key)) => self.tombstones.contains_key(key),
             _ => false,
         }
     }
 
     /// About how many bytes all rows have, without making them.
     #[must_use]
-    pub fn stored_bytes(&self) -> u64 {
+    pub fn estimated_bytes(&self) -> u64 {
         let pairs = self.kv.values().map(|pair| 2 * pair.key.as_bytes().len() + pair.value.len());
         let parts = self.staged.iter().flat_map(|staged| staged.parts.values()).map(Bytes::len);
         let entries =
             self.nodes.values().map(|entry| 1 + entry.services.len() + entry.checks.len());
-        let count =
-            self.kv.len() + self.tombstones.len() + self.sessions.len() + self.receipts.len();
-        let zones = self.zones.values().map(|zone| zone.bytes + ROW_FIELDS_BYTES * zone.records);
-        let texts = pairs.chain(parts).chain(zones).sum::<usize>() + self.acl.stored_bytes();
+        let count = self.kv.len()
+            + self.tombstones.len()
+            + self.sessions.len()
+            + self.update_receipts.len();
+        let zones =
+            self.zones.values().map(|zone| zone.rdata_bytes + ROW_FIELDS_BYTES * zone.record_count);
+        let payload = pairs.chain(parts).chain(zones).sum::<usize>() + self.acl.estimated_bytes();
         let fields = ROW_FIELDS_BYTES * count + ENTRY_BYTES * entries.sum::<usize>();
-        u64::try_from(texts + fields).unwrap_or(u64::MAX)
+        u64::try_from(payload + fields).unwrap_or(u64::MAX)
     }
 
     /// All rows, in loading order.
@@ -136,11 +139,11 @@ impl Catalog {
     }
 }
 
-fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+fn encode_row<T: Serialize>(value: &T) -> Vec<u8> {
     match rmp_serde::to_vec_named(value) {
         Ok(bytes) => bytes,
         // These types hold only text, numbers and lists, and a Vec takes every write.
-        Err(fault) => unreachable!("a row did not encode: {fault}"),
+        Err(error) => unreachable!("a row did not encode: {error}"),
     }
 }
 
@@ -149,11 +152,11 @@ fn load<'a, T: Deserialize<'a>>(
     key: &[u8],
     value: &'a [u8],
     put: impl FnOnce(T) -> Option<()>,
-) -> Result<(), RowFault> {
-    let shown = || String::from_utf8_lossy(key).into_owned();
-    let value =
-        rmp_serde::from_slice(value).map_err(|source| RowFault::Value { key: shown(), source })?;
-    put(value).ok_or_else(|| RowFault::Orphan(shown()))
+) -> Result<(), RowError> {
+    let key_text = || String::from_utf8_lossy(key).into_owned();
+    let value = rmp_serde::from_slice(value)
+        .map_err(|source| RowError::Decode { key: key_text(), source })?;
+    put(value).ok_or_else(|| RowError::Orphan(key_text()))
 }
 
 /// About what a key's row has besides key and value: names of fields and numbers.

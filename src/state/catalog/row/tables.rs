@@ -23,10 +23,10 @@ use lictor_base::model::uuid_text::UuidText;
 use lictor_base::model::zone_update::{UpdateReceipt, ZoneRecord};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::command::StagePart;
+use crate::catalog::command::StageRestorePart;
 use crate::catalog::coordinates::NodeCoordinates;
-use crate::catalog::row::key::{KEYS, STAGED, TOMBSTONES, join};
-use crate::catalog::row::{RowFault, encode, load};
+use crate::catalog::row::key::{KV_TABLE, STAGED_TABLE, TOMBSTONE_TABLE, join};
+use crate::catalog::row::{RowError, encode_row, load};
 use crate::catalog::state::Catalog;
 
 tables! {
@@ -98,16 +98,16 @@ tables! {
         load: |ZoneNameRow { zone, name, records, is_reset }| {
             let zone = catalog.zones.entry(zone).or_default();
             zone.is_reset |= is_reset;
-            zone.put(&name, records);
+            zone.set_records(&name, records);
         },
     }
     /// The result of a recent update.
     Receipt(receipt: UpdateReceipt) {
         letter: b'I',
         called: None,
-        keys: catalog.receipts.keys().copied().map(RowKey::Receipt),
-        value: catalog.receipts.get_key_value(receipt)?,
-        load: |(receipt, outcome)| catalog.receipts.insert(receipt, outcome),
+        keys: catalog.update_receipts.keys().copied().map(RowKey::Receipt),
+        value: catalog.update_receipts.get_key_value(receipt)?,
+        load: |(receipt, outcome)| catalog.update_receipts.insert(receipt, outcome),
     }
     /// A node with its revision.
     Node(name: NodeName) {
@@ -125,7 +125,7 @@ tables! {
         letter: b'O',
         called: Some("coordinates of nodes"),
         keys: catalog.coordinates.keys().cloned().map(RowKey::Coordinates),
-        value: CoordinatesRow { node: folded(node)?, known: (**catalog.coordinates.get(node)?).clone() },
+        value: CoordinatesRow { node: folded_node_name(node)?, known: (**catalog.coordinates.get(node)?).clone() },
         load: |CoordinatesRow { node, known }| {
             let name = catalog.nodes.get(&node)?.node.name.clone();
             catalog.coordinates.insert(name, Arc::new(known))
@@ -134,9 +134,9 @@ tables! {
     PreparedQuery(id: PreparedQueryId) {
         letter: b'Q',
         called: Some("prepared queries"),
-        keys: catalog.prepared.keys().cloned().map(RowKey::PreparedQuery),
+        keys: catalog.prepared_queries.keys().cloned().map(RowKey::PreparedQuery),
         value: catalog.prepared_query(id)?,
-        load: |query| catalog.put_prepared(&Arc::new(query)),
+        load: |query| catalog.put_prepared_query(&Arc::new(query)),
     }
     Service(node: NodeName, id: ServiceId) {
         letter: b'S',
@@ -146,11 +146,11 @@ tables! {
         }),
         value: {
             let service = catalog.nodes.get(node)?.services.get(id)?;
-            ServiceRow { node: folded(node)?, service: (**service).clone() }
+            ServiceRow { node: folded_node_name(node)?, service: (**service).clone() }
         },
         load: |ServiceRow { node, mut service }| {
             catalog.nodes.get(&node)?;
-            catalog.share_service(&mut service);
+            catalog.intern_service_strings(&mut service);
             catalog.put_service(&node, &Arc::new(service), Revision(0));
         },
     }
@@ -163,7 +163,7 @@ tables! {
         value: catalog.nodes.get(node)?.checks.get(id)?,
         load: |mut check @ Check { .. }| {
             catalog.nodes.get(&check.node)?;
-            catalog.share_check(&mut check);
+            catalog.intern_check_strings(&mut check);
             catalog.put_check(&Arc::new(check), Revision(0));
         },
     }
@@ -174,9 +174,9 @@ tables! {
         keys: catalog.services.keys().cloned().map(RowKey::ServiceRevision),
         value: {
             let entry = catalog.services.get(name)?;
-            NamedRevision { name: entry.name.as_str().to_owned(), revision: entry.revision }
+            ServiceRevisionRow { name: entry.name.as_str().to_owned(), revision: entry.revision }
         },
-        load: |NamedRevision { name, revision }| {
+        load: |ServiceRevisionRow { name, revision }| {
             let name = ServiceName::new(&name).ok()?;
             let entry = Arc::make_mut(catalog.services.get_mut(&name)?);
             // The first instance that was loaded need not be the one that named the service.
@@ -184,14 +184,14 @@ tables! {
         },
     }
     Key(key: KvKey) {
-        letter: KEYS,
+        letter: KV_TABLE,
         called: Some("keys"),
         keys: catalog.kv.keys().cloned().map(RowKey::Key),
         value: catalog.kv.get(key)?,
-        load: |pair| catalog.put_pair(&Arc::new(pair)),
+        load: |pair| catalog.put_kv_pair(&Arc::new(pair)),
     }
     Tombstone(key: KvKey) {
-        letter: TOMBSTONES,
+        letter: TOMBSTONE_TABLE,
         called: Some("deleted keys"),
         keys: catalog.tombstones.keys().cloned().map(RowKey::Tombstone),
         value: TombstoneRow { name: key.clone(), revision: *catalog.tombstones.get(key)? },
@@ -210,24 +210,24 @@ tables! {
         called: Some("lock delays"),
         keys: catalog.lock_delays.keys().cloned().map(RowKey::LockDelay),
         value: LockDelayRow { key: key.clone(), until: *catalog.lock_delays.get(key)? },
-        load: |LockDelayRow { key, until }| catalog.delay_lock(&key, until),
+        load: |LockDelayRow { key, until }| catalog.set_lock_delay(&key, until),
     }
     /// A part of a backup that is about to be restored.
     Staged(number: u32) {
-        letter: STAGED,
+        letter: STAGED_TABLE,
         called: None,
         keys: catalog.staged.iter().flat_map(|staged| staged.parts.keys().copied().map(RowKey::Staged)),
         value: {
             let staged = catalog.staged.as_ref()?;
             let bytes = staged.parts.get(number)?.clone();
-            StagePart { restore: staged.restore.clone(), number: *number, bytes }
+            StageRestorePart { restore: staged.id.clone(), number: *number, bytes }
         },
-        load: |part| catalog.put_part(&part)?,
+        load: |part| catalog.put_staged_part(&part)?,
     }
 }
 
 /// The name that rows have for their node: a node that is spelled anew must not change them.
-fn folded(node: &NodeName) -> Option<NodeName> {
+fn folded_node_name(node: &NodeName) -> Option<NodeName> {
     NodeName::new(node.folded()).ok()
 }
 
@@ -266,7 +266,7 @@ struct ServiceRow {
 
 /// A revision under a name, as it is stored: the value carries the name's spelling.
 #[derive(Serialize, Deserialize)]
-struct NamedRevision {
+struct ServiceRevisionRow {
     name: String,
     revision: Revision,
 }

@@ -8,7 +8,7 @@ use crate::catalog::apply::apply;
 use crate::catalog::fixture::random_command;
 
 #[test]
-fn the_estimate_of_all_rows_is_near_their_size() {
+fn size_estimate_is_close_to_actual() {
     for seed in 0..20 {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut catalog = Catalog::default();
@@ -16,7 +16,10 @@ fn the_estimate_of_all_rows_is_near_their_size() {
             apply(&mut catalog, Revision(revision), Now(0), &random_command(&mut rng));
         }
         let rows = catalog.rows().map(|(key, value)| key.to_bytes().len() + value.len());
-        let (exact, about) = (rows.sum::<usize>() as u64, catalog.stored_bytes());
-        assert!(exact / 3 < about && about < exact * 3, "seed {seed}: {about} for {exact}");
+        let (exact, estimate) = (rows.sum::<usize>() as u64, catalog.estimated_bytes());
+        assert!(
+            exact / 3 < estimate && estimate < exact * 3,
+            "seed {seed}: {estimate} for {exact}"
+        );
     }
 }

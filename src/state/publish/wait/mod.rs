@@ -11,17 +11,17 @@ use tokio::sync::Notify;
 
 use crate::catalog::reply::Topic;
 
-/// All registered [`Waiter`]s; clones share them.
+/// All registered [`TopicWaiter`]s; clones share them.
 #[derive(Clone, Default)]
-pub(in crate::publish) struct Waiters {
+pub(in crate::publish) struct TopicWaiters {
     /// Locked only to add, remove or wake waiters, never while one waits.
-    registry: Arc<Mutex<Registry>>,
+    registry: Arc<Mutex<WaiterRegistry>>,
 }
 
 #[derive(Default)]
-struct Registry {
+struct WaiterRegistry {
     /// The id of the next waiter.
-    next: u64,
+    next_id: u64,
     /// By topic and id. Ordered, so that the keys below a prefix are neighbours.
     topics: BTreeMap<Topic, BTreeMap<u64, Arc<Notify>>>,
     /// Length of a prefix → the number of waiters for prefixes of that length. A changed key is looked up only at
@@ -32,31 +32,31 @@ struct Registry {
 
 /// Waits for a change of any of its topics; a drop ends the registration.
 #[must_use = "a waiter that is not awaited only costs memory"]
-pub struct Waiter {
-    waiters: Waiters,
+pub struct TopicWaiter {
+    waiters: TopicWaiters,
     id: u64,
     topics: Vec<Topic>,
     notify: Arc<Notify>,
 }
 
-impl Waiter {
+impl TopicWaiter {
     /// Returns as soon as one of the topics has changed since the registration or the last return.
     pub async fn changed(&mut self) {
         self.notify.notified().await;
     }
 }
 
-impl Drop for Waiter {
+impl Drop for TopicWaiter {
     fn drop(&mut self) {
         self.waiters.lock().remove(self.id, &self.topics);
     }
 }
 
-impl Waiters {
-    pub(in crate::publish) fn register(&self, topics: Vec<Topic>) -> Waiter {
+impl TopicWaiters {
+    pub(in crate::publish) fn register(&self, topics: Vec<Topic>) -> TopicWaiter {
         let notify = Arc::new(Notify::new());
         let id = self.lock().add(&topics, &notify);
-        Waiter { waiters: self.clone(), id, topics, notify }
+        TopicWaiter { waiters: self.clone(), id, topics, notify }
     }
 
     pub(in crate::publish) fn wake<'a>(&self, topics: impl IntoIterator<Item = &'a Topic>) {
@@ -117,15 +117,15 @@ impl Waiters {
         self.lock().count
     }
 
-    fn lock(&self) -> MutexGuard<'_, Registry> {
+    fn lock(&self) -> MutexGuard<'_, WaiterRegistry> {
         lock(&self.registry)
     }
 }
 
-impl Registry {
+impl WaiterRegistry {
     fn add(&mut self, topics: &[Topic], notify: &Arc<Notify>) -> u64 {
-        let id = self.next;
-        self.next += 1;
+        let id = self.next_id;
+        self.next_id += 1;
         self.count += 1;
         for topic in topics {
             self.topics.entry(topic.clone()).or_default().insert(id, Arc::clone(notify));
@@ -161,7 +161,7 @@ impl Registry {
         }
     }
 
-    /// Wakes up to [`WOKEN_AT_ONCE_MAX`] waiters for keys and prefixes that begin with `prefix`, and returns where the
+    /// Wakes up to [`WAKE_BATCH_MAX`] waiters for keys and prefixes that begin with `prefix`, and returns where the
     /// next portion starts.
     fn wake_below(&self, prefix: &[u8], start: Bound<Topic>) -> Option<Bound<Topic>> {
         let below =
@@ -191,7 +191,7 @@ impl Registry {
                 notify.notify_one();
             }
             count += waiting.len();
-            if WOKEN_AT_ONCE_MAX <= count {
+            if WAKE_BATCH_MAX <= count {
                 return Some(Bound::Excluded(topic.clone()));
             }
         }
@@ -208,7 +208,7 @@ impl Registry {
 }
 
 /// Waiters that are woken before the lock is released. Waiters for one topic are never split, so it may be more.
-const WOKEN_AT_ONCE_MAX: usize = 256;
+const WAKE_BATCH_MAX: usize = 256;
 
 #[cfg(test)]
 mod tests;

@@ -15,18 +15,18 @@ fn service(text: &str) -> Topic {
 }
 
 /// Whether a waiter for `waited` is woken by `published`.
-fn check(waited: &[Topic], published: &[Topic], is_woken: bool) {
-    let waiters = Waiters::default();
-    let mut waiter = waiters.register(waited.to_vec());
+fn check(watched: &[Topic], published: &[Topic], is_woken: bool) {
+    let waiters = TopicWaiters::default();
+    let mut waiter = waiters.register(watched.to_vec());
     waiters.wake(published);
     let mut task = std::pin::pin!(waiter.changed());
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     let found = task.as_mut().poll(&mut context).is_ready();
-    assert_eq!(found, is_woken, "{waited:?} by {published:?}");
+    assert_eq!(found, is_woken, "{watched:?} by {published:?}");
 }
 
 #[test]
-fn a_waiter_wakes_for_its_topics_only() {
+fn waiter_wakes_only_for_its_topics() {
     check(&[key("a")], &[key("a")], true);
     check(&[key("a")], &[key("ab")], false);
     check(&[service("web")], &[service("WEB")], true);
@@ -35,7 +35,7 @@ fn a_waiter_wakes_for_its_topics_only() {
 }
 
 #[test]
-fn a_prefix_wakes_for_every_key_below_it() {
+fn prefix_waiter_wakes_for_keys_under_it() {
     check(&[prefix("app/")], &[key("app/x")], true);
     check(&[prefix("app/")], &[key("app")], false);
     check(&[prefix("")], &[key("x")], true);
@@ -43,9 +43,9 @@ fn a_prefix_wakes_for_every_key_below_it() {
 }
 
 #[test]
-fn a_tree_wakes_what_is_below_it_and_the_prefixes_above_it() {
+fn tree_change_wakes_descendants_and_parent_prefixes() {
     let tree = |text: &str| Topic::KeyTree(KvPrefix::new(text));
-    for (waited, is_woken) in [
+    for (watched, is_woken) in [
         (key("app/x"), true),
         (key("app/"), true),
         (key("app"), false),
@@ -59,20 +59,20 @@ fn a_tree_wakes_what_is_below_it_and_the_prefixes_above_it() {
         (Topic::Checks, false),
         (service("app/x"), false),
     ] {
-        check(&[waited], &[tree("app/")], is_woken);
+        check(&[watched], &[tree("app/")], is_woken);
     }
-    for (waited, is_woken) in
+    for (watched, is_woken) in
         [(key("a"), true), (prefix(""), true), (prefix("a"), true), (Topic::Checks, false)]
     {
-        check(&[waited], &[tree("")], is_woken);
+        check(&[watched], &[tree("")], is_woken);
     }
 }
 
 #[test]
-fn a_tree_wakes_everybody_in_it_portion_by_portion() {
-    let waiters = Waiters::default();
+fn tree_change_wakes_all_waiters_in_batches() {
+    let waiters = TopicWaiters::default();
     let topics = |number| [key(&format!("app/{number}")), prefix(&format!("app/{number}/"))];
-    let mut waiting: Vec<_> = (0..3 * WOKEN_AT_ONCE_MAX)
+    let mut waiting: Vec<_> = (0..3 * WAKE_BATCH_MAX)
         .flat_map(topics)
         .map(|topic| waiters.register(vec![topic]))
         .collect();
@@ -85,8 +85,8 @@ fn a_tree_wakes_everybody_in_it_portion_by_portion() {
 }
 
 #[test]
-fn a_dropped_waiter_leaves_nothing_behind() {
-    let waiters = Waiters::default();
+fn dropped_waiter_is_unregistered() {
+    let waiters = TopicWaiters::default();
     drop(waiters.register(vec![prefix("a"), key("b"), Topic::Nodes]));
     let registry = waiters.lock();
     assert!(registry.topics.is_empty() && registry.prefix_lengths.is_empty());

@@ -11,7 +11,7 @@ use std::path::Path;
 use fjall::PersistMode;
 use lictor_base::model::name::KvPrefix;
 use lictor_state::catalog::reply::Changes;
-use lictor_state::catalog::row::{RowKey, tree_rows};
+use lictor_state::catalog::row::{RowKey, kv_row_prefixes};
 
 use crate::raft::fault::{DamageFault, RaftFault, open_guarded};
 use crate::raft::health::Health;
@@ -36,9 +36,9 @@ pub(in crate::raft) struct Stale {
 impl Stale {
     /// Adds what commands changed, of which `state` came out.
     pub(in crate::raft) fn add(&mut self, changes: Changes, state: &Replica, health: &Health) {
-        self.is_everything |= changes.is_everything;
+        self.is_everything |= changes.is_full_reset;
         self.rows.extend(changes.rows);
-        self.trees.extend(changes.trees);
+        self.trees.extend(changes.deleted_trees);
         if self.is_everything || are_many(self.rows.len(), state, health) {
             *self = Self { is_everything: true, ..Self::default() };
         }
@@ -49,7 +49,7 @@ impl Stale {
 /// more, if there is room for it beside the old one.
 fn are_many(rows: usize, state: &Replica, health: &Health) -> bool {
     ROWS_FEW.max(state.catalog.object_count() / 4) < rows
-        && health.has_room(state.catalog.stored_bytes())
+        && health.has_room(state.catalog.estimated_bytes())
 }
 
 impl Mirror {
@@ -122,10 +122,10 @@ impl Mirror {
         health: &Health,
     ) -> io::Result<Option<BTreeSet<Vec<u8>>>> {
         let mut gone = BTreeSet::new();
-        for beginning in trees.iter().flat_map(tree_rows) {
+        for beginning in trees.iter().flat_map(kv_row_prefixes) {
             for row in self.0.rows.prefix(beginning) {
                 let key = row.key().map_err(plain)?;
-                if state.catalog.has_tree_row(&key) {
+                if state.catalog.has_kv_row(&key) {
                     continue;
                 }
                 // A copy: the key as it comes keeps its whole block in memory.
@@ -158,7 +158,7 @@ impl Mirror {
             return Ok(self);
         }
         let is_bloated = |needed: u64| 2 * needed + BLOAT_BYTES < taken;
-        if !is_bloated(state.catalog.stored_bytes()) {
+        if !is_bloated(state.catalog.estimated_bytes()) {
             return Ok(self);
         }
         // That was an estimate. The rows are made one by one only where it says so.

@@ -3,7 +3,9 @@ use std::fmt::Write as _;
 use expect_test::{Expect, expect};
 use lictor_base::model::explanation::DnsExplanation;
 use lictor_base::model::principal::Principal;
-use lictor_state::acl::{Access, DefaultPolicy, Named, RuleSet, TokenFault, Tokens};
+use lictor_state::acl::{
+    AccessLevel, DefaultPolicy, NamedResource, RuleSet, TokenError, TokenResolver,
+};
 
 use super::*;
 
@@ -14,11 +16,11 @@ const LINES: &[&str] =
 /// Knows the secret `master`, which opens everything.
 struct OneToken;
 
-impl Tokens for OneToken {
-    fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenFault> {
+impl TokenResolver for OneToken {
+    fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenError> {
         match principal.secret() {
             Some("master") => Ok(Authorizer::allow_all()),
-            _ => Err(TokenFault::Unknown),
+            _ => Err(TokenError::Unknown),
         }
     }
 }
@@ -132,11 +134,11 @@ fn what_the_token_may_not_see_is_not_there() {
     "#]],
     );
     let rules = RuleSet::new(DefaultPolicy::Deny)
-        .prefix(Named::Service, "", Access::Read)
-        .exact(Named::Node, "n2", Access::Read)
-        .exact(Named::Node, "n3", Access::Read);
+        .with_prefix_rule(NamedResource::Service, "", AccessLevel::Read)
+        .with_exact_rule(NamedResource::Node, "n2", AccessLevel::Read)
+        .with_exact_rule(NamedResource::Node, "n3", AccessLevel::Read);
     world.check(
-        &Authorizer::by(rules),
+        &Authorizer::from_rules(rules),
         &all,
         &expect![[r#"
         web.service.consul A: NXDOMAIN [0 0 of 1 instances passing] n1=hidden n2=critical
@@ -150,10 +152,10 @@ fn what_the_token_may_not_see_is_not_there() {
     "#]],
     );
     let rules = RuleSet::new(DefaultPolicy::Deny)
-        .exact(Named::Service, "web", Access::Read)
-        .prefix(Named::Node, "", Access::Read);
+        .with_exact_rule(NamedResource::Service, "web", AccessLevel::Read)
+        .with_prefix_rule(NamedResource::Node, "", AccessLevel::Read);
     world.check(
-        &Authorizer::by(rules),
+        &Authorizer::from_rules(rules),
         &all,
         &expect![[r#"
         web.service.consul A: NOERROR 10.0.0.1 n1=told n2=critical
@@ -197,11 +199,11 @@ fn what_the_token_may_not_see_is_not_there() {
 fn explanation_omits_instances_hidden_from_the_caller() {
     let mut world = World::new();
     let viewer = RuleSet::new(DefaultPolicy::Deny)
-        .exact(Named::Service, "web", Access::Read)
-        .exact(Named::Node, "n1", Access::Read);
+        .with_exact_rule(NamedResource::Service, "web", AccessLevel::Read)
+        .with_exact_rule(NamedResource::Node, "n1", AccessLevel::Read);
     world.check(
         &Authorizer::deny_all(),
-        &Authorizer::by(viewer),
+        &Authorizer::from_rules(viewer),
         &expect![[r#"
         web.service.consul A: NXDOMAIN [17 the token of this agent may not see this] n1=hidden
         db.service.consul A: NXDOMAIN [17 the token of this agent may not see this]
@@ -238,8 +240,12 @@ fn name_servers_are_told_as_far_as_the_token_sees_them() {
     world.view = View::new(catalog);
     let all = Authorizer::allow_all();
     let rules = |node: &str| {
-        let rules = RuleSet::new(DefaultPolicy::Deny).prefix(Named::Service, "", Access::Read);
-        Authorizer::by(rules.exact(Named::Node, node, Access::Read))
+        let rules = RuleSet::new(DefaultPolicy::Deny).with_prefix_rule(
+            NamedResource::Service,
+            "",
+            AccessLevel::Read,
+        );
+        Authorizer::from_rules(rules.with_exact_rule(NamedResource::Node, node, AccessLevel::Read))
     };
     let told = [&all, &rules("s1"), &rules("agent"), &Authorizer::deny_all()];
     let told: String = told.into_iter().map(|acl| world.ask("consul NS", acl, &all)).collect();

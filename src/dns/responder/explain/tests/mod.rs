@@ -16,7 +16,7 @@ use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
 use lictor_state::acl::{AclsDisabled, Authorizer};
 use lictor_state::catalog::apply::apply;
-use lictor_state::catalog::command::{CheckState, RegisteredMachine, Registration};
+use lictor_state::catalog::command::{CheckRegistration, NodeAttributes, Registration};
 use lictor_state::catalog::{Catalog, Command, View};
 
 use crate::responder::explain::instances::show_check_of;
@@ -42,7 +42,7 @@ fn register(catalog: &mut Catalog, line: &str) {
     }
     let value = |key: &str| words.iter().find_map(|word| word.strip_prefix(key));
     let node = NodeName::new(words[0]).unwrap();
-    let machine = RegisteredMachine {
+    let machine = NodeAttributes {
         id: String::new(),
         address: Address::new(words[1]).unwrap(),
         tagged_addresses: BTreeMap::new(),
@@ -59,9 +59,18 @@ fn register(catalog: &mut Catalog, line: &str) {
         let status = HealthStatus::parse(value(&format!("{kind}="))?).unwrap();
         let id = CheckId::new(&format!("{kind}-check")).unwrap();
         let (name, notes, output, kind) = Default::default();
-        Some(CheckState { id, name, status, notes, output, service_id, kind, definition: None })
+        Some(CheckRegistration {
+            id,
+            name,
+            status,
+            notes,
+            output,
+            service_id,
+            kind,
+            definition: None,
+        })
     };
-    let awaited = value("awaited=").map(|until| CheckState {
+    let awaited = value("awaited=").map(|until| CheckRegistration {
         id: CheckId::new(SERF_HEALTH).unwrap(),
         output: awaiting_agent_output(Now(until.parse().unwrap())),
         ..check("node", None).unwrap()
@@ -76,8 +85,12 @@ fn register(catalog: &mut Catalog, line: &str) {
         ..tests::service("web")
     };
     let checks = checks.into_iter().flatten().collect();
-    let registration =
-        Registration { node: node.clone(), machine: Some(machine), service: Some(service), checks };
+    let registration = Registration {
+        node: node.clone(),
+        node_info: Some(machine),
+        service: Some(service),
+        checks,
+    };
     let revision = Revision(catalog.tables().applied.0 + 1);
     let _ = apply(catalog, revision, Now(0), &Command::Register(Box::new(registration)));
 }

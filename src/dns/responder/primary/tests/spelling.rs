@@ -48,7 +48,7 @@ fn spell(template: &str, name: &str) -> String {
 
 /// The stored records of `x.z.`, as they are served.
 fn stored(primary: &TestPrimary) -> Vec<String> {
-    let records = primary.catalog.dynamic_zone("z.").unwrap().at("x.z.").iter();
+    let records = primary.catalog.dynamic_zone("z.").unwrap().records_at("x.z.").iter();
     records.map(|record| show_data(record.kind, record.original_data())).collect()
 }
 

@@ -6,13 +6,13 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::uuid_text::UuidText;
 
 use crate::acl::auth_method::{AuthMethod, BindingRule};
-use crate::catalog::apply::acl::{delete_token, note, put_token};
+use crate::catalog::apply::acl::{delete_token, put_token, record_change};
 use crate::catalog::command::AclLogin;
-use crate::catalog::reply::{Changes, Reject, Reply};
+use crate::catalog::reply::{Changes, Rejection, Reply};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
-pub(in crate::catalog::apply) fn put(
+pub(in crate::catalog::apply) fn put_method(
     catalog: &mut Catalog,
     revision: Revision,
     method: &AuthMethod,
@@ -23,12 +23,12 @@ pub(in crate::catalog::apply) fn put(
     let method = AuthMethod { create_revision, modify_revision: revision, ..method.clone() };
     let name = method.folded_name();
     catalog.put_auth_method(&Arc::new(method));
-    note(catalog, revision, RowKey::AuthMethod(name), changes);
+    record_change(catalog, revision, RowKey::AuthMethod(name), changes);
     Reply::Done(revision)
 }
 
 /// Deletes an auth method. Whoever logged in by it is out, and its rules mean nothing any more.
-pub(in crate::catalog::apply) fn delete(
+pub(in crate::catalog::apply) fn delete_method(
     catalog: &mut Catalog,
     revision: Revision,
     name: &str,
@@ -38,14 +38,14 @@ pub(in crate::catalog::apply) fn delete(
     if catalog.acl.methods.remove(&name).is_none() {
         return Reply::Done(revision);
     }
-    note(catalog, revision, RowKey::AuthMethod(name.clone()), changes);
-    let is_of = |method: &str| method.to_lowercase() == name;
-    let rules = catalog.acl.bindings.values().filter(|rule| is_of(&rule.method));
+    record_change(catalog, revision, RowKey::AuthMethod(name.clone()), changes);
+    let is_this_method = |method: &str| method.to_lowercase() == name;
+    let rules = catalog.acl.bindings.values().filter(|rule| is_this_method(&rule.method));
     for id in rules.map(|rule| rule.id.clone()).collect::<Vec<_>>() {
         delete_rule(catalog, revision, &id, changes);
     }
     let tokens = catalog.acl.tokens.values();
-    let tokens = tokens.filter(|token| token.method.as_deref().is_some_and(is_of));
+    let tokens = tokens.filter(|token| token.method.as_deref().is_some_and(is_this_method));
     for accessor in tokens.map(|token| token.accessor.clone()).collect::<Vec<_>>() {
         delete_token(catalog, revision, &accessor, changes);
     }
@@ -64,7 +64,7 @@ pub(in crate::catalog::apply) fn log_in(
         Some(method) if method.modify_revision == login.method => {
             put_token(catalog, revision, &login.token, changes)
         }
-        _ => Reply::Rejected(Reject::AuthMethodChanged(name)),
+        _ => Reply::Rejected(Rejection::AuthMethodChanged(name)),
     }
 }
 
@@ -75,14 +75,14 @@ pub(in crate::catalog::apply) fn put_rule(
     changes: &mut Changes,
 ) -> Reply {
     if catalog.auth_method(&rule.method).is_none() {
-        return Reply::Rejected(Reject::AuthMethodUnknown(rule.method.clone()));
+        return Reply::Rejected(Rejection::AuthMethodUnknown(rule.method.clone()));
     }
     let before = catalog.acl.bindings.get(&rule.id);
     let create_revision = before.map_or(revision, |before| before.create_revision);
     let rule = BindingRule { create_revision, modify_revision: revision, ..rule.clone() };
     let id = rule.id.clone();
     catalog.put_binding_rule(&Arc::new(rule));
-    note(catalog, revision, RowKey::BindingRule(id), changes);
+    record_change(catalog, revision, RowKey::BindingRule(id), changes);
     Reply::Done(revision)
 }
 
@@ -93,7 +93,7 @@ pub(in crate::catalog::apply) fn delete_rule(
     changes: &mut Changes,
 ) -> Reply {
     if catalog.acl.bindings.remove(id).is_some() {
-        note(catalog, revision, RowKey::BindingRule(id.clone()), changes);
+        record_change(catalog, revision, RowKey::BindingRule(id.clone()), changes);
     }
     Reply::Done(revision)
 }

@@ -9,7 +9,7 @@ use lictor_base::model::uuid_text::UuidText;
 
 use crate::acl::stored::{AclPolicy, AclRole, AclToken, SecretHash};
 use crate::catalog::command::AclBootstrap;
-use crate::catalog::reply::{Changes, Reject, Reply, Topic};
+use crate::catalog::reply::{Changes, Rejection, Reply, Topic};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
@@ -20,12 +20,12 @@ pub(super) fn put_token(
     token: &AclToken,
     changes: &mut Changes,
 ) -> Reply {
-    let owner = catalog.acl_token_of(SecretHash::of(token.secret.as_str()));
+    let owner = catalog.acl_token_by_secret(SecretHash::from_secret(token.secret.as_str()));
     if owner.is_some_and(|owner| owner.accessor != token.accessor) {
-        return Reply::Rejected(Reject::AclSecretTaken);
+        return Reply::Rejected(Rejection::AclSecretTaken);
     }
     if let Some(method) = token.method.as_ref().filter(|name| catalog.auth_method(name).is_none()) {
-        return Reply::Rejected(Reject::AuthMethodUnknown(method.clone()));
+        return Reply::Rejected(Rejection::AuthMethodUnknown(method.clone()));
     }
     let before = catalog.acl.tokens.get(&token.accessor);
     let create_revision = before.map_or(revision, |before| before.create_revision);
@@ -34,7 +34,7 @@ pub(super) fn put_token(
     token.policies.retain(|id| catalog.acl_policy(id).is_some());
     token.roles.retain(|id| catalog.acl.roles.contains_key(id));
     catalog.put_acl_token(&Arc::new(token.clone()));
-    note(catalog, revision, RowKey::AclToken(token.accessor), changes);
+    record_change(catalog, revision, RowKey::AclToken(token.accessor), changes);
     Reply::Done(revision)
 }
 
@@ -47,7 +47,7 @@ pub(super) fn bootstrap(
 ) -> Reply {
     let last = catalog.tables.acl_bootstrapped;
     if last != bootstrap.after {
-        return Reply::Rejected(Reject::AclBootstrapped(last));
+        return Reply::Rejected(Rejection::AclBootstrapped(last));
     }
     let reply = put_token(catalog, revision, &bootstrap.token, changes);
     if matches!(reply, Reply::Done(_)) {
@@ -64,7 +64,7 @@ pub(super) fn delete_token(
 ) -> Reply {
     if catalog.acl.tokens.contains_key(accessor) {
         catalog.remove_acl_token(accessor);
-        note(catalog, revision, RowKey::AclToken(accessor.clone()), changes);
+        record_change(catalog, revision, RowKey::AclToken(accessor.clone()), changes);
     }
     Reply::Done(revision)
 }
@@ -75,15 +75,15 @@ pub(super) fn put_policy(
     policy: &AclPolicy,
     changes: &mut Changes,
 ) -> Reply {
-    if catalog.acl_policy_named(&policy.name).is_some_and(|named| named.id != policy.id) {
+    if catalog.acl_policy_by_name(&policy.name).is_some_and(|existing| existing.id != policy.id) {
         let name = policy.name.clone();
-        return Reply::Rejected(Reject::AclNameTaken { kind: "Policy".to_owned(), name });
+        return Reply::Rejected(Rejection::AclNameTaken { kind: "Policy".to_owned(), name });
     }
     let before = catalog.acl.policies.get(&policy.id);
     let create_revision = before.map_or(revision, |before| before.create_revision);
     let policy = AclPolicy { create_revision, modify_revision: revision, ..policy.clone() };
     catalog.put_acl_policy(&Arc::new(policy.clone()));
-    note(catalog, revision, RowKey::AclPolicy(policy.id), changes);
+    record_change(catalog, revision, RowKey::AclPolicy(policy.id), changes);
     Reply::Done(revision)
 }
 
@@ -98,13 +98,13 @@ pub(super) fn delete_policy(
         return Reply::Done(revision);
     }
     catalog.remove_acl_policy(id);
-    note(catalog, revision, RowKey::AclPolicy(id.clone()), changes);
+    record_change(catalog, revision, RowKey::AclPolicy(id.clone()), changes);
     let roles = catalog.acl.roles.values().filter(|role| role.policies.contains(id));
     for mut role in roles.map(|role| AclRole::clone(role)).collect::<Vec<_>>() {
         role.policies.retain(|policy| policy != id);
         put_role(catalog, revision, &role, changes);
     }
-    unlink(catalog, revision, |token| &mut token.policies, id, changes);
+    unlink_from_tokens(catalog, revision, |token| &mut token.policies, id, changes);
     Reply::Done(revision)
 }
 
@@ -114,16 +114,16 @@ pub(super) fn put_role(
     role: &AclRole,
     changes: &mut Changes,
 ) -> Reply {
-    if catalog.acl_role_named(&role.name).is_some_and(|named| named.id != role.id) {
+    if catalog.acl_role_by_name(&role.name).is_some_and(|existing| existing.id != role.id) {
         let name = role.name.clone();
-        return Reply::Rejected(Reject::AclNameTaken { kind: "Role".to_owned(), name });
+        return Reply::Rejected(Rejection::AclNameTaken { kind: "Role".to_owned(), name });
     }
     let before = catalog.acl.roles.get(&role.id);
     let create_revision = before.map_or(revision, |before| before.create_revision);
     let mut role = AclRole { create_revision, modify_revision: revision, ..role.clone() };
     role.policies.retain(|id| catalog.acl_policy(id).is_some());
     catalog.put_acl_role(&Arc::new(role.clone()));
-    note(catalog, revision, RowKey::AclRole(role.id), changes);
+    record_change(catalog, revision, RowKey::AclRole(role.id), changes);
     Reply::Done(revision)
 }
 
@@ -136,14 +136,14 @@ pub(super) fn delete_role(
 ) -> Reply {
     if catalog.acl.roles.contains_key(id) {
         catalog.remove_acl_role(id);
-        note(catalog, revision, RowKey::AclRole(id.clone()), changes);
-        unlink(catalog, revision, |token| &mut token.roles, id, changes);
+        record_change(catalog, revision, RowKey::AclRole(id.clone()), changes);
+        unlink_from_tokens(catalog, revision, |token| &mut token.roles, id, changes);
     }
     Reply::Done(revision)
 }
 
 /// Takes an id out of a list of all tokens.
-fn unlink(
+fn unlink_from_tokens(
     catalog: &mut Catalog,
     revision: Revision,
     list: fn(&mut AclToken) -> &mut Vec<UuidText>,
@@ -161,7 +161,7 @@ fn unlink(
 }
 
 /// Says that something of access control changed.
-fn note(catalog: &mut Catalog, revision: Revision, row: RowKey, changes: &mut Changes) {
+fn record_change(catalog: &mut Catalog, revision: Revision, row: RowKey, changes: &mut Changes) {
     catalog.tables.acl = revision;
     changes.rows.insert(row);
     changes.topics.insert(Topic::Acl);

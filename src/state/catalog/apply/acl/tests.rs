@@ -6,27 +6,28 @@ use lictor_base::model::time::Now;
 use crate::acl::auth_method::BindingKind;
 use crate::catalog::apply::apply;
 use crate::catalog::command::{AclLogin, AuthMethodDelete, Command};
-use crate::catalog::fixture::acl::{id, method, rule, token};
-use crate::catalog::{Catalog, Reject, Reply};
+use crate::catalog::fixture::acl::{auth_method, binding_rule, numbered_uuid, token};
+use crate::catalog::{Catalog, Rejection, Reply};
 
 #[test]
-fn login_tokens_end_with_their_auth_method() {
+fn deleting_auth_method_deletes_its_tokens_and_rules() {
     let mut catalog = Catalog::default();
     let mut run = |command: Command| {
         let revision = Revision(catalog.tables().applied.0 + 1);
         let reply = apply(&mut catalog, revision, Now(0), &command).0;
-        let left = [
+        let counts = [
             catalog.acl_tokens().iter().filter(|token| !token.is_anonymous()).count(),
             catalog.binding_rules().count(),
             catalog.auth_methods().count(),
         ];
-        (reply.is_done(), left)
+        (reply.into_result(), counts)
     };
-    let unknown = |name: &str| Err(Reject::AuthMethodUnknown(name.to_owned()));
-    let by = |number, name| Command::AclTokenSet(Box::new(token(number, number, name)));
-    let set = |name| Command::AuthMethodSet(Box::new(method(name)));
-    let bind = |number, name| Command::BindingRuleSet(Box::new(rule(id(number), name)));
-    assert_eq!(run(by(1, Some("sso"))), (unknown("sso"), [0, 0, 0]));
+    let unknown = |name: &str| Err(Rejection::AuthMethodUnknown(name.to_owned()));
+    let set_token = |number, name| Command::AclTokenSet(Box::new(token(number, number, name)));
+    let set = |name| Command::AuthMethodSet(Box::new(auth_method(name)));
+    let bind =
+        |number, name| Command::BindingRuleSet(Box::new(binding_rule(numbered_uuid(number), name)));
+    assert_eq!(run(set_token(1, Some("sso"))), (unknown("sso"), [0, 0, 0]));
     assert_eq!(run(bind(1, "sso")), (unknown("sso"), [0, 0, 0]));
     assert_eq!(run(set("SSO")), (Ok(true), [0, 0, 1]));
     assert_eq!(run(set("other")), (Ok(true), [0, 0, 2]));
@@ -34,11 +35,11 @@ fn login_tokens_end_with_their_auth_method() {
         let login = AclLogin { token: token(1, 1, Some("sso")), method: Revision(method) };
         Command::AclLogin(Box::new(login))
     };
-    let changed = Err(Reject::AuthMethodChanged("sso".to_owned()));
+    let changed = Err(Rejection::AuthMethodChanged("sso".to_owned()));
     assert_eq!(run(login(2)), (changed, [0, 0, 2]));
     assert_eq!(run(login(3)), (Ok(true), [1, 0, 2]));
-    assert_eq!(run(by(2, Some("other"))), (Ok(true), [2, 0, 2]));
-    assert_eq!(run(by(3, None)), (Ok(true), [3, 0, 2]));
+    assert_eq!(run(set_token(2, Some("other"))), (Ok(true), [2, 0, 2]));
+    assert_eq!(run(set_token(3, None)), (Ok(true), [3, 0, 2]));
     assert_eq!(run(bind(1, "sso")), (Ok(true), [3, 1, 2]));
     assert_eq!(run(bind(2, "other")), (Ok(true), [3, 2, 2]));
     let delete = AuthMethodDelete { name: "Sso".to_owned() };
@@ -47,10 +48,10 @@ fn login_tokens_end_with_their_auth_method() {
 
 /// What a newer version binds is kept, and gives nothing.
 #[test]
-fn a_binding_of_a_kind_that_is_not_known_can_be_read() {
+fn unknown_binding_kind_deserializes() {
     let bytes = rmp_serde::to_vec_named("policy").unwrap();
     assert_eq!(rmp_serde::from_slice::<BindingKind>(&bytes).unwrap(), BindingKind::Unknown);
-    let reply = Reply::Rejected(Reject::AuthMethodUnknown("m".to_owned()));
+    let reply = Reply::Rejected(Rejection::AuthMethodUnknown("m".to_owned()));
     let bytes = rmp_serde::to_vec_named(&reply).unwrap();
     assert_eq!(rmp_serde::from_slice::<Reply>(&bytes).unwrap(), reply);
 }

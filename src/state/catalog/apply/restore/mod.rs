@@ -8,24 +8,24 @@ use imbl::OrdMap;
 use lictor_base::model::number::Revision;
 
 use crate::catalog::apply::zones;
-use crate::catalog::backup::Decoder;
-use crate::catalog::command::{DropStaged, Restore, StagePart};
-use crate::catalog::reply::{Changes, Reject, Reply};
+use crate::catalog::backup::BackupDecoder;
+use crate::catalog::command::{AbortRestore, CommitRestore, StageRestorePart};
+use crate::catalog::reply::{Changes, Rejection, Reply};
 use crate::catalog::row::RowKey;
-use crate::catalog::state::{Catalog, Staged, Tables};
+use crate::catalog::state::{Catalog, StagedRestore, TableRevisions};
 
 /// Sets a part aside. The first one of a restore takes the place of what another one left.
-pub(super) fn stage(
+pub(super) fn stage_part(
     catalog: &mut Catalog,
     revision: Revision,
-    part: &StagePart,
+    part: &StageRestorePart,
     changes: &mut Changes,
 ) -> Reply {
     if part.number == 0 {
-        forget(catalog, changes);
+        clear_staged(catalog, changes);
     }
-    if catalog.put_part(part).is_none() {
-        return Reply::Rejected(Reject::RestoreLost);
+    if catalog.put_staged_part(part).is_none() {
+        return Reply::Rejected(Rejection::RestoreLost);
     }
     changes.rows.insert(RowKey::Staged(part.number));
     Reply::Done(revision)
@@ -38,26 +38,27 @@ pub(super) fn stage(
 pub(super) fn restore(
     catalog: &mut Catalog,
     revision: Revision,
-    restore: &Restore,
+    restore: &CommitRestore,
     changes: &mut Changes,
 ) -> Reply {
-    let is_whole = |staged: &&Arc<Staged>| {
-        staged.restore == restore.restore && staged.part_count() == restore.parts
+    let is_complete = |staged: &&Arc<StagedRestore>| {
+        staged.id == restore.restore && staged.part_count() == restore.parts
     };
-    let Some(staged) = catalog.staged.as_ref().filter(is_whole).cloned() else {
-        return Reply::Rejected(Reject::RestoreLost);
+    let Some(staged) = catalog.staged.as_ref().filter(is_complete).cloned() else {
+        return Reply::Rejected(Rejection::RestoreLost);
     };
-    let decoded = staged.decoded.clone();
-    let read = decoded.and_then(|decoder| decoder.finish().map_err(|fault| fault.to_string()));
-    let sound = read.and_then(|restored| match restored.audit().first() {
+    let decoded = staged.decoder.clone();
+    let decode_result =
+        decoded.and_then(|decoder| decoder.finish().map_err(|error| error.to_string()));
+    let audited = decode_result.and_then(|restored| match restored.audit().first() {
         None => Ok(restored),
-        Some(wrong) => Err(wrong.clone()),
+        Some(violation) => Err(violation.clone()),
     });
-    let restored = match sound {
+    let restored = match audited {
         Ok(restored) => restored,
-        Err(why) => {
-            forget(catalog, changes);
-            return Reply::Rejected(Reject::RestoreDamaged(why));
+        Err(reason) => {
+            clear_staged(catalog, changes);
+            return Reply::Rejected(Rejection::RestoreDamaged(reason));
         }
     };
     let (last, now) = (restored.tables.applied, catalog.tables.clock);
@@ -67,7 +68,7 @@ pub(super) fn restore(
     let dns_serial = catalog.tables.dns_serial.max(restored.tables.dns_serial);
     let zones_before = std::mem::replace(catalog, restored).zones;
     catalog.staged = None;
-    catalog.tables = Tables {
+    catalog.tables = TableRevisions {
         applied: revision,
         clock: now,
         nodes: revision,
@@ -89,10 +90,10 @@ pub(super) fn restore(
         dns_serial,
         dns_settings: None,
     };
-    zones::outnumber(catalog, &zones_before);
+    zones::advance_zone_serials(catalog, &zones_before);
     // Every key that is not there counts as deleted by the restore.
     catalog.tombstones = OrdMap::new();
-    *changes = Changes { is_everything: true, ..Changes::default() };
+    *changes = Changes { is_full_reset: true, ..Changes::default() };
     Reply::Done(revision)
 }
 
@@ -100,38 +101,38 @@ pub(super) fn restore(
 pub(super) fn drop_staged(
     catalog: &mut Catalog,
     revision: Revision,
-    drop: &DropStaged,
+    drop: &AbortRestore,
     changes: &mut Changes,
 ) -> Reply {
-    if catalog.staged.as_ref().is_some_and(|staged| staged.restore == drop.restore) {
-        forget(catalog, changes);
+    if catalog.staged.as_ref().is_some_and(|staged| staged.id == drop.restore) {
+        clear_staged(catalog, changes);
     }
     Reply::Done(revision)
 }
 
-fn forget(catalog: &mut Catalog, changes: &mut Changes) {
+fn clear_staged(catalog: &mut Catalog, changes: &mut Changes) {
     let Some(staged) = catalog.staged.take() else { return };
     changes.rows.extend(staged.parts.keys().copied().map(RowKey::Staged));
 }
 
 impl Catalog {
     /// Adds a part to those that are set aside. Nothing if it does not follow on them.
-    pub(in crate::catalog) fn put_part(&mut self, part: &StagePart) -> Option<()> {
+    pub(in crate::catalog) fn put_staged_part(&mut self, part: &StageRestorePart) -> Option<()> {
         if part.number == 0 && self.staged.is_none() {
             let (restore, parts) = (part.restore.clone(), OrdMap::new());
-            let decoded = Ok(Decoder::default());
-            self.staged = Some(Arc::new(Staged { restore, parts, decoded }));
+            let decoded = Ok(BackupDecoder::default());
+            self.staged = Some(Arc::new(StagedRestore { id: restore, parts, decoder: decoded }));
         }
         let staged = self.staged.as_mut()?;
-        if staged.restore != part.restore || staged.part_count() != part.number {
+        if staged.id != part.restore || staged.part_count() != part.number {
             return None;
         }
         let staged = Arc::make_mut(staged);
         staged.parts.insert(part.number, part.bytes.clone());
-        if let Ok(decoder) = &mut staged.decoded
-            && let Err(fault) = decoder.push(&part.bytes)
+        if let Ok(decoder) = &mut staged.decoder
+            && let Err(error) = decoder.push(&part.bytes)
         {
-            staged.decoded = Err(fault.to_string());
+            staged.decoder = Err(error.to_string());
         }
         Some(())
     }
@@ -143,10 +144,10 @@ impl Catalog {
     }
 }
 
-impl Staged {
+impl StagedRestore {
     /// How many bytes its parts have.
     #[must_use]
-    pub fn bytes(&self) -> u64 {
+    pub fn size_bytes(&self) -> u64 {
         u64::try_from(self.parts.values().map(Bytes::len).sum::<usize>()).unwrap_or(u64::MAX)
     }
 

@@ -11,7 +11,9 @@ use lictor_base::model::session::{Session, SessionBehavior, SessionId};
 
 use crate::catalog::apply::{kv, prepared_query};
 use crate::catalog::command::SessionDestroy;
-use crate::catalog::reply::{Changes, EndedSession, Reject, Reply, SessionEnd, Topic};
+use crate::catalog::reply::{
+    Changes, InvalidatedSession, InvalidationCause, Rejection, Reply, Topic,
+};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
@@ -25,12 +27,12 @@ pub(super) fn create(
     if catalog.sessions.contains_key(&session.id) {
         return Reply::Done(revision);
     }
-    if let Err(reject) = check_session(catalog, session) {
+    if let Err(reject) = validate_session(catalog, session) {
         return Reply::Rejected(reject);
     }
     let (create_revision, modify_revision) = (revision, revision);
     let session = Session { create_revision, modify_revision, ..session.clone() };
-    note_session(catalog, revision, &session, changes);
+    record_session_change(catalog, revision, &session, changes);
     catalog.put_session(&Arc::new(session));
     Reply::Done(revision)
 }
@@ -42,26 +44,28 @@ pub(super) fn destroy(
     destroy: &SessionDestroy,
     changes: &mut Changes,
 ) -> Reply {
-    let cause = if destroy.is_expired { SessionEnd::Expired } else { SessionEnd::Destroyed };
-    end(catalog, revision, (destroy.id, cause), changes);
+    let cause =
+        if destroy.is_expired { InvalidationCause::Expired } else { InvalidationCause::Destroyed };
+    invalidate(catalog, revision, (destroy.id, cause), changes);
     Reply::Done(revision)
 }
 
 /// Ends the sessions of a node.
-pub(super) fn end_with_node(
+pub(super) fn invalidate_for_node(
     catalog: &mut Catalog,
     revision: Revision,
     node: &NodeName,
     changes: &mut Changes,
 ) {
-    let ended: Vec<SessionId> = catalog.sessions_on(node).map(|session| session.id).collect();
-    for id in ended {
-        end(catalog, revision, (id, SessionEnd::NodeGone), changes);
+    let session_ids: Vec<SessionId> =
+        catalog.sessions_on_node(node).map(|session| session.id).collect();
+    for id in session_ids {
+        invalidate(catalog, revision, (id, InvalidationCause::NodeDeregistered), changes);
     }
 }
 
 /// Ends the sessions that depend on a check.
-pub(super) fn end_with_check(
+pub(super) fn invalidate_for_check(
     catalog: &mut Catalog,
     revision: Revision,
     node: &NodeName,
@@ -69,79 +73,80 @@ pub(super) fn end_with_check(
     changes: &mut Changes,
 ) {
     let start = (node.clone(), check.clone(), SessionId::MIN);
-    let bound = catalog.check_sessions.range(start..);
-    let ended: Vec<SessionId> = bound
-        .take_while(|(of_node, of_check, _)| of_node == node && of_check == check)
+    let entries = catalog.check_sessions.range(start..);
+    let session_ids: Vec<SessionId> = entries
+        .take_while(|(entry_node, entry_check, _)| entry_node == node && entry_check == check)
         .map(|(_, _, id)| *id)
         .collect();
-    for id in ended {
-        end(catalog, revision, (id, SessionEnd::CheckFailed(check.clone())), changes);
+    for id in session_ids {
+        invalidate(catalog, revision, (id, InvalidationCause::CheckFailed(check.clone())), changes);
     }
 }
 
 /// Forgets lock delays that have passed. One that would take longer than any may was stamped by a clock that
 /// was wrong, and must not hold a lock back until that time comes.
-pub(super) fn forget_lock_delays(catalog: &mut Catalog, changes: &mut Changes) {
+pub(super) fn expire_lock_delays(catalog: &mut Catalog, changes: &mut Changes) {
     let now = catalog.tables.clock;
     let latest = now.after(LOCK_DELAY_MAX);
-    let mut forget = |catalog: &mut Catalog, key: KvKey| {
-        catalog.end_lock_delay(&key);
+    let mut expire = |catalog: &mut Catalog, key: KvKey| {
+        catalog.clear_lock_delay(&key);
         changes.rows.insert(RowKey::LockDelay(key));
     };
-    while let Some((until, key)) = catalog.lock_delay_ends.get_min().cloned()
+    while let Some((until, key)) = catalog.lock_delays_by_expiry.get_min().cloned()
         && until <= now
     {
-        forget(catalog, key);
+        expire(catalog, key);
     }
-    while let Some((until, key)) = catalog.lock_delay_ends.get_max().cloned()
+    while let Some((until, key)) = catalog.lock_delays_by_expiry.get_max().cloned()
         && latest < until
     {
-        forget(catalog, key);
+        expire(catalog, key);
     }
 }
 
-fn check_session(catalog: &Catalog, session: &Session) -> Result<(), Reject> {
-    let entry = catalog.nodes.get(&session.node).ok_or(Reject::SessionNodeUnknown)?;
+fn validate_session(catalog: &Catalog, session: &Session) -> Result<(), Rejection> {
+    let entry = catalog.nodes.get(&session.node).ok_or(Rejection::SessionNodeUnknown)?;
     for id in session.check_ids() {
-        let check = entry.checks.get(id).ok_or_else(|| Reject::SessionCheckUnknown(id.clone()))?;
+        let check =
+            entry.checks.get(id).ok_or_else(|| Rejection::SessionCheckUnknown(id.clone()))?;
         if check.status == HealthStatus::Critical {
-            return Err(Reject::SessionCheckCritical(id.clone()));
+            return Err(Rejection::SessionCheckCritical(id.clone()));
         }
     }
     Ok(())
 }
 
 /// Ends a session: its locks are released or its keys deleted, and nobody gets them for its lock delay.
-fn end(
+fn invalidate(
     catalog: &mut Catalog,
     revision: Revision,
-    (id, cause): (SessionId, SessionEnd),
+    (id, cause): (SessionId, InvalidationCause),
     changes: &mut Changes,
 ) {
     let Some(session) = catalog.remove_session(id) else { return };
-    note_session(catalog, revision, &session, changes);
+    record_session_change(catalog, revision, &session, changes);
     catalog.tables.session_extinction = revision;
     let delay = Duration::from_nanos(session.lock_delay_ns).min(LOCK_DELAY_MAX);
     let until = catalog.tables.clock.after(delay);
-    let locks = catalog.keys_of_session(id);
+    let locks = catalog.keys_locked_by(id);
     if !locks.is_empty() {
         let (session, locks) = (Arc::clone(&session), locks.clone());
-        changes.ended.push(EndedSession { session, locks, cause });
+        changes.invalidated_sessions.push(InvalidatedSession { session, locks, cause });
     }
     for key in locks {
         match session.behavior {
-            SessionBehavior::Release => kv::unlock(catalog, revision, &key, changes),
-            SessionBehavior::Delete => kv::remove(catalog, revision, &key, changes),
+            SessionBehavior::Release => kv::force_unlock(catalog, revision, &key, changes),
+            SessionBehavior::Delete => kv::remove_key(catalog, revision, &key, changes),
         }
         if catalog.tables.clock < until {
-            catalog.delay_lock(&key, until);
+            catalog.set_lock_delay(&key, until);
             changes.rows.insert(RowKey::LockDelay(key));
         }
     }
-    prepared_query::end_with_session(catalog, revision, id, changes);
+    prepared_query::delete_for_session(catalog, revision, id, changes);
 }
 
-fn note_session(
+fn record_session_change(
     catalog: &mut Catalog,
     revision: Revision,
     session: &Session,

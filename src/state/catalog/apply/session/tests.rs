@@ -9,25 +9,25 @@ use crate::catalog::Catalog;
 use crate::catalog::apply::tests::check;
 
 /// Every key with its holder, how often it was locked, and when it last changed; then every session.
-fn locks(catalog: &Catalog) -> String {
+fn format_locks(catalog: &Catalog) -> String {
     let mut text = String::new();
-    for entry in catalog.keys_with_prefix("") {
-        let holder = entry.session.map_or_else(|| "free".to_owned(), short);
+    for entry in catalog.pairs_with_prefix("") {
+        let holder = entry.session.map_or_else(|| "free".to_owned(), short_id);
         let (index, at) = (entry.lock_index, entry.modify_revision);
         let value = String::from_utf8_lossy(&entry.value);
         writeln!(text, "{} = {value}: {holder}, locked {index}, at {at}", entry.key).unwrap();
     }
-    let ids: Vec<String> = catalog.sessions().map(|session| short(session.id)).collect();
+    let ids: Vec<String> = catalog.sessions().map(|session| short_id(session.id)).collect();
     write!(text, "sessions {}, at {}", ids.join(" "), catalog.tables().sessions).unwrap();
     text
 }
 
-fn short(id: SessionId) -> String {
+fn short_id(id: SessionId) -> String {
     id.to_string().trim_start_matches(['0', '-']).to_owned()
 }
 
 #[test]
-fn a_lock_has_one_holder() {
+fn lock_has_one_holder() {
     let lines = "node n
         session 1 n
         session 2 n
@@ -43,7 +43,7 @@ fn a_lock_has_one_holder() {
         acquire k d 2";
     check(
         lines,
-        locks,
+        format_locks,
         &expect![[r#"
         1 node n: done, wakes
         2 session 1 n: done, wakes
@@ -65,10 +65,10 @@ fn a_lock_has_one_holder() {
 }
 
 #[test]
-fn a_lock_needs_a_session() {
+fn lock_requires_a_session() {
     check(
         "node n\nacquire k a 7\nrelease k a 7",
-        locks,
+        format_locks,
         &expect![[r#"
         1 node n: done, wakes
         2 acquire k a 7: invalid session "00000000-0000-0000-0000-000000000007"
@@ -79,7 +79,7 @@ fn a_lock_needs_a_session() {
 }
 
 #[test]
-fn a_session_that_ends_gives_its_locks_back_after_a_while() {
+fn destroyed_session_frees_locks_after_lock_delay() {
     let lines = "node n
         session 1 n
         session 2 n
@@ -95,7 +95,7 @@ fn a_session_that_ends_gives_its_locks_back_after_a_while() {
         acquire j c 2";
     check(
         lines,
-        locks,
+        format_locks,
         &expect![[r#"
         1 node n: done, wakes
         2 session 1 n: done, wakes
@@ -118,17 +118,18 @@ fn a_session_that_ends_gives_its_locks_back_after_a_while() {
 }
 
 #[test]
-fn a_session_may_take_its_keys_with_it() {
+fn delete_behavior_deletes_locked_keys() {
     let lines = "node n
         session 1 n delete
         acquire a/k a 1
         set a/other x
         destroy 1";
-    let ask =
-        |catalog: &Catalog| format!("{}, a/ at {}", locks(catalog), catalog.prefix_revision("a/"));
+    let inspect = |catalog: &Catalog| {
+        format!("{}, a/ at {}", format_locks(catalog), catalog.prefix_revision("a/"))
+    };
     check(
         lines,
-        ask,
+        inspect,
         &expect![[r#"
         1 node n: done, wakes
         2 session 1 n delete: done, wakes
@@ -142,7 +143,7 @@ fn a_session_may_take_its_keys_with_it() {
 }
 
 #[test]
-fn a_lock_that_was_given_back_is_free_at_once() {
+fn released_lock_has_no_lock_delay() {
     let lines = "node n
         session 1 n
         session 2 n
@@ -153,7 +154,7 @@ fn a_lock_that_was_given_back_is_free_at_once() {
         acquire k a 1";
     check(
         lines,
-        locks,
+        format_locks,
         &expect![[r#"
         1 node n: done, wakes
         2 session 1 n: done, wakes
@@ -170,7 +171,7 @@ fn a_lock_that_was_given_back_is_free_at_once() {
 }
 
 #[test]
-fn a_lock_delay_of_a_wrong_clock_is_forgotten() {
+fn lock_delay_from_skewed_clock_is_dropped() {
     let lines = "node n
         session 1 n
         session 2 n
@@ -180,7 +181,7 @@ fn a_lock_delay_of_a_wrong_clock_is_forgotten() {
         @4954 acquire k b 2";
     check(
         lines,
-        locks,
+        format_locks,
         &expect![[r#"
         1 node n: done, wakes
         2 session 1 n: done, wakes
@@ -196,7 +197,7 @@ fn a_lock_delay_of_a_wrong_clock_is_forgotten() {
 }
 
 #[test]
-fn a_session_ends_with_its_node_and_its_checks() {
+fn session_is_invalidated_by_its_node_or_checks() {
     let lines = "node n
         check n c passing
         service n web web
@@ -215,7 +216,7 @@ fn a_session_ends_with_its_node_and_its_checks() {
         session 7 n";
     check(
         lines,
-        locks,
+        format_locks,
         &expect![[r#"
         1 node n: done, wakes
         2 check n c passing: done, wakes
@@ -240,7 +241,7 @@ fn a_session_ends_with_its_node_and_its_checks() {
 }
 
 #[test]
-fn a_check_that_is_deregistered_ends_its_sessions() {
+fn deregistering_check_invalidates_its_sessions() {
     let lines = "node n
         check n c passing
         session 1 n release c
@@ -248,7 +249,7 @@ fn a_check_that_is_deregistered_ends_its_sessions() {
         gone n check c";
     check(
         lines,
-        locks,
+        format_locks,
         &expect![[r#"
         1 node n: done, wakes
         2 check n c passing: done, wakes
@@ -261,10 +262,10 @@ fn a_check_that_is_deregistered_ends_its_sessions() {
 }
 
 #[test]
-fn a_machine_under_a_new_name_loses_its_sessions() {
+fn renaming_node_invalidates_its_sessions() {
     check(
         "node old id-1\nsession 1 old\nnode new id-1",
-        locks,
+        format_locks,
         &expect![[r#"
         1 node old id-1: done, wakes
         2 session 1 old: done, wakes
@@ -275,10 +276,10 @@ fn a_machine_under_a_new_name_loses_its_sessions() {
 }
 
 #[test]
-fn the_same_session_is_begun_once() {
+fn session_create_is_idempotent() {
     check(
         "node n\nsession 1 n\nsession 1 n delete",
-        locks,
+        format_locks,
         &expect![[r#"
         1 node n: done, wakes
         2 session 1 n: done, wakes

@@ -13,20 +13,20 @@ use lictor_base::model::session::SessionId;
 
 use crate::catalog::apply::{kv, registration, session};
 use crate::catalog::command::{KvLock, Registration};
-use crate::catalog::operation::{Conflict, Failure, Operation, OperationOutcome, Subject};
-use crate::catalog::reply::{Changes, NoLock, Reply};
+use crate::catalog::operation::{TxnConflict, TxnFailure, TxnOperation, TxnOutcome, TxnSubject};
+use crate::catalog::reply::{Changes, LockFailure, Reply};
 use crate::catalog::state::Catalog;
 
 /// Does operations in their order; all of them or none.
-pub(super) fn transact(
+pub(super) fn apply_transaction(
     catalog: &mut Catalog,
     revision: Revision,
-    operations: &[Operation],
+    operations: &[TxnOperation],
     changes: &mut Changes,
 ) -> Reply {
     let mut draft = catalog.clone();
     let mut touched = Changes::default();
-    match run(&mut draft, revision, operations, &mut touched) {
+    match run_operations(&mut draft, revision, operations, &mut touched) {
         Ok(found) => {
             *catalog = draft;
             changes.merge(touched);
@@ -37,223 +37,225 @@ pub(super) fn transact(
 }
 
 impl Catalog {
-    /// Does operations that only look ([`Operation::is_read`]); of others, says what they would find.
+    /// Does operations that only look ([`TxnOperation::is_read`]); of others, says what they would find.
     ///
     /// # Errors
     /// Those that cannot be done, in their order.
-    pub fn look(&self, operations: &[Operation]) -> Result<Vec<OperationOutcome>, Vec<Failure>> {
-        run(&mut self.clone(), self.tables.applied, operations, &mut Changes::default())
+    pub fn dry_run_transaction(
+        &self,
+        operations: &[TxnOperation],
+    ) -> Result<Vec<TxnOutcome>, Vec<TxnFailure>> {
+        run_operations(&mut self.clone(), self.tables.applied, operations, &mut Changes::default())
     }
 }
 
-fn run(
+fn run_operations(
     catalog: &mut Catalog,
     revision: Revision,
-    operations: &[Operation],
+    operations: &[TxnOperation],
     changes: &mut Changes,
-) -> Result<Vec<OperationOutcome>, Vec<Failure>> {
+) -> Result<Vec<TxnOutcome>, Vec<TxnFailure>> {
     let (mut found, mut failures) = (Vec::new(), Vec::new());
     let mut bytes: usize = 0;
-    for (place, operation) in operations.iter().enumerate() {
-        match step(catalog, revision, operation, changes) {
+    for (index, operation) in operations.iter().enumerate() {
+        match run_operation(catalog, revision, operation, changes) {
             Ok(more) => {
-                bytes += more.iter().map(OperationOutcome::bytes).sum::<usize>();
+                bytes += more.iter().map(TxnOutcome::estimated_bytes).sum::<usize>();
                 if TRANSACTION_RESULT_BYTES_MAX < bytes {
-                    failures.push(Failure { place, conflict: Conflict::FoundTooMuch });
+                    failures.push(TxnFailure { index, conflict: TxnConflict::FoundTooMuch });
                     return Err(failures);
                 }
                 found.extend(more);
             }
-            Err(conflict) => failures.push(Failure { place, conflict }),
+            Err(conflict) => failures.push(TxnFailure { index, conflict }),
         }
     }
     if failures.is_empty() { Ok(found) } else { Err(failures) }
 }
 
 /// Does one operation: what it found.
-fn step(
+fn run_operation(
     catalog: &mut Catalog,
     revision: Revision,
-    operation: &Operation,
+    operation: &TxnOperation,
     changes: &mut Changes,
-) -> Result<Vec<OperationOutcome>, Conflict> {
+) -> Result<Vec<TxnOutcome>, TxnConflict> {
     match operation {
-        Operation::KvGet { key } => {
-            let pair = pair(catalog, key).ok_or_else(|| Conflict::KeyMissing(key.clone()))?;
-            Ok(vec![OperationOutcome::Key(pair)])
+        TxnOperation::KvGet { key } => {
+            let pair =
+                get_pair(catalog, key).ok_or_else(|| TxnConflict::KeyMissing(key.clone()))?;
+            Ok(vec![TxnOutcome::Key(pair)])
         }
-        Operation::KvGetOrEmpty { key } => Ok(vec![OperationOutcome::Key(
-            pair(catalog, key).unwrap_or_else(|| KvPair::empty(key.clone())),
+        TxnOperation::KvGetOrEmpty { key } => Ok(vec![TxnOutcome::Key(
+            get_pair(catalog, key).unwrap_or_else(|| KvPair::empty(key.clone())),
         )]),
-        Operation::KvGetTree { prefix } => {
-            let pairs = catalog.keys_with_prefix(prefix);
-            Ok(pairs.map(|pair| OperationOutcome::Key((**pair).clone())).collect())
+        TxnOperation::KvGetTree { prefix } => {
+            let pairs = catalog.pairs_with_prefix(prefix);
+            Ok(pairs.map(|pair| TxnOutcome::Key((**pair).clone())).collect())
         }
-        Operation::KvCheckIndex { key, revision } => check_index(catalog, key, *revision),
-        Operation::KvCheckSession { key, session } => check_holder(catalog, key, *session),
-        Operation::KvCheckNotExists { key } => match pair(catalog, key) {
-            Some(_) => Err(Conflict::KeyExists(key.clone())),
+        TxnOperation::KvCheckIndex { key, revision } => check_index(catalog, key, *revision),
+        TxnOperation::KvCheckSession { key, session } => check_lock_holder(catalog, key, *session),
+        TxnOperation::KvCheckNotExists { key } => match get_pair(catalog, key) {
+            Some(_) => Err(TxnConflict::KeyExists(key.clone())),
             None => Ok(Vec::new()),
         },
-        Operation::KvSet(set) => {
-            let stale = || Conflict::KeySetStale(set.key.clone());
-            done(kv::set(catalog, revision, set, changes), stale)?;
-            Ok(bare(catalog, &set.key))
+        TxnOperation::KvSet(set) => {
+            let stale = || TxnConflict::KeySetStale(set.key.clone());
+            reply_to_result(kv::set_key(catalog, revision, set, changes), stale)?;
+            Ok(outcome_without_value(catalog, &set.key))
         }
-        Operation::KvAcquire(lock) => {
-            locked(kv::acquire(catalog, revision, lock, changes), catalog, lock)
+        TxnOperation::KvAcquire(lock) => {
+            lock_reply_to_result(kv::acquire_lock(catalog, revision, lock, changes), catalog, lock)
         }
-        Operation::KvRelease(lock) => {
-            locked(kv::release(catalog, revision, lock, changes), catalog, lock)
+        TxnOperation::KvRelease(lock) => {
+            lock_reply_to_result(kv::release_lock(catalog, revision, lock, changes), catalog, lock)
         }
-        Operation::KvDelete(delete) => {
-            let stale = || Conflict::KeyDeleteStale(delete.key.clone());
-            done(kv::delete(catalog, revision, delete, changes), stale)
+        TxnOperation::KvDelete(delete) => {
+            let stale = || TxnConflict::KeyDeleteStale(delete.key.clone());
+            reply_to_result(kv::delete_key(catalog, revision, delete, changes), stale)
         }
-        Operation::KvDeleteTree(tree) => {
+        TxnOperation::KvDeleteTree(tree) => {
             kv::delete_tree(catalog, revision, tree, changes);
             Ok(Vec::new())
         }
-        Operation::Get { subject } => {
-            let found = find(catalog, subject).ok_or_else(|| Conflict::Missing(subject.clone()))?;
+        TxnOperation::Get { subject } => {
+            let found = find_subject(catalog, subject)
+                .ok_or_else(|| TxnConflict::Missing(subject.clone()))?;
             Ok(vec![found])
         }
-        Operation::GetNodeById { id } => {
+        TxnOperation::GetNodeById { id } => {
             let entry = catalog.node_by_id(id);
-            let entry = entry.ok_or_else(|| Conflict::NodeIdMissing(id.clone()))?;
-            Ok(vec![OperationOutcome::Node((*entry.node).clone())])
+            let entry = entry.ok_or_else(|| TxnConflict::NodeIdMissing(id.clone()))?;
+            Ok(vec![TxnOutcome::Node((*entry.node).clone())])
         }
-        Operation::Register { subject, registration, cas } => {
+        TxnOperation::Register { subject, registration, cas } => {
             register(catalog, revision, subject, registration, *cas, changes)
         }
-        Operation::Deregister { subject, cas } => {
+        TxnOperation::Deregister { subject, cas } => {
             deregister(catalog, revision, subject, *cas, changes)
         }
-        Operation::SessionDestroy(destroy) => {
+        TxnOperation::SessionDestroy(destroy) => {
             session::destroy(catalog, revision, destroy, changes);
             Ok(Vec::new())
         }
-        Operation::Impossible { what } => Err(Conflict::Impossible(what.clone())),
-        Operation::Unknown => Err(Conflict::Unknown),
+        TxnOperation::Impossible { what } => Err(TxnConflict::Impossible(what.clone())),
+        TxnOperation::Unknown => Err(TxnConflict::Unknown),
     }
 }
 
 fn check_index(
     catalog: &Catalog,
     key: &KvKey,
-    wanted: Revision,
-) -> Result<Vec<OperationOutcome>, Conflict> {
-    let pair = pair(catalog, key).ok_or_else(|| Conflict::IndexMissing(key.clone()))?;
+    expected: Revision,
+) -> Result<Vec<TxnOutcome>, TxnConflict> {
+    let pair = get_pair(catalog, key).ok_or_else(|| TxnConflict::IndexMissing(key.clone()))?;
     let found = pair.modify_revision;
-    if found != wanted {
-        return Err(Conflict::IndexDiffers { key: key.clone(), found, wanted });
+    if found != expected {
+        return Err(TxnConflict::IndexDiffers { key: key.clone(), found, wanted: expected });
     }
-    Ok(bare(catalog, key))
+    Ok(outcome_without_value(catalog, key))
 }
 
-fn check_holder(
+fn check_lock_holder(
     catalog: &Catalog,
     key: &KvKey,
-    wanted: Option<SessionId>,
-) -> Result<Vec<OperationOutcome>, Conflict> {
-    let pair = pair(catalog, key).ok_or_else(|| Conflict::HolderMissing(key.clone()))?;
+    expected: Option<SessionId>,
+) -> Result<Vec<TxnOutcome>, TxnConflict> {
+    let pair = get_pair(catalog, key).ok_or_else(|| TxnConflict::HolderMissing(key.clone()))?;
     let found = pair.session;
-    if found != wanted {
-        return Err(Conflict::HolderDiffers { key: key.clone(), found, wanted });
+    if found != expected {
+        return Err(TxnConflict::HolderDiffers { key: key.clone(), found, wanted: expected });
     }
-    Ok(bare(catalog, key))
+    Ok(outcome_without_value(catalog, key))
 }
 
 fn register(
     catalog: &mut Catalog,
     revision: Revision,
-    subject: &Subject,
+    subject: &TxnSubject,
     registration: &Registration,
     cas: Option<Revision>,
     changes: &mut Changes,
-) -> Result<Vec<OperationOutcome>, Conflict> {
-    let stale = || Conflict::SetStale(subject.clone());
+) -> Result<Vec<TxnOutcome>, TxnConflict> {
+    let stale = || TxnConflict::SetStale(subject.clone());
     // Revision 0 is "must not exist", and what does not exist has revision 0.
-    let modified = find(catalog, subject).map(|found| found.modify_revision()).unwrap_or_default();
+    let modified =
+        find_subject(catalog, subject).map(|found| found.modify_revision()).unwrap_or_default();
     if cas.is_some_and(|cas| cas != modified) {
         return Err(stale());
     }
-    done(registration::register(catalog, revision, registration, changes), stale)?;
-    Ok(find(catalog, subject).into_iter().collect())
+    reply_to_result(registration::register(catalog, revision, registration, changes), stale)?;
+    Ok(find_subject(catalog, subject).into_iter().collect())
 }
 
 fn deregister(
     catalog: &mut Catalog,
     revision: Revision,
-    subject: &Subject,
+    subject: &TxnSubject,
     cas: Option<Revision>,
     changes: &mut Changes,
-) -> Result<Vec<OperationOutcome>, Conflict> {
+) -> Result<Vec<TxnOutcome>, TxnConflict> {
     // Unlike a key, what is not there cannot be deleted at a revision.
-    let modified = find(catalog, subject).map(|found| found.modify_revision());
+    let modified = find_subject(catalog, subject).map(|found| found.modify_revision());
     if cas.is_some() && cas != modified {
-        return Err(Conflict::DeleteStale(subject.clone()));
+        return Err(TxnConflict::DeleteStale(subject.clone()));
     }
-    registration::deregister(catalog, revision, &subject.deregistration(), changes);
+    registration::deregister(catalog, revision, &subject.to_deregistration(), changes);
     Ok(Vec::new())
 }
 
-fn find(catalog: &Catalog, subject: &Subject) -> Option<OperationOutcome> {
+fn find_subject(catalog: &Catalog, subject: &TxnSubject) -> Option<TxnOutcome> {
     match subject {
-        Subject::Node(node) => {
-            Some(OperationOutcome::Node((*catalog.nodes.get(node)?.node).clone()))
-        }
-        Subject::Service(node, id) => {
+        TxnSubject::Node(node) => Some(TxnOutcome::Node((*catalog.nodes.get(node)?.node).clone())),
+        TxnSubject::Service(node, id) => {
             let entry = catalog.nodes.get(node)?;
-            Some(OperationOutcome::Service(
-                entry.node.name.clone(),
-                (**entry.services.get(id)?).clone(),
-            ))
+            Some(TxnOutcome::Service(entry.node.name.clone(), (**entry.services.get(id)?).clone()))
         }
-        Subject::Check(node, id) => {
-            Some(OperationOutcome::Check((**catalog.nodes.get(node)?.checks.get(id)?).clone()))
+        TxnSubject::Check(node, id) => {
+            Some(TxnOutcome::Check((**catalog.nodes.get(node)?.checks.get(id)?).clone()))
         }
     }
 }
 
-fn pair(catalog: &Catalog, key: &KvKey) -> Option<KvPair> {
+fn get_pair(catalog: &Catalog, key: &KvKey) -> Option<KvPair> {
     catalog.kv.get(key).map(|pair| (**pair).clone())
 }
 
 /// An entry without its value, which who wrote it knows.
-fn bare(catalog: &Catalog, key: &KvKey) -> Vec<OperationOutcome> {
-    let pair = pair(catalog, key);
-    pair.map(|pair| OperationOutcome::Key(KvPair { value: Bytes::new(), ..pair }))
-        .into_iter()
-        .collect()
+fn outcome_without_value(catalog: &Catalog, key: &KvKey) -> Vec<TxnOutcome> {
+    let pair = get_pair(catalog, key);
+    pair.map(|pair| TxnOutcome::Key(KvPair { value: Bytes::new(), ..pair })).into_iter().collect()
 }
 
 /// What became of a change that finds nothing; `stale` says so of one that names another revision.
-fn done(reply: Reply, stale: impl FnOnce() -> Conflict) -> Result<Vec<OperationOutcome>, Conflict> {
+fn reply_to_result(
+    reply: Reply,
+    stale: impl FnOnce() -> TxnConflict,
+) -> Result<Vec<TxnOutcome>, TxnConflict> {
     match reply {
         Reply::Done(_) => Ok(Vec::new()),
-        Reply::Rejected(reject) => Err(Conflict::Rejected(reject)),
+        Reply::Rejected(reject) => Err(TxnConflict::Rejected(reject)),
         Reply::CasMismatch => Err(stale()),
-        Reply::NoLock(_) | Reply::Transacted(_) | Reply::Aborted(_) | Reply::Updated(_) => {
+        Reply::LockFailed(_) | Reply::Transacted(_) | Reply::Aborted(_) | Reply::Updated(_) => {
             unreachable!("only locks, transactions and zone updates are answered so: {reply:?}")
         }
     }
 }
 
 /// What became of a change to a lock.
-fn locked(
+fn lock_reply_to_result(
     reply: Reply,
     catalog: &Catalog,
     lock: &KvLock,
-) -> Result<Vec<OperationOutcome>, Conflict> {
+) -> Result<Vec<TxnOutcome>, TxnConflict> {
     let key = lock.key.clone();
     match reply {
-        Reply::NoLock(NoLock::Held) => Err(Conflict::LockHeld(key)),
-        Reply::NoLock(NoLock::NotHeld) => Err(Conflict::LockNotHeld(key)),
-        Reply::NoLock(NoLock::Delayed) => Err(Conflict::LockDelayed(key)),
+        Reply::LockFailed(LockFailure::Held) => Err(TxnConflict::LockHeld(key)),
+        Reply::LockFailed(LockFailure::NotHeld) => Err(TxnConflict::LockNotHeld(key)),
+        Reply::LockFailed(LockFailure::Delayed) => Err(TxnConflict::LockDelayed(key)),
         other => {
-            done(other, || Conflict::LockHeld(key))?;
-            Ok(bare(catalog, &lock.key))
+            reply_to_result(other, || TxnConflict::LockHeld(key))?;
+            Ok(outcome_without_value(catalog, &lock.key))
         }
     }
 }

@@ -10,41 +10,41 @@ use crate::catalog::Catalog;
 use crate::catalog::apply::apply;
 use crate::catalog::apply::tests::check;
 use crate::catalog::command::{Command, KvSet, Transaction};
-use crate::catalog::fixture::transaction::step;
-use crate::catalog::operation::{Conflict, Failure, Operation, OperationOutcome};
+use crate::catalog::fixture::transaction::parse_operation;
+use crate::catalog::operation::{TxnConflict, TxnFailure, TxnOperation, TxnOutcome};
 use crate::catalog::reply::Reply;
 
-pub(in crate::catalog::apply) fn show_found(found: &[OperationOutcome]) -> String {
-    let show = |found: &OperationOutcome| match found {
-        OperationOutcome::Key(pair) => {
+pub(in crate::catalog::apply) fn format_outcomes(found: &[TxnOutcome]) -> String {
+    let format_one = |found: &TxnOutcome| match found {
+        TxnOutcome::Key(pair) => {
             let value = String::from_utf8_lossy(&pair.value).into_owned();
             format!("{}={value}@{}", pair.key, pair.modify_revision.0)
         }
-        OperationOutcome::Node(node) => format!("node {}@{}", node.name, node.modify_revision.0),
-        OperationOutcome::Service(node, service) => {
+        TxnOutcome::Node(node) => format!("node {}@{}", node.name, node.modify_revision.0),
+        TxnOutcome::Service(node, service) => {
             format!("service {} on {node}@{}", service.id, service.modify_revision.0)
         }
-        OperationOutcome::Check(check) => format!("check {}@{}", check.id, check.modify_revision.0),
+        TxnOutcome::Check(check) => format!("check {}@{}", check.id, check.modify_revision.0),
     };
-    format!("found [{}]", found.iter().map(show).collect::<Vec<_>>().join(", "))
+    format!("found [{}]", found.iter().map(format_one).collect::<Vec<_>>().join(", "))
 }
 
-pub(in crate::catalog::apply) fn show_failures(failures: &[Failure]) -> String {
-    let show = |failure: &Failure| format!("\n    {} {}", failure.place, failure.conflict);
-    failures.iter().map(show).collect()
+pub(in crate::catalog::apply) fn format_failures(failures: &[TxnFailure]) -> String {
+    let format_one = |failure: &TxnFailure| format!("\n    {} {}", failure.index, failure.conflict);
+    failures.iter().map(format_one).collect()
 }
 
 /// What a catalog holds, in short.
-fn show(catalog: &Catalog) -> String {
+fn format_catalog(catalog: &Catalog) -> String {
     let keys = catalog.keys().map(ToString::to_string);
     let nodes = catalog.nodes().map(|entry| entry.node.name.to_string());
     let services = catalog.services().map(|entry| entry.name.to_string());
-    let shown: Vec<String> = keys.chain(nodes).chain(services).collect();
-    shown.join(" ")
+    let names: Vec<String> = keys.chain(nodes).chain(services).collect();
+    names.join(" ")
 }
 
 #[test]
-fn keys_are_set_locked_and_looked_at_together() {
+fn kv_operations_apply_atomically() {
     check(
         "set a 1
          transact set b 2; get b; get a; delete b; get-or-empty b
@@ -55,7 +55,7 @@ fn keys_are_set_locked_and_looked_at_together() {
          node n1
          session 1 n1
          transact acquire l v 1; holder l 1; acquire l w 1; release l w 1; holder l -",
-        show,
+        format_catalog,
         &expect![[r#"
             1 set a 1: done, wakes
             2 transact set b 2; get b; get a; delete b; get-or-empty b: found [b=@2, b=2@2, a=1@1, b=@0], wakes
@@ -72,14 +72,14 @@ fn keys_are_set_locked_and_looked_at_together() {
 }
 
 #[test]
-fn nodes_services_and_checks_come_and_go_together() {
+fn catalog_operations_apply_atomically() {
     check(
         "transact node n1 i1; service n1 s1 web; check n1 c1 passing s1; look n1; look-id i1
          transact node n2 cas 0; service n1 s2 web cas 0; check n1 c2 critical cas 0
          transact look n1 service s1; look n1 check c1; service n1 s1 web t cas 1
          transact gone n1 check c2 cas 2; gone n1 service s2; gone n2 cas 2
          transact gone n2; gone n9 service s9; gone n9 check c9",
-        show,
+        format_catalog,
         &expect![[r#"
             1 transact node n1 i1; service n1 s1 web; check n1 c1 passing s1; look n1; look-id i1: found [node n1@1, service s1 on n1@1, check c1@1, node n1@1, node n1@1], wakes
             2 transact node n2 cas 0; service n1 s2 web cas 0; check n1 c2 critical cas 0: found [node n2@2, service s2 on n1@2, check c2@2], wakes
@@ -92,7 +92,7 @@ fn nodes_services_and_checks_come_and_go_together() {
 }
 
 #[test]
-fn one_failure_undoes_all_and_all_failures_are_told() {
+fn failure_rolls_back_and_all_failures_are_reported() {
     check(
         "set a 1
          node n1
@@ -109,7 +109,7 @@ fn one_failure_undoes_all_and_all_failures_are_told() {
          transact set b 1; newer
          destroy 1
          transact acquire l w 2",
-        show,
+        format_catalog,
         &expect![[r#"
             1 set a 1: done, wakes
             2 node n1: done, wakes
@@ -161,12 +161,12 @@ fn one_failure_undoes_all_and_all_failures_are_told() {
 }
 
 #[test]
-fn a_transaction_that_changes_nothing_wakes_nobody() {
+fn no_op_transaction_wakes_no_watcher() {
     check(
         "set a 1
          transact get a; set a 1; delete zz
          transact get zz",
-        show,
+        format_catalog,
         &expect![[r#"
             1 set a 1: done, wakes
             2 transact get a; set a 1; delete zz: found [a=1@1, a=@1]
@@ -178,17 +178,19 @@ fn a_transaction_that_changes_nothing_wakes_nobody() {
 }
 
 #[test]
-fn what_a_read_transaction_finds_is_the_same_without_a_place_in_the_log() {
-    let look = |catalog: &Catalog| {
-        let operations = ["get a", "look n1", "get zz", "absent a"].map(step);
-        assert!(operations.iter().all(Operation::is_read));
-        let some = catalog.look(&operations[..2]).map(|found| show_found(&found));
-        let all = catalog.look(&operations).map_err(|failures| show_failures(&failures));
+fn read_only_transaction_needs_no_log_entry() {
+    let inspect = |catalog: &Catalog| {
+        let operations = ["get a", "look n1", "get zz", "absent a"].map(parse_operation);
+        assert!(operations.iter().all(TxnOperation::is_read_only));
+        let some =
+            catalog.dry_run_transaction(&operations[..2]).map(|found| format_outcomes(&found));
+        let all =
+            catalog.dry_run_transaction(&operations).map_err(|failures| format_failures(&failures));
         format!("{}{}", some.unwrap(), all.unwrap_err())
     };
     check(
         "set a 1\nnode n1",
-        look,
+        inspect,
         &expect![[r#"
         1 set a 1: done, wakes
         2 node n1: done, wakes
@@ -200,7 +202,7 @@ fn what_a_read_transaction_finds_is_the_same_without_a_place_in_the_log() {
 }
 
 #[test]
-fn a_transaction_finds_no_more_than_an_answer_may_hold() {
+fn transaction_result_size_is_limited() {
     let mut catalog = Catalog::default();
     let value = Bytes::from(vec![b'x'; 1024 * 1024]);
     for (revision, key) in (1..).zip(["a/1", "a/2", "a/3"]) {
@@ -208,12 +210,16 @@ fn a_transaction_finds_no_more_than_an_answer_may_hold() {
             KvSet { key: KvKey::new(key).unwrap(), value: value.clone(), flags: 0, cas: None };
         apply(&mut catalog, Revision(revision), Now(0), &Command::KvSet(set));
     }
-    let trees = |count: usize| vec![step("tree a/"); count];
-    assert_eq!(catalog.look(&trees(5)).map(|found| found.len()), Ok(15));
+    let trees = |count: usize| vec![parse_operation("tree a/"); count];
+    assert_eq!(catalog.dry_run_transaction(&trees(5)).map(|found| found.len()), Ok(15));
     let mut operations = trees(7);
-    operations.push(step("get none"));
-    let failure = Failure { place: 5, conflict: Conflict::FoundTooMuch };
-    assert_eq!(catalog.look(&operations), Err(vec![failure.clone()]), "the rest is not looked for");
+    operations.push(parse_operation("get none"));
+    let failure = TxnFailure { index: 5, conflict: TxnConflict::FoundTooMuch };
+    assert_eq!(
+        catalog.dry_run_transaction(&operations),
+        Err(vec![failure.clone()]),
+        "the rest is not looked for"
+    );
     let reply =
         apply(&mut catalog, Revision(9), Now(0), &Command::Transact(Transaction { operations })).0;
     assert_eq!(reply, Reply::Aborted(vec![failure]));

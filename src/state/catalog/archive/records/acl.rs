@@ -11,10 +11,10 @@ use serde_json::Value as Json;
 use crate::acl::AclRule;
 use crate::acl::auth_method::{AuthMethod, BindingKind, BindingRule};
 use crate::acl::stored::{
-    AclPolicy, AclRole, AclToken, Identities, LegacyRules, NodeIdentity, ServiceIdentity,
+    AclIdentities, AclPolicy, AclRole, AclToken, LegacyRules, NodeIdentity, ServiceIdentity,
     TemplatedPolicy,
 };
-use crate::catalog::archive::records::packed::{Packed, entry, field, is_zero, map};
+use crate::catalog::archive::records::packed::{ConsulCodec, field, is_go_zero, map, map_entry};
 
 record!(AclToken {
     accessor: "AccessorID",
@@ -25,17 +25,17 @@ record!(AclToken {
     identities: "",
     is_local: "Local",
     created: "CreateTime",
-    expires: "ExpirationTime" as Expiry,
+    expires: "ExpirationTime" as TokenExpiry,
     method: "AuthMethod",
-    legacy: "" as LegacyFields,
+    legacy: "" as LegacyTokenFields,
     create_revision: "CreateIndex",
     modify_revision: "ModifyIndex",
 });
 
 record!(LegacyRules {
-    is_management: "Type" as TokenType,
+    is_management: "Type" as LegacyTokenType,
     text: "Rules",
-    rules: "" as ParsedLater,
+    rules: "" as UnparsedRules,
 });
 
 record!(AclPolicy {
@@ -43,7 +43,7 @@ record!(AclPolicy {
     name: "Name",
     description: "Description",
     text: "Rules",
-    rules: "" as ParsedLater,
+    rules: "" as UnparsedRules,
     datacenters: "Datacenters",
     create_revision: "CreateIndex",
     modify_revision: "ModifyIndex",
@@ -59,7 +59,7 @@ record!(AclRole {
     modify_revision: "ModifyIndex",
 });
 
-record!(Identities {
+record!(AclIdentities {
     services: "ServiceIdentities",
     nodes: "NodeIdentities",
     templated: "TemplatedPolicies",
@@ -102,16 +102,16 @@ record!(BindingRule {
 struct LinkedIds(Vec<UuidText>);
 
 /// Consul writes nil or the zero time for a token that does not expire.
-struct Expiry(Option<Now>);
+struct TokenExpiry(Option<Now>);
 
 /// `Type` and `Rules`, which only tokens of the kind before Consul 1.4 have.
-struct LegacyFields(Option<LegacyRules>);
+struct LegacyTokenFields(Option<LegacyRules>);
 
 /// Whether such a token may do everything.
-struct TokenType(bool);
+struct LegacyTokenType(bool);
 
 /// What a text of rules means. The loader parses it.
-struct ParsedLater(Vec<AclRule>);
+struct UnparsedRules(Vec<AclRule>);
 
 struct TemplateVariables(String);
 
@@ -124,17 +124,17 @@ packed! {
         let links = value.as_array().into_iter().flatten();
         links.map(|link| field(link, "ID")).collect::<Result<_, _>>().map(Self)
     };
-    Expiry: |it| it.0.pack(), |value| Ok(Self(Some(Now::unpack(value)?).filter(|time| time.0 != 0)));
-    LegacyFields: |it| it.0.pack(), |token| {
-        let is_legacy = !is_zero(entry(token, "Type")) || !is_zero(entry(token, "Rules"));
+    TokenExpiry: |it| it.0.pack(), |value| Ok(Self(Some(Now::unpack(value)?).filter(|time| time.0 != 0)));
+    LegacyTokenFields: |it| it.0.pack(), |token| {
+        let is_legacy = !is_go_zero(map_entry(token, "Type")) || !is_go_zero(map_entry(token, "Rules"));
         is_legacy.then(|| LegacyRules::unpack(token)).transpose().map(Self)
     };
-    TokenType: |it| if it.0 { "management" } else { "client" }, |value| Ok(Self(value.as_str() == Some("management")));
-    ParsedLater: |_it| Value::Nil, |_value| Ok(Self(Vec::new()));
+    LegacyTokenType: |it| if it.0 { "management" } else { "client" }, |value| Ok(Self(value.as_str() == Some("management")));
+    UnparsedRules: |_it| Value::Nil, |_value| Ok(Self(Vec::new()));
     TemplateVariables: |it| map([("Name", it.0.pack())]), |value| field(value, "Name").map(Self);
     Milliseconds: |it| Duration::from_millis(it.0).pack(), |value| Ok(Self(u64::unpack(value)? / 1_000_000));
     JsonText: |it| serde_json::from_str(&it.0).ok().filter(Json::is_object).pack(),
         |value| Ok(Self(Json::unpack(value)?.to_string()));
     TokenSecret: |it| it.as_str(), |value| Ok(Self::new(&Option::<String>::unpack(value)?.ok_or("it is empty")?));
-    BindingKind: |it| it.word(), |value| Ok(Self::of(&String::unpack(value)?).unwrap_or(Self::Unknown));
+    BindingKind: |it| it.as_str(), |value| Ok(Self::parse(&String::unpack(value)?).unwrap_or(Self::Unknown));
 }

@@ -15,15 +15,19 @@ use rmpv::Value;
 use crate::acl::AclRule;
 use crate::acl::auth_method::{BindingKind, BindingRule};
 use crate::acl::stored::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, AclPolicy, AclToken};
-use crate::catalog::archive::records::left_out::{ENTERPRISE, NO_PEERING, OLD_SERVERS};
-use crate::catalog::archive::records::packed::{Packed, entry, field, is_zero, map};
-use crate::catalog::archive::records::{ACL_BOOTSTRAP, Provenance, kind, loose_ends};
-use crate::catalog::row::is_staged;
+use crate::catalog::archive::records::packed::{ConsulCodec, field, is_go_zero, map, map_entry};
+use crate::catalog::archive::records::provenance::{
+    REASON_ENTERPRISE, REASON_NO_PEERING, REASON_OLD_SERVERS,
+};
+use crate::catalog::archive::records::{
+    ACL_BOOTSTRAP_INDEX, ArchiveProvenance, dangling, record_type,
+};
+use crate::catalog::row::is_staged_row;
 use crate::catalog::state::Catalog;
 
 /// Reads the texts of ACL rules, whose language a floor above this one knows.
 #[derive(Clone, Copy)]
-pub struct RuleParser {
+pub struct AclRuleParser {
     pub policy: fn(&str) -> Result<Vec<AclRule>, String>,
     /// For tokens of the kind before Consul 1.4.
     pub legacy: fn(&str) -> Result<Vec<AclRule>, String>,
@@ -35,142 +39,151 @@ pub struct RuleParser {
 /// What is wrong with it, for people.
 pub(in crate::catalog::archive) fn load(
     source: &mut dyn BufRead,
-    rules: RuleParser,
-) -> Result<(Catalog, Provenance), String> {
+    rules: AclRuleParser,
+) -> Result<(Catalog, ArchiveProvenance), String> {
     let header = read_value(source).unwrap_or(Value::Nil);
-    let last = entry(&header, "LastIndex").as_u64().map(Revision);
-    let last = last.ok_or("neither Consul nor lictor wrote it; save the snapshot again")?;
-    let provenance =
-        Provenance { is_consuls: is_zero(entry(&header, "Lictor")), ..Provenance::default() };
-    let mut loader = RecordLoader { catalog: Catalog::default(), provenance, rules };
-    loader.catalog.tables.applied = last;
+    let last_index = map_entry(&header, "LastIndex").as_u64().map(Revision);
+    let last_index =
+        last_index.ok_or("neither Consul nor lictor wrote it; save the snapshot again")?;
+    let provenance = ArchiveProvenance {
+        is_from_consul: is_go_zero(map_entry(&header, "Lictor")),
+        ..ArchiveProvenance::default()
+    };
+    let mut loader = RecordLoader { catalog: Catalog::default(), provenance, rule_parser: rules };
+    loader.catalog.tables.applied = last_index;
     for number in 1_u64.. {
         let Some(kind) = (&mut *source).bytes().next() else { break };
-        let kind = kind.map_err(|fault| fault.to_string())?;
-        let record = read_value(source).map_err(|fault| {
+        let kind = kind.map_err(|error| error.to_string())?;
+        let record = read_value(source).map_err(|error| {
             format!(
-                "record {number} cannot be read as MessagePack ({fault}); save the snapshot again"
+                "record {number} cannot be read as MessagePack ({error}); save the snapshot again"
             )
         })?;
-        loader.take(kind, &record).map_err(|fault| format!("record {number}: {fault}"))?;
+        loader.load_record(kind, &record).map_err(|error| format!("record {number}: {error}"))?;
     }
-    loose_ends::drop_sessions(&mut loader.catalog, &mut loader.provenance);
-    loose_ends::drop_links(&mut loader.catalog, &mut loader.provenance);
+    dangling::drop_dangling_sessions(&mut loader.catalog, &mut loader.provenance);
+    dangling::drop_dangling_acl_links(&mut loader.catalog, &mut loader.provenance);
     Ok((loader.catalog, loader.provenance))
 }
 
 fn read_value(source: &mut dyn BufRead) -> io::Result<Value> {
     // The library would read it as nil.
-    if source.fill_buf()?.first() == Some(&NEVER_USED) {
+    if source.fill_buf()?.first() == Some(&MSGPACK_RESERVED_BYTE) {
         return Err(io::Error::other("no value begins with its first byte"));
     }
     let mut limited = source.take(SNAPSHOT_RECORD_BYTES_MAX);
-    rmpv::decode::read_value_with_max_depth(&mut limited, DEPTH_MAX).map_err(|fault| match limited
+    rmpv::decode::read_value_with_max_depth(&mut limited, DEPTH_MAX).map_err(|error| match limited
         .limit()
     {
         0 => io::Error::other(format!("it is larger than {SNAPSHOT_RECORD_BYTES_MAX} bytes")),
-        _ => fault.into(),
+        _ => error.into(),
     })
 }
 
 struct RecordLoader {
     catalog: Catalog,
-    provenance: Provenance,
-    rules: RuleParser,
+    provenance: ArchiveProvenance,
+    rule_parser: AclRuleParser,
 }
 
 impl RecordLoader {
     /// Puts a record into the catalog, or counts it as left out.
-    fn take(&mut self, kind: u8, record: &Value) -> Result<(), String> {
-        let Some((called, named_by, subject)) = subject_of(kind, record) else {
-            if kind != kind::CHUNKS || !is_zero(record) {
-                self.provenance.leave_out_type(kind);
+    fn load_record(&mut self, kind: u8, record: &Value) -> Result<(), String> {
+        let Some((label, name_field, subject)) = describe_record(kind, record) else {
+            if kind != record_type::CHUNKS || !is_go_zero(record) {
+                self.provenance.record_skipped_type(kind);
             }
             return Ok(());
         };
-        if !record.is_map() && kind != kind::COORDINATES {
+        if !record.is_map() && kind != record_type::COORDINATES {
             return Err(format!(
-                "it has the type of {called}, but no fields; save the snapshot again"
+                "it has the type of {label}, but no fields; save the snapshot again"
             ));
         }
-        let name = || field::<String>(subject, named_by).unwrap_or_default();
-        if let Some((reason, home)) = other_home(record).or_else(|| other_home(subject)) {
-            self.provenance.is_enterprise |= reason == ENTERPRISE;
-            self.provenance.leave_out(called, reason, Some(format!("`{}` of `{home}`", name())));
+        let name = || field::<String>(subject, name_field).unwrap_or_default();
+        if let Some((reason, tenant)) = foreign_tenant(record).or_else(|| foreign_tenant(subject)) {
+            self.provenance.is_enterprise |= reason == REASON_ENTERPRISE;
+            self.provenance.record_skipped(
+                label,
+                reason,
+                Some(format!("`{}` of `{tenant}`", name())),
+            );
             return Ok(());
         }
-        let Err(fault) = self.put(kind, record) else { return Ok(()) };
-        if !self.provenance.is_consuls {
-            return Err(format!("`{}` of the {called}: {fault}", name()));
+        let Err(error) = self.put_record(kind, record) else { return Ok(()) };
+        if !self.provenance.is_from_consul {
+            return Err(format!("`{}` of the {label}: {error}", name()));
         }
         // Without a policy that denies something, a token might be allowed more than before.
-        if matches!(kind, kind::POLICY | kind::ROLE | kind::INDEX) {
+        if matches!(kind, record_type::POLICY | record_type::ROLE | record_type::INDEX) {
             return Err(format!(
-                "`{}` of the {called}: {fault}; correct it in Consul, and save again",
+                "`{}` of the {label}: {error}; correct it in Consul, and save again",
                 name()
             ));
         }
         let name: String = name().chars().take(NAME_CHARS_MAX).collect();
-        self.provenance.leave_out(
-            called,
+        self.provenance.record_skipped(
+            label,
             "lictor cannot hold them",
-            Some(format!("`{name}` ({fault})")),
+            Some(format!("`{name}` ({error})")),
         );
         Ok(())
     }
 
-    fn put(&mut self, kind: u8, record: &Value) -> Result<(), String> {
+    fn put_record(&mut self, kind: u8, record: &Value) -> Result<(), String> {
         let catalog = &mut self.catalog;
         match kind {
-            kind::REGISTRATION => self.register(record)?,
-            kind::COORDINATES => self.locate(record)?,
-            kind::KEY => catalog.put_pair(&shared(record)?),
-            kind::TOMBSTONE => {
+            record_type::REGISTRATION => self.put_registration(record)?,
+            record_type::COORDINATES => self.put_coordinates(record)?,
+            record_type::KEY => catalog.put_kv_pair(&unpack_arc(record)?),
+            record_type::TOMBSTONE => {
                 // Consul keeps the tombstone of a key that was written again.
                 let key = field(record, "Key")?;
                 if !catalog.kv.contains_key(&key) {
                     catalog.tombstones.insert(key, field(record, "ModifyIndex")?);
                 }
             }
-            kind::SESSION => catalog.put_session(&shared(record)?),
-            kind::PREPARED_QUERY => catalog.put_prepared(&shared(record)?),
-            kind::AUTOPILOT => catalog.autopilot = Some(shared(record)?),
-            kind::TOKEN => self.put_token(record.clone())?,
-            kind::OLD_TOKEN => {
-                let [secret, name] = ["ID", "Name"].map(|name| entry(record, name).clone());
+            record_type::SESSION => catalog.put_session(&unpack_arc(record)?),
+            record_type::PREPARED_QUERY => catalog.put_prepared_query(&unpack_arc(record)?),
+            record_type::AUTOPILOT => catalog.autopilot = Some(unpack_arc(record)?),
+            record_type::TOKEN => self.put_token(record.clone())?,
+            record_type::LEGACY_TOKEN => {
+                let [secret, name] = ["ID", "Name"].map(|name| map_entry(record, name).clone());
                 self.put_token(map([
                     ("SecretID", secret),
                     ("Description", name),
                     ("", record.clone()),
                 ]))?;
             }
-            kind::POLICY => {
+            record_type::POLICY => {
                 let policy = AclPolicy::unpack(record)?;
                 if !policy.is_global_management() {
-                    let rules = (self.rules.policy)(&policy.text)?;
+                    let rules = (self.rule_parser.policy)(&policy.text)?;
                     catalog.put_acl_policy(&Arc::new(AclPolicy { rules, ..policy }));
                 }
             }
-            kind::ROLE => catalog.put_acl_role(&shared(record)?),
-            kind::AUTH_METHOD => catalog.put_auth_method(&shared(record)?),
-            kind::BINDING_RULE => {
-                let rule: Arc<BindingRule> = shared(record)?;
-                if self.provenance.is_consuls && rule.kind == BindingKind::Unknown {
+            record_type::ROLE => catalog.put_acl_role(&unpack_arc(record)?),
+            record_type::AUTH_METHOD => catalog.put_auth_method(&unpack_arc(record)?),
+            record_type::BINDING_RULE => {
+                let rule: Arc<BindingRule> = unpack_arc(record)?;
+                if self.provenance.is_from_consul && rule.kind == BindingKind::Unknown {
                     return Err("it binds neither a service, nor a node, nor a role".to_owned());
                 }
                 catalog.put_binding_rule(&rule);
             }
-            kind::OLD_BOOTSTRAP if !field::<bool>(record, "AllowBootstrap")? => {
+            record_type::LEGACY_BOOTSTRAP if !field::<bool>(record, "AllowBootstrap")? => {
                 catalog.tables.acl_bootstrapped = catalog.tables.applied;
             }
-            kind::INDEX if entry(record, "Key").as_str() == Some(ACL_BOOTSTRAP) => {
+            record_type::INDEX
+                if map_entry(record, "Key").as_str() == Some(ACL_BOOTSTRAP_INDEX) =>
+            {
                 catalog.tables.acl_bootstrapped = field(record, "Value")?;
             }
-            kind::INDEX => {
+            record_type::INDEX => {
                 let (key, row): (Bytes, Bytes) =
                     (field(record, "LictorKey")?, field(record, "LictorRow")?);
-                if !key.is_empty() && !is_staged(&key) {
-                    catalog.load_row(&key, &row).map_err(|fault| fault.to_string())?;
+                if !key.is_empty() && !is_staged_row(&key) {
+                    catalog.load_row(&key, &row).map_err(|error| error.to_string())?;
                 }
             }
             _ => {}
@@ -178,63 +191,64 @@ impl RecordLoader {
         Ok(())
     }
 
-    fn register(&mut self, record: &Value) -> Result<(), String> {
+    fn put_registration(&mut self, record: &Value) -> Result<(), String> {
         let Self { catalog, provenance, .. } = self;
-        let (name, last): (NodeName, _) = (field(record, "Node")?, catalog.tables.applied);
+        let (name, last_index): (NodeName, _) = (field(record, "Node")?, catalog.tables.applied);
         if !catalog.nodes.contains_key(&name) {
             let mut node = Node::unpack(record)?;
             if node.modify_revision == Revision(0) {
                 // Consul 1.7 saves no indexes of nodes.
-                (node.create_revision, node.modify_revision) = (last, last);
+                (node.create_revision, node.modify_revision) = (last_index, last_index);
             }
             catalog.put_node(
                 &Arc::new(node),
-                field::<Option<_>>(record, "LictorIndex")?.unwrap_or(last),
+                field::<Option<_>>(record, "LictorIndex")?.unwrap_or(last_index),
             );
             provenance.datacenter = provenance.datacenter.take().or(field(record, "Datacenter")?);
         }
         // lictor's own snapshots say exactly when each service last changed, in rows of their own.
-        let revision = if provenance.is_consuls { last } else { Revision(0) };
+        let revision = if provenance.is_from_consul { last_index } else { Revision(0) };
         if let Some(mut service) = field::<Option<Service>>(record, "Service")? {
-            if provenance.is_consuls && service.id.folded() == CONSUL_SERVICE {
-                provenance.leave_out("instances of `consul`", OLD_SERVERS, None);
+            if provenance.is_from_consul && service.id.folded() == CONSUL_SERVICE {
+                provenance.record_skipped("instances of `consul`", REASON_OLD_SERVERS, None);
                 return Ok(());
             }
-            catalog.share_service(&mut service);
+            catalog.intern_service_strings(&mut service);
             catalog.put_service(&name, &Arc::new(service), revision);
         }
         if let Some(check) = field::<Option<Check>>(record, "Check")? {
             if check.service.as_ref().is_some_and(|it| catalog.instance(&name, &it.id).is_none()) {
                 return Err("its service is left out".to_owned());
             }
-            let spelled = field::<Option<NodeName>>(record, "LictorNode")?.filter(|it| *it == name);
-            let mut check = Check { node: spelled.unwrap_or(name), ..check };
-            catalog.share_check(&mut check);
+            let original_case =
+                field::<Option<NodeName>>(record, "LictorNode")?.filter(|it| *it == name);
+            let mut check = Check { node: original_case.unwrap_or(name), ..check };
+            catalog.intern_check_strings(&mut check);
             catalog.put_check(&Arc::new(check), revision);
         }
         Ok(())
     }
 
-    fn locate(&mut self, record: &Value) -> Result<(), String> {
+    fn put_coordinates(&mut self, record: &Value) -> Result<(), String> {
         for item in record.as_array().into_iter().flatten() {
             let Some(entry) = self.catalog.nodes.get(&field::<NodeName>(item, "Node")?) else {
                 continue;
             };
             let (segment, coordinate) = (field(item, "Segment")?, field(item, "Coord")?);
-            let known =
+            let coordinates =
                 Arc::make_mut(self.catalog.coordinates.entry(entry.node.name.clone()).or_default());
-            if known.segments.len() < COORDINATE_SEGMENTS_MAX {
-                known.segments.insert(segment, coordinate);
+            if coordinates.segments.len() < COORDINATE_SEGMENTS_MAX {
+                coordinates.segments.insert(segment, coordinate);
             }
-            known.revision = field(item, "LictorIndex")?;
+            coordinates.revision = field(item, "LictorIndex")?;
         }
         Ok(())
     }
 
     fn put_token(&mut self, mut record: Value) -> Result<(), String> {
-        if is_zero(entry(&record, "AccessorID")) {
+        if is_go_zero(map_entry(&record, "AccessorID")) {
             // Tokens had none before Consul 1.4. An accessor opens nothing, so it may be guessed.
-            let accessor = match entry(&record, "SecretID").as_str() {
+            let accessor = match map_entry(&record, "SecretID").as_str() {
                 Some(ANONYMOUS_SECRET) => ANONYMOUS_ACCESSOR.to_owned(),
                 _ => format!("00000000-0000-4000-8000-{:012x}", self.catalog.acl.tokens.len()),
             };
@@ -242,10 +256,12 @@ impl RecordLoader {
         }
         let mut token = AclToken::unpack(&record)?;
         if let Some(legacy) = &mut token.legacy {
-            legacy.rules = (self.rules.legacy)(&legacy.text)?;
+            legacy.rules = (self.rule_parser.legacy)(&legacy.text)?;
             let tables = &mut self.catalog.tables;
             // The oldest versions do not note that the first token was made.
-            if self.provenance.is_consuls && legacy.is_management && tables.acl_bootstrapped.0 == 0
+            if self.provenance.is_from_consul
+                && legacy.is_management
+                && tables.acl_bootstrapped.0 == 0
             {
                 tables.acl_bootstrapped = tables.applied;
             }
@@ -255,45 +271,47 @@ impl RecordLoader {
     }
 }
 
-fn shared<T: Packed>(record: &Value) -> Result<Arc<T>, String> {
+fn unpack_arc<T: ConsulCodec>(record: &Value) -> Result<Arc<T>, String> {
     T::unpack(record).map(Arc::new)
 }
 
 /// For a type that lictor takes: what such records are called, the field that names one without giving a secret away, and
 /// the map that has this field.
-fn subject_of(kind: u8, record: &Value) -> Option<(&'static str, &'static str, &Value)> {
-    let part = |name| Some(entry(record, name)).filter(|part| part.is_map());
+fn describe_record(kind: u8, record: &Value) -> Option<(&'static str, &'static str, &Value)> {
+    let part = |name| Some(map_entry(record, name)).filter(|part| part.is_map());
     Some(match kind {
-        kind::REGISTRATION => match (part("Service"), part("Check")) {
+        record_type::REGISTRATION => match (part("Service"), part("Check")) {
             (Some(service), _) => ("services", "ID", service),
             (None, Some(check)) => ("checks", "CheckID", check),
             (None, None) => ("nodes", "Node", record),
         },
-        kind::KEY => ("keys", "Key", record),
-        kind::TOMBSTONE => ("deleted keys", "Key", record),
-        kind::SESSION => ("sessions", "Name", record),
-        kind::COORDINATES => ("coordinates of nodes", "Node", record),
-        kind::PREPARED_QUERY => ("prepared queries", "Name", record),
-        kind::TOKEN | kind::OLD_TOKEN => ("tokens", "AccessorID", record),
-        kind::POLICY => ("policies", "Name", record),
-        kind::ROLE => ("roles", "Name", record),
-        kind::AUTH_METHOD => ("auth methods", "Name", record),
-        kind::BINDING_RULE => ("binding rules", "ID", record),
-        kind::AUTOPILOT | kind::OLD_BOOTSTRAP | kind::INDEX => ("settings", "Key", record),
+        record_type::KEY => ("keys", "Key", record),
+        record_type::TOMBSTONE => ("deleted keys", "Key", record),
+        record_type::SESSION => ("sessions", "Name", record),
+        record_type::COORDINATES => ("coordinates of nodes", "Node", record),
+        record_type::PREPARED_QUERY => ("prepared queries", "Name", record),
+        record_type::TOKEN | record_type::LEGACY_TOKEN => ("tokens", "AccessorID", record),
+        record_type::POLICY => ("policies", "Name", record),
+        record_type::ROLE => ("roles", "Name", record),
+        record_type::AUTH_METHOD => ("auth methods", "Name", record),
+        record_type::BINDING_RULE => ("binding rules", "ID", record),
+        record_type::AUTOPILOT | record_type::LEGACY_BOOTSTRAP | record_type::INDEX => {
+            ("settings", "Key", record)
+        }
         _ => return None,
     })
 }
 
 /// The peer, partition or namespace that something belongs to, unless that is ours: it would replace ours of its name.
-fn other_home(map: &Value) -> Option<(&'static str, &str)> {
-    let stated = |name| entry(map, name).as_str().filter(|text| !text.is_empty());
-    let mut tenants = ["Partition", "Namespace"].into_iter().filter_map(stated);
-    let tenant = tenants.find(|name| *name != "default").map(|name| (ENTERPRISE, name));
-    stated("PeerName").map(|peer| (NO_PEERING, peer)).or(tenant)
+fn foreign_tenant(map: &Value) -> Option<(&'static str, &str)> {
+    let non_empty = |name| map_entry(map, name).as_str().filter(|text| !text.is_empty());
+    let mut tenants = ["Partition", "Namespace"].into_iter().filter_map(non_empty);
+    let tenant = tenants.find(|name| *name != "default").map(|name| (REASON_ENTERPRISE, name));
+    non_empty("PeerName").map(|peer| (REASON_NO_PEERING, peer)).or(tenant)
 }
 
 /// The one byte that begins no MessagePack value.
-const NEVER_USED: u8 = 0xc1;
+const MSGPACK_RESERVED_BYTE: u8 = 0xc1;
 
 /// How deep the library may call itself: twice for each level of a JSON document, which has 128 at most.
 const DEPTH_MAX: usize = 300;

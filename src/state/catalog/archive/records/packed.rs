@@ -14,11 +14,11 @@ use lictor_base::model::uuid_text::UuidText;
 use rmpv::Value;
 use serde_json::Value as Json;
 
-/// Implements [`Packed`] for a struct. `field: "Name"` is an entry of the map, and `field: ""` has entries of its own in
+/// Implements [`ConsulCodec`] for a struct. `field: "Name"` is an entry of the map, and `field: ""` has entries of its own in
 /// the same map. With `as Type`, the field is packed as that type, which wraps it.
 macro_rules! record {
     ($type:ty { $($field:ident: $name:literal $(as $wrapper:ident)?),+ $(,)? }) => {
-        impl Packed for $type {
+        impl ConsulCodec for $type {
             fn pack(&self) -> Value {
                 super::packed::map([$(($name, record!(@pack self.$field, $($wrapper)?))),+])
             }
@@ -33,7 +33,7 @@ macro_rules! record {
 }
 
 /// A type that stands in records.
-pub(super) trait Packed: Sized {
+pub(super) trait ConsulCodec: Sized {
     fn pack(&self) -> Value;
 
     /// Nil stands for the zero of every type. The error says what is wrong, for people.
@@ -54,38 +54,38 @@ pub(super) fn map<const N: usize>(entries: [(&str, Value); N]) -> Value {
 }
 
 /// The value of a map's entry; nil where there is none.
-pub(super) fn entry<'a>(map: &'a Value, name: &str) -> &'a Value {
+pub(super) fn map_entry<'a>(map: &'a Value, name: &str) -> &'a Value {
     let found = map.as_map().and_then(|map| map.iter().find(|(key, _)| key.as_str() == Some(name)));
     found.map_or(&Value::Nil, |(_, value)| value)
 }
 
 /// Unpacks an entry of a map, or for an empty name the map itself.
-pub(super) fn field<T: Packed>(map: &Value, name: &str) -> Result<T, String> {
+pub(super) fn field<T: ConsulCodec>(map: &Value, name: &str) -> Result<T, String> {
     if name.is_empty() {
         return T::unpack(map);
     }
-    T::unpack(entry(map, name)).map_err(|fault| format!("{name}: {fault}"))
+    T::unpack(map_entry(map, name)).map_err(|error| format!("{name}: {error}"))
 }
 
 /// Whether Go would call it the zero value.
-pub(super) fn is_zero(value: &Value) -> bool {
+pub(super) fn is_go_zero(value: &Value) -> bool {
     match value {
         Value::Nil | Value::Boolean(false) => true,
         Value::Array(items) => items.is_empty(),
-        Value::Map(entries) => entries.iter().all(|(_, value)| is_zero(value)),
+        Value::Map(entries) => entries.iter().all(|(_, value)| is_go_zero(value)),
         _ => value.as_u64() == Some(0) || value.as_slice().is_some_and(<[u8]>::is_empty),
     }
 }
 
 /// What a value was read as, or zero for nil.
-fn or_zero<T: Default>(value: &Value, read: Option<T>, expected: &str) -> Result<T, String> {
+fn default_if_nil<T: Default>(value: &Value, read: Option<T>, expected: &str) -> Result<T, String> {
     read.or_else(|| value.is_nil().then(T::default)).ok_or_else(|| format!("it is no {expected}"))
 }
 
-/// Implements [`Packed`] for types that are one value.
+/// Implements [`ConsulCodec`] for types that are one value.
 macro_rules! packed {
     ($($type:ty: |$it:ident| $pack:expr, |$value:ident| $unpack:expr;)+) => {$(
-        impl Packed for $type {
+        impl ConsulCodec for $type {
             fn pack(&self) -> Value {
                 let $it = self;
                 $pack.into()
@@ -99,50 +99,50 @@ macro_rules! packed {
 }
 
 packed! {
-    bool: |it| *it, |value| or_zero(value, value.as_bool(), "boolean");
-    u64: |it| *it, |value| or_zero(value, value.as_u64(), "number from 0 up");
-    i64: |it| *it, |value| or_zero(value, value.as_i64(), "whole number");
-    f64: |it| *it, |value| or_zero(value, value.as_f64(), "number");
+    bool: |it| *it, |value| default_if_nil(value, value.as_bool(), "boolean");
+    u64: |it| *it, |value| default_if_nil(value, value.as_u64(), "number from 0 up");
+    i64: |it| *it, |value| default_if_nil(value, value.as_i64(), "whole number");
+    f64: |it| *it, |value| default_if_nil(value, value.as_f64(), "number");
     // Consul takes any number as a port. As in the API, one that is no port counts as none.
     u16: |it| *it, |value| Ok(Self::try_from(i64::unpack(value)?).unwrap_or(0));
     Revision: |it| it.0, |value| u64::unpack(value).map(Self);
     Duration: |it| i64::try_from(it.as_nanos()).unwrap_or(i64::MAX),
         |value| Ok(Self::from_nanos(i64::unpack(value)?.try_into().unwrap_or(0)));
-    Bytes: |it| it.to_vec(), |value| raw(value).map(Self::copy_from_slice);
+    Bytes: |it| it.to_vec(), |value| raw_bytes(value).map(Self::copy_from_slice);
     // The output of a check may be cut in the middle of a character.
-    String: |it| it.as_str(), |value| Ok(Self::from_utf8_lossy(raw(value)?).into_owned());
-    KvKey: |it| it.as_bytes(), |value| Self::new(raw(value)?).map_err(|fault| fault.to_string());
-    NodeName: |it| it.as_str(), |value| parse(value, Self::new);
-    ServiceId: |it| it.as_str(), |value| parse(value, Self::new);
-    ServiceName: |it| it.as_str(), |value| parse(value, Self::new);
-    CheckId: |it| it.as_str(), |value| parse(value, Self::new);
-    Tag: |it| it.as_str(), |value| parse(value, Self::new);
-    UuidText: |it| it.as_str(), |value| parse(value, Self::new);
-    PreparedQueryId: |it| it.as_str(), |value| parse(value, Self::new);
-    SessionId: |it| it.to_string(), |value| parse(value, Self::parse);
-    Address: |it| it.to_string(), |value| parse(value, Self::parse_lenient);
+    String: |it| it.as_str(), |value| Ok(Self::from_utf8_lossy(raw_bytes(value)?).into_owned());
+    KvKey: |it| it.as_bytes(), |value| Self::new(raw_bytes(value)?).map_err(|error| error.to_string());
+    NodeName: |it| it.as_str(), |value| parse_string(value, Self::new);
+    ServiceId: |it| it.as_str(), |value| parse_string(value, Self::new);
+    ServiceName: |it| it.as_str(), |value| parse_string(value, Self::new);
+    CheckId: |it| it.as_str(), |value| parse_string(value, Self::new);
+    Tag: |it| it.as_str(), |value| parse_string(value, Self::new);
+    UuidText: |it| it.as_str(), |value| parse_string(value, Self::new);
+    PreparedQueryId: |it| it.as_str(), |value| parse_string(value, Self::new);
+    SessionId: |it| it.to_string(), |value| parse_string(value, Self::parse);
+    Address: |it| it.to_string(), |value| parse_string(value, Self::parse_lenient);
 }
 
 /// Texts and bytes have one type in Consul's MessagePack.
-fn raw(value: &Value) -> Result<&[u8], String> {
-    or_zero(value, value.as_slice(), "text")
+fn raw_bytes(value: &Value) -> Result<&[u8], String> {
+    default_if_nil(value, value.as_slice(), "text")
 }
 
-fn parse<T, E: ToString>(value: &Value, new: fn(&str) -> Result<T, E>) -> Result<T, String> {
-    new(&String::from_utf8_lossy(raw(value)?)).map_err(|fault| fault.to_string())
+fn parse_string<T, E: ToString>(value: &Value, new: fn(&str) -> Result<T, E>) -> Result<T, String> {
+    new(&String::from_utf8_lossy(raw_bytes(value)?)).map_err(|error| error.to_string())
 }
 
-impl<T: Packed> Packed for Option<T> {
+impl<T: ConsulCodec> ConsulCodec for Option<T> {
     fn pack(&self) -> Value {
         self.as_ref().map_or(Value::Nil, T::pack)
     }
 
     fn unpack(value: &Value) -> Result<Self, String> {
-        (!is_zero(value)).then(|| T::unpack(value)).transpose()
+        (!is_go_zero(value)).then(|| T::unpack(value)).transpose()
     }
 }
 
-impl<T: Packed> Packed for Box<T> {
+impl<T: ConsulCodec> ConsulCodec for Box<T> {
     fn pack(&self) -> Value {
         T::pack(self)
     }
@@ -152,31 +152,34 @@ impl<T: Packed> Packed for Box<T> {
     }
 }
 
-impl<T: Packed> Packed for Vec<T> {
+impl<T: ConsulCodec> ConsulCodec for Vec<T> {
     fn pack(&self) -> Value {
         if self.is_empty() { Value::Nil } else { Value::Array(self.iter().map(T::pack).collect()) }
     }
 
     fn unpack(value: &Value) -> Result<Self, String> {
-        or_zero(value, value.as_array().map(Vec::as_slice), "list")?.iter().map(T::unpack).collect()
+        default_if_nil(value, value.as_array().map(Vec::as_slice), "list")?
+            .iter()
+            .map(T::unpack)
+            .collect()
     }
 }
 
-impl<T: Packed> Packed for BTreeMap<String, T> {
+impl<T: ConsulCodec> ConsulCodec for BTreeMap<String, T> {
     fn pack(&self) -> Value {
         let entries = self.iter().map(|(key, value)| (key.pack(), value.pack()));
         if self.is_empty() { Value::Nil } else { Value::Map(entries.collect()) }
     }
 
     fn unpack(value: &Value) -> Result<Self, String> {
-        let entries = or_zero(value, value.as_map().map(Vec::as_slice), "map")?.iter();
+        let entries = default_if_nil(value, value.as_map().map(Vec::as_slice), "map")?.iter();
         entries.map(|(key, value)| Ok((String::unpack(key)?, T::unpack(value)?))).collect()
     }
 }
 
 /// Go's `Time.MarshalBinary`: a version, seconds since the year 1, nanoseconds, and minutes from UTC, which are -1 for
 /// UTC itself. Go's zero time is our 0.
-impl Packed for Now {
+impl ConsulCodec for Now {
     fn pack(&self) -> Value {
         let seconds = if self.0 == 0 { 0 } else { self.0 / 1_000 + SECONDS_UNTIL_1970 };
         let nanos = (self.0 % 1_000) as u32 * 1_000_000;
@@ -191,15 +194,15 @@ impl Packed for Now {
             let ms = u32::from_be_bytes(*rest.first_chunk()?) / 1_000_000;
             Some(Self(seconds.saturating_mul(1_000).saturating_add(ms.into())))
         };
-        or_zero(value, read(), "time")
+        default_if_nil(value, read(), "time")
     }
 }
 
-impl Packed for Json {
+impl ConsulCodec for Json {
     fn pack(&self) -> Value {
         match self {
             Self::Null => Value::Nil,
-            Self::Bool(truth) => truth.pack(),
+            Self::Bool(flag) => flag.pack(),
             Self::Number(number) => {
                 number.as_i64().map_or_else(|| number.as_f64().pack(), Value::from)
             }
@@ -214,7 +217,7 @@ impl Packed for Json {
     fn unpack(value: &Value) -> Result<Self, String> {
         Ok(match value {
             Value::Nil => Self::Null,
-            Value::Boolean(truth) => (*truth).into(),
+            Value::Boolean(flag) => (*flag).into(),
             // Go has read each number of a JSON document as a float, and writes whole ones without a fraction.
             Value::Integer(_) | Value::F32(_) | Value::F64(_) => {
                 value.to_string().parse().unwrap_or_default()

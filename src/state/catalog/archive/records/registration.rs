@@ -9,8 +9,8 @@ use lictor_base::model::service::{Service, TaggedAddress};
 use rmpv::Value;
 use serde_json::Value as Json;
 
-use crate::catalog::archive::records::consul_accepts::{self, either, guarded};
-use crate::catalog::archive::records::packed::{Packed, entry, field, is_zero, map};
+use crate::catalog::archive::records::consul_compat::{self, pack_guarded, unpack_guarded};
+use crate::catalog::archive::records::packed::{ConsulCodec, field, is_go_zero, map, map_entry};
 
 record!(Node {
     name: "Node",
@@ -59,15 +59,15 @@ struct NodeUuid(String);
 struct ServiceMeta(Meta);
 
 packed! {
-    NodeUuid: |it| guarded("ID", &it.0, consul_accepts::node_id(&it.0)), |node| either(node, "ID").map(Self);
-    ServiceMeta: |it| guarded("Meta", &it.0, consul_accepts::service_meta(&it.0)),
-        |service| either(service, "Meta").map(Self);
+    NodeUuid: |it| pack_guarded("ID", &it.0, consul_compat::accepts_node_id(&it.0)), |node| unpack_guarded(node, "ID").map(Self);
+    ServiceMeta: |it| pack_guarded("Meta", &it.0, consul_compat::accepts_service_meta(&it.0)),
+        |service| unpack_guarded(service, "Meta").map(Self);
     // Services from before Consul 1.2.3 have none.
     Weights: |it| map([("Passing", it.passing.pack()), ("Warning", it.warning.pack())]),
         |value| Ok(Self::new(field(value, "Passing")?, field(value, "Warning")?).unwrap_or_default());
 }
 
-impl Packed for Check {
+impl ConsulCodec for Check {
     fn pack(&self) -> Value {
         map([
             ("Node", self.node.pack()),
@@ -86,13 +86,13 @@ impl Packed for Check {
     }
 
     fn unpack(check: &Value) -> Result<Self, String> {
-        let word: String = field(check, "Status")?;
+        let status_text: String = field(check, "Status")?;
         let mut definition: Option<Box<ExternalCheckDefinition>> = field(check, "Definition")?;
-        let status = HealthStatus::parse(&word).unwrap_or_else(|| {
-            definition.get_or_insert_default().status = word;
+        let status = HealthStatus::parse(&status_text).unwrap_or_else(|| {
+            definition.get_or_insert_default().status = status_text;
             HealthStatus::Warning
         });
-        let has_service = !is_zero(entry(check, "ServiceID"));
+        let has_service = !is_go_zero(map_entry(check, "ServiceID"));
         Ok(Self {
             node: field(check, "Node")?,
             id: field(check, "CheckID")?,
@@ -113,10 +113,11 @@ impl Packed for Check {
 /// `Kind`, `Proxy` and `Connect` of a service.
 struct MeshFields(Option<Box<MeshConfig>>);
 
-impl Packed for MeshFields {
+impl ConsulCodec for MeshFields {
     fn pack(&self) -> Value {
         let Some(mesh) = &self.0 else { return Value::Nil };
-        let proxy = serde_json::from_str::<Json>(&mesh.proxy).ok().filter(consul_accepts::proxy);
+        let proxy =
+            serde_json::from_str::<Json>(&mesh.proxy).ok().filter(consul_compat::accepts_proxy);
         map([
             ("Kind", mesh.kind.pack()),
             ("Proxy", proxy.pack()),
@@ -128,27 +129,27 @@ impl Packed for MeshFields {
     fn unpack(service: &Value) -> Result<Self, String> {
         let mut proxy: String = field(service, "LictorProxy")?;
         if proxy.is_empty()
-            && let Some(mut stated) = field(service, "Proxy")?
+            && let Some(mut settings) = field(service, "Proxy")?
         {
-            omit_zeros(&mut stated);
-            proxy = stated.to_string();
+            omit_zero_values(&mut settings);
+            proxy = settings.to_string();
         }
-        let is_native = field(entry(service, "Connect"), "Native")?;
+        let is_native = field(map_entry(service, "Connect"), "Native")?;
         let mesh = MeshConfig { kind: field(service, "Kind")?, proxy, is_native };
         Ok(Self((mesh != MeshConfig::default()).then(|| Box::new(mesh))))
     }
 }
 
 /// Leaves out of a proxy's settings what Consul's API does not show. `Config` is the user's, and stays as it is.
-fn omit_zeros(value: &mut Json) {
+fn omit_zero_values(value: &mut Json) {
     match value {
         Json::Object(entries) => entries.retain(|key, value| {
             if key != "Config" {
-                omit_zeros(value);
+                omit_zero_values(value);
             }
-            value.is_object() || !is_zero(&value.pack())
+            value.is_object() || !is_go_zero(&value.pack())
         }),
-        Json::Array(items) => items.iter_mut().for_each(omit_zeros),
+        Json::Array(items) => items.iter_mut().for_each(omit_zero_values),
         _ => {}
     }
 }

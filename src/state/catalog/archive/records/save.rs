@@ -8,38 +8,41 @@ use lictor_base::model::name::{Datacenter, NodeName};
 use rmpv::Value;
 
 use crate::acl::stored::AclPolicy;
-use crate::catalog::archive::records::packed::{Packed, map};
-use crate::catalog::archive::records::{ACL_BOOTSTRAP, consul_accepts, kind};
-use crate::catalog::pieces::Pieces;
+use crate::catalog::archive::records::packed::{ConsulCodec, map};
+use crate::catalog::archive::records::{ACL_BOOTSTRAP_INDEX, consul_compat, record_type};
+use crate::catalog::chunk_reader::ChunkReader;
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
 /// The bytes of `state.bin`, made while they are read.
-pub(in crate::catalog::archive) fn save(catalog: &Catalog, datacenter: &Datacenter) -> impl Read {
+pub(in crate::catalog::archive) fn state_reader(
+    catalog: &Catalog,
+    datacenter: &Datacenter,
+) -> impl Read {
     let tables = catalog.tables;
     let header = map([("LastIndex", tables.applied.pack()), ("Lictor", true.into())]);
     let bootstrap = (0 < tables.acl_bootstrapped.0).then(|| {
         (
-            kind::INDEX,
-            map([("Key", ACL_BOOTSTRAP.into()), ("Value", tables.acl_bootstrapped.pack())]),
+            record_type::INDEX,
+            map([("Key", ACL_BOOTSTRAP_INDEX.into()), ("Value", tables.acl_bootstrapped.pack())]),
         )
     });
     let built_in = (!catalog.acl.tokens.is_empty())
-        .then(|| (kind::POLICY, AclPolicy::global_management().pack()));
-    let rows = catalog
-        .row_keys()
-        .filter_map(|key| record(catalog, datacenter, &key).or_else(|| own_row(catalog, &key)));
+        .then(|| (record_type::POLICY, AclPolicy::global_management().pack()));
+    let rows = catalog.row_keys().filter_map(|key| {
+        consul_record(catalog, datacenter, &key).or_else(|| lictor_record(catalog, &key))
+    });
     let records = built_in.into_iter().chain(rows).chain(bootstrap);
-    let records = records.map(|(kind, value)| encode(&[kind], &value));
-    Pieces::new(std::iter::once(encode(&[], &header)).chain(records))
+    let records = records.map(|(kind, value)| encode_record(&[kind], &value));
+    ChunkReader::new(std::iter::once(encode_record(&[], &header)).chain(records))
 }
 
 /// The record that Consul has for a row, if it has one.
-fn record(catalog: &Catalog, datacenter: &Datacenter, key: &RowKey) -> Option<(u8, Value)> {
+fn consul_record(catalog: &Catalog, datacenter: &Datacenter, key: &RowKey) -> Option<(u8, Value)> {
     let on_node = |node: &NodeName, part: (&str, Value)| {
         let node = catalog.nodes.get(node)?.node.pack();
         Some((
-            kind::REGISTRATION,
+            record_type::REGISTRATION,
             map([("", node), ("Datacenter", datacenter.as_str().into()), part]),
         ))
     };
@@ -61,44 +64,49 @@ fn record(catalog: &Catalog, datacenter: &Datacenter, key: &RowKey) -> Option<(u
             )?
         }
         RowKey::Coordinates(node) => {
-            let known = catalog.coordinates.get(node)?;
-            let segments = known.segments.iter().map(|(segment, coordinate)| {
+            let coordinates = catalog.coordinates.get(node)?;
+            let segments = coordinates.segments.iter().map(|(segment, coordinate)| {
                 map([
                     ("Node", node.pack()),
                     ("Segment", segment.pack()),
                     ("Coord", coordinate.pack()),
-                    ("LictorIndex", known.revision.pack()),
+                    ("LictorIndex", coordinates.revision.pack()),
                 ])
             });
-            (kind::COORDINATES, Value::Array(segments.collect()))
+            (record_type::COORDINATES, Value::Array(segments.collect()))
         }
-        RowKey::Key(key) => (kind::KEY, catalog.kv.get(key)?.pack()),
+        RowKey::Key(key) => (record_type::KEY, catalog.kv.get(key)?.pack()),
         RowKey::Tombstone(key) => (
-            kind::TOMBSTONE,
+            record_type::TOMBSTONE,
             map([("Key", key.pack()), ("ModifyIndex", catalog.tombstones.get(key)?.pack())]),
         ),
-        RowKey::Session(id) => (kind::SESSION, catalog.sessions.get(id)?.pack()),
+        RowKey::Session(id) => (record_type::SESSION, catalog.sessions.get(id)?.pack()),
         RowKey::PreparedQuery(id) => {
-            let query =
-                catalog.prepared_query(id).filter(|it| consul_accepts::prepared_query(it))?;
-            (kind::PREPARED_QUERY, query.pack())
+            let query = catalog
+                .prepared_query(id)
+                .filter(|it| consul_compat::accepts_prepared_query(it))?;
+            (record_type::PREPARED_QUERY, query.pack())
         }
-        RowKey::Autopilot => (kind::AUTOPILOT, catalog.autopilot.as_ref()?.pack()),
-        RowKey::AclToken(id) => (kind::TOKEN, catalog.acl.tokens.get(id)?.pack()),
-        RowKey::AclPolicy(id) => (kind::POLICY, catalog.acl.policies.get(id)?.pack()),
-        RowKey::AclRole(id) => (kind::ROLE, catalog.acl.roles.get(id)?.pack()),
-        RowKey::AuthMethod(name) => (kind::AUTH_METHOD, catalog.acl.methods.get(name)?.pack()),
-        RowKey::BindingRule(id) => (kind::BINDING_RULE, catalog.acl.bindings.get(id)?.pack()),
+        RowKey::Autopilot => (record_type::AUTOPILOT, catalog.autopilot.as_ref()?.pack()),
+        RowKey::AclToken(id) => (record_type::TOKEN, catalog.acl.tokens.get(id)?.pack()),
+        RowKey::AclPolicy(id) => (record_type::POLICY, catalog.acl.policies.get(id)?.pack()),
+        RowKey::AclRole(id) => (record_type::ROLE, catalog.acl.roles.get(id)?.pack()),
+        RowKey::AuthMethod(name) => {
+            (record_type::AUTH_METHOD, catalog.acl.methods.get(name)?.pack())
+        }
+        RowKey::BindingRule(id) => {
+            (record_type::BINDING_RULE, catalog.acl.bindings.get(id)?.pack())
+        }
         // All other tables, and so every new one, travel as rows of our own.
         _ => return None,
     })
 }
 
 /// A row as the data dir has it. Consul takes the record for the index of a table `lictor`, and has no use for it.
-fn own_row(catalog: &Catalog, key: &RowKey) -> Option<(u8, Value)> {
+fn lictor_record(catalog: &Catalog, key: &RowKey) -> Option<(u8, Value)> {
     let (key, row) = (key.to_bytes().into(), catalog.row(key)?.into());
     Some((
-        kind::INDEX,
+        record_type::INDEX,
         map([
             ("Key", "lictor".into()),
             ("Value", 1.into()),
@@ -108,15 +116,15 @@ fn own_row(catalog: &Catalog, key: &RowKey) -> Option<(u8, Value)> {
     ))
 }
 
-fn encode(before: &[u8], value: &Value) -> io::Result<Bytes> {
-    let mut bytes = Vec::with_capacity(USUAL_RECORD_BYTES);
-    bytes.extend_from_slice(before);
-    write(&mut bytes, value)?;
+fn encode_record(prefix: &[u8], value: &Value) -> io::Result<Bytes> {
+    let mut bytes = Vec::with_capacity(TYPICAL_RECORD_BYTES);
+    bytes.extend_from_slice(prefix);
+    write_msgpack(&mut bytes, value)?;
     Ok(bytes.into())
 }
 
 /// Writes bytes as a text, as Consul does. It panics at a key of the newer type for bytes.
-fn write(out: &mut Vec<u8>, value: &Value) -> io::Result<()> {
+fn write_msgpack(out: &mut Vec<u8>, value: &Value) -> io::Result<()> {
     let count = |items| u32::try_from(items).map_err(io::Error::other);
     match value {
         Value::Binary(bytes) => {
@@ -126,8 +134,8 @@ fn write(out: &mut Vec<u8>, value: &Value) -> io::Result<()> {
         Value::Map(entries) => {
             rmp::encode::write_map_len(out, count(entries.len())?)?;
             for (key, value) in entries {
-                write(out, key)?;
-                write(out, value)?;
+                write_msgpack(out, key)?;
+                write_msgpack(out, value)?;
             }
         }
         _ => rmpv::encode::write_value(out, value)?,
@@ -135,4 +143,4 @@ fn write(out: &mut Vec<u8>, value: &Value) -> io::Result<()> {
     Ok(())
 }
 
-const USUAL_RECORD_BYTES: usize = 512;
+const TYPICAL_RECORD_BYTES: usize = 512;

@@ -4,13 +4,13 @@ use expect_test::{Expect, expect};
 use lictor_base::model::prepared_query::PreparedQuery;
 use serde_json::{Value as Json, json};
 
-use super::packed::Packed as _;
-use super::{consul_accepts, load};
-use crate::catalog::archive::inventory;
-use crate::catalog::archive::tests::RULES;
+use super::packed::ConsulCodec as _;
+use super::{consul_compat, load};
+use crate::catalog::archive::table_stats;
+use crate::catalog::archive::tests::RULE_PARSER;
 
 /// A `state.bin` of lines `TYPE JSON`. `@` stands for most of a UUID.
-fn state(lines: &str) -> Vec<u8> {
+fn build_state_file(lines: &str) -> Vec<u8> {
     let mut bytes = b"\x81\xa9LastIndex\x09".to_vec();
     for line in lines.replace('@', "aaaaaaaa-0000-4000-8000-00000000000").lines() {
         let (kind, record) = line.trim().split_once(' ').unwrap();
@@ -20,26 +20,26 @@ fn state(lines: &str) -> Vec<u8> {
     bytes
 }
 
-fn show(mut bytes: &[u8]) -> String {
-    let (catalog, provenance) = match load(&mut bytes, RULES) {
+fn load_and_summarize(mut bytes: &[u8]) -> String {
+    let (catalog, provenance) = match load(&mut bytes, RULE_PARSER) {
         Ok(loaded) => loaded,
-        Err(fault) => return fault,
+        Err(error) => return error,
     };
     assert_eq!(catalog.audit(), Vec::<String>::new());
     let mut lines: Vec<_> =
-        inventory(&catalog).iter().map(|kind| format!("{} {}", kind.count, kind.name)).collect();
-    lines.extend(provenance.left_out.iter().map(|left| format!("left out {left}")));
+        table_stats(&catalog).iter().map(|kind| format!("{} {}", kind.count, kind.name)).collect();
+    lines.extend(provenance.skipped.iter().map(|skipped| format!("left out {skipped}")));
     lines.extend(provenance.is_enterprise.then(|| "Enterprise".to_owned()));
     lines.extend((0 < catalog.tables.acl_bootstrapped.0).then(|| "bootstrapped".to_owned()));
     lines.join("\n")
 }
 
 fn check(lines: &str, expected: &Expect) {
-    expected.assert_eq(&show(&state(lines)));
+    expected.assert_eq(&load_and_summarize(&build_state_file(lines)));
 }
 
 #[test]
-fn unknown_records_are_skipped_and_counted_without_their_secrets() {
+fn unknown_records_are_skipped_without_leaking_secrets() {
     let lines = r#"77 {"New": [1, {"x": null}]}
         77 "protobuf"
         31 {"Key": "server-management-token", "Value": "secret"}
@@ -59,7 +59,7 @@ fn unknown_records_are_skipped_and_counted_without_their_secrets() {
 }
 
 #[test]
-fn other_namespaces_and_peers_replace_nothing() {
+fn foreign_namespaces_and_peers_are_skipped() {
     let lines = r#"0 {"Node": "n", "Address": "10.0.0.1", "Service": {"ID": "web", "Service": "web", "Namespace": "default"}}
         0 {"Node": "n", "Service": {"ID": "web", "Service": "web", "Namespace": "team"}}
         0 {"Node": "far", "Address": "10.0.0.2", "PeerName": "east"}
@@ -79,7 +79,7 @@ fn other_namespaces_and_peers_replace_nothing() {
 }
 
 #[test]
-fn old_versions_are_read() {
+fn legacy_consul_records_are_loaded() {
     let lines = r#"0 {"Node": "n", "Address": "10.0.0.1", "Check": {"Node": "N", "CheckID": "c", "Status": "unknown"}}
         3 {"ID": "@1", "Node": "n", "Checks": ["c"]}
         4 {"ID": "anonymous", "Type": "client"}
@@ -103,7 +103,7 @@ fn old_versions_are_read() {
     );
 }
 
-const LOOSE_ENDS: &str = r#"17 {"AccessorID": "@1", "SecretID": "s", "Policies": [{"ID": "@2"}], "Roles": [{"ID": "@3"}], "AuthMethod": "gone"}
+const DANGLING_RECORDS: &str = r#"17 {"AccessorID": "@1", "SecretID": "s", "Policies": [{"ID": "@2"}], "Roles": [{"ID": "@3"}], "AuthMethod": "gone"}
     23 {"ID": "@4", "Name": "r", "Policies": [{"ID": "@2"}]}
     0 {"Node": "n", "Address": "a", "Service": {"ID": "nameless"}}
     0 {"Node": "n", "Check": {"Node": "n", "CheckID": "c", "ServiceID": "nameless", "ServiceName": "x"}}
@@ -113,9 +113,9 @@ const LOOSE_ENDS: &str = r#"17 {"AccessorID": "@1", "SecretID": "s", "Policies":
     7 {"ID": "@6", "Session": "@5", "Service": {"Service": "web"}}"#;
 
 #[test]
-fn references_to_what_is_gone_are_dropped() {
+fn dangling_references_are_dropped() {
     check(
-        LOOSE_ENDS,
+        DANGLING_RECORDS,
         &expect![[r#"
         1 roles
         1 tokens
@@ -130,7 +130,7 @@ fn references_to_what_is_gone_are_dropped() {
 }
 
 #[test]
-fn policy_that_cannot_be_read_refuses_the_snapshot() {
+fn invalid_policy_rejects_the_snapshot() {
     check(
         r#"19 {"ID": "@1", "Name": "p", "Rules": "bad"}"#,
         &expect!["record 1: `p` of the policies: no rules; correct it in Consul, and save again"],
@@ -138,40 +138,41 @@ fn policy_that_cannot_be_read_refuses_the_snapshot() {
 }
 
 #[test]
-fn bytes_that_are_no_records_are_refused() {
+fn malformed_records_are_rejected() {
     let huge = [&b"\xc6\xff\xff\xff\xff"[..], &vec![0; 17 << 20]].concat();
     let tails =
         [&b"\xc1"[..], b"\x81\xa3Ke", b"\x07", b"\xdd\xff\xff\xff\xff", &[0x91; 9_999], &huge];
-    let shown = tails.map(|tail| show(&[&state("")[..], &[2], tail].concat()));
+    let summaries =
+        tails.map(|tail| load_and_summarize(&[&build_state_file("")[..], &[2], tail].concat()));
     expect![[r#"
         record 1 cannot be read as MessagePack (no value begins with its first byte); save the snapshot again
         record 1 cannot be read as MessagePack (Expected 3 bytes, read 2 bytes); save the snapshot again
         record 1: it has the type of keys, but no fields; save the snapshot again
         record 1 cannot be read as MessagePack (failed to fill whole buffer); save the snapshot again
         record 1 cannot be read as MessagePack (depth limit exceeded); save the snapshot again
-        record 1 cannot be read as MessagePack (it is larger than 16777216 bytes); save the snapshot again"#]].assert_eq(&shown.join("\n"));
+        record 1 cannot be read as MessagePack (it is larger than 16777216 bytes); save the snapshot again"#]].assert_eq(&summaries.join("\n"));
 }
 
 #[test]
-fn damaged_records_never_panic() {
-    let (mut rng, whole) = (fastrand::Rng::with_seed(1), state(LOOSE_ENDS));
+fn corrupt_records_never_panic() {
+    let (mut rng, intact) = (fastrand::Rng::with_seed(1), build_state_file(DANGLING_RECORDS));
     let is_read = |_: &u32| {
-        let mut bytes = whole.clone();
-        bytes[rng.usize(..whole.len())] = rng.u8(..);
-        load(&mut &*bytes, RULES).is_ok()
+        let mut bytes = intact.clone();
+        bytes[rng.usize(..intact.len())] = rng.u8(..);
+        load(&mut &*bytes, RULE_PARSER).is_ok()
     };
     assert!((1..2_000).contains(&(0..2_000).filter(is_read).count()));
 }
 
 #[test]
-fn templates_that_go_might_refuse_are_kept_from_consul() {
+fn unportable_templates_are_hidden_from_consul() {
     let accepts = |regexp: &str, service: &str| {
         let query = json!({
             "ID": "aaaaaaaa-0000-4000-8000-000000000001",
             "Template": { "Type": "name_prefix_match", "Regexp": regexp },
             "Service": { "Service": service },
         });
-        consul_accepts::prepared_query(&PreparedQuery::unpack(&query.pack()).unwrap())
+        consul_compat::accepts_prepared_query(&PreparedQuery::unpack(&query.pack()).unwrap())
     };
     for regexp in ["", r"^geo-(.*?)-([^\-]+?)$", r"(?i)(?:\w{1,63})\.[a-z]+"] {
         assert!(accepts(regexp, "${match(1)}-${name.suffix}"), "{regexp}");

@@ -6,35 +6,37 @@ use lictor_base::model::limits::QUERY_REGEXP_COMPILED_BYTES_MAX;
 use lictor_base::model::prepared_query::{PreparedQuery, ServiceQuery};
 use regex::{Regex, RegexBuilder};
 
-use crate::catalog::prepared::text::{Scope, Text, TextFlaw};
+use crate::catalog::prepared::interpolation::{
+    InterpolatedString, InterpolationError, InterpolationScope,
+};
 
 /// A template that was understood.
 #[derive(Clone, Debug)]
-pub(in crate::catalog::prepared) struct Template {
+pub(in crate::catalog::prepared) struct CompiledTemplate {
     /// The texts of its service, in the order of [`ServiceQuery::visit_strings`].
-    texts: Vec<Text>,
+    strings: Vec<InterpolatedString>,
     /// What takes the asked name apart.
     regexp: Option<Regex>,
 }
 
 /// Why a template cannot be used; Display is Consul's text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TemplateFault {
+pub enum TemplateError {
     /// The regular expression is none, or needs more memory than [`QUERY_REGEXP_COMPILED_BYTES_MAX`].
     Regexp(String),
     /// A text cannot be read.
     Format {
         text: String,
-        place: String,
+        field_path: String,
         /// What is wrong with it.
-        why: String,
+        reason: String,
     },
     /// A text cannot be rendered.
     Evaluation {
         text: String,
-        place: String,
+        field_path: String,
         /// What is wrong with it.
-        why: String,
+        reason: String,
     },
     /// It was stored by a version that understands more.
     Uncompiled,
@@ -42,15 +44,15 @@ pub enum TemplateFault {
     ById,
 }
 
-impl fmt::Display for TemplateFault {
+impl fmt::Display for TemplateError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Regexp(why) => write!(out, "Bad Regexp: error parsing regexp: {why}"),
-            Self::Format { text, place, why } => {
-                write!(out, "Bad format '{text}' in Service{place}: {why}")
+            Self::Regexp(reason) => write!(out, "Bad Regexp: error parsing regexp: {reason}"),
+            Self::Format { text, field_path, reason } => {
+                write!(out, "Bad format '{text}' in Service{field_path}: {reason}")
             }
-            Self::Evaluation { text, place, why } => {
-                write!(out, "Bad evaluation for '{text}' in Service{place}: {why}")
+            Self::Evaluation { text, field_path, reason } => {
+                write!(out, "Bad evaluation for '{text}' in Service{field_path}: {reason}")
             }
             Self::Uncompiled => out.write_str("Cannot render an uncompiled template"),
             Self::ById => {
@@ -60,21 +62,24 @@ impl fmt::Display for TemplateFault {
     }
 }
 
-impl std::error::Error for TemplateFault {}
+impl std::error::Error for TemplateError {}
 
-impl Template {
+impl CompiledTemplate {
     /// Compiles a template, and renders it with the shortest name that it answers.
     pub(in crate::catalog::prepared) fn compile(
         query: &PreparedQuery,
-    ) -> Result<Self, TemplateFault> {
-        let mut texts = Vec::new();
-        query.service.clone().visit_strings(&mut |place, text| {
-            texts.push(Text::parse(text).map_err(|flaw| fault(&flaw, place, text))?);
+    ) -> Result<Self, TemplateError> {
+        let mut strings = Vec::new();
+        query.service.clone().visit_strings(&mut |field_path, text| {
+            strings.push(
+                InterpolatedString::parse(text)
+                    .map_err(|cause| to_template_error(&cause, field_path, text))?,
+            );
             Ok(())
         })?;
-        let stated = Some(query.template.regexp.as_str()).filter(|regexp| !regexp.is_empty());
-        let regexp = stated.map(compile_regexp).transpose()?;
-        let template = Self { texts, regexp };
+        let pattern = Some(query.template.regexp.as_str()).filter(|regexp| !regexp.is_empty());
+        let regexp = pattern.map(compile_regexp).transpose()?;
+        let template = Self { strings, regexp };
         template.render(query, &query.name)?;
         Ok(template)
     }
@@ -84,14 +89,16 @@ impl Template {
         &self,
         query: &PreparedQuery,
         name: &str,
-    ) -> Result<ServiceQuery, TemplateFault> {
+    ) -> Result<ServiceQuery, TemplateError> {
         let captures = self.regexp.as_ref().and_then(|regexp| regexp.captures(name));
-        let scope = Scope { full: name, prefix: &query.name, captures };
+        let scope = InterpolationScope { full_name: name, prefix: &query.name, captures };
         let mut service = query.service.clone();
-        let mut texts = self.texts.iter();
-        service.visit_strings(&mut |place, field| {
-            let Some(text) = texts.next() else { return Err(TemplateFault::Uncompiled) };
-            *field = text.render(&scope).map_err(|flaw| fault(&flaw, place, field))?;
+        let mut strings = self.strings.iter();
+        service.visit_strings(&mut |field_path, field| {
+            let Some(text) = strings.next() else { return Err(TemplateError::Uncompiled) };
+            *field = text
+                .render(&scope)
+                .map_err(|cause| to_template_error(&cause, field_path, field))?;
             Ok(())
         })?;
         if query.template.remove_empty_tags {
@@ -101,29 +108,29 @@ impl Template {
     }
 }
 
-fn fault(flaw: &TextFlaw, place: &str, text: &str) -> TemplateFault {
-    let (text, place, why) = (text.to_owned(), place.to_owned(), flaw.to_string());
-    match flaw {
-        TextFlaw::Syntax => TemplateFault::Format { text, place, why },
-        TextFlaw::Variable(..)
-        | TextFlaw::Function(..)
-        | TextFlaw::Arguments(..)
-        | TextFlaw::NoNumber(_)
-        | TextFlaw::Zero
-        | TextFlaw::Overflow
-        | TextFlaw::TooLong => TemplateFault::Evaluation { text, place, why },
+fn to_template_error(cause: &InterpolationError, field_path: &str, text: &str) -> TemplateError {
+    let (text, field_path, reason) = (text.to_owned(), field_path.to_owned(), cause.to_string());
+    match cause {
+        InterpolationError::Syntax => TemplateError::Format { text, field_path, reason },
+        InterpolationError::UnknownVariable(..)
+        | InterpolationError::UnknownFunction(..)
+        | InterpolationError::ArgumentCount(..)
+        | InterpolationError::NotANumber(_)
+        | InterpolationError::DivisionByZero
+        | InterpolationError::Overflow
+        | InterpolationError::TooLong => TemplateError::Evaluation { text, field_path, reason },
     }
 }
 
-fn compile_regexp(text: &str) -> Result<Regex, TemplateFault> {
+fn compile_regexp(text: &str) -> Result<Regex, TemplateError> {
     let mut builder = RegexBuilder::new(text);
     builder.size_limit(QUERY_REGEXP_COMPILED_BYTES_MAX);
     builder.dfa_size_limit(QUERY_REGEXP_COMPILED_BYTES_MAX);
-    builder.build().map_err(|fault| {
-        let shown = fault.to_string();
+    builder.build().map_err(|error| {
+        let message = error.to_string();
         // The lines before the last draw where it is.
-        let last = shown.lines().last().unwrap_or_default();
-        TemplateFault::Regexp(format!("{}: `{text}`", last.trim_start_matches("error: ")))
+        let last = message.lines().last().unwrap_or_default();
+        TemplateError::Regexp(format!("{}: `{text}`", last.trim_start_matches("error: ")))
     })
 }
 

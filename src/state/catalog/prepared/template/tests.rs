@@ -5,7 +5,7 @@ use lictor_base::model::prepared_query::{PreparedQueryId, QueryTemplate, Templat
 use super::*;
 
 /// A template of this name, regular expression and service.
-fn template(name: &str, regexp: &str, service: ServiceQuery) -> PreparedQuery {
+fn template_query(name: &str, regexp: &str, service: ServiceQuery) -> PreparedQuery {
     PreparedQuery {
         id: PreparedQueryId::new("f23a1eaf-39f8-47a9-a1a5-8a6a4a6bb8ef").unwrap(),
         name: name.to_owned(),
@@ -26,14 +26,14 @@ fn template(name: &str, regexp: &str, service: ServiceQuery) -> PreparedQuery {
 /// What becomes of a service's name, in a template `abc` that takes names whole, asked as `abcd`.
 fn check(text: &str, expected: &Expect) {
     let service = ServiceQuery { service: text.to_owned(), ..ServiceQuery::default() };
-    let query = template("abc", "^(.*)$", service);
-    let compiled = Template::compile(&query);
+    let query = template_query("abc", "^(.*)$", service);
+    let compiled = CompiledTemplate::compile(&query);
     let rendered = compiled.and_then(|template| template.render(&query, "abcd"));
-    expected.assert_eq(&rendered.map_or_else(|fault| fault.to_string(), |found| found.service));
+    expected.assert_eq(&rendered.map_or_else(|error| error.to_string(), |found| found.service));
 }
 
 #[test]
-fn names_are_taken_apart() {
+fn variables_and_capture_groups_are_substituted() {
     check("${name.full}-${name.prefix}-${name.suffix}", &expect!["abcd-abc-d"]);
     check("x${agent.segment}y", &expect!["xy"]);
     check("${match(0)}", &expect!["abcd"]);
@@ -42,14 +42,14 @@ fn names_are_taken_apart() {
 }
 
 #[test]
-fn blanks_and_parentheses_change_nothing() {
+fn whitespace_and_parentheses_are_ignored() {
     check("${ name.full }", &expect!["abcd"]);
     check("${(name.full)}", &expect!["abcd"]);
     check("x${match ( 0 )}", &expect!["xabcd"]);
 }
 
 #[test]
-fn numbers_count() {
+fn arithmetic_is_evaluated() {
     check("x${1+2*3}y", &expect!["x7y"]);
     check("${(1+2)*3}", &expect!["9"]);
     check("${7/2}${7%2}", &expect!["31"]);
@@ -60,14 +60,14 @@ fn numbers_count() {
 }
 
 #[test]
-fn texts_stand_in_texts() {
+fn quoted_strings_nest() {
     check(r#"${"a${name.full}b"}"#, &expect!["aabcdb"]);
     check(r#"${"}"}"#, &expect!["}"]);
     check(r#"${"a\nb\"\\\x"}"#, &expect!["a\nb\"\\\\x"]);
 }
 
 #[test]
-fn other_letters_stand_for_themselves() {
+fn other_characters_are_literal() {
     check("$${name.full}", &expect!["${name.full}"]);
     check("$$${name.full}", &expect!["$abcd"]);
     check("$$$ a$$b $${", &expect!["$$ a$b ${"]);
@@ -75,7 +75,7 @@ fn other_letters_stand_for_themselves() {
 }
 
 #[test]
-fn what_cannot_be_read_is_refused() {
+fn syntax_errors_are_rejected() {
     for text in [
         "${",
         "${}",
@@ -95,14 +95,15 @@ fn what_cannot_be_read_is_refused() {
         "${+}",
     ] {
         let service = ServiceQuery { service: text.to_owned(), ..ServiceQuery::default() };
-        let fault = Template::compile(&template("abc", "", service)).unwrap_err().to_string();
-        let wanted = format!("Bad format '{text}' in Service.Service: parse error: syntax error");
-        assert_eq!(fault, wanted);
+        let error =
+            CompiledTemplate::compile(&template_query("abc", "", service)).unwrap_err().to_string();
+        let expected = format!("Bad format '{text}' in Service.Service: parse error: syntax error");
+        assert_eq!(error, expected);
     }
 }
 
 #[test]
-fn what_cannot_be_rendered_is_refused() {
+fn evaluation_errors_are_rejected() {
     check(
         "x${true}",
         &expect![
@@ -137,22 +138,22 @@ fn what_cannot_be_rendered_is_refused() {
 }
 
 #[test]
-fn depth_and_length_have_an_end() {
-    let is_refused = |text: String| {
+fn depth_and_length_are_limited() {
+    let is_rejected = |text: String| {
         let service = ServiceQuery { service: text, ..ServiceQuery::default() };
-        Template::compile(&template("abc", "^.*$", service)).is_err()
+        CompiledTemplate::compile(&template_query("abc", "^.*$", service)).is_err()
     };
     let nested = |count: usize| format!("${{{}1{}}}", "(".repeat(count), ")".repeat(count));
-    assert!(!is_refused(nested(31)));
-    assert!(is_refused(nested(32)));
-    assert!(is_refused(format!("${{{}1}}", "-".repeat(2000))));
-    assert!(is_refused("${\"".repeat(1000)));
-    assert!(!is_refused("${match(0)}".repeat(1365)), "4095 bytes");
-    assert!(is_refused("${match(0)}".repeat(1366)), "4098 bytes");
+    assert!(!is_rejected(nested(31)));
+    assert!(is_rejected(nested(32)));
+    assert!(is_rejected(format!("${{{}1}}", "-".repeat(2000))));
+    assert!(is_rejected("${\"".repeat(1000)));
+    assert!(!is_rejected("${match(0)}".repeat(1365)), "4095 bytes");
+    assert!(is_rejected("${match(0)}".repeat(1366)), "4098 bytes");
 }
 
 #[test]
-fn every_text_of_a_service_is_rendered() {
+fn every_service_field_is_rendered() {
     let text = |text: &str| text.to_owned();
     let mut service = ServiceQuery { service: text("${match(1)}"), ..ServiceQuery::default() };
     service.tags = ["${match(2)}", "!${match(0)}", "${match(9)}", "x"].map(text).to_vec();
@@ -161,8 +162,8 @@ fn every_text_of_a_service_is_rendered() {
     service.ignore_check_ids = vec![text("${match(1)}-check")];
     service.node_meta.insert(text("${match(1)}"), text("${match(1)}"));
     service.service_meta.insert(text("k"), text("${match(2)}"));
-    let query = template("geo-", "^geo-(.*?)-([^-]+?)$", service);
-    let compiled = Template::compile(&query).unwrap();
+    let query = template_query("geo-", "^geo-(.*?)-([^-]+?)$", service);
+    let compiled = CompiledTemplate::compile(&query).unwrap();
     expect![[r#"
         ServiceQuery {
             service: "db",
@@ -198,24 +199,24 @@ fn every_text_of_a_service_is_rendered() {
 }
 
 #[test]
-fn regular_expressions_that_cannot_be_compiled_are_refused() {
-    let fault = |regexp: &str| {
-        let query = template("abc", regexp, ServiceQuery::default());
-        Template::compile(&query).unwrap_err().to_string()
+fn invalid_regexps_are_rejected() {
+    let error = |regexp: &str| {
+        let query = template_query("abc", regexp, ServiceQuery::default());
+        CompiledTemplate::compile(&query).unwrap_err().to_string()
     };
-    expect!["Bad Regexp: error parsing regexp: unclosed group: `(`"].assert_eq(&fault("("));
+    expect!["Bad Regexp: error parsing regexp: unclosed group: `(`"].assert_eq(&error("("));
     expect!["Bad Regexp: error parsing regexp: Compiled regex exceeds size limit of 262144 bytes.: `((a{99}){99}){99}`"]
-        .assert_eq(&fault("((a{99}){99}){99}"));
+        .assert_eq(&error("((a{99}){99}){99}"));
     expect!["Bad Regexp: error parsing regexp: look-around, including look-ahead and look-behind, is not supported: `(?=a)`"]
-        .assert_eq(&fault("(?=a)"));
+        .assert_eq(&error("(?=a)"));
 }
 
 /// Exponential for who tries one way after the other.
 #[test]
 fn regular_expressions_match_in_linear_time() {
     let service = ServiceQuery { service: "${match(1)}".to_owned(), ..ServiceQuery::default() };
-    let query = template("a", "^(a+)+$", service);
+    let query = template_query("a", "^(a+)+$", service);
     let name = "a".repeat(250) + "!";
-    let compiled = Template::compile(&query).unwrap();
+    let compiled = CompiledTemplate::compile(&query).unwrap();
     assert_eq!(compiled.render(&query, &name).unwrap().service, "");
 }

@@ -11,7 +11,7 @@ use lictor_base::model::prepared_query::{
 use lictor_base::model::session::{Session, SessionBehavior, SessionServiceCheck};
 use rmpv::Value;
 
-use crate::catalog::archive::records::packed::{Packed, field, is_zero, map};
+use crate::catalog::archive::records::packed::{ConsulCodec, field, is_go_zero, map};
 
 record!(KvPair {
     key: "Key",
@@ -95,10 +95,10 @@ packed! {
     DnsTtl: |it| map([("TTL", it.0.pack())]), |value| field(value, "TTL").map(Self);
     SessionBehavior: |it| it.as_str(), |value| Ok(Self::parse(&String::unpack(value)?).unwrap_or_default());
     TemplateKind: |it| if *it == Self::None { "" } else { "name_prefix_match" },
-        |value| Ok(if is_zero(value) { Self::None } else { Self::NamePrefixMatch });
+        |value| Ok(if is_go_zero(value) { Self::None } else { Self::NamePrefixMatch });
 }
 
-impl Packed for Coordinate {
+impl ConsulCodec for Coordinate {
     fn pack(&self) -> Value {
         let CoordinateValues { vec, error, adjustment, height } = self.values();
         map([
@@ -118,6 +118,6 @@ impl Packed for Coordinate {
             adjustment: field(value, "Adjustment")?,
             height: field(value, "Height")?,
         };
-        Self::new(&numbers).map_err(|fault| fault.to_string())
+        Self::new(&numbers).map_err(|error| error.to_string())
     }
 }

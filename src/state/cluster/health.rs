@@ -5,12 +5,12 @@ use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 
 use crate::catalog::View;
-use crate::cluster::{Cluster, RaftPeer};
+use crate::cluster::{ClusterStatus, RaftPeer};
 
 /// The health of all servers, as one of them sees it (autopilot).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServerHealth {
-    /// Whether each of [`Cluster::peers`] is healthy, in the same order.
+pub struct ClusterHealth {
+    /// Whether each of [`ClusterStatus::peers`] is healthy, in the same order.
     pub peers: Vec<bool>,
     /// Whether all are healthy and at least one votes.
     pub is_healthy: bool,
@@ -18,27 +18,27 @@ pub struct ServerHealth {
     pub failure_tolerance: usize,
 }
 
-impl Cluster {
+impl ClusterStatus {
     /// The health of the servers, seen from the one on node `own`. A server is healthy if it works, is alive in the
     /// gossip, has heard the leader within the time that `settings` allow, and is not too far behind this one's log.
     #[must_use]
     pub fn health(
         &self,
-        own: &NodeName,
+        local: &NodeName,
         members: &[Member],
         settings: &AutopilotConfig,
-    ) -> ServerHealth {
+    ) -> ClusterHealth {
         // On a slow network the leader says something less often than the settings ask for.
-        let contact_max = settings.last_contact_threshold.max(2 * self.heartbeat);
+        let contact_max = settings.last_contact_threshold.max(2 * self.heartbeat_interval);
         let is_alive = |node: &NodeName| {
             let member = members.iter().find(|member| member.name == *node);
             member.is_some_and(|member| member.status == MemberStatus::Alive)
         };
-        let hears = self.is_leader || self.last_contact <= contact_max;
-        let own_works = self.is_sound && self.leader.is_some() && hears;
-        let works = |peer: &RaftPeer| {
-            if peer.node == *own {
-                return own_works;
+        let has_contact = self.is_leader || self.last_contact <= contact_max;
+        let is_local_working = self.is_sound && self.leader.is_some() && has_contact;
+        let is_working = |peer: &RaftPeer| {
+            if peer.node == *local {
+                return is_local_working;
             }
             let report = self.reports.iter().find(|report| report.id == peer.id);
             report.is_some_and(|report| {
@@ -48,13 +48,17 @@ impl Cluster {
                     && behind <= settings.max_trailing_logs
             })
         };
-        let healthy = |peer: &RaftPeer| works(peer) && is_alive(&peer.node);
+        let healthy = |peer: &RaftPeer| is_working(peer) && is_alive(&peer.node);
         let healthy: Vec<bool> = self.peers.iter().map(healthy).collect();
         let voters = self.peers.iter().filter(|peer| peer.is_voter).count();
-        let well = self.peers.iter().zip(&healthy).filter(|(peer, well)| peer.is_voter && **well);
+        let healthy_voters = self
+            .peers
+            .iter()
+            .zip(&healthy)
+            .filter(|(peer, healthy_voters)| peer.is_voter && **healthy_voters);
         let majority = voters / 2 + 1;
-        ServerHealth {
-            failure_tolerance: well.count().saturating_sub(majority),
+        ClusterHealth {
+            failure_tolerance: healthy_voters.count().saturating_sub(majority),
             is_healthy: 0 < voters && healthy.iter().all(|healthy| *healthy),
             peers: healthy,
         }
@@ -65,12 +69,12 @@ impl RaftPeer {
     /// The id by which clients know a server: its node's UUID, or its number in Raft if the catalog does not have the
     /// node. `own` is this machine's node and UUID.
     #[must_use]
-    pub fn client_id(&self, view: &View, own: (&NodeName, &str)) -> String {
-        let (own_node, own_id) = own;
-        let known = view.node(self.node.folded()).map(|entry| entry.node.id.as_str());
-        match known.filter(|id| !id.is_empty()) {
+    pub fn public_id(&self, view: &View, local: (&NodeName, &str)) -> String {
+        let (local_node, local_id) = local;
+        let catalog_id = view.node(self.node.folded()).map(|entry| entry.node.id.as_str());
+        match catalog_id.filter(|id| !id.is_empty()) {
             Some(id) => id.to_owned(),
-            None if self.node == *own_node => own_id.to_owned(),
+            None if self.node == *local_node => local_id.to_owned(),
             None => self.id.to_string(),
         }
     }
@@ -86,7 +90,7 @@ mod tests {
     use crate::cluster::PeerReport;
 
     /// A sound cluster of voters `n1`, `n2`, … that this server leads.
-    fn cluster(voters: u64) -> Cluster {
+    fn healthy_cluster(voters: u64) -> ClusterStatus {
         let peer = |id| RaftPeer {
             id,
             node: NodeName::new(&format!("n{id}")).unwrap(),
@@ -94,40 +98,52 @@ mod tests {
             is_voter: true,
         };
         let peers = (1..=voters).map(peer).collect();
-        Cluster { peers, leader: Some(1), is_leader: true, is_sound: true, ..Cluster::default() }
+        ClusterStatus {
+            peers,
+            leader: Some(1),
+            is_leader: true,
+            is_sound: true,
+            ..ClusterStatus::default()
+        }
     }
 
     /// What `n1` says of it, where its gossip knows it so.
-    fn check(cluster: &Cluster, status: MemberStatus, healthy: &[bool], failure_tolerance: usize) {
-        let own = NodeName::new("n1").unwrap();
+    fn check(
+        cluster: &ClusterStatus,
+        status: MemberStatus,
+        healthy: &[bool],
+        failure_tolerance: usize,
+    ) {
+        let local = NodeName::new("n1").unwrap();
         let (address, port, tags) = ([127, 0, 0, 1].into(), 8301, Arc::default());
-        let members = [Member { name: own.clone(), address, port, tags, status }];
-        let health = cluster.health(&own, &members, &AutopilotConfig::default());
+        let members = [Member { name: local.clone(), address, port, tags, status }];
+        let health = cluster.health(&local, &members, &AutopilotConfig::default());
         let is_healthy = !healthy.is_empty() && !healthy.contains(&false);
-        let expected = ServerHealth { peers: healthy.to_vec(), is_healthy, failure_tolerance };
+        let expected = ClusterHealth { peers: healthy.to_vec(), is_healthy, failure_tolerance };
         assert_eq!(health, expected, "{cluster:?}");
     }
 
     #[test]
-    fn a_server_is_healthy_that_works_hears_the_leader_and_is_alive() {
-        check(&cluster(0), MemberStatus::Alive, &[], 0);
-        check(&cluster(1), MemberStatus::Alive, &[true], 0);
-        check(&cluster(1), MemberStatus::Failed, &[false], 0);
-        check(&cluster(2), MemberStatus::Alive, &[true, false], 0);
-        let unsound = Cluster { is_sound: false, ..cluster(1) };
+    fn healthy_server_is_working_alive_and_in_contact() {
+        check(&healthy_cluster(0), MemberStatus::Alive, &[], 0);
+        check(&healthy_cluster(1), MemberStatus::Alive, &[true], 0);
+        check(&healthy_cluster(1), MemberStatus::Failed, &[false], 0);
+        check(&healthy_cluster(2), MemberStatus::Alive, &[true, false], 0);
+        let unsound = ClusterStatus { is_sound: false, ..healthy_cluster(1) };
         check(&unsound, MemberStatus::Alive, &[false], 0);
-        let leaderless = Cluster { leader: None, is_leader: false, ..cluster(1) };
+        let leaderless = ClusterStatus { leader: None, is_leader: false, ..healthy_cluster(1) };
         check(&leaderless, MemberStatus::Alive, &[false], 0);
         let last_contact = Duration::from_millis(200);
-        let hears = Cluster { leader: Some(2), is_leader: false, last_contact, ..cluster(1) };
-        check(&hears, MemberStatus::Alive, &[true], 0);
+        let has_contact =
+            ClusterStatus { leader: Some(2), is_leader: false, last_contact, ..healthy_cluster(1) };
+        check(&has_contact, MemberStatus::Alive, &[true], 0);
         let last_contact = Duration::from_millis(201);
-        check(&Cluster { last_contact, ..hears }, MemberStatus::Alive, &[false], 0);
+        check(&ClusterStatus { last_contact, ..has_contact }, MemberStatus::Alive, &[false], 0);
     }
 
     #[test]
-    fn a_leader_knows_the_health_of_others_by_their_reports() {
-        let own = NodeName::new("n1").unwrap();
+    fn leader_derives_peer_health_from_reports() {
+        let local = NodeName::new("n1").unwrap();
         let member = |name: &str| Member {
             name: NodeName::new(name).unwrap(),
             address: [127, 0, 0, 1].into(),
@@ -155,15 +171,16 @@ mod tests {
             (PeerReport { last_log: 749, ..report.clone() }, false),
             (PeerReport { is_sound: false, ..report }, false),
         ] {
-            let cluster = Cluster { last_log: 1_000, reports: vec![report], ..cluster(2) };
-            let health = cluster.health(&own, &members, &AutopilotConfig::default());
+            let cluster =
+                ClusterStatus { last_log: 1_000, reports: vec![report], ..healthy_cluster(2) };
+            let health = cluster.health(&local, &members, &AutopilotConfig::default());
             assert_eq!(health.peers, [true, is_healthy], "{cluster:?}");
         }
     }
 
     #[test]
-    fn a_cluster_tolerates_the_loss_of_voters_beyond_a_majority() {
-        let mut cluster = cluster(3);
+    fn failure_tolerance_is_voters_beyond_quorum() {
+        let mut cluster = healthy_cluster(3);
         // All three are this node, so that all are well.
         cluster.peers.iter_mut().for_each(|peer| peer.node = NodeName::new("n1").unwrap());
         check(&cluster, MemberStatus::Alive, &[true, true, true], 1);
@@ -172,12 +189,12 @@ mod tests {
     }
 
     #[test]
-    fn a_server_is_known_by_its_nodes_uuid_or_by_its_number() {
-        let (view, own) = (View::default(), NodeName::new("n1").unwrap());
-        let ids = cluster(2)
+    fn public_id_is_node_uuid_or_raft_id() {
+        let (view, local) = (View::default(), NodeName::new("n1").unwrap());
+        let ids = healthy_cluster(2)
             .peers
             .iter()
-            .map(|peer| peer.client_id(&view, (&own, "uuid")))
+            .map(|peer| peer.public_id(&view, (&local, "uuid")))
             .collect::<Vec<_>>();
         assert_eq!(ids, ["uuid", "2"]);
     }

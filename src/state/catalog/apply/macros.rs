@@ -30,7 +30,7 @@ macro_rules! commands {
 
             /// The names under which its times are measured, if they are.
             #[must_use]
-            pub fn metrics(&self) -> Option<CommandMetrics> {
+            pub fn metrics(&self) -> Option<CommandMetricNames> {
                 match self {
                     $(Self::$name($it) => $metrics.into(),)+
                     Self::Unknown => None,
@@ -53,27 +53,30 @@ pub(super) use commands;
 
 /// The metrics of one kind of command.
 #[derive(Clone, Copy)]
-pub struct CommandMetrics {
+pub struct CommandMetricNames {
     /// The time until a command is agreed on and applied. Only what Consul has an endpoint for has such a name.
-    pub proposed: Option<&'static str>,
+    pub propose_timer: Option<&'static str>,
     /// The time in which the catalog takes it.
-    pub applied: &'static str,
+    pub apply_timer: &'static str,
     /// The operation, where one name stands for several.
     pub operation: &'static str,
 }
 
-pub(super) fn timed(
-    proposed: &'static str,
-    applied: &'static str,
+pub(super) fn endpoint_metrics(
+    propose_timer: &'static str,
+    apply_timer: &'static str,
     operation: &'static str,
-) -> CommandMetrics {
-    CommandMetrics { proposed: Some(proposed), applied, operation }
+) -> CommandMetricNames {
+    CommandMetricNames { propose_timer: Some(propose_timer), apply_timer, operation }
 }
 
-pub(super) fn applied(applied: &'static str, operation: &'static str) -> CommandMetrics {
-    CommandMetrics { proposed: None, applied, operation }
+pub(super) fn fsm_metrics(
+    apply_timer: &'static str,
+    operation: &'static str,
+) -> CommandMetricNames {
+    CommandMetricNames { propose_timer: None, apply_timer, operation }
 }
 
-pub(super) fn kvs(operation: &'static str) -> CommandMetrics {
-    timed("consul.kvs.apply", "consul.fsm.kvs", operation)
+pub(super) fn kv_metrics(operation: &'static str) -> CommandMetricNames {
+    endpoint_metrics("consul.kvs.apply", "consul.fsm.kvs", operation)
 }

@@ -4,7 +4,7 @@ use crate::catalog::state::Catalog;
 
 /// How much there is of one kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KindCount {
+pub struct TableStats {
     /// What: `services`.
     pub name: &'static str,
     pub count: usize,
@@ -14,18 +14,18 @@ pub struct KindCount {
 
 /// Counts what is in a catalog, by kind, those that are there in the order of their rows.
 #[must_use]
-pub fn inventory(catalog: &Catalog) -> Vec<KindCount> {
-    let mut kinds: Vec<KindCount> = Vec::new();
+pub fn table_stats(catalog: &Catalog) -> Vec<TableStats> {
+    let mut tables: Vec<TableStats> = Vec::new();
     for (key, value) in catalog.rows() {
         let Some(name) = key.called() else { continue };
         let bytes = key.to_bytes().len() + value.len();
-        match kinds.iter_mut().find(|kind| kind.name == name) {
-            Some(kind) => {
-                kind.count += 1;
-                kind.bytes += bytes;
+        match tables.iter_mut().find(|table| table.name == name) {
+            Some(table) => {
+                table.count += 1;
+                table.bytes += bytes;
             }
-            None => kinds.push(KindCount { name, count: 1, bytes }),
+            None => tables.push(TableStats { name, count: 1, bytes }),
         }
     }
-    kinds
+    tables
 }

@@ -7,11 +7,11 @@ use lictor_base::model::kv::KvPair;
 use lictor_base::model::session::{Session, SessionId};
 
 use crate::acl::stored::{AclRole, AclToken};
-use crate::catalog::archive::records::Provenance;
+use crate::catalog::archive::records::ArchiveProvenance;
 use crate::catalog::state::Catalog;
 
 /// Ends sessions whose node or checks were left out, and lets go of what such sessions held.
-pub(super) fn drop_sessions(catalog: &mut Catalog, provenance: &mut Provenance) {
+pub(super) fn drop_dangling_sessions(catalog: &mut Catalog, provenance: &mut ArchiveProvenance) {
     let nodes = catalog.nodes.clone();
     let is_alive = |session: &Session| {
         nodes.get(&session.node).is_some_and(|entry| {
@@ -22,22 +22,22 @@ pub(super) fn drop_sessions(catalog: &mut Catalog, provenance: &mut Provenance) 
     for session in catalog.sessions.clone().values().filter(|session| !is_alive(session)) {
         catalog.remove_session(session.id);
         let reason = "their node or a check of theirs is critical or left out";
-        provenance.leave_out("sessions", reason, Some(format!("`{}`", session.name)));
+        provenance.record_skipped("sessions", reason, Some(format!("`{}`", session.name)));
     }
     let before = catalog.clone();
     let is_gone = |id: &SessionId| !before.sessions.contains_key(id);
     let keys = before.session_keys.iter().filter(|(id, _)| is_gone(id)).flat_map(|(_, keys)| keys);
     for pair in keys.filter_map(|key| before.kv.get(key)) {
-        catalog.put_pair(&Arc::new(KvPair { session: None, ..KvPair::clone(pair) }));
+        catalog.put_kv_pair(&Arc::new(KvPair { session: None, ..KvPair::clone(pair) }));
     }
     for (_, query) in before.prepared_sessions.iter().filter(|(id, _)| is_gone(id)) {
-        catalog.remove_prepared(query);
-        provenance.leave_out("prepared queries", "their session is left out", None);
+        catalog.remove_prepared_query(query);
+        provenance.record_skipped("prepared queries", "their session is left out", None);
     }
 }
 
 /// Consul keeps the links to deleted policies and roles, and hides them when it reads.
-pub(super) fn drop_links(catalog: &mut Catalog, provenance: &mut Provenance) {
+pub(super) fn drop_dangling_acl_links(catalog: &mut Catalog, provenance: &mut ArchiveProvenance) {
     let before = catalog.clone();
     for role in before.acl.roles.values() {
         let mut role = AclRole::clone(role);
@@ -51,7 +51,7 @@ pub(super) fn drop_links(catalog: &mut Catalog, provenance: &mut Provenance) {
         // A global token may come from a method of the primary datacenter.
         if token.method.take_if(|name| before.auth_method(name).is_none()).is_some() {
             let reason = "the method is not in the snapshot; the tokens stay, but cannot log out";
-            provenance.leave_out("auth methods of tokens", reason, None);
+            provenance.record_skipped("auth methods of tokens", reason, None);
         }
         catalog.put_acl_token(&Arc::new(token));
     }

@@ -9,13 +9,13 @@ use crate::catalog::state::Catalog;
 impl Catalog {
     /// Has a service share the texts that instances of the same name hold already. It says the same afterwards: a
     /// text is shared only where it is spelled alike.
-    pub(in crate::catalog) fn share_service(&self, service: &mut Service) {
-        let Some(group) = self.services.get(&service.name) else { return };
-        if group.name.as_str() == service.name.as_str() {
-            service.name = group.name.clone();
+    pub(in crate::catalog) fn intern_service_strings(&self, service: &mut Service) {
+        let Some(service_entry) = self.services.get(&service.name) else { return };
+        if service_entry.name.as_str() == service.name.as_str() {
+            service.name = service_entry.name.clone();
         }
         // One of them is looked at: instances of a service are mostly alike.
-        let Some(other) = group.instances.values().next() else { return };
+        let Some(other) = service_entry.instances.values().next() else { return };
         for tag in &mut service.tags {
             let same = other.service.tags.iter().find(|other| other.as_str() == tag.as_str());
             if let Some(same) = same {
@@ -25,7 +25,7 @@ impl Catalog {
     }
 
     /// Has a check share the texts of its node and of its service.
-    pub(in crate::catalog) fn share_check(&self, check: &mut Check) {
+    pub(in crate::catalog) fn intern_check_strings(&self, check: &mut Check) {
         let Some(entry) = self.nodes.get(&check.node) else { return };
         if entry.node.name.as_str() == check.node.as_str() {
             check.node = entry.node.name.clone();
@@ -62,16 +62,16 @@ mod tests {
     /// What registers an instance.
     fn register(node: &str, id: &str, name: &str, tag: &str) -> Command {
         let service = serde_json::json!({"id": id, "name": name, "tags": [tag]});
-        let machine = serde_json::json!({"address": Address::new("10.0.0.1").unwrap()});
+        let node_info = serde_json::json!({"address": Address::new("10.0.0.1").unwrap()});
         Command::Register(Box::new(Registration {
             node: NodeName::new(node).unwrap(),
-            machine: Some(serde_json::from_value(machine).unwrap()),
+            node_info: Some(serde_json::from_value(node_info).unwrap()),
             service: Some(serde_json::from_value(service).unwrap()),
             checks: Vec::new(),
         }))
     }
 
-    fn catalog(commands: &[Command]) -> Catalog {
+    fn build_catalog(commands: &[Command]) -> Catalog {
         let mut catalog = Catalog::default();
         for (revision, command) in (1..).zip(commands) {
             let (reply, _) =
@@ -89,9 +89,9 @@ mod tests {
     }
 
     #[test]
-    fn instances_share_what_they_repeat() {
+    fn instances_share_repeated_strings() {
         let catalog =
-            catalog(&[register("n1", "a", "web", "v1"), register("n2", "b", "web", "v1")]);
+            build_catalog(&[register("n1", "a", "web", "v1"), register("n2", "b", "web", "v1")]);
         // What a restart reads back shares it too.
         let restored = backup::decode(&backup::encode(&catalog)).unwrap();
         for catalog in [&catalog, &restored] {
@@ -101,12 +101,12 @@ mod tests {
     }
 
     #[test]
-    fn another_spelling_is_kept() {
+    fn differently_cased_strings_are_not_shared() {
         let catalog =
-            catalog(&[register("n1", "a", "web", "v1"), register("n2", "b", "Web", "V1")]);
-        let spelled: Vec<_> =
+            build_catalog(&[register("n1", "a", "web", "v1"), register("n2", "b", "Web", "V1")]);
+        let services: Vec<_> =
             catalog.nodes.values().flat_map(|entry| entry.services.values()).collect();
-        assert_eq!((spelled[1].name.as_str(), spelled[1].tags[0].as_str()), ("Web", "V1"));
+        assert_eq!((services[1].name.as_str(), services[1].tags[0].as_str()), ("Web", "V1"));
         assert!(!is_shared(&catalog, |service| service.name.as_str()));
     }
 }

@@ -7,15 +7,16 @@
 use lictor_base::model::principal::{Principal, TokenSecret};
 use serde::{Deserialize, Serialize};
 
-use crate::acl::rule_set::fold;
+use crate::acl::rule_set::normalize_name;
 use crate::acl::stored::ANONYMOUS_SECRET;
 use crate::acl::{
-    Access, AclRule, Authorizer, AuthorizerKind, DefaultPolicy, Named, RuleSet, RuleSubject, Tokens,
+    AccessLevel, AclRule, Authorizer, AuthorizerKind, DefaultPolicy, NamedResource, RuleSet,
+    RuleSubject, TokenResolver,
 };
 
 /// What the DNS of one agent may return.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DnsRights {
+pub struct DnsPermissions {
     /// The token's rules in the agent's own datacenter.
     pub rules: CatalogRules,
     /// The token, for other datacenters, where other policies may apply. `None` if it is the anonymous one.
@@ -31,11 +32,11 @@ pub struct CatalogRules {
     rules: Vec<AclRule>,
 }
 
-impl DnsRights {
+impl DnsPermissions {
     /// The current rights of this agent's DNS. An unknown token grants nothing.
     #[must_use]
-    pub fn of(tokens: &dyn Tokens) -> Self {
-        let secret = tokens.secret_of(&Principal::Dns);
+    pub fn from_tokens(tokens: &dyn TokenResolver) -> Self {
+        let secret = tokens.secret_for(&Principal::Dns);
         Self {
             rules: dns_authorizer(tokens).catalog_rules(),
             secret: secret.filter(|secret| secret.as_str() != ANONYMOUS_SECRET),
@@ -44,10 +45,10 @@ impl DnsRights {
 
     /// What an agent of another datacenter may see in the one that `tokens` belongs to. Its token decides if it is valid
     /// here. Otherwise both its rules and this server's DNS token must allow a name.
-    pub async fn authorizer_abroad(&self, tokens: &dyn Tokens) -> Authorizer {
-        if let Some(secret) = self.secret.as_ref().filter(|_| tokens.are_enabled()) {
+    pub async fn cross_dc_authorizer(&self, tokens: &dyn TokenResolver) -> Authorizer {
+        if let Some(secret) = self.secret.as_ref().filter(|_| tokens.is_acl_enabled()) {
             let principal = Principal::Token(secret.clone());
-            if let Some(lookup) = tokens.look_up(&principal) {
+            if let Some(lookup) = tokens.fetch_token(&principal) {
                 // `authorizer` reports the result.
                 let _ = lookup.await;
             }
@@ -59,7 +60,7 @@ impl DnsRights {
     }
 }
 
-fn dns_authorizer(tokens: &dyn Tokens) -> Authorizer {
+fn dns_authorizer(tokens: &dyn TokenResolver) -> Authorizer {
     tokens.authorizer(&Principal::Dns).unwrap_or_else(|_unknown| Authorizer::deny_all())
 }
 
@@ -67,19 +68,19 @@ impl Authorizer {
     /// Whether a rule or the default grants `service:write` for any name.
     #[must_use]
     pub fn has_any_service_write(&self) -> bool {
-        let AuthorizerKind::By(set) = &self.0 else { return true };
-        let mut rules = set.rules(Named::Service).list(Named::Service);
-        set.default == DefaultPolicy::Allow || rules.any(|rule| rule.access == Access::Write)
+        let AuthorizerKind::Rules(set) = &self.0 else { return true };
+        let mut rules = set.rules(NamedResource::Service).to_acl_rules(NamedResource::Service);
+        set.default == DefaultPolicy::Allow || rules.any(|rule| rule.access == AccessLevel::Write)
     }
 
     /// Its rules for nodes and services.
     #[must_use]
     pub fn catalog_rules(&self) -> CatalogRules {
-        let AuthorizerKind::By(set) = &self.0 else {
+        let AuthorizerKind::Rules(set) = &self.0 else {
             return CatalogRules { default: DefaultPolicy::Allow, rules: Vec::new() };
         };
-        let kinds = [Named::Node, Named::Service].into_iter();
-        let rules = kinds.flat_map(|kind| set.rules(kind).list(kind)).collect();
+        let kinds = [NamedResource::Node, NamedResource::Service].into_iter();
+        let rules = kinds.flat_map(|kind| set.rules(kind).to_acl_rules(kind)).collect();
         CatalogRules { default: set.default, rules }
     }
 }
@@ -88,7 +89,7 @@ impl CatalogRules {
     /// An authorizer for reading nodes and services. Its other decisions have no meaning.
     #[must_use]
     pub fn authorizer(&self) -> Authorizer {
-        Authorizer::by(self.rule_set())
+        Authorizer::from_rules(self.rule_set())
     }
 
     /// Rules that allow reading a name only if both `self` and `other` do.
@@ -97,7 +98,7 @@ impl CatalogRules {
         // The most specific rule for a name, in either set, is also the most specific one here.
         let rules = self.rules.iter().chain(&other.rules).map(|rule| {
             let is_allowed = sets.iter().all(|set| is_readable(set, &rule.subject));
-            let access = if is_allowed { Access::Read } else { Access::Deny };
+            let access = if is_allowed { AccessLevel::Read } else { AccessLevel::Deny };
             AclRule { subject: rule.subject.clone(), access }
         });
         let default =
@@ -106,18 +107,20 @@ impl CatalogRules {
     }
 
     fn rule_set(&self) -> RuleSet {
-        self.rules.iter().fold(RuleSet::new(self.default), RuleSet::with)
+        self.rules.iter().fold(RuleSet::new(self.default), RuleSet::with_rule)
     }
 }
 
 /// Whether a name is readable; for a prefix, the names below it that have no more specific rule.
 fn is_readable(set: &RuleSet, subject: &RuleSubject) -> bool {
     let rule = match subject {
-        RuleSubject::Exact(kind, name) => set.rules(*kind).of(&fold(*kind, name)),
-        RuleSubject::Prefix(kind, name) => set.rules(*kind).of_longest_prefix(&fold(*kind, name)),
-        RuleSubject::Whole(_) => return false,
+        RuleSubject::Exact(kind, name) => set.rules(*kind).access_for(&normalize_name(*kind, name)),
+        RuleSubject::Prefix(kind, name) => {
+            set.rules(*kind).longest_prefix_access(&normalize_name(*kind, name))
+        }
+        RuleSubject::ClusterWide(_) => return false,
     };
-    rule.map_or(set.default == DefaultPolicy::Allow, |access| Access::Read <= access)
+    rule.map_or(set.default == DefaultPolicy::Allow, |access| AccessLevel::Read <= access)
 }
 
 #[cfg(test)]
@@ -134,24 +137,27 @@ mod tests {
         let mut set =
             RuleSet::new(rng.choice([DefaultPolicy::Allow, DefaultPolicy::Deny]).unwrap());
         for _ in 0..rng.usize(0..8) {
-            let kind = rng.choice([Named::Node, Named::Service, Named::Key]).unwrap();
-            let access = rng.choice([Access::Deny, Access::Read, Access::Write]).unwrap();
-            let add = if rng.bool() { RuleSet::exact } else { RuleSet::prefix };
+            let kind = rng
+                .choice([NamedResource::Node, NamedResource::Service, NamedResource::Key])
+                .unwrap();
+            let access =
+                rng.choice([AccessLevel::Deny, AccessLevel::Read, AccessLevel::Write]).unwrap();
+            let add = if rng.bool() { RuleSet::with_exact_rule } else { RuleSet::with_prefix_rule };
             set = add(set, kind, &random_name(rng), access);
         }
-        if rng.u8(0..8) == 0 { Authorizer::allow_all() } else { Authorizer::by(set) }
+        if rng.u8(0..8) == 0 { Authorizer::allow_all() } else { Authorizer::from_rules(set) }
     }
 
     #[test]
-    fn rules_decide_like_their_authorizer_and_an_intersection_like_both() {
+    fn catalog_rules_and_intersection_match_authorizers() {
         let mut rng = Rng::with_seed(1);
         for _ in 0..500 {
             let (one, other) = (random_authorizer(&mut rng), random_authorizer(&mut rng));
             let copy = one.catalog_rules().authorizer();
             let both = one.catalog_rules().intersect(&other.catalog_rules()).authorizer();
-            for kind in [Named::Node, Named::Service].repeat(10) {
+            for kind in [NamedResource::Node, NamedResource::Service].repeat(10) {
                 let name = random_name(&mut rng);
-                let reads = |acl: &Authorizer| acl.allows(kind, &name, Access::Read);
+                let reads = |acl: &Authorizer| acl.allows(kind, &name, AccessLevel::Read);
                 assert_eq!(reads(&copy), reads(&one), "{name} in {one:?}");
                 assert_eq!(
                     reads(&both),

@@ -15,42 +15,42 @@ use std::fmt;
 use lictor_base::model::limits::QUERY_TEXT_BYTES_MAX;
 use regex::Captures;
 
-use crate::catalog::prepared::parser::TextParser;
+use crate::catalog::prepared::parser::InterpolationParser;
 
 /// A text that was understood.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::catalog::prepared) struct Text {
+pub(in crate::catalog::prepared) struct InterpolatedString {
     /// What it is made of.
-    pub(in crate::catalog::prepared) pieces: Vec<Piece>,
+    pub(in crate::catalog::prepared) segments: Vec<InterpolationSegment>,
 }
 
 /// A part of a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::catalog::prepared) enum Piece {
+pub(in crate::catalog::prepared) enum InterpolationSegment {
     /// It stands for itself.
-    Plain(String),
+    Literal(String),
     /// It is worked out.
-    Worked(Expression),
+    Interpolated(InterpolationExpr),
 }
 
 /// What stands between `${` and `}`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::catalog::prepared) enum Expression {
+pub(in crate::catalog::prepared) enum InterpolationExpr {
     Number(i64),
     /// A text between quotes.
-    Quoted(Text),
+    Quoted(InterpolatedString),
     /// What is known of the name that was asked.
-    Variable(Variable),
+    Variable(InterpolationVariable),
     /// A group of the regular expression.
     Match(Box<Self>),
     /// A number below zero.
     Negative(Box<Self>),
-    Both(Box<Self>, Arithmetic, Box<Self>),
+    Binary(Box<Self>, ArithmeticOp, Box<Self>),
 }
 
 /// What is known of the name that was asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::catalog::prepared) enum Variable {
+pub(in crate::catalog::prepared) enum InterpolationVariable {
     Full,
     /// The template's own name.
     Prefix,
@@ -62,7 +62,7 @@ pub(in crate::catalog::prepared) enum Variable {
 
 /// What is done with two numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::catalog::prepared) enum Arithmetic {
+pub(in crate::catalog::prepared) enum ArithmeticOp {
     /// `+`
     Add,
     /// `-`
@@ -76,9 +76,9 @@ pub(in crate::catalog::prepared) enum Arithmetic {
 }
 
 /// What texts are rendered with.
-pub(in crate::catalog::prepared) struct Scope<'s> {
+pub(in crate::catalog::prepared) struct InterpolationScope<'s> {
     /// The name that was asked.
-    pub(in crate::catalog::prepared) full: &'s str,
+    pub(in crate::catalog::prepared) full_name: &'s str,
     /// The template's own name.
     pub(in crate::catalog::prepared) prefix: &'s str,
     /// What the regular expression found in the name.
@@ -87,19 +87,19 @@ pub(in crate::catalog::prepared) struct Scope<'s> {
 
 /// What is wrong with a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::catalog::prepared) enum TextFlaw {
+pub(in crate::catalog::prepared) enum InterpolationError {
     /// It cannot be read.
     Syntax,
     /// A variable that there is not.
-    Variable(TextPosition, String),
+    UnknownVariable(TemplatePosition, String),
     /// A function that there is not.
-    Function(TextPosition, String),
+    UnknownFunction(TemplatePosition, String),
     /// `match` with another number of arguments than one.
-    Arguments(TextPosition, usize),
+    ArgumentCount(TemplatePosition, usize),
     /// A text that spells no number, where one is needed.
-    NoNumber(String),
+    NotANumber(String),
     /// A number divided by zero.
-    Zero,
+    DivisionByZero,
     /// A number beyond 64 bits.
     Overflow,
     /// It becomes longer than [`QUERY_TEXT_BYTES_MAX`].
@@ -108,33 +108,35 @@ pub(in crate::catalog::prepared) enum TextFlaw {
 
 /// Where something stands in a text, from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::catalog::prepared) struct TextPosition {
+pub(in crate::catalog::prepared) struct TemplatePosition {
     pub(in crate::catalog::prepared) line: usize,
     pub(in crate::catalog::prepared) column: usize,
 }
 
-impl fmt::Display for TextPosition {
+impl fmt::Display for TemplatePosition {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}:{}", self.line, self.column)
     }
 }
 
-impl fmt::Display for TextFlaw {
+impl fmt::Display for InterpolationError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Syntax => out.write_str("parse error: syntax error"),
-            Self::Variable(place, name) => {
-                write!(out, "{place}: unknown variable accessed: {name}")
+            Self::UnknownVariable(position, name) => {
+                write!(out, "{position}: unknown variable accessed: {name}")
             }
-            Self::Function(place, name) => write!(out, "{place}: unknown function called: {name}"),
-            Self::Arguments(place, count) => {
-                write!(out, "{place}: match: expected 1 arguments, got {count}")
+            Self::UnknownFunction(position, name) => {
+                write!(out, "{position}: unknown function called: {name}")
             }
-            Self::NoNumber(text) => write!(
+            Self::ArgumentCount(position, count) => {
+                write!(out, "{position}: match: expected 1 arguments, got {count}")
+            }
+            Self::NotANumber(text) => write!(
                 out,
                 "__builtin_StringToInt: strconv.ParseInt: parsing {text:?}: invalid syntax"
             ),
-            Self::Zero => out.write_str("divide by zero"),
+            Self::DivisionByZero => out.write_str("divide by zero"),
             Self::Overflow => out.write_str("a number is too large"),
             Self::TooLong => {
                 write!(out, "the result is longer than {QUERY_TEXT_BYTES_MAX} bytes")
@@ -144,65 +146,74 @@ impl fmt::Display for TextFlaw {
 }
 
 /// A number or a text.
-enum TextValue {
+enum InterpolationValue {
     Number(i64),
     Text(String),
 }
 
-impl Text {
-    pub(in crate::catalog::prepared) fn parse(text: &str) -> Result<Self, TextFlaw> {
-        TextParser::new(text).whole()
+impl InterpolatedString {
+    pub(in crate::catalog::prepared) fn parse(text: &str) -> Result<Self, InterpolationError> {
+        InterpolationParser::new(text).parse()
     }
 
     /// Works a text out.
     pub(in crate::catalog::prepared) fn render(
         &self,
-        scope: &Scope<'_>,
-    ) -> Result<String, TextFlaw> {
+        scope: &InterpolationScope<'_>,
+    ) -> Result<String, InterpolationError> {
         let mut out = String::new();
-        for piece in &self.pieces {
-            match piece {
-                Piece::Plain(text) => out.push_str(text),
-                Piece::Worked(expression) => out.push_str(&expression.work_out(scope)?.into_text()),
+        for segment in &self.segments {
+            match segment {
+                InterpolationSegment::Literal(text) => out.push_str(text),
+                InterpolationSegment::Interpolated(expression) => {
+                    out.push_str(&expression.evaluate(scope)?.into_string())
+                }
             }
             if QUERY_TEXT_BYTES_MAX < out.len() {
-                return Err(TextFlaw::TooLong);
+                return Err(InterpolationError::TooLong);
             }
         }
         Ok(out)
     }
 }
 
-impl Expression {
-    fn work_out(&self, scope: &Scope<'_>) -> Result<TextValue, TextFlaw> {
+impl InterpolationExpr {
+    fn evaluate(
+        &self,
+        scope: &InterpolationScope<'_>,
+    ) -> Result<InterpolationValue, InterpolationError> {
         Ok(match self {
-            Self::Number(number) => TextValue::Number(*number),
-            Self::Quoted(text) => TextValue::Text(text.render(scope)?),
-            Self::Variable(variable) => TextValue::Text(scope.value(*variable).to_owned()),
+            Self::Number(number) => InterpolationValue::Number(*number),
+            Self::Quoted(text) => InterpolationValue::Text(text.render(scope)?),
+            Self::Variable(variable) => InterpolationValue::Text(scope.value(*variable).to_owned()),
             Self::Match(group) => {
                 // A group that there is not is empty, so that names that do not fit find nothing.
-                let group = usize::try_from(group.work_out(scope)?.into_number()?).ok();
+                let group = usize::try_from(group.evaluate(scope)?.into_number()?).ok();
                 let found = group.and_then(|group| scope.captures.as_ref()?.get(group));
-                TextValue::Text(found.map(|found| found.as_str().to_owned()).unwrap_or_default())
+                InterpolationValue::Text(
+                    found.map(|found| found.as_str().to_owned()).unwrap_or_default(),
+                )
             }
             Self::Negative(number) => {
-                let number = number.work_out(scope)?.into_number()?;
-                TextValue::Number(number.checked_neg().ok_or(TextFlaw::Overflow)?)
+                let number = number.evaluate(scope)?.into_number()?;
+                InterpolationValue::Number(
+                    number.checked_neg().ok_or(InterpolationError::Overflow)?,
+                )
             }
-            Self::Both(left, operator, right) => {
-                let left = left.work_out(scope)?.into_number()?;
-                let right = right.work_out(scope)?.into_number()?;
-                TextValue::Number(operator.apply(left, right)?)
+            Self::Binary(left, operator, right) => {
+                let left = left.evaluate(scope)?.into_number()?;
+                let right = right.evaluate(scope)?.into_number()?;
+                InterpolationValue::Number(operator.apply(left, right)?)
             }
         })
     }
 }
 
-impl Arithmetic {
-    fn apply(self, left: i64, right: i64) -> Result<i64, TextFlaw> {
+impl ArithmeticOp {
+    fn apply(self, left: i64, right: i64) -> Result<i64, InterpolationError> {
         let is_division = matches!(self, Self::Divide | Self::Remainder);
         if is_division && right == 0 {
-            return Err(TextFlaw::Zero);
+            return Err(InterpolationError::DivisionByZero);
         }
         let result = match self {
             Self::Add => left.checked_add(right),
@@ -211,38 +222,38 @@ impl Arithmetic {
             Self::Divide => left.checked_div(right),
             Self::Remainder => left.checked_rem(right),
         };
-        result.ok_or(TextFlaw::Overflow)
+        result.ok_or(InterpolationError::Overflow)
     }
 }
 
-impl TextValue {
-    fn into_text(self) -> String {
+impl InterpolationValue {
+    fn into_string(self) -> String {
         match self {
             Self::Number(number) => number.to_string(),
             Self::Text(text) => text,
         }
     }
 
-    fn into_number(self) -> Result<i64, TextFlaw> {
+    fn into_number(self) -> Result<i64, InterpolationError> {
         match self {
             Self::Number(number) => Ok(number),
-            Self::Text(text) => text.parse().map_err(|_| TextFlaw::NoNumber(text)),
+            Self::Text(text) => text.parse().map_err(|_| InterpolationError::NotANumber(text)),
         }
     }
 }
 
-impl Scope<'_> {
-    fn value(&self, variable: Variable) -> &str {
+impl InterpolationScope<'_> {
+    fn value(&self, variable: InterpolationVariable) -> &str {
         match variable {
-            Variable::Full => self.full,
-            Variable::Prefix => self.prefix,
-            Variable::Suffix => suffix(self.full, self.prefix),
-            Variable::Segment => "",
+            InterpolationVariable::Full => self.full_name,
+            InterpolationVariable::Prefix => self.prefix,
+            InterpolationVariable::Suffix => name_suffix(self.full_name, self.prefix),
+            InterpolationVariable::Segment => "",
         }
     }
 }
 
 /// What stands behind a prefix; all of a name that spells it in another case of letters, as in Consul.
-pub(in crate::catalog::prepared) fn suffix<'n>(full: &'n str, prefix: &str) -> &'n str {
+pub(in crate::catalog::prepared) fn name_suffix<'n>(full: &'n str, prefix: &str) -> &'n str {
     full.strip_prefix(prefix).unwrap_or(full)
 }

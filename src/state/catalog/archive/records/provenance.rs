@@ -1,0 +1,98 @@
+//! Where a snapshot comes from, and what of it does not come along.
+
+use std::fmt;
+
+use lictor_base::model::check::output_headline;
+
+/// What the records of a snapshot say beside the catalog.
+#[derive(Debug, Default)]
+pub struct ArchiveProvenance {
+    /// Whether Consul wrote it, rather than lictor.
+    pub is_from_consul: bool,
+    /// Whether it has namespaces or partitions.
+    pub is_enterprise: bool,
+    /// The datacenter that its nodes name, if they do.
+    pub datacenter: Option<String>,
+    pub skipped: Vec<SkippedRecords>,
+}
+
+/// Records of one kind that lictor does not take.
+#[derive(Debug, PartialEq, Eq)]
+pub struct SkippedRecords {
+    pub kind: String,
+    pub count: usize,
+    pub reason: &'static str,
+    /// The first few of them, where they have names that are no secret.
+    pub names: Vec<String>,
+}
+
+impl ArchiveProvenance {
+    /// Counts a record that does not come along.
+    pub(super) fn record_skipped(
+        &mut self,
+        kind: &str,
+        reason: &'static str,
+        name: Option<String>,
+    ) {
+        let name = name.map(|name| output_headline(&name));
+        match self.skipped.iter_mut().find(|entry| entry.kind == kind && entry.reason == reason) {
+            Some(entry) => {
+                entry.count += 1;
+                entry.names.extend(
+                    name.filter(|name| {
+                        entry.names.len() < NAMES_MAX && !entry.names.contains(name)
+                    }),
+                );
+            }
+            None => self.skipped.push(SkippedRecords {
+                kind: kind.to_owned(),
+                count: 1,
+                reason,
+                names: Vec::from_iter(name),
+            }),
+        }
+    }
+
+    /// Counts a record of a type that lictor has no table for. Some hold private keys and tokens, so none is looked into.
+    pub(super) fn record_skipped_type(&mut self, kind: u8) {
+        self.is_enterprise |= matches!(kind, 65 | 69);
+        let unknown = format!("records of type {kind}");
+        let (kind, reason) = match kind {
+            12 => ("intentions", REASON_NO_MESH),
+            13..=15 => ("records of the mesh's CA", REASON_NO_MESH),
+            22 => ("configuration entries", REASON_NO_MESH),
+            29 => ("pieces of large writes", "Consul had not acknowledged these writes"),
+            30 => ("federation states", REASON_NO_MESH),
+            31 => ("notes of the servers", REASON_OLD_SERVERS),
+            32 | 33 => ("virtual addresses", REASON_NO_MESH),
+            35 | 38 | 40 => ("records of peerings", REASON_NO_PEERING),
+            42 => ("resources", REASON_NO_MESH),
+            65 => ("namespaces", REASON_ENTERPRISE),
+            69 => ("partitions", REASON_ENTERPRISE),
+            _ => (unknown.as_str(), "this version of lictor does not know the type"),
+        };
+        self.record_skipped(kind, reason, None);
+    }
+}
+
+impl SkippedRecords {
+    /// The reason, and the names if there are any.
+    #[must_use]
+    pub fn explanation(&self) -> String {
+        let colon = if self.names.is_empty() { "" } else { ": " };
+        format!("{}{colon}{}", self.reason, self.names.join("; "))
+    }
+}
+
+impl fmt::Display for SkippedRecords {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} ({}): {}", self.kind, self.count, self.explanation())
+    }
+}
+
+const REASON_NO_MESH: &str = "lictor has no service mesh";
+pub(super) const REASON_NO_PEERING: &str = "lictor has no cluster peering";
+pub(super) const REASON_OLD_SERVERS: &str = "they belong to the old servers";
+pub(super) const REASON_ENTERPRISE: &str = "lictor has one namespace and one partition";
+
+const NAMES_MAX: usize = 5;
