@@ -25,7 +25,7 @@
 //! | to see how | read |
 //! |---|---|
 //! | the program starts and stops | `server/start.rs`, `server/running` |
-//! | a DNS question finds instances in the catalog | `dns/responder/resolve` looks the name up, `dns/responder/instances` picks the instances that the answer names, by the rule of `dns/responder/verdict.rs` |
+//! | a DNS question finds instances in the catalog | `dns/responder/resolve` looks the name up, `dns/responder/instances` picks the instances that the answer names, by the rule of `dns/responder/eligibility.rs` |
 //! | a zone is transferred, or changed by an update | `dns/responder/primary` checks and writes messages, `server/dns/primary.rs` waits and bounds, `state/catalog/apply/zones.rs` judges updates, `server/dns/secondaries.rs` sends NOTIFY |
 //! | DNS travels over TLS, HTTPS or QUIC | `server/dns/stream`, `server/http/secure.rs` |
 //! | a key is written | `api/endpoint/kv.rs` takes the request, `state/catalog/apply/kv.rs` changes the catalog |
@@ -34,7 +34,7 @@
 //! | the result of a check reaches the catalog | `agent/sync` finds what differs, `agent/sync/task.rs` sends it |
 //! | a write at a follower reaches the leader | `cluster/raft/node/write.rs`, `cluster/raft/node/order.rs`; `state/cluster/attempt.rs` decides whether it is repeated |
 //! | a server comes to count as dead | `cluster/gossip/membership/failure.rs` finds it failed, `cluster/leader/reconcile` takes it out of DNS, `cluster/leader/servers` out of Raft; if it led, `cluster/raft/node/failover.rs` begins an election |
-//! | a client agent learns of a service | `dns/responder/held.rs`, `cluster/remote/held.rs`, `cluster/remote/follow.rs`; for outages, `cluster/remote/prefetch` |
+//! | a client agent learns of a service | `dns/responder/remote.rs`, `cluster/remote/held.rs`, `cluster/remote/follow.rs`; for outages, `cluster/remote/prefetch` |
 //! | an agent that was cut off counts as alive again | `cluster/gossip/membership/reconnect.rs` |
 //! | empty servers wait for a cluster that may return | `cluster/leader/servers/identity.rs` has the rule, `server/cluster/bootstrap.rs` applies it, `cluster/remote/switch.rs` moves a client agent |
 //! | servers of two versions stay identical | `state/catalog/level.rs`, `cluster/raft/node/levels.rs` |

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use lictor_base::model::secret_name::is_secret_name;
-use lictor_dns::zone::{StaticZone, spell_name};
+use lictor_dns::zone::{StaticZone, format_name};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -58,13 +58,13 @@ impl Outline {
     pub fn add_zones<'z>(&mut self, zones: impl Iterator<Item = &'z StaticZone>) {
         for zone in zones {
             let (mut count, mut sum) = (0_usize, 0_u32);
-            for (owner, set) in zone.sets() {
+            for (owner, set) in zone.rrsets() {
                 for data in set.data() {
                     count += 1;
                     sum = sum.wrapping_add(digest(&format!(
                         "{owner} {} {} {data}",
                         set.ttl().0,
-                        set.kind()
+                        set.record_type()
                     )));
                 }
             }
@@ -72,7 +72,7 @@ impl Outline {
                 ("records".to_owned(), count.to_string()),
                 ("content".to_owned(), format!("{HIDDEN}{sum:x}")),
             ];
-            self.items.insert(format!("{ZONE}{}", spell_name(zone.apex())), values);
+            self.items.insert(format!("{ZONE}{}", format_name(zone.apex())), values);
         }
     }
 

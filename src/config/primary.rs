@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use lictor_base::model::primary_config::{
     PrimaryConfig, TSIG_ALGORITHMS, TsigKeyConfig, TsigSecret, UpdatePermission,
 };
-use lictor_dns::zone::{folded_name, type_code, zone_name};
+use lictor_dns::zone::{folded_name, parse_type_mnemonic, parse_zone_name};
 
 use crate::config::Config;
 use crate::fault::{ConfigError, SourceLocation};
@@ -107,7 +107,8 @@ fn key(Field { key, place, value }: &Field) -> Result<(String, TsigKeyConfig), C
 
 fn right(Field { key, place, value }: &Field) -> Result<(String, UpdatePermission), ConfigError> {
     let kind = |word: &str, place: &SourceLocation| {
-        type_code(word).ok_or_else(|| ConfigError::at(place, format!("`{word}` is no record type")))
+        parse_type_mnemonic(word)
+            .ok_or_else(|| ConfigError::at(place, format!("`{word}` is no record type")))
     };
     let names =
         value.entry("names").map(|_| each(value, "names", |name, _| Ok(name.to_lowercase())));
@@ -135,7 +136,7 @@ fn each<T, L: FromIterator<T>>(
 }
 
 fn name(text: &str, place: &SourceLocation) -> Result<String, ConfigError> {
-    let name = zone_name(text).filter(|name| !name.is_root());
+    let name = parse_zone_name(text).filter(|name| !name.is_root());
     name.map(|name| folded_name(&name))
         .ok_or_else(|| ConfigError::at(place, format!("`{text}` is no domain name")))
 }

@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use lictor_base::model::limits::{CONFIG_FILES_MAX, ZONE_BYTES_MAX};
-use lictor_dns::zone::{self, File, Files, OddRecords, Parsed, Refused, StaticZone};
+use lictor_dns::zone::{
+    self, AnomalyReport, IncludeResolver, IncludedFile, ParsedZone, StaticZone, ZoneParseError,
+};
 
 use crate::fault::ConfigError;
 use crate::sources::{io_fault, read_bytes, whole};
@@ -80,12 +82,12 @@ pub fn load_zones(folder: &Path) -> LoadedZones {
         }
     };
     let mut files_by_apex = HashMap::new();
-    let mut odd_records = OddRecords::default();
+    let mut odd_records = AnomalyReport::default();
     for path in paths {
         match load_zone(&path) {
-            Ok(Parsed { zone, warnings, odd }) => {
+            Ok(ParsedZone { zone, warnings, anomalies: odd }) => {
                 loaded.warnings.extend(warnings);
-                odd_records.add(odd);
+                odd_records.merge(odd);
                 match files_by_apex.entry(zone.apex().clone()) {
                     Entry::Vacant(place) => {
                         place.insert(path.clone());
@@ -94,7 +96,7 @@ pub fn load_zones(folder: &Path) -> LoadedZones {
                     Entry::Occupied(first) => {
                         let text = format!(
                             "the zone `{}` is also in {}",
-                            zone::spell_name(zone.apex()),
+                            zone::format_name(zone.apex()),
                             first.get().display()
                         );
                         let fault =
@@ -103,9 +105,9 @@ pub fn load_zones(folder: &Path) -> LoadedZones {
                     }
                 }
             }
-            Err(Refused { faults, warnings, odd }) => {
+            Err(ZoneParseError { errors: faults, warnings, anomalies: odd }) => {
                 loaded.warnings.extend(warnings);
-                odd_records.add(odd);
+                odd_records.merge(odd);
                 loaded.refused.push(RefusedZone { path, faults });
             }
         }
@@ -118,14 +120,18 @@ pub fn load_zones(folder: &Path) -> LoadedZones {
 /// Reads one zone file and what it includes.
 ///
 /// # Errors
-/// [`Refused`] with all that is wrong, also if the file cannot be read.
-pub fn load_zone(path: &Path) -> Result<Parsed, Refused> {
+/// [`ZoneParseError`] with all that is wrong, also if the file cannot be read.
+pub fn load_zone(path: &Path) -> Result<ParsedZone, ZoneParseError> {
     let name = path.display().to_string();
     let bytes = read_bytes(path, &Arc::from(name.as_str()), bytes_max()).map_err(|fault| {
-        Refused { faults: vec![fault], warnings: Vec::new(), odd: OddRecords::default() }
+        ZoneParseError {
+            errors: vec![fault],
+            warnings: Vec::new(),
+            anomalies: AnomalyReport::default(),
+        }
     })?;
     let origin = path.file_name().and_then(|name| name.to_str()).and_then(origin_of);
-    let origin = origin.and_then(zone::zone_name);
+    let origin = origin.and_then(zone::parse_zone_name);
     zone::parse(&name, &bytes, origin.as_ref(), &mut Beside)
 }
 
@@ -188,14 +194,14 @@ fn begins_as_zone(path: &Path) -> bool {
 /// Files of the disk, those with relative paths beside the file that includes them.
 struct Beside;
 
-impl Files for Beside {
-    fn read(&mut self, path: &str, from: &str) -> Result<File, String> {
+impl IncludeResolver for Beside {
+    fn read(&mut self, path: &str, from: &str) -> Result<IncludedFile, String> {
         let path = Path::new(from).parent().unwrap_or(Path::new("")).join(path);
         // Without `.` parts, so that one file has one name.
         let path: PathBuf = path.components().collect();
         let name = path.display().to_string();
         match read_bytes(&path, &Arc::from(name.as_str()), bytes_max()) {
-            Ok(bytes) => Ok(File { name, bytes }),
+            Ok(bytes) => Ok(IncludedFile { name, bytes }),
             Err(fault) => Err(fault.message),
         }
     }

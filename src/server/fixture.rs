@@ -15,7 +15,7 @@ use lictor_cluster::rpc::serve_streams;
 use lictor_config::Config;
 pub(crate) use lictor_dns::responder::primary::sign_request;
 use lictor_dns::responder::query::QueryOptions;
-use lictor_dns::responder::{self, DnsTransport, Incoming, Outgoing};
+use lictor_dns::responder::{self, DnsTransport, IncomingQuery, QueryDisposition};
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::{self, ViewReader};
 use tokio::sync::mpsc;
@@ -151,25 +151,26 @@ impl RunningAgent {
 
     /// Asks its DNS, and returns the message that a client would get.
     pub(crate) async fn ask(&self, name: &str, kind: &str) -> Option<Vec<u8>> {
-        self.exchange(responder::query(name, kind, &QueryOptions::default(), 1).unwrap()).await
+        self.exchange(responder::build_query(name, kind, &QueryOptions::default(), 1).unwrap())
+            .await
     }
 
     /// Sends its DNS a message, and returns the first one that a client would get.
     pub(crate) async fn exchange(&self, bytes: Vec<u8>) -> Option<Vec<u8>> {
         let (source, transport) = (SocketAddr::from(([127, 0, 0, 1], 5_353)), DnsTransport::Tcp);
         let front = &self.shared.dns.front;
-        let incoming = Incoming { bytes: &bytes, transport, source };
+        let incoming = IncomingQuery { bytes: &bytes, transport, source };
         let (outgoing, reply) = {
             let (mut worker, mut reply) = (front.worker(), Vec::new());
             (front.respond(&front.moment(), &incoming, &mut worker, &mut reply), reply)
         };
         match outgoing {
-            Outgoing::Reply(_) => Some(reply),
-            Outgoing::Fetch(lacks) => {
+            QueryDisposition::Reply(_) => Some(reply),
+            QueryDisposition::Fetch(lacks) => {
                 Arc::clone(front).complete(lacks, bytes, transport, source).await
             }
-            Outgoing::ForPrimary => front.begin_as_primary(&incoming)?.await.next(),
-            Outgoing::Ignore => None,
+            QueryDisposition::ForPrimary => front.begin_as_primary(&incoming)?.await.next(),
+            QueryDisposition::Ignore => None,
         }
     }
 

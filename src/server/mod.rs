@@ -197,7 +197,7 @@ pub enum ServerFault {
     Tls(#[from] TlsError),
     /// A recursor that cannot be asked.
     #[error(transparent)]
-    Forward(#[from] forward::Fault),
+    Forward(#[from] forward::ForwardError),
     /// The agent cannot start.
     #[error(transparent)]
     Agent(#[from] AgentFault),

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
-use lictor_dns::responder::{QueryOptions, query, text};
+use lictor_dns::responder::{QueryOptions, build_query, text};
 
 use crate::harness::Agent;
 use crate::sample_data::{answers, prepare};
@@ -44,7 +44,7 @@ fn connect(address: SocketAddr) -> TcpStream {
 }
 
 fn send_query(stream: &mut TcpStream) {
-    let message = query("n1.node.consul", "A", &QueryOptions::default(), 1).unwrap();
+    let message = build_query("n1.node.consul", "A", &QueryOptions::default(), 1).unwrap();
     let length = u16::try_from(message.len()).unwrap().to_be_bytes();
     stream.write_all(&[&length[..], &message[..]].concat()).unwrap();
 }
@@ -54,6 +54,6 @@ fn assert_answer(stream: &mut TcpStream) {
     stream.read_exact(&mut length).unwrap();
     let mut message = vec![0; usize::from(u16::from_be_bytes(length))];
     stream.read_exact(&mut message).unwrap();
-    let answer = text::show(&message);
+    let answer = text::format_message(&message);
     assert!(answer.contains("\nanswer n1.node.consul. 0 IN A 127.0.0.1\n"), "{answer}");
 }

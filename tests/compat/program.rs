@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use lictor_dns::responder::{QueryOptions, query};
+use lictor_dns::responder::{QueryOptions, build_query};
 use tempfile::TempDir;
 
 use crate::ports::free_address;
@@ -92,7 +92,7 @@ impl Running {
     /// transcript begins.
     fn wait_until_it_answers(&mut self, name: &str) {
         let options = QueryOptions { class: CLASS_CHAOS, ..QueryOptions::default() };
-        let question = query("version.bind", "TXT", &options, 1).unwrap();
+        let question = build_query("version.bind", "TXT", &options, 1).unwrap();
         // Not connected: a port where nobody listens yet is to be silent, not to refuse at once.
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         socket.set_read_timeout(Some(ASK_AGAIN)).unwrap();

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
-use lictor_dns::responder::{QueryOptions, query, text};
+use lictor_dns::responder::{QueryOptions, build_query, text};
 use serde_json::Value;
 
 use crate::harness::{Agent, Builder, http};
@@ -108,7 +108,7 @@ fn logged_port(agent: &Agent, text: &str) -> u16 {
 
 /// The response codes of one query over UDP and one over TCP.
 fn statuses(server: SocketAddr) -> [String; 2] {
-    let query = query("consul", "SOA", &QueryOptions::default(), 1).unwrap();
+    let query = build_query("consul", "SOA", &QueryOptions::default(), 1).unwrap();
     let socket = UdpSocket::bind((server.ip(), 0)).unwrap();
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     socket.connect(server).unwrap();
@@ -124,7 +124,8 @@ fn statuses(server: SocketAddr) -> [String; 2] {
     stream.read_exact(&mut length).unwrap();
     let mut over_tcp = vec![0; u16::from_be_bytes(length).into()];
     stream.read_exact(&mut over_tcp).unwrap();
-    [over_udp, over_tcp].map(|it| text::show(&it).split([' ', ',']).nth(1).unwrap().to_owned())
+    [over_udp, over_tcp]
+        .map(|it| text::format_message(&it).split([' ', ',']).nth(1).unwrap().to_owned())
 }
 
 const TIMEOUT: Duration = Duration::from_secs(30);

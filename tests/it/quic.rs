@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::tls::{TrustRoots, client_config};
-use lictor_dns::responder::{QueryOptions, query, text};
+use lictor_dns::responder::{QueryOptions, build_query, text};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint};
 use tokio::net::UdpSocket;
@@ -30,7 +30,8 @@ async fn connect(endpoint: &Endpoint, server: SocketAddr) -> Connection {
 
 /// A query behind its length; its OPT record has these options.
 fn framed(id: u16, options: &[u8]) -> Vec<u8> {
-    let mut bytes = query("consul.service.consul", "A", &QueryOptions::default(), id).unwrap();
+    let mut bytes =
+        build_query("consul.service.consul", "A", &QueryOptions::default(), id).unwrap();
     *bytes.last_mut().unwrap() = options.len().try_into().unwrap();
     bytes.extend(options);
     [&u16::try_from(bytes.len()).unwrap().to_be_bytes()[..], &bytes].concat()
@@ -40,7 +41,7 @@ async fn ask(connection: &Connection, bytes: &[u8]) -> Option<String> {
     let (mut sending, mut receiving) = connection.open_bi().await.ok()?;
     sending.write_all(bytes).await.ok()?;
     sending.finish().ok()?;
-    Some(text::show(&receiving.read_to_end(1 << 17).await.ok()?[2..]))
+    Some(text::format_message(&receiving.read_to_end(1 << 17).await.ok()?[2..]))
 }
 
 async fn assert_answers(connection: &Connection) {

@@ -2,7 +2,7 @@
 
 use lictor_base::model::explanation::DnsExplanation;
 use lictor_base::model::transport::DnsTransport;
-use lictor_dns::responder::explain::show;
+use lictor_dns::responder::explain::render;
 use serde_json::Value;
 
 use crate::cli::client::{AgentClient, Request, decode};
@@ -45,7 +45,7 @@ pub(super) fn run(
     }
     let explanation: DnsExplanation = serde_json::from_value(found)
         .map_err(|fault| Fault::Garbled { doing: DOING.to_owned(), reason: fault.to_string() })?;
-    output.people(&explanation, show)
+    output.people(&explanation, render)
 }
 
 /// What an error begins with.

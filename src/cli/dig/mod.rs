@@ -88,7 +88,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
         reason = "the edge of a process of its own: nothing replays it"
     )]
     let id = fastrand::u16(..);
-    let query = query::query(name, rtype, &options, id)
+    let query = query::build_query(name, rtype, &options, id)
         .map_err(|error| Fault::Refused(error.to_string()))?;
     let mut over_tcp = flags.tcp;
     let mut answer = Vec::new();
@@ -102,7 +102,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     if over_tcp {
         answer = ask_tcp(server, &query).map_err(|error| unreachable(server, "TCP", &error))?;
     }
-    output.text(text::show(&answer).trim_end())?;
+    output.text(text::format_message(&answer).trim_end())?;
     if is_refused(&answer) && !name.contains('.') {
         output.note(&format!("hint: `{name}.service.consul` is the name of a service"));
     }

@@ -7,7 +7,7 @@ use std::{fmt, io};
 
 use hickory_proto::op::{Message, ResponseCode};
 use lictor_base::model::forward_config::DNS_PORT;
-use lictor_dns::responder::query::{EdnsOptions, QueryOptions, query};
+use lictor_dns::responder::query::{EdnsOptions, QueryOptions, build_query};
 
 use crate::cli::dig;
 use crate::cli::resolver::setup::ResolverKind;
@@ -125,7 +125,7 @@ fn exchange(
 ) -> io::Result<Message> {
     #[expect(clippy::disallowed_methods, reason = "nothing replays a command")]
     let id = fastrand::u16(..);
-    let query = query(name, rtype, options, id).map_err(|_| io::ErrorKind::InvalidInput)?;
+    let query = build_query(name, rtype, options, id).map_err(|_| io::ErrorKind::InvalidInput)?;
     let mut answer = dig::ask_udp(server, &query)?;
     if dig::is_truncated(&answer) {
         answer = dig::ask_tcp(server, &query)?;

@@ -4,7 +4,7 @@ use fs_err as fs;
 use std::path::{Path, PathBuf};
 
 use expect_test::expect_file;
-use lictor_dns::zone::fixture::{listing, show_refused};
+use lictor_dns::zone::fixture::{format_parse_error, format_zone};
 
 use crate::load_zone;
 
@@ -49,11 +49,11 @@ fn the_example_zone_is_loaded_without_a_word() {
 fn show(file: &Path) -> (bool, String) {
     let (is_good, shown) = match load_zone(file) {
         Ok(parsed) => {
-            let warnings = parsed.warnings.iter().cloned().chain(parsed.odd.warnings());
+            let warnings = parsed.warnings.iter().cloned().chain(parsed.anomalies.warnings());
             let warnings = warnings.map(|warning| format!("warning: {warning}\n"));
-            (true, warnings.collect::<String>() + &listing(&parsed.zone))
+            (true, warnings.collect::<String>() + &format_zone(&parsed.zone))
         }
-        Err(refused) => (false, show_refused(&refused)),
+        Err(refused) => (false, format_parse_error(&refused)),
     };
     let hide = format!("{}/", file.parent().unwrap().display());
     (is_good, shown.replace(&hide, ""))

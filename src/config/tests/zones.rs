@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use expect_test::{Expect, expect};
-use lictor_dns::zone::{StaticZone, spell_name};
+use lictor_dns::zone::{StaticZone, format_name};
 
 use crate::{LoadedZones, load_zones};
 
@@ -21,7 +21,7 @@ fn text(hosts: usize) -> String {
 fn show(loaded: &LoadedZones, hide: &Path) -> String {
     let mut shown = String::new();
     for (path, zone) in &loaded.zones {
-        let (path, apex) = (path.display(), spell_name(zone.apex()));
+        let (path, apex) = (path.display(), format_name(zone.apex()));
         writeln!(shown, "{path}: {apex}, {} names", zone.name_count()).unwrap();
     }
     for warning in &loaded.warnings {
@@ -171,7 +171,7 @@ fn a_file_that_is_refused_keeps_its_last_good_zone() {
         zones = load_zones(folder).after(&zones);
         let shown = zones
             .iter()
-            .map(|(_, zone)| format!("{}{}", spell_name(zone.apex()), zone.name_count()));
+            .map(|(_, zone)| format!("{}{}", format_name(zone.apex()), zone.name_count()));
         shown.collect::<Vec<_>>().join(" ")
     };
     write("a.zone", &text(1));

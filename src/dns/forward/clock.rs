@@ -5,15 +5,15 @@ use tokio::time::Instant;
 
 /// Moments since a start.
 #[derive(Debug)]
-pub(in crate::forward) enum Clock {
+pub(in crate::forward) enum MonotonicClock {
     /// Tokio's clock, and what counts as [`Now`] zero.
     Running(Instant),
     /// One that only a test turns, in milliseconds.
     #[cfg(test)]
-    Turned(std::sync::atomic::AtomicU64),
+    Manual(std::sync::atomic::AtomicU64),
 }
 
-impl Clock {
+impl MonotonicClock {
     pub(in crate::forward) fn start() -> Self {
         Self::Running(Instant::now())
     }
@@ -22,7 +22,7 @@ impl Clock {
         match self {
             Self::Running(started) => Now::default().after(started.elapsed()),
             #[cfg(test)]
-            Self::Turned(ms) => Now(ms.load(std::sync::atomic::Ordering::Relaxed)),
+            Self::Manual(ms) => Now(ms.load(std::sync::atomic::Ordering::Relaxed)),
         }
     }
 }

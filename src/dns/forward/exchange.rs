@@ -14,8 +14,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::forward::count;
-use crate::forward::question::{Asked, By, Verdict, judge};
+use crate::forward::telemetry;
+use crate::forward::wire::{EncodedQuery, QueryTransport, ReplyVerdict, classify_reply};
 
 /// Sends a query and waits for what is an answer to it; after [`MISMATCHED_REPLIES_MAX`] that are none, the last of
 /// them is the verdict.
@@ -24,68 +24,82 @@ use crate::forward::question::{Asked, By, Verdict, judge};
 /// Where the recursor cannot be reached, or is silent for `patience`.
 pub(in crate::forward) async fn exchange(
     recursor: SocketAddr,
-    asked: &Asked,
-    by: By,
-    patience: Duration,
-) -> io::Result<Verdict> {
-    let deadline = Instant::now() + patience;
-    let verdict = match by {
-        By::Udp => timeout_at(deadline, over_udp(recursor, asked, patience / 2)).await,
-        By::Tcp => timeout_at(deadline, over_tcp(recursor, asked)).await,
+    sent_query: &EncodedQuery,
+    transport: QueryTransport,
+    time_limit: Duration,
+) -> io::Result<ReplyVerdict> {
+    let deadline = Instant::now() + time_limit;
+    let verdict = match transport {
+        QueryTransport::Udp => {
+            timeout_at(deadline, exchange_udp(recursor, sent_query, time_limit / 2)).await
+        }
+        QueryTransport::Tcp => timeout_at(deadline, exchange_tcp(recursor, sent_query)).await,
     };
     verdict.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
 /// A fresh socket has a port that the kernel draws; being connected, it hears nobody else (RFC 5452 §9.2).
-async fn over_udp(recursor: SocketAddr, asked: &Asked, half: Duration) -> io::Result<Verdict> {
+async fn exchange_udp(
+    recursor: SocketAddr,
+    sent_query: &EncodedQuery,
+    resend_after: Duration,
+) -> io::Result<ReplyVerdict> {
     let socket = UdpSocket::bind(wildcard_bind_address(recursor)).await?;
     socket.connect(recursor).await?;
-    socket.send(&asked.bytes).await?;
+    socket.send(&sent_query.bytes).await?;
     // Datagrams get lost. The same bytes from the same port give a forger nothing that the first did not.
-    let mut wrong = 0;
-    match timeout(half, hear(&socket, asked, &mut wrong)).await {
+    let mut wrong_replies = 0;
+    match timeout(resend_after, receive_reply(&socket, sent_query, &mut wrong_replies)).await {
         Ok(verdict) => verdict,
         Err(_) => {
-            socket.send(&asked.bytes).await?;
-            hear(&socket, asked, &mut wrong).await
+            socket.send(&sent_query.bytes).await?;
+            receive_reply(&socket, sent_query, &mut wrong_replies).await
         }
     }
 }
 
-async fn hear(socket: &UdpSocket, asked: &Asked, wrong: &mut usize) -> io::Result<Verdict> {
+async fn receive_reply(
+    socket: &UdpSocket,
+    sent_query: &EncodedQuery,
+    wrong_replies: &mut usize,
+) -> io::Result<ReplyVerdict> {
     let mut buffer = vec![0; UDP_REPLY_BYTES_MAX];
     loop {
         let length = socket.recv(&mut buffer).await?;
-        let verdict = judge(asked, By::Udp, buffer.get(..length).unwrap_or_default());
-        if !is_wrong(&verdict, wrong) {
+        let verdict = classify_reply(
+            sent_query,
+            QueryTransport::Udp,
+            buffer.get(..length).unwrap_or_default(),
+        );
+        if !should_keep_waiting(&verdict, wrong_replies) {
             return Ok(verdict);
         }
     }
 }
 
-async fn over_tcp(recursor: SocketAddr, asked: &Asked) -> io::Result<Verdict> {
+async fn exchange_tcp(recursor: SocketAddr, sent_query: &EncodedQuery) -> io::Result<ReplyVerdict> {
     let mut stream = TcpStream::connect(recursor).await?;
     // RFC 7766 §8: length and message in one segment.
-    let length = u16::try_from(asked.bytes.len()).map_err(io::Error::other)?;
-    let message = [&length.to_be_bytes(), asked.bytes.as_slice()].concat();
+    let length = u16::try_from(sent_query.bytes.len()).map_err(io::Error::other)?;
+    let message = [&length.to_be_bytes(), sent_query.bytes.as_slice()].concat();
     stream.write_all(&message).await?;
-    let mut wrong = 0;
+    let mut wrong_replies = 0;
     loop {
         let length = stream.read_u16().await?;
         let mut buffer = vec![0; usize::from(length)];
         stream.read_exact(&mut buffer).await?;
-        let verdict = judge(asked, By::Tcp, &buffer);
-        if !is_wrong(&verdict, &mut wrong) {
+        let verdict = classify_reply(sent_query, QueryTransport::Tcp, &buffer);
+        if !should_keep_waiting(&verdict, &mut wrong_replies) {
             return Ok(verdict);
         }
     }
 }
 
 /// Whether the wait goes on. Each wrong reply is counted.
-fn is_wrong(verdict: &Verdict, wrong: &mut usize) -> bool {
-    let Verdict::Wrong(why) = verdict else { return false };
-    *wrong += 1;
-    count::wrong_reply();
-    tracing::trace!(?why, "a reply is no answer to the question");
-    *wrong < MISMATCHED_REPLIES_MAX
+fn should_keep_waiting(verdict: &ReplyVerdict, wrong_replies: &mut usize) -> bool {
+    let ReplyVerdict::Wrong(reason) = verdict else { return false };
+    *wrong_replies += 1;
+    telemetry::count_wrong_reply();
+    tracing::trace!(why = ?reason, "a reply is no answer to the question");
+    *wrong_replies < MISMATCHED_REPLIES_MAX
 }

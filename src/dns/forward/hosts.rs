@@ -14,32 +14,32 @@ use tokio::time::timeout;
 pub(in crate::forward) type HostAddresses = BTreeMap<(String, u16), Vec<SocketAddr>>;
 
 /// Looks all names up that are stated. One that cannot be found now stays where it was.
-pub(in crate::forward) async fn look_up(
+pub(in crate::forward) async fn resolve_hosts(
     recursors: &[Recursor],
-    before: &HostAddresses,
+    previous: &HostAddresses,
 ) -> HostAddresses {
     let named = recursors.iter().filter_map(|recursor| match recursor {
         Recursor::Host(host, port) => Some((host.clone(), *port)),
         Recursor::Address(_) | Recursor::System => None,
     });
-    let looked_up = named.map(async |name| {
-        let addresses = match addresses(&name).await {
+    let lookups = named.map(async |name| {
+        let addresses = match resolve_host(&name).await {
             Ok(addresses) => addresses,
             Err(error) => {
-                if !before.contains_key(&name) {
+                if !previous.contains_key(&name) {
                     let text = "the recursor's name cannot be looked up yet; it is tried again";
                     tracing::warn!(recursor = %name.0, %error, "{text}");
                 }
-                before.get(&name).cloned().unwrap_or_default()
+                previous.get(&name).cloned().unwrap_or_default()
             }
         };
         (name, addresses)
     });
-    join_all(looked_up).await.into_iter().collect()
+    join_all(lookups).await.into_iter().collect()
 }
 
-async fn addresses((host, port): &(String, u16)) -> io::Result<Vec<SocketAddr>> {
-    let found = timeout(LOOK_UP_MAX, lookup_host((host.as_str(), *port))).await;
+async fn resolve_host((host, port): &(String, u16)) -> io::Result<Vec<SocketAddr>> {
+    let found = timeout(LOOKUP_TIMEOUT, lookup_host((host.as_str(), *port))).await;
     let mut addresses: Vec<_> = found.map_err(|_| io::ErrorKind::TimedOut)??.collect();
     // DNS turns them round at each answer.
     addresses.sort_unstable();
@@ -47,4 +47,4 @@ async fn addresses((host, port): &(String, u16)) -> io::Result<Vec<SocketAddr>> 
 }
 
 /// How long a look-up may hold up the start of the agent, or a reload.
-const LOOK_UP_MAX: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,5 +1,5 @@
 //! Names that are not ours: an [`Ask`](crate::responder::outside::Ask) → what a recursor says
-//! ([`Fetched`](crate::responder::outside::Fetched)).
+//! ([`UpstreamResult`](crate::responder::outside::UpstreamResult)).
 //!
 //! ```text
 //!   Ask ── cache ──► Fetched                     cache/     Ask × Now → Found            pure
@@ -45,39 +45,39 @@
 
 mod forwarder;
 
-mod flight;
+mod upstreams;
 
 mod exchange;
 
-mod question;
+mod wire;
 
 mod cache;
 
-mod choice;
+mod selector;
 
 mod probe;
 
-mod patrol;
+mod prober;
 
 mod address;
 
 mod hosts;
 
-mod surroundings;
+mod system;
 
 mod clock;
 
-mod count;
+mod telemetry;
 
-mod fault;
+mod error;
 
 #[cfg(test)]
 mod scripted;
 
 pub use self::address::name_servers;
-pub use self::choice::RecursorStanding;
-pub use self::fault::Fault;
-pub use self::forwarder::{Forwarder, Stats};
-pub use self::question::ServerQuery;
+pub use self::error::ForwardError;
+pub use self::forwarder::{Forwarder, ForwarderStats};
+pub use self::selector::RecursorStatus;
+pub use self::wire::ServerQuery;
 #[doc(hidden)]
-pub use self::question::{ForgedReply, hear};
+pub use self::wire::{FuzzedReply, classify_fuzzed_reply};

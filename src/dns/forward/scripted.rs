@@ -15,11 +15,11 @@ use tokio::task::JoinSet;
 
 use crate::forward::forwarder::Forwarder;
 use crate::forward::probe;
-use crate::forward::question::By;
+use crate::forward::wire::QueryTransport;
 
 /// What is done about one query.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::forward) enum Act {
+pub(in crate::forward) enum ScriptedAction {
     /// `192.0.2.1`, for a minute.
     Answer,
     /// NXDOMAIN with an SOA, for a minute.
@@ -52,55 +52,55 @@ pub(in crate::forward) enum Act {
 pub(in crate::forward) struct ScriptedRecursor {
     pub(in crate::forward) address: SocketAddr,
     /// What it was asked, in order.
-    pub(in crate::forward) heard: Arc<Mutex<Vec<Heard>>>,
+    pub(in crate::forward) received: Arc<Mutex<Vec<RecordedQuery>>>,
     tasks: JoinSet<()>,
 }
 
 #[derive(Clone, Debug)]
-pub(in crate::forward) struct Heard {
+pub(in crate::forward) struct RecordedQuery {
     /// What it came by.
-    pub(in crate::forward) by: By,
+    pub(in crate::forward) transport: QueryTransport,
     pub(in crate::forward) port: u16,
     pub(in crate::forward) query: Message,
 }
 
 /// What it does about loop probes.
 #[derive(Clone, Default)]
-pub(in crate::forward) enum Onward {
+pub(in crate::forward) enum ProbeBehavior {
     /// It says that there is no such name.
     #[default]
-    Authority,
+    NxDomain,
     /// It forwards to this agent.
-    Back(Arc<Mutex<Option<Arc<Forwarder>>>>),
+    LoopBack(Arc<Mutex<Option<Arc<Forwarder>>>>),
 }
 
 /// What the sockets share.
 struct ScriptedAnswers {
-    udp: Mutex<VecDeque<&'static [Act]>>,
-    tcp: Mutex<VecDeque<&'static [Act]>>,
-    heard: Arc<Mutex<Vec<Heard>>>,
-    onward: Onward,
+    udp: Mutex<VecDeque<&'static [ScriptedAction]>>,
+    tcp: Mutex<VecDeque<&'static [ScriptedAction]>>,
+    received: Arc<Mutex<Vec<RecordedQuery>>>,
+    probe_behavior: ProbeBehavior,
 }
 
 impl ScriptedRecursor {
     /// Does for each query what stands there; for later ones, what stands last.
     pub(in crate::forward) async fn start(
-        udp: &[&'static [Act]],
-        tcp: &[&'static [Act]],
-        onward: Onward,
+        udp: &[&'static [ScriptedAction]],
+        tcp: &[&'static [ScriptedAction]],
+        probe_behavior: ProbeBehavior,
     ) -> Self {
-        Self::serve(sockets().await, udp, tcp, onward)
+        Self::serve(bind_socket_pair().await, udp, tcp, probe_behavior)
     }
 
     /// Another one in the place of one that stopped.
     pub(in crate::forward) async fn start_at(
         address: SocketAddr,
-        udp: &[&'static [Act]],
-        tcp: &[&'static [Act]],
+        udp: &[&'static [ScriptedAction]],
+        tcp: &[&'static [ScriptedAction]],
     ) -> Self {
         let udp_socket = UdpSocket::bind(address).await.unwrap();
         let listener = TcpListener::bind(address).await.unwrap();
-        Self::serve((udp_socket, listener), udp, tcp, Onward::Authority)
+        Self::serve((udp_socket, listener), udp, tcp, ProbeBehavior::NxDomain)
     }
 
     /// Frees its address, so that another one can [start there](Self::start_at).
@@ -110,40 +110,43 @@ impl ScriptedRecursor {
 
     fn serve(
         (udp_socket, listener): (UdpSocket, TcpListener),
-        udp: &[&'static [Act]],
-        tcp: &[&'static [Act]],
-        onward: Onward,
+        udp: &[&'static [ScriptedAction]],
+        tcp: &[&'static [ScriptedAction]],
+        probe_behavior: ProbeBehavior,
     ) -> Self {
         let address = udp_socket.local_addr().unwrap();
-        let heard = Arc::<Mutex<Vec<Heard>>>::default();
+        let received = Arc::<Mutex<Vec<RecordedQuery>>>::default();
         let script = Arc::new(ScriptedAnswers {
             udp: Mutex::new(udp.iter().copied().collect()),
             tcp: Mutex::new(tcp.iter().copied().collect()),
-            heard: Arc::clone(&heard),
-            onward,
+            received: Arc::clone(&received),
+            probe_behavior,
         });
         let mut tasks = JoinSet::new();
         tasks.spawn(serve_udp(udp_socket, Arc::clone(&script)));
         tasks.spawn(serve_tcp(listener, script));
-        Self { address, heard, tasks }
+        Self { address, received, tasks }
     }
 
     /// What the queries came by, in order.
-    pub(in crate::forward) fn log(&self) -> String {
-        let words: Vec<_> = lock(&self.heard).iter().map(|heard| by(heard.by)).collect();
-        words.join(" ")
+    pub(in crate::forward) fn transport_log(&self) -> String {
+        let names: Vec<_> = lock(&self.received)
+            .iter()
+            .map(|received| transport_name(received.transport))
+            .collect();
+        names.join(" ")
     }
 }
 
-fn by(by: By) -> &'static str {
-    match by {
-        By::Udp => "udp",
-        By::Tcp => "tcp",
+fn transport_name(transport: QueryTransport) -> &'static str {
+    match transport {
+        QueryTransport::Udp => "udp",
+        QueryTransport::Tcp => "tcp",
     }
 }
 
 /// Sockets of both kinds with one port.
-async fn sockets() -> (UdpSocket, TcpListener) {
+async fn bind_socket_pair() -> (UdpSocket, TcpListener) {
     loop {
         let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         if let Ok(tcp) = TcpListener::bind(udp.local_addr().unwrap()).await {
@@ -154,20 +157,25 @@ async fn sockets() -> (UdpSocket, TcpListener) {
 
 impl ScriptedAnswers {
     /// What is sent for a query; probes are no part of the script.
-    fn acts(&self, heard: Heard) -> &'static [Act] {
-        let name = heard.query.queries[0].name();
-        if probe::nonce(name).is_some() {
-            if let Onward::Back(forwarder) = &self.onward
+    fn next_actions(&self, received: RecordedQuery) -> &'static [ScriptedAction] {
+        let name = received.query.queries[0].name();
+        if probe::parse_nonce(name).is_some() {
+            if let ProbeBehavior::LoopBack(forwarder) = &self.probe_behavior
                 && let Some(forwarder) = lock(forwarder).as_ref()
             {
-                assert!(forwarder.sees(name), "a probe is known as ours");
-                return &[Act::Code(ResponseCode::Refused)];
+                assert!(forwarder.intercept_loop_probe(name), "a probe is known as ours");
+                return &[ScriptedAction::Code(ResponseCode::Refused)];
             }
-            return &[Act::NxDomain];
+            return &[ScriptedAction::NxDomain];
         }
-        let mut left = lock(if heard.by == By::Udp { &self.udp } else { &self.tcp });
-        lock(&self.heard).push(heard);
-        if 1 < left.len() { left.pop_front().unwrap() } else { left.front().copied().unwrap() }
+        let mut remaining =
+            lock(if received.transport == QueryTransport::Udp { &self.udp } else { &self.tcp });
+        lock(&self.received).push(received);
+        if 1 < remaining.len() {
+            remaining.pop_front().unwrap()
+        } else {
+            remaining.front().copied().unwrap()
+        }
     }
 }
 
@@ -175,15 +183,21 @@ async fn serve_udp(socket: UdpSocket, script: Arc<ScriptedAnswers>) {
     let mut late: Vec<(Vec<u8>, SocketAddr)> = Vec::new();
     let mut buffer = vec![0; 4096];
     while let Ok((length, client)) = socket.recv_from(&mut buffer).await {
-        for (bytes, waits) in late.extract_if(.., |(_, waits)| *waits != client) {
-            drop(socket.send_to(&bytes, waits).await);
+        for (bytes, waiting_client) in
+            late.extract_if(.., |(_, waiting_client)| *waiting_client != client)
+        {
+            drop(socket.send_to(&bytes, waiting_client).await);
         }
         let query = Message::from_vec(&buffer[..length]).unwrap();
-        let heard = Heard { by: By::Udp, port: client.port(), query: query.clone() };
-        for act in script.acts(heard) {
-            match (act, reply(*act, &query)) {
-                (Act::Late, Some(bytes)) => late.push((bytes, client)),
-                (Act::Elsewhere, Some(bytes)) => {
+        let received = RecordedQuery {
+            transport: QueryTransport::Udp,
+            port: client.port(),
+            query: query.clone(),
+        };
+        for action in script.next_actions(received) {
+            match (action, build_reply(*action, &query)) {
+                (ScriptedAction::Late, Some(bytes)) => late.push((bytes, client)),
+                (ScriptedAction::Elsewhere, Some(bytes)) => {
                     let other = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
                     other.send_to(&bytes, client).await.unwrap();
                 }
@@ -201,9 +215,13 @@ async fn serve_tcp(listener: TcpListener, script: Arc<ScriptedAnswers>) {
         let mut buffer = vec![0; usize::from(length)];
         stream.read_exact(&mut buffer).await.unwrap();
         let query = Message::from_vec(&buffer).unwrap();
-        let heard = Heard { by: By::Tcp, port: client.port(), query: query.clone() };
-        for act in script.acts(heard) {
-            let Some(bytes) = reply(*act, &query) else { continue };
+        let received = RecordedQuery {
+            transport: QueryTransport::Tcp,
+            port: client.port(),
+            query: query.clone(),
+        };
+        for action in script.next_actions(received) {
+            let Some(bytes) = build_reply(*action, &query) else { continue };
             stream.write_u16(u16::try_from(bytes.len()).unwrap()).await.unwrap();
             stream.write_all(&bytes).await.unwrap();
         }
@@ -211,7 +229,7 @@ async fn serve_tcp(listener: TcpListener, script: Arc<ScriptedAnswers>) {
 }
 
 /// The bytes of an act.
-pub(in crate::forward) fn reply(act: Act, query: &Message) -> Option<Vec<u8>> {
+pub(in crate::forward) fn build_reply(action: ScriptedAction, query: &Message) -> Option<Vec<u8>> {
     let name = query.queries[0].name().clone();
     let mut message = Message::new(query.metadata.id, MessageType::Response, OpCode::Query);
     message.metadata.recursion_desired = true;
@@ -221,42 +239,42 @@ pub(in crate::forward) fn reply(act: Act, query: &Message) -> Option<Vec<u8>> {
     let address = |name: &Name| {
         Record::from_rdata(name.clone(), 60, RData::A(A(Ipv4Addr::new(192, 0, 2, 1))))
     };
-    match act {
-        Act::Silence => return None,
-        Act::Short => return Some(vec![1, 2, 3]),
-        Act::Answer | Act::Late | Act::Elsewhere => {
+    match action {
+        ScriptedAction::Silence => return None,
+        ScriptedAction::Short => return Some(vec![1, 2, 3]),
+        ScriptedAction::Answer | ScriptedAction::Late | ScriptedAction::Elsewhere => {
             message.add_answer(address(&name));
         }
-        Act::NxDomain => {
+        ScriptedAction::NxDomain => {
             message.metadata.response_code = ResponseCode::NXDomain;
             message.add_authority(soa());
         }
-        Act::Code(code) => message.metadata.response_code = code,
-        Act::PlainCode(code) => {
+        ScriptedAction::Code(code) => message.metadata.response_code = code,
+        ScriptedAction::PlainCode(code) => {
             message.metadata.response_code = code;
             message.edns = None;
         }
-        Act::WrongId => {
+        ScriptedAction::WrongId => {
             message.metadata.id ^= 1;
             message.add_answer(address(&name));
         }
-        Act::WrongQuestion => {
+        ScriptedAction::WrongQuestion => {
             let other = Name::from_ascii("other.example.").unwrap();
             message.queries = vec![Query::query(other.clone(), query.queries[0].query_type())];
             message.add_answer(address(&other));
         }
-        Act::Mirror => message.metadata.message_type = MessageType::Query,
-        Act::OtherCase => {
+        ScriptedAction::Mirror => message.metadata.message_type = MessageType::Query,
+        ScriptedAction::OtherCase => {
             message.queries[0].set_name(name.to_lowercase());
             message.add_answer(address(&name.to_lowercase()));
         }
-        Act::Garbage => {
+        ScriptedAction::Garbage => {
             message.add_answer(address(&name));
             let mut bytes = message.to_bytes().unwrap();
             bytes.truncate(bytes.len() - 16);
             return Some(bytes);
         }
-        Act::Truncated => message.metadata.truncation = true,
+        ScriptedAction::Truncated => message.metadata.truncation = true,
     }
     Some(message.to_bytes().unwrap())
 }

@@ -12,18 +12,19 @@ use lictor_base::model::node::Node;
 use lictor_base::model::number::Ttl;
 use smallvec::smallvec;
 
-use crate::responder::outside::Lack;
-use crate::responder::question::Asked;
-use crate::responder::reach::{Reach, Side};
-use crate::responder::reason::Why;
+use crate::responder::config::CatalogDomain;
+use crate::responder::effective_address::{EffectiveAddress, NetworkScope};
+use crate::responder::question::QuestionSection;
+use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::record::{
-    Data, Help, Offer, Owner, Set, alias_data, meta_data, node_name, service_name,
+    AdditionalSet, AnswerRecord, Glue, OwnerName, RecordData, cname_rdata, meta_to_txt, node_name,
+    service_name,
 };
-use crate::responder::resolve::Outcome;
-use crate::responder::setup::Domain;
-use crate::responder::target::{Meaning, Target, Zone};
-use crate::responder::wire::WireName;
-use crate::responder::{Known, browse, lot};
+use crate::responder::resolve::LookupOutcome;
+use crate::responder::target::{MatchedZone, NameKind, Target};
+use crate::responder::upstream::PendingLookup;
+use crate::responder::wire_name::WireName;
+use crate::responder::{QueryContext, dns_sd, shuffle};
 
 /// A code with its sections, in which nothing is left out yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,32 +35,32 @@ pub(super) struct Answer {
     /// Whether it is told from the catalog, and so as old as that.
     pub(super) is_from_catalog: bool,
     /// What was asked for.
-    pub(super) answers: Vec<Offer>,
+    pub(super) answers: Vec<AnswerRecord>,
     /// In which order it is told.
     pub(super) order: AnswerOrder,
     /// The chance of each answer in a shuffle; empty where all have the same.
     pub(super) weights: Vec<u32>,
     /// How many answers are told at most, and nobody is told that there are more.
-    pub(super) told_max: usize,
+    pub(super) answers_max: usize,
     /// Whether these are as many answers as the largest message holds, drawn by chance or the nearest: there may be
     /// more.
-    pub(super) is_drawn: bool,
-    pub(super) authorities: Vec<Offer>,
+    pub(super) is_sampled: bool,
+    pub(super) authorities: Vec<AnswerRecord>,
     /// Additional records that offers name as their help.
-    pub(super) sets: Vec<Set>,
+    pub(super) additional_sets: Vec<AdditionalSet>,
     /// Those of the sets that are told whatever offers name.
     pub(super) additionals: Vec<usize>,
     /// Whether these and the authorities have to be told, so that their lack sets TC: addresses of servers
     /// (RFC 9471 §3), and proofs (RFC 4035 §3.1.1).
-    pub(super) is_rest_required: bool,
+    pub(super) requires_all_sections: bool,
     /// What the name is an alias of, where that was not looked up yet.
-    pub(super) leads_to: Option<Name>,
+    pub(super) cname_target: Option<Name>,
     /// Whether clients at other addresses are told otherwise.
-    pub(super) is_for_client: bool,
+    pub(super) is_client_specific: bool,
     /// What others have to be asked before this is an answer.
-    pub(super) missing: Vec<Lack>,
+    pub(super) pending: Vec<PendingLookup>,
     /// Why it is so, for people.
-    pub(super) why: Option<Why>,
+    pub(super) ede: Option<ExtendedErrorKind>,
 }
 
 /// The order of an answer section.
@@ -74,7 +75,7 @@ pub(super) enum AnswerOrder {
 
 impl Answer {
     /// A code with nothing in its sections.
-    pub(super) fn bare(rcode: ResponseCode) -> Self {
+    pub(super) fn empty(rcode: ResponseCode) -> Self {
         Self {
             rcode,
             is_authoritative: false,
@@ -82,16 +83,16 @@ impl Answer {
             answers: Vec::new(),
             order: AnswerOrder::Fixed,
             weights: Vec::new(),
-            told_max: usize::MAX,
-            is_drawn: false,
+            answers_max: usize::MAX,
+            is_sampled: false,
             authorities: Vec::new(),
-            sets: Vec::new(),
+            additional_sets: Vec::new(),
             additionals: Vec::new(),
-            is_rest_required: false,
-            leads_to: None,
-            is_for_client: false,
-            missing: Vec::new(),
-            why: None,
+            requires_all_sections: false,
+            cname_target: None,
+            is_client_specific: false,
+            pending: Vec::new(),
+            ede: None,
         }
     }
 
@@ -102,142 +103,171 @@ impl Answer {
             AnswerOrder::Shuffled if weights.is_empty() => rng.shuffle(&mut self.answers),
             AnswerOrder::Shuffled => {
                 let mut order: Vec<u32> = (0..).take(weights.len()).collect();
-                let places = 0..self.told_max.min(weights.len());
-                let drawn = places.map(|place| lot::next(&mut order, place, &weights, rng));
+                let positions = 0..self.answers_max.min(weights.len());
+                let picked = positions
+                    .map(|position| shuffle::pick_next(&mut order, position, &weights, rng));
                 self.answers =
-                    drawn.filter_map(|number| self.answers.get(number).cloned()).collect();
+                    picked.filter_map(|number| self.answers.get(number).cloned()).collect();
             }
             AnswerOrder::Ranked | AnswerOrder::Fixed => {}
         }
-        self.answers.truncate(self.told_max);
+        self.answers.truncate(self.answers_max);
     }
 
     /// What we know to be so.
-    pub(super) fn positive(answers: Vec<Offer>) -> Self {
-        Self { is_authoritative: true, answers, ..Self::bare(ResponseCode::NoError) }
+    pub(super) fn authoritative(answers: Vec<AnswerRecord>) -> Self {
+        Self { is_authoritative: true, answers, ..Self::empty(ResponseCode::NoError) }
     }
 }
 
 /// What an Answer is made for.
 #[derive(Clone, Copy)]
-pub(super) struct Scene<'a> {
-    pub(super) asked: &'a Asked<'a>,
+pub(super) struct AnswerContext<'a> {
+    pub(super) question: &'a QuestionSection<'a>,
     pub(super) target: &'a Target<'a>,
     /// What answers are made of.
-    pub(super) known: &'a Known<'a>,
+    pub(super) context: &'a QueryContext<'a>,
 }
 
 /// Makes the Answer. The generator decides which servers the apex names.
-pub(super) fn answer(scene: &Scene<'_>, outcome: &Outcome<'_>, rng: &mut fastrand::Rng) -> Answer {
+pub(super) fn build_answer(
+    answer_context: &AnswerContext<'_>,
+    outcome: &LookupOutcome<'_>,
+    rng: &mut fastrand::Rng,
+) -> Answer {
     let answer = match outcome {
-        Outcome::NotReady(why) => {
-            return Answer { why: Some(*why), ..Answer::bare(ResponseCode::ServFail) };
+        LookupOutcome::NotReady(ede) => {
+            return Answer { ede: Some(*ede), ..Answer::empty(ResponseCode::ServFail) };
         }
-        Outcome::Refused(why) => {
-            return Answer { why: Some(*why), ..Answer::bare(ResponseCode::Refused) };
+        LookupOutcome::Refused(ede) => {
+            return Answer { ede: Some(*ede), ..Answer::empty(ResponseCode::Refused) };
         }
-        Outcome::InZone(zone, found) => return scene.in_zone(zone, found),
-        Outcome::Told(fetched) => return scene.told(fetched),
-        Outcome::Served(fetched) => return scene.served(fetched),
-        Outcome::Missing(lack) => {
-            return Answer { missing: vec![lack.clone()], ..Answer::bare(ResponseCode::ServFail) };
+        LookupOutcome::InZone(zone, found) => return answer_context.zone_answer(zone, found),
+        LookupOutcome::FromRecursor(result) => return answer_context.recursor_answer(result),
+        LookupOutcome::FromServer(result) => return answer_context.server_answer(result),
+        LookupOutcome::Pending(lookup) => {
+            return Answer {
+                pending: vec![lookup.clone()],
+                ..Answer::empty(ResponseCode::ServFail)
+            };
         }
-        Outcome::NoName(reason) => {
-            let why = Some(Why::Reason(*reason));
-            return Answer { why, ..scene.negative(ResponseCode::NXDomain, Ttl(0)) };
+        LookupOutcome::NxDomain(reason) => {
+            let ede = Some(ExtendedErrorKind::NxDomain(*reason));
+            return Answer {
+                ede,
+                ..answer_context.negative_answer(ResponseCode::NXDomain, Ttl(0))
+            };
         }
-        Outcome::NoData if !scene.is_subzone_apex() => Answer::positive(Vec::new()),
-        Outcome::Apex(servers) => scene.apex(servers, rng),
+        LookupOutcome::NoData if !answer_context.is_subzone_apex() => {
+            Answer::authoritative(Vec::new())
+        }
+        LookupOutcome::Apex(servers) => answer_context.apex_answer(servers, rng),
         // No NS: a resolver that minimises names asks for them, and would take them for a delegation.
-        Outcome::Network | Outcome::NoData => {
-            let soa = scene.wants(RecordType::SOA).then(|| scene.soa(Ttl(0)));
-            Answer::positive(soa.into_iter().collect())
+        LookupOutcome::Network | LookupOutcome::NoData => {
+            let soa = answer_context
+                .wants_type(RecordType::SOA)
+                .then(|| answer_context.soa_record(Ttl(0)));
+            Answer::authoritative(soa.into_iter().collect())
         }
-        Outcome::NameServers(servers) => Answer::positive(scene.server_addresses(servers, rng)),
-        Outcome::Instances(service) => scene.instances(service, rng),
-        Outcome::Prepared(executed) => scene.prepared(executed, rng),
-        Outcome::Node(node) => scene.node(node),
-        Outcome::Addresses(ips) => Answer::positive(scene.addresses(ips.iter())),
-        Outcome::NodeAt(node) => scene.pointers(node_name(&node.name, scene.domain()).as_slice()),
-        Outcome::ServiceAt(name) => scene.pointers(service_name(name, scene.domain()).as_slice()),
-        Outcome::Listed(names) => scene.pointers(names),
+        LookupOutcome::NameServers(servers) => {
+            Answer::authoritative(answer_context.name_server_addresses(servers, rng))
+        }
+        LookupOutcome::Instances(service) => answer_context.service_answer(service, rng),
+        LookupOutcome::Prepared(executed) => answer_context.prepared_query_answer(executed, rng),
+        LookupOutcome::Node(node) => answer_context.node_answer(node),
+        LookupOutcome::Addresses(ips) => {
+            Answer::authoritative(answer_context.address_records(ips.iter()))
+        }
+        LookupOutcome::NodeAt(node) => {
+            answer_context.ptr_answer(node_name(&node.name, answer_context.domain()).as_slice())
+        }
+        LookupOutcome::ServiceAt(name) => {
+            answer_context.ptr_answer(service_name(name, answer_context.domain()).as_slice())
+        }
+        LookupOutcome::DnsSdNames(names) => answer_context.ptr_answer(names),
     };
     if answer.answers.is_empty() {
-        return scene.negative(ResponseCode::NoError, scene.no_family_ttl(outcome));
+        return answer_context
+            .negative_answer(ResponseCode::NoError, answer_context.missing_family_ttl(outcome));
     }
-    let leads_to = scene.alias(&answer);
-    Answer { leads_to, is_from_catalog: true, ..answer }
+    let cname_target = answer_context.cname_to_follow(&answer);
+    Answer { cname_target, is_from_catalog: true, ..answer }
 }
 
-impl Scene<'_> {
+impl AnswerContext<'_> {
     /// Where names that we make stand: in the domain that was asked.
-    pub(super) fn domain(&self) -> &Domain {
+    pub(super) fn domain(&self) -> &CatalogDomain {
         match self.target.zone {
-            Zone::Domain(domain) => domain,
-            Zone::Static(_)
-            | Zone::Unloaded(_)
-            | Zone::Reverse4
-            | Zone::Reverse6
-            | Zone::Outside => self.known.config.main_domain(),
+            MatchedZone::Domain(domain) => domain,
+            MatchedZone::Static(_)
+            | MatchedZone::Unloaded(_)
+            | MatchedZone::Reverse4
+            | MatchedZone::Reverse6
+            | MatchedZone::Outside => self.context.config.main_domain(),
         }
     }
 
     pub(super) fn config(&self) -> &DnsConfig {
-        self.known.config
+        self.context.config
     }
 
-    pub(super) fn kind(&self) -> RecordType {
-        self.asked.kind
+    pub(super) fn qtype(&self) -> RecordType {
+        self.question.qtype
     }
 
     /// What the name is an alias of, if that is to be looked up.
-    fn alias(&self, answer: &Answer) -> Option<Name> {
+    fn cname_to_follow(&self, answer: &Answer) -> Option<Name> {
         answer
             .answers
             .first()?
             .record
             .data
-            .alias()
-            .filter(|_| self.asked.follows_aliases())
+            .cname_target()
+            .filter(|_| self.question.should_follow_cnames())
             .cloned()
     }
 
     /// Whether the name owns the SOA record of the names below it, as `service.consul` does.
     fn is_subzone_apex(&self) -> bool {
-        self.target.meaning == Meaning::Empty
-            && self.target.soa_labels == self.asked.name.label_count()
+        self.target.kind == NameKind::Empty
+            && self.target.soa_labels == self.question.name.label_count()
     }
 
     /// Whether records of this type were asked for.
-    fn wants(&self, kind: RecordType) -> bool {
-        self.kind() == kind || self.kind() == RecordType::ANY
+    fn wants_type(&self, record_type: RecordType) -> bool {
+        self.qtype() == record_type || self.qtype() == RecordType::ANY
     }
 
     /// How long "no address of this family" may be kept: as long as the addresses, unless an instance that is only
     /// left out for now has one.
-    fn no_family_ttl(&self, outcome: &Outcome<'_>) -> Ttl {
-        let (service, terms) = match outcome {
-            _ if !matches!(self.kind(), RecordType::A | RecordType::AAAA) => return Ttl(0),
-            Outcome::Node(_) => return self.config().settings.node_ttl,
-            Outcome::Instances(service) => (*service, self.terms(service)),
-            Outcome::Prepared(executed) => (executed.service, self.prepared_terms(executed)),
+    fn missing_family_ttl(&self, outcome: &LookupOutcome<'_>) -> Ttl {
+        let (service, settings) = match outcome {
+            _ if !matches!(self.qtype(), RecordType::A | RecordType::AAAA) => return Ttl(0),
+            LookupOutcome::Node(_) => return self.config().settings.node_ttl,
+            LookupOutcome::Instances(service) => (*service, self.service_settings(service)),
+            LookupOutcome::Prepared(executed) => {
+                (executed.service, self.prepared_query_settings(executed))
+            }
             _ => return Ttl(0),
         };
-        let mut reaches = service.instances.values().map(|it| Reach::of_instance(it, self.side()));
-        let may_have = |reach: Reach<'_>| {
-            reach.alias().is_some() || reach.ips.iter().any(|ip| self.wants_address(ip))
+        let mut addresses = service
+            .instances
+            .values()
+            .map(|it| EffectiveAddress::for_instance(it, self.network_scope()));
+        let may_have = |address: EffectiveAddress<'_>| {
+            address.cname_target().is_some() || address.ips.iter().any(|ip| self.wants_address(ip))
         };
-        if terms.ttl == Ttl(0) || reaches.any(may_have) { Ttl(0) } else { terms.ttl }
+        if settings.ttl == Ttl(0) || addresses.any(may_have) { Ttl(0) } else { settings.ttl }
     }
 
     /// A "no" with the SOA that says how long it may be kept: for `ttl`, and for `min_ttl` at least.
-    pub(super) fn negative(&self, rcode: ResponseCode, ttl: Ttl) -> Answer {
+    pub(super) fn negative_answer(&self, rcode: ResponseCode, ttl: Ttl) -> Answer {
         // RFC 2308 §2.1, §2.2: both NXDOMAIN and NODATA carry the SOA.
-        let authorities = vec![self.soa(ttl)];
-        Answer { rcode, authorities, is_from_catalog: true, ..Answer::positive(Vec::new()) }
+        let authorities = vec![self.soa_record(ttl)];
+        Answer { rcode, authorities, is_from_catalog: true, ..Answer::authoritative(Vec::new()) }
     }
 
-    pub(super) fn soa(&self, ttl: Ttl) -> Offer {
+    pub(super) fn soa_record(&self, ttl: Ttl) -> AnswerRecord {
         let domain = self.domain();
         let timers = &self.config().settings.soa;
         let ttl = ttl.max(Ttl(timers.min_ttl));
@@ -245,121 +275,140 @@ impl Scene<'_> {
         let data = RData::SOA(SOA::new(
             domain.name_server.clone(),
             domain.hostmaster.clone(),
-            self.known.view.dns_serial(),
+            self.context.view.dns_serial(),
             seconds(timers.refresh),
             seconds(timers.retry),
             seconds(timers.expire),
             ttl.0,
         ));
         // RFC 2308 §5: the lower of the record's own TTL and its last field; ours are the same.
-        Offer::alone(self.suffix_owner(), ttl, data)
+        AnswerRecord::new(self.soa_owner(), ttl, data)
     }
 
-    fn suffix_owner(&self) -> Owner {
-        Owner::Suffix(self.target.soa_labels)
+    fn soa_owner(&self) -> OwnerName {
+        OwnerName::Suffix(self.target.soa_labels)
     }
 
     /// The suffix itself: its authority and its servers.
-    fn apex(&self, servers: &[&Arc<Node>], rng: &mut fastrand::Rng) -> Answer {
-        let mut answer = Answer::positive(Vec::new());
-        if self.wants(RecordType::SOA) {
-            answer.answers.push(self.soa(Ttl(0)));
+    fn apex_answer(&self, servers: &[&Arc<Node>], rng: &mut fastrand::Rng) -> Answer {
+        let mut answer = Answer::authoritative(Vec::new());
+        if self.wants_type(RecordType::SOA) {
+            answer.answers.push(self.soa_record(Ttl(0)));
         }
-        if self.wants(RecordType::NS) {
-            let (servers, glue) = self.name_servers(servers, rng);
+        if self.wants_type(RecordType::NS) {
+            let (servers, glue) = self.ns_records(servers, rng);
             answer.answers.extend(servers);
-            answer.sets = glue;
-        } else if self.kind() == RecordType::SOA {
-            (answer.authorities, answer.sets) = self.name_servers(servers, rng);
+            answer.additional_sets = glue;
+        } else if self.qtype() == RecordType::SOA {
+            (answer.authorities, answer.additional_sets) = self.ns_records(servers, rng);
         }
         answer
     }
 
     /// NS records, and the addresses of what they name.
-    fn name_servers(
+    fn ns_records(
         &self,
         servers: &[&Arc<Node>],
         rng: &mut fastrand::Rng,
-    ) -> (Vec<Offer>, Vec<Set>) {
+    ) -> (Vec<AnswerRecord>, Vec<AdditionalSet>) {
         let domain = self.domain();
         let ttl = self.config().settings.node_ttl;
-        let (mut offers, mut glue) = (Vec::new(), Vec::new());
-        for node in choose(servers, rng) {
+        let (mut records, mut glue) = (Vec::new(), Vec::new());
+        for node in choose_name_servers(servers, rng) {
             let Some(name) = node_name(&node.name, domain) else { continue };
             let name = name.to_name().to_lowercase();
-            let owner = Owner::Named(WireName::from(&name));
-            let mut offer = Offer::alone(self.suffix_owner(), ttl, RData::NS(NS(name)));
+            let owner = OwnerName::Named(WireName::from(&name));
+            let mut record = AnswerRecord::new(self.soa_owner(), ttl, RData::NS(NS(name)));
             if let Some(ip) = node.address.ip() {
-                offer.addresses = Some(Help { set: glue.len(), is_about_target: true });
-                glue.push(Set { owner, records: smallvec![(ttl, Data::Address(ip))] });
+                record.address_glue = Some(Glue { set_index: glue.len(), is_for_target: true });
+                glue.push(AdditionalSet {
+                    owner,
+                    records: smallvec![(ttl, RecordData::Address(ip))],
+                });
             }
-            offers.push(offer);
+            records.push(record);
         }
-        if offers.is_empty() {
+        if records.is_empty() {
             // A zone has a name server (RFC 1034 §4.2.1), even one whose address nobody knows.
             let data = RData::NS(NS(domain.name_server.clone()));
-            offers.push(Offer::alone(self.suffix_owner(), ttl, data));
+            records.push(AnswerRecord::new(self.soa_owner(), ttl, data));
         }
-        (offers, glue)
+        (records, glue)
     }
 
     /// The addresses behind the SOA's first name.
-    fn server_addresses(&self, servers: &[&Arc<Node>], rng: &mut fastrand::Rng) -> Vec<Offer> {
-        self.addresses(choose(servers, rng).into_iter().filter_map(|node| node.address.ip()))
+    fn name_server_addresses(
+        &self,
+        servers: &[&Arc<Node>],
+        rng: &mut fastrand::Rng,
+    ) -> Vec<AnswerRecord> {
+        self.address_records(
+            choose_name_servers(servers, rng).into_iter().filter_map(|node| node.address.ip()),
+        )
     }
 
     /// Whether addresses of its family were asked for.
     pub(super) fn wants_address(&self, ip: IpAddr) -> bool {
         match ip {
-            IpAddr::V4(_) => self.wants(RecordType::A),
-            IpAddr::V6(_) => self.wants(RecordType::AAAA),
+            IpAddr::V4(_) => self.wants_type(RecordType::A),
+            IpAddr::V6(_) => self.wants_type(RecordType::AAAA),
         }
     }
 
     /// From where the client reaches what it is told.
-    pub(super) fn side(&self) -> Side {
-        let visitor = self.known.outside.visitor();
-        if visitor.is_some_and(|visitor| visitor.wants_wan) { Side::Wan } else { Side::Lan }
+    pub(super) fn network_scope(&self) -> NetworkScope {
+        let caller = self.context.upstream.remote_caller();
+        if caller.is_some_and(|caller| caller.wants_wan) {
+            NetworkScope::Wan
+        } else {
+            NetworkScope::Lan
+        }
     }
 
-    pub(super) fn node(&self, node: &Node) -> Answer {
+    pub(super) fn node_answer(&self, node: &Node) -> Answer {
         let ttl = self.config().settings.node_ttl;
-        let reach = Reach::of_node(node, self.side());
-        if let Some(host) = reach.alias() {
+        let address = EffectiveAddress::for_node(node, self.network_scope());
+        if let Some(host) = address.cname_target() {
             // RFC 1034 §3.6.2: an alias stands alone.
-            let offer = alias_data(host).map(|data| Offer::alone(Owner::Question, ttl, data));
-            return Answer::positive(offer.into_iter().collect());
+            let record =
+                cname_rdata(host).map(|data| AnswerRecord::new(OwnerName::Question, ttl, data));
+            return Answer::authoritative(record.into_iter().collect());
         }
-        let mut answer = Answer::positive(self.addresses(reach.ips.iter()));
-        let texts = || meta_data(&node.meta);
-        if self.wants(RecordType::TXT) {
-            answer.answers.extend(texts().map(|data| Offer::alone(Owner::Question, ttl, data)));
+        let mut answer = Answer::authoritative(self.address_records(address.ips.iter()));
+        let txt_data = || meta_to_txt(&node.meta);
+        if self.wants_type(RecordType::TXT) {
+            answer
+                .answers
+                .extend(txt_data().map(|data| AnswerRecord::new(OwnerName::Question, ttl, data)));
         } else if self.config().settings.additional_node_meta_txt
-            && let Some(offer) = answer.answers.first_mut()
+            && let Some(record) = answer.answers.first_mut()
         {
-            offer.texts = Some(Help { set: 0, is_about_target: false });
-            let records = texts().map(|data| (ttl, data.into())).collect();
-            answer.sets.push(Set { owner: Owner::Question, records });
+            record.txt_glue = Some(Glue { set_index: 0, is_for_target: false });
+            let records = txt_data().map(|data| (ttl, data.into())).collect();
+            answer.additional_sets.push(AdditionalSet { owner: OwnerName::Question, records });
         }
         answer
     }
 
     /// Those of a machine's addresses that were asked for.
-    fn addresses(&self, ips: impl Iterator<Item = IpAddr>) -> Vec<Offer> {
+    fn address_records(&self, ips: impl Iterator<Item = IpAddr>) -> Vec<AnswerRecord> {
         let ttl = self.config().settings.node_ttl;
         let ips = ips.filter(|ip| self.wants_address(*ip));
-        ips.map(|ip| Offer::alone(Owner::Question, ttl, Data::Address(ip))).collect()
+        ips.map(|ip| AnswerRecord::new(OwnerName::Question, ttl, RecordData::Address(ip))).collect()
     }
 
-    fn pointers(&self, names: &[WireName]) -> Answer {
-        let names = names.iter().filter(|_| self.wants(RecordType::PTR));
+    fn ptr_answer(&self, names: &[WireName]) -> Answer {
+        let names = names.iter().filter(|_| self.wants_type(RecordType::PTR));
         let ttl = self.config().settings.node_ttl;
-        Answer::positive(names.map(|name| browse::pointer(name, ttl)).collect())
+        Answer::authoritative(names.map(|name| dns_sd::ptr_record(name, ttl)).collect())
     }
 }
 
 /// A few servers, by chance.
-fn choose<'n>(servers: &[&'n Arc<Node>], rng: &mut fastrand::Rng) -> Vec<&'n Arc<Node>> {
+fn choose_name_servers<'n>(
+    servers: &[&'n Arc<Node>],
+    rng: &mut fastrand::Rng,
+) -> Vec<&'n Arc<Node>> {
     let mut servers = servers.to_vec();
     rng.shuffle(&mut servers);
     servers.truncate(NAME_SERVERS_MAX);

@@ -21,26 +21,26 @@ use quick_cache::unsync::{Cache as Kept, DefaultLifecycle};
 use quick_cache::{Equivalent, Weighter};
 use smallvec::SmallVec;
 
-use crate::responder::Known;
+use crate::responder::QueryContext;
 use crate::responder::answer::Answer;
-use crate::responder::question::Asked;
-use crate::responder::reason::{Reason, Why};
-use crate::responder::resolve::Outcome;
-use crate::responder::setup::Setup;
-use crate::responder::sheet::Sheet;
-use crate::zone::Zones;
+use crate::responder::config::ResponderConfig;
+use crate::responder::encoded_answer::EncodedAnswer;
+use crate::responder::question::QuestionSection;
+use crate::responder::reason::{ExtendedErrorKind, NxDomainReason};
+use crate::responder::resolve::LookupOutcome;
+use crate::zone::ZoneSet;
 
 /// Sheets by question. Belongs to one thread: there is no lock.
-pub(super) struct Cache {
-    sheets: Kept<Key, Cached, Weight, FixedState>,
+pub(super) struct AnswerCache {
+    answers: Kept<CacheKey, AnswerCacheEntry, EntryWeighter, FixedState>,
     /// The settings that they were made by, the zones beside them, of which one may stand above a name, and what
     /// the agent's token may see. An idle thread keeps no old zone alive.
-    made_by: Option<(Arc<Setup>, Weak<Zones>, Authorizer)>,
+    inputs: Option<(Arc<ResponderConfig>, Weak<ZoneSet>, Authorizer)>,
     /// NXDOMAIN answers for names of the domain, by [`DenialKey::domain_at`] and then by [`DenialKey::soa_owner_at`].
     /// Everything else in them is the same for all names, so that a random name needs no entry of its own.
-    denials: Vec<SmallVec<[(usize, Sheet); 1]>>,
+    denials: Vec<SmallVec<[(usize, EncodedAnswer); 1]>>,
     /// The View that the denials are from: their SOA tells its serial.
-    denied_at: Revision,
+    denials_revision: Revision,
 }
 
 /// The byte offsets in the query name that the SOA record of an NXDOMAIN answer points to.
@@ -52,7 +52,7 @@ pub(super) struct DenialKey {
 
 /// What a Sheet was made of.
 #[derive(Clone, Debug)]
-pub(super) enum Basis {
+pub(super) enum CacheDependency {
     /// A service with all its instances, at a revision.
     Service(ServiceName, Revision),
     /// Prepared queries at a revision, and a service with all its instances at one.
@@ -64,150 +64,167 @@ pub(super) enum Basis {
 }
 
 /// A Sheet that is kept.
-struct Cached {
-    sheet: Sheet,
+struct AnswerCacheEntry {
+    encoded: EncodedAnswer,
     /// What it was made of.
-    basis: Basis,
+    dependency: CacheDependency,
     /// The newest View that it is known to hold for.
-    checked: Cell<Revision>,
+    validated_at: Cell<Revision>,
     /// When it was made.
-    made: Now,
+    created_at: Now,
 }
 
-impl Cached {
+impl AnswerCacheEntry {
     /// Whether others have their turn now: of a large service, chance draws a part.
-    fn is_drawn_anew(&self, now: Now) -> bool {
-        self.sheet.is_drawn && (now < self.made || DNS_SAMPLE_AGE_MAX <= now.since(self.made))
+    fn is_sample_expired(&self, now: Now) -> bool {
+        self.encoded.is_sampled
+            && (now < self.created_at || DNS_SAMPLE_AGE_MAX <= now.since(self.created_at))
     }
 }
 
-impl Cache {
+impl AnswerCache {
     pub(super) fn new() -> Self {
         let weight = u64::try_from(DNS_CACHE_BYTES_MAX).unwrap_or(u64::MAX);
         let hasher = FixedState::with_seed(0);
         let lifecycle = DefaultLifecycle::default();
         Self {
-            sheets: Kept::with(ENTRIES_EXPECTED, weight, Weight, hasher, lifecycle),
-            made_by: None,
+            answers: Kept::with(INITIAL_ENTRIES, weight, EntryWeighter, hasher, lifecycle),
+            inputs: None,
             denials: Vec::new(),
-            denied_at: Revision(0),
+            denials_revision: Revision(0),
         }
     }
 
     /// The Sheet for a question, if there is one that holds for what is known.
-    pub(super) fn find(&mut self, asked: &Asked<'_>, known: &Known<'_>) -> Option<&Sheet> {
-        let view = known.view;
-        let is_current = self.made_by.as_ref().is_some_and(|(config, zones, acl)| {
-            Arc::ptr_eq(config, known.config)
-                && zones.as_ptr() == Arc::as_ptr(known.zones)
-                && acl.is_same(known.acl)
+    pub(super) fn get(
+        &mut self,
+        question: &QuestionSection<'_>,
+        context: &QueryContext<'_>,
+    ) -> Option<&EncodedAnswer> {
+        let view = context.view;
+        let is_current = self.inputs.as_ref().is_some_and(|(config, zones, acl)| {
+            Arc::ptr_eq(config, context.config)
+                && zones.as_ptr() == Arc::as_ptr(context.zones)
+                && acl.is_same(context.acl)
         });
         if !is_current {
-            self.sheets.clear();
+            self.answers.clear();
             self.denials.clear();
-            let (config, zones) = (Arc::clone(known.config), Arc::downgrade(known.zones));
-            self.made_by = Some((config, zones, known.acl.clone()));
+            let (config, zones) = (Arc::clone(context.config), Arc::downgrade(context.zones));
+            self.inputs = Some((config, zones, context.acl.clone()));
         }
-        if !view.is_ready() || known.is_too_old() {
+        if !view.is_ready() || context.is_too_old() {
             return None;
         }
-        let key = Sought { name: asked.name.folded(), kind: asked.kind.into() };
-        let cached = self.sheets.get(&key).filter(|cached| !cached.is_drawn_anew(known.now))?;
+        let key = CacheKeyRef { name: question.name.folded(), qtype: question.qtype.into() };
+        let cached =
+            self.answers.get(&key).filter(|cached| !cached.is_sample_expired(context.now))?;
         let revision = view.revision();
-        if cached.checked.get() != revision {
-            if !cached.basis.holds_in(view) {
+        if cached.validated_at.get() != revision {
+            if !cached.dependency.is_valid_in(view) {
                 return None;
             }
-            cached.checked.set(revision);
+            cached.validated_at.set(revision);
         }
-        Some(&cached.sheet)
+        Some(&cached.encoded)
     }
 
     /// Looks up the NXDOMAIN answer for a name of the domain.
-    pub(super) fn find_denial(
+    pub(super) fn get_denial(
         &mut self,
         key: DenialKey,
-        reason: Reason,
+        reason: NxDomainReason,
         view: &View,
-    ) -> Option<&Sheet> {
-        if self.denied_at != view.revision() {
+    ) -> Option<&EncodedAnswer> {
+        if self.denials_revision != view.revision() {
             self.denials.clear();
-            self.denied_at = view.revision();
+            self.denials_revision = view.revision();
         }
-        let sheets = self.denials.get_mut(key.domain_at)?;
-        let (_, sheet) = sheets.iter_mut().find(|(owner_at, _)| *owner_at == key.soa_owner_at)?;
-        sheet.why = Some(Why::Reason(reason));
-        Some(sheet)
+        let answers = self.denials.get_mut(key.domain_at)?;
+        let (_, encoded) =
+            answers.iter_mut().find(|(owner_at, _)| *owner_at == key.soa_owner_at)?;
+        encoded.ede = Some(ExtendedErrorKind::NxDomain(reason));
+        Some(encoded)
     }
 
     /// Caches an NXDOMAIN answer for all names with the same key.
-    pub(super) fn keep_denial(&mut self, key: DenialKey, sheet: Sheet) {
+    pub(super) fn insert_denial(&mut self, key: DenialKey, encoded: EncodedAnswer) {
         if self.denials.len() <= key.domain_at {
             self.denials.resize_with(key.domain_at + 1, SmallVec::new);
         }
-        if let Some(sheets) = self.denials.get_mut(key.domain_at) {
-            sheets.truncate(DENIALS_PER_OFFSET_MAX - 1);
-            sheets.push((key.soa_owner_at, sheet));
+        if let Some(answers) = self.denials.get_mut(key.domain_at) {
+            answers.truncate(DENIALS_PER_OFFSET_MAX - 1);
+            answers.push((key.soa_owner_at, encoded));
         }
     }
 
-    pub(super) fn keep(
+    pub(super) fn insert(
         &mut self,
-        asked: &Asked<'_>,
-        sheet: Sheet,
-        basis: Basis,
-        known: &Known<'_>,
+        question: &QuestionSection<'_>,
+        encoded: EncodedAnswer,
+        dependency: CacheDependency,
+        context: &QueryContext<'_>,
     ) {
-        let key = Key { name: SmallVec::from_slice(asked.name.folded()), kind: asked.kind.into() };
-        let checked = Cell::new(known.view.revision());
-        self.sheets.insert(key, Cached { sheet, basis, checked, made: known.now });
+        let key = CacheKey {
+            name: SmallVec::from_slice(question.name.folded()),
+            qtype: question.qtype.into(),
+        };
+        let validated_at = Cell::new(context.view.revision());
+        self.answers.insert(
+            key,
+            AnswerCacheEntry { encoded, dependency, validated_at, created_at: context.now },
+        );
     }
 }
 
-impl Basis {
+impl CacheDependency {
     /// What an Answer rests on; nothing where it is not to be kept, be it that there are as many such names as
     /// anybody likes to make up, or that it tells more than the catalog.
-    pub(super) fn of(
-        outcome: &Outcome<'_>,
+    pub(super) fn for_answer(
+        outcome: &LookupOutcome<'_>,
         answer: &Answer,
-        kind: RecordType,
-        known: &Known<'_>,
+        qtype: RecordType,
+        context: &QueryContext<'_>,
     ) -> Option<Self> {
         // Owners that are written in full are spelled as this client did.
-        if !is_usual(kind) || !known.config.compresses() {
+        if !is_cacheable_qtype(qtype) || !context.config.is_compression_enabled() {
             return None;
         }
-        let view = known.view;
-        let whole = Self::View(view.revision());
+        let view = context.view;
+        let full_view = Self::View(view.revision());
         match outcome {
-            Outcome::Prepared(executed) => executed.basis(answer, view),
+            LookupOutcome::Prepared(executed) => executed.cache_dependency(answer, view),
             // The SOA of "no such record" tells the View's serial.
-            outcome if !answer.authorities.is_empty() => outcome.is_in_catalog().then_some(whole),
-            Outcome::Instances(service) => {
+            outcome if !answer.authorities.is_empty() => {
+                outcome.is_in_catalog().then_some(full_view)
+            }
+            LookupOutcome::Instances(service) => {
                 let revision = view.service_revision(service.name.folded());
                 Some(Self::Service(service.name.clone(), revision))
             }
-            Outcome::Node(node) => {
+            LookupOutcome::Node(node) => {
                 Some(Self::Node(node.name.clone(), view.node_revision(node.name.folded())))
             }
-            Outcome::NodeAt(_) | Outcome::ServiceAt(_) | Outcome::Listed(_) => Some(whole),
-            Outcome::NotReady(_)
-            | Outcome::Refused(_)
-            | Outcome::NoName(_)
-            | Outcome::NoData
-            | Outcome::Apex(_)
-            | Outcome::Network
-            | Outcome::NameServers(_)
-            | Outcome::Addresses(_)
-            | Outcome::InZone(..)
-            | Outcome::Told(_)
-            | Outcome::Served(_)
-            | Outcome::Missing(_) => None,
+            LookupOutcome::NodeAt(_)
+            | LookupOutcome::ServiceAt(_)
+            | LookupOutcome::DnsSdNames(_) => Some(full_view),
+            LookupOutcome::NotReady(_)
+            | LookupOutcome::Refused(_)
+            | LookupOutcome::NxDomain(_)
+            | LookupOutcome::NoData
+            | LookupOutcome::Apex(_)
+            | LookupOutcome::Network
+            | LookupOutcome::NameServers(_)
+            | LookupOutcome::Addresses(_)
+            | LookupOutcome::InZone(..)
+            | LookupOutcome::FromRecursor(_)
+            | LookupOutcome::FromServer(_)
+            | LookupOutcome::Pending(_) => None,
         }
     }
 
     /// Whether it is the same in a View.
-    fn holds_in(&self, view: &View) -> bool {
+    fn is_valid_in(&self, view: &View) -> bool {
         match self {
             // An agent that is no server may have let the service go, and still hold some of its instances.
             Self::Service(name, revision) => {
@@ -227,9 +244,9 @@ impl Basis {
 }
 
 /// Whether a type is asked for often enough: there are 65,536, and a name has a negative answer for most.
-fn is_usual(kind: RecordType) -> bool {
+fn is_cacheable_qtype(qtype: RecordType) -> bool {
     matches!(
-        kind,
+        qtype,
         RecordType::A
             | RecordType::AAAA
             | RecordType::ANY
@@ -242,45 +259,47 @@ fn is_usual(kind: RecordType) -> bool {
 
 /// What a Sheet is kept under.
 #[derive(PartialEq, Eq)]
-struct Key {
+struct CacheKey {
     /// The name, folded, in wire form; most are short enough to stand here.
     name: SmallVec<[u8; 38]>,
-    kind: u16,
+    qtype: u16,
 }
 
 /// What a Sheet is looked for by.
-struct Sought<'q> {
+struct CacheKeyRef<'q> {
     /// The name, folded, in wire form.
     name: &'q [u8],
-    kind: u16,
+    qtype: u16,
 }
 
-impl Hash for Key {
+impl Hash for CacheKey {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        Sought { name: &self.name, kind: self.kind }.hash(hasher);
+        CacheKeyRef { name: &self.name, qtype: self.qtype }.hash(hasher);
     }
 }
 
-impl Hash for Sought<'_> {
+impl Hash for CacheKeyRef<'_> {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         hasher.write(self.name);
-        hasher.write_u16(self.kind);
+        hasher.write_u16(self.qtype);
     }
 }
 
-impl Equivalent<Key> for Sought<'_> {
-    fn equivalent(&self, key: &Key) -> bool {
-        self.kind == key.kind && self.name == &*key.name
+impl Equivalent<CacheKey> for CacheKeyRef<'_> {
+    fn equivalent(&self, key: &CacheKey) -> bool {
+        self.qtype == key.qtype && self.name == &*key.name
     }
 }
 
 /// Weighs entries by the memory that they take.
 #[derive(Clone)]
-struct Weight;
+struct EntryWeighter;
 
-impl Weighter<Key, Cached> for Weight {
-    fn weight(&self, key: &Key, cached: &Cached) -> u64 {
-        let bytes = size_of::<(Key, Cached)>() + key.name.len() + cached.sheet.weight();
+impl Weighter<CacheKey, AnswerCacheEntry> for EntryWeighter {
+    fn weight(&self, key: &CacheKey, cached: &AnswerCacheEntry) -> u64 {
+        let bytes = size_of::<(CacheKey, AnswerCacheEntry)>()
+            + key.name.len()
+            + cached.encoded.memory_bytes();
         u64::try_from(bytes).unwrap_or(u64::MAX)
     }
 }
@@ -289,4 +308,4 @@ impl Weighter<Key, Cached> for Weight {
 const DENIALS_PER_OFFSET_MAX: usize = 8;
 
 /// Entries that room is made for at first.
-const ENTRIES_EXPECTED: usize = 1_024;
+const INITIAL_ENTRIES: usize = 1_024;

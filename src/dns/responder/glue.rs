@@ -12,29 +12,36 @@ use lictor_base::model::node::Meta;
 use lictor_base::model::number::Ttl;
 
 use crate::responder::answer::{Answer, AnswerOrder};
-use crate::responder::record::{Data, Help, Offer, Owner, Set, meta_text};
-use crate::responder::wire::WireName;
+use crate::responder::record::{
+    AdditionalSet, AnswerRecord, Glue, OwnerName, RecordData, format_meta_entry,
+};
+use crate::responder::wire_name::WireName;
 
 /// Adds the addresses of a target. `lookups` are the answer sections for its A and AAAA records.
 ///
 /// If the target is a CNAME, which RFC 2782 forbids but cloud providers require, the addresses at the end of the chain
 /// get the target's name, and the lowest TTL of the chain.
-pub(super) fn add_target(answer: &mut Answer, target: &WireName, lookups: &[Vec<Offer>]) {
-    let flatten = |offers: &Vec<Offer>| {
-        let ttl = offers.iter().map(|offer| offer.record.ttl).min().unwrap_or(Ttl(0));
-        let addresses = offers.iter().map(|offer| &offer.record.data).filter(|it| is_address(it));
+pub(super) fn add_target_addresses(
+    answer: &mut Answer,
+    target: &WireName,
+    lookups: &[Vec<AnswerRecord>],
+) {
+    let flatten = |section: &Vec<AnswerRecord>| {
+        let ttl = section.iter().map(|record| record.record.ttl).min().unwrap_or(Ttl(0));
+        let addresses =
+            section.iter().map(|record| &record.record.data).filter(|it| is_address(it));
         addresses.take(DNS_GLUE_HOSTS_MAX).map(|data| (ttl, data.clone())).collect::<Vec<_>>()
     };
     let records = lookups.iter().flat_map(flatten).collect();
-    let set = Set { owner: Owner::Named(target.clone()), records };
+    let set = AdditionalSet { owner: OwnerName::Named(target.clone()), records };
     if set.records.is_empty() {
         return;
     }
-    let help = Help { set: answer.sets.len(), is_about_target: true };
-    answer.sets.push(set);
-    for offer in &mut answer.answers {
-        if target_of(offer).as_ref() == Some(target) {
-            offer.addresses = Some(help);
+    let glue = Glue { set_index: answer.additional_sets.len(), is_for_target: true };
+    answer.additional_sets.push(set);
+    for record in &mut answer.answers {
+        if srv_target(record).as_ref() == Some(target) {
+            record.address_glue = Some(glue);
         }
     }
 }
@@ -42,67 +49,68 @@ pub(super) fn add_target(answer: &mut Answer, target: &WireName, lookups: &[Vec<
 /// Restores the links in an SRV answer that a server sent, so that it is truncated like one from the local catalog.
 /// Any other answer is left as it is.
 pub(super) fn relink(answer: &mut Answer) {
-    let is_srv =
-        |offer: &Offer| offer.record.owner == Owner::Question && target_of(offer).is_some();
+    let is_srv = |record: &AnswerRecord| {
+        record.record.owner == OwnerName::Question && srv_target(record).is_some()
+    };
     if answer.answers.is_empty() || !answer.answers.iter().all(is_srv) {
         return;
     }
     // RRset numbers by folded owner.
-    let (mut addresses, mut texts) = (BTreeMap::new(), BTreeMap::new());
-    let mut sets: Vec<Set> = Vec::new();
-    for set in std::mem::take(&mut answer.sets) {
-        let (Owner::Named(owner), Some((_, data))) = (&set.owner, set.records.first()) else {
+    let (mut addresses, mut txt_sets) = (BTreeMap::new(), BTreeMap::new());
+    let mut sets: Vec<AdditionalSet> = Vec::new();
+    for set in std::mem::take(&mut answer.additional_sets) {
+        let (OwnerName::Named(owner), Some((_, data))) = (&set.owner, set.records.first()) else {
             continue;
         };
-        let numbers = match data {
-            Data::Address(_) => &mut addresses,
-            Data::Other(data) if matches!(**data, RData::TXT(_)) => &mut texts,
-            Data::Other(_) | Data::Location { .. } => continue,
+        let indexes = match data {
+            RecordData::Address(_) => &mut addresses,
+            RecordData::Other(data) if matches!(**data, RData::TXT(_)) => &mut txt_sets,
+            RecordData::Other(_) | RecordData::Srv { .. } => continue,
         };
-        let number = *numbers.entry(owner.folded()).or_insert(sets.len());
-        match sets.get_mut(number) {
+        let index = *indexes.entry(owner.folded()).or_insert(sets.len());
+        match sets.get_mut(index) {
             Some(earlier) => earlier.records.extend(set.records),
             None => sets.push(set),
         }
     }
     // The metadata of a node is also sent if the instance has an address of its own, and so another target.
-    let mut unlinked_texts = texts.clone();
-    for offer in &mut answer.answers {
-        let Some(target) = target_of(offer).map(|target| target.folded()) else { continue };
-        let help = |set: &usize| Help { set: *set, is_about_target: true };
-        offer.addresses = addresses.get(&target).map(help);
-        offer.texts = texts.get(&target).map(help);
-        unlinked_texts.remove(&target);
+    let mut unlinked_txt_sets = txt_sets.clone();
+    for record in &mut answer.answers {
+        let Some(target) = srv_target(record).map(|target| target.folded()) else { continue };
+        let glue = |set: &usize| Glue { set_index: *set, is_for_target: true };
+        record.address_glue = addresses.get(&target).map(glue);
+        record.txt_glue = txt_sets.get(&target).map(glue);
+        unlinked_txt_sets.remove(&target);
     }
-    answer.sets = sets;
-    answer.additionals = unlinked_texts.into_values().collect();
+    answer.additional_sets = sets;
+    answer.additionals = unlinked_txt_sets.into_values().collect();
     answer.order = AnswerOrder::Ranked;
 }
 
 /// Whether a node's metadata is added to SRV answers. An RRset is sent whole or not at all (RFC 2181 §5).
-pub(super) fn has_texts(meta: &Meta) -> bool {
+pub(super) fn should_add_meta_txt(meta: &Meta) -> bool {
     // Quoting at most doubles the length, so that most entries need not be formatted.
     let is_short = |(key, value): (&String, &String)| {
-        2 * (key.len() + value.len()) < TEXT_BYTES_MAX
-            || meta_text(key, value).len() <= TEXT_BYTES_MAX
+        2 * (key.len() + value.len()) < TXT_BYTES_MAX
+            || format_meta_entry(key, value).len() <= TXT_BYTES_MAX
     };
     !meta.is_empty() && meta.iter().all(is_short)
 }
 
-fn target_of(offer: &Offer) -> Option<WireName> {
-    match &offer.record.data {
-        Data::Location { target, .. } => Some(target.clone()),
-        Data::Other(data) => match &**data {
+fn srv_target(record: &AnswerRecord) -> Option<WireName> {
+    match &record.record.data {
+        RecordData::Srv { target, .. } => Some(target.clone()),
+        RecordData::Other(data) => match &**data {
             RData::SRV(srv) => Some(WireName::from(&srv.target)),
             _ => None,
         },
-        Data::Address(_) => None,
+        RecordData::Address(_) => None,
     }
 }
 
-fn is_address(data: &Data) -> bool {
-    matches!(data, Data::Address(_))
+fn is_address(data: &RecordData) -> bool {
+    matches!(data, RecordData::Address(_))
 }
 
 /// The length byte of a longer TXT string has the two bits that mark a compression pointer (RFC 1035 §4.1.4).
-const TEXT_BYTES_MAX: usize = 191;
+const TXT_BYTES_MAX: usize = 191;

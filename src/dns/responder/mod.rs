@@ -1,8 +1,8 @@
 //! Bytes of a query → bytes of its answer: DNS without sockets, clock or randomness of its own.
 //!
 //! Five stations, each a module and a value that can be looked at: bytes → `Question` ([`question`]) → `Target`
-//! ([`target`]) → `Outcome` ([`resolve`]) → `Answer` ([`answer`]) → bytes. An alias sends its target through the stations
-//! in the middle once more ([`chain`]). The last station has two halves: a [`sheet::Sheet`] is the Answer in bytes, and
+//! ([`target`]) → `LookupOutcome` ([`resolve`]) → `Answer` ([`answer`]) → bytes. An alias sends its target through the stations
+//! in the middle once more ([`chain`]). The last station has two halves: a [`encoded_answer::EncodedAnswer`] is the Answer in bytes, and
 //! [`fit::fit`] copies what is told of it into a message; a Sheet may be kept ([`cache`]). [`respond`] is the only maker
 //! of DNS answers, and [`explain`] shows what it came by. Transfers, updates and signatures are [`primary`]'s.
 //!
@@ -15,16 +15,16 @@
 //! - Nothing is said about our names while the View is unready: SERVFAIL is asked again soon, NXDOMAIN
 //!   would be kept. Nor does an agent that holds only parts of the catalog deny what it does not hold.
 //! - An OPT record in the query is answered by one in the answer, whatever else had to be left out.
-//! - A cached answer and one that is made anew are the same bytes: both are a [`sheet::Sheet`] that goes
+//! - A cached answer and one that is made anew are the same bytes: both are a [`encoded_answer::EncodedAnswer`] that goes
 //!   through [`fit::fit`], which alone asks the generator.
 //!
-//! Words: a `WireName` is a name as messages hold it, a `QName` that of a question. A `Setup` is the operator's
-//! `DnsConfig` with everything that follows from it. An `Ask` is a question to another DNS server, and `Fetched` its
+//! Words: a `WireName` is a name as messages hold it, a `QName` that of a question. A `ResponderConfig` is the operator's
+//! `DnsConfig` with everything that follows from it. An `Ask` is a question to another DNS server, and `UpstreamResult` its
 //! result. An `ExplainRequest` asks why DNS answers as it does, and gets an `DnsExplanation`. A `Verdict` says whether an instance
 //! may appear in an answer, a `FilterVerdict` whether a prepared query means it.
 //!
 //! Deliberately absent: sockets, the clock, waiting. What only others know is stated as an
-//! [`outside::Lack`], and the query answered once somebody fetched it.
+//! [`upstream::PendingLookup`], and the query answered once somebody fetched it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -38,11 +38,11 @@ pub use lictor_base::model::transport::DnsTransport;
 use lictor_state::acl::{Authorizer, TokenResolver};
 use lictor_state::catalog::View;
 
-use crate::zone::Zones;
+use crate::zone::ZoneSet;
 
 mod qname;
 
-mod wire;
+mod wire_name;
 
 mod subnet;
 
@@ -54,7 +54,7 @@ mod addresses;
 
 mod target;
 
-mod verdict;
+mod eligibility;
 
 mod prepared;
 
@@ -68,31 +68,31 @@ mod instances;
 
 mod glue;
 
-mod browse;
+mod dns_sd;
 
-mod reach;
+mod effective_address;
 
-mod numbered;
+mod small_map;
 
-mod elsewhere;
+mod non_catalog;
 
-mod held;
+mod remote;
 
 mod identity;
 
-mod setup;
+mod config;
 
 mod record;
 
 mod reason;
 
-mod pen;
+mod encoder;
 
-mod sheet;
+mod encoded_answer;
 
-mod fit;
+mod message;
 
-mod lot;
+mod shuffle;
 
 mod opt;
 
@@ -104,28 +104,28 @@ pub mod primary;
 
 pub mod explain;
 
-pub mod outside;
+pub mod upstream;
 
 pub mod query;
 
 pub mod text;
 
-use self::answer::{Answer, Scene};
-use self::cache::{Cache, DenialKey};
-use self::chain::Nobody;
+use self::answer::{Answer, AnswerContext};
+use self::cache::{AnswerCache, DenialKey};
+use self::chain::NoObserver;
+pub use self::config::ResponderConfig;
 pub use self::cookie::CookieSecret;
-use self::fit::{AnswerEnvelope, Scratch};
-use self::outside::{Lack, Outside};
-pub use self::query::{QueryFault, QueryOptions, query};
-use self::question::{Asked, CLASS_CHAOS, Question, Unanswered};
-use self::reason::{Reason, Why};
-use self::resolve::{Asker, Outcome};
-pub use self::setup::Setup;
-use self::target::{Target, Zone};
+use self::message::{ResponseEnvelope, ScratchBuffers};
+pub use self::query::{BuildQueryError, QueryOptions, build_query};
+use self::question::{CLASS_CHAOS, QueryParseError, Question, QuestionSection};
+use self::reason::{ExtendedErrorKind, NxDomainReason};
+use self::resolve::{DnsClient, LookupOutcome};
+use self::target::{MatchedZone, Target};
+use self::upstream::{PendingLookup, UpstreamSource};
 
 /// A query as it came from a socket.
 #[derive(Clone, Copy, Debug)]
-pub struct Incoming<'a> {
+pub struct IncomingQuery<'a> {
     /// The message, without the length that precedes it on a stream.
     pub bytes: &'a [u8],
     pub transport: DnsTransport,
@@ -134,23 +134,23 @@ pub struct Incoming<'a> {
 
 /// What answers are made of, as it is at one moment.
 #[derive(Clone, Copy)]
-pub struct Known<'a> {
+pub struct QueryContext<'a> {
     pub view: &'a View,
     /// What the agent's token may see of it: the rest is told to nobody.
     pub acl: &'a Authorizer,
     /// Who knows what the tokens open that prepared queries bring themselves.
     pub tokens: &'a dyn TokenResolver,
-    pub config: &'a Arc<Setup>,
+    pub config: &'a Arc<ResponderConfig>,
     pub now: Now,
     /// How long ago the catalog was last known to be current.
     pub age: Duration,
     /// What cookies are made with.
     pub cookie_secret: CookieSecret,
-    pub zones: &'a Arc<Zones>,
-    pub outside: &'a dyn Outside,
+    pub zones: &'a Arc<ZoneSet>,
+    pub upstream: &'a dyn UpstreamSource,
 }
 
-impl Known<'_> {
+impl QueryContext<'_> {
     /// Whether the catalog is older than what may be told.
     fn is_too_old(&self) -> bool {
         self.config.settings.stale_age_max < self.age
@@ -162,40 +162,40 @@ impl Known<'_> {
         STALE_AGE_MIN <= self.age
             || (!self.view.is_complete()
                 && !self.age.is_zero()
-                && self.outside.has_lost_all_servers())
+                && self.upstream.has_lost_all_servers())
     }
 }
 
 /// What one thread keeps between two queries.
-pub struct Worker {
+pub struct DnsWorker {
     /// Decides the order of records, and with it which ones a short answer leaves out.
     pub rng: fastrand::Rng,
-    cache: Option<Cache>,
+    cache: Option<AnswerCache>,
     /// Room to write in.
-    scratch: Scratch,
+    scratch: ScratchBuffers,
 }
 
-impl Worker {
+impl DnsWorker {
     /// A worker that remembers answers.
     #[must_use]
     pub fn new(rng: fastrand::Rng) -> Self {
-        Self { rng, cache: Some(Cache::new()), scratch: Scratch::default() }
+        Self { rng, cache: Some(AnswerCache::new()), scratch: ScratchBuffers::default() }
     }
 
     /// A worker that makes each answer anew. It says the same.
     #[must_use]
     pub fn without_cache(rng: fastrand::Rng) -> Self {
-        Self { rng, cache: None, scratch: Scratch::default() }
+        Self { rng, cache: None, scratch: ScratchBuffers::default() }
     }
 }
 
 /// What is to be done about a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outgoing {
+pub enum QueryDisposition {
     /// Send back what was written.
-    Reply(Said),
-    /// Ask others, and answer the query once [`Known::outside`] knows what came of it.
-    Fetch(Vec<Lack>),
+    Reply(AnswerStats),
+    /// Ask others, and answer the query once [`QueryContext::upstream`] knows what came of it.
+    Fetch(Vec<PendingLookup>),
     /// Hand it to [`primary`]: it is signed, an update, or a request for a transfer.
     ForPrimary,
     /// Say nothing: it was no query, or nobody could receive the answer.
@@ -204,9 +204,9 @@ pub enum Outgoing {
 
 /// What an answer was, for who counts them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Said {
+pub struct AnswerStats {
     /// The type that was asked for, if a question could be read.
-    pub kind: Option<RecordType>,
+    pub qtype: Option<RecordType>,
     pub rcode: ResponseCode,
     /// Whether answers were left out.
     pub is_truncated: bool,
@@ -219,110 +219,122 @@ pub struct Said {
 /// Answers one query, into `out`.
 #[must_use]
 pub fn respond(
-    known: &Known<'_>,
-    incoming: &Incoming<'_>,
-    worker: &mut Worker,
+    context: &QueryContext<'_>,
+    incoming: &IncomingQuery<'_>,
+    worker: &mut DnsWorker,
     out: &mut Vec<u8>,
-) -> Outgoing {
-    let is_primary = !known.config.primary.is_empty();
-    let question = match question::read(incoming, is_primary) {
-        Ok(question) if is_primary && question.is_for_primary() => return Outgoing::ForPrimary,
+) -> QueryDisposition {
+    let is_primary = !context.config.primary.is_empty();
+    let question = match question::parse_query(incoming, is_primary) {
+        Ok(question) if is_primary && question.is_for_primary() => {
+            return QueryDisposition::ForPrimary;
+        }
         // An agent that is no server has no keys, and passes it on.
-        Err(_) if !known.view.is_complete() && primary::is_signed_update(incoming) => {
-            return Outgoing::ForPrimary;
+        Err(_) if !context.view.is_complete() && primary::is_signed_update(incoming) => {
+            return QueryDisposition::ForPrimary;
         }
         Ok(question) => question,
-        Err(Unanswered::Ignored) => return Outgoing::Ignore,
-        Err(Unanswered::Bad(query)) => {
-            let (head, asked, edns) = (query.head, query.asked.as_ref(), query.edns.as_ref());
-            let envelope = AnswerEnvelope { head, asked, edns, incoming, known };
-            return Outgoing::Reply(write(&envelope, &Answer::bare(query.rcode), worker, out));
+        Err(QueryParseError::Ignored) => return QueryDisposition::Ignore,
+        Err(QueryParseError::Bad(query)) => {
+            let (header, section, edns) =
+                (query.header, query.question.as_ref(), query.edns.as_ref());
+            let envelope = ResponseEnvelope { header, question: section, edns, incoming, context };
+            return QueryDisposition::Reply(write_uncached(
+                &envelope,
+                &Answer::empty(query.rcode),
+                worker,
+                out,
+            ));
         }
     };
-    let (asked, edns) = (Some(&question.asked), question.edns.as_ref());
-    let envelope = AnswerEnvelope { head: question.head, asked, edns, incoming, known };
-    if let Some(answer) = answer_without_catalog(&question, known, incoming) {
-        return Outgoing::Reply(write(&envelope, &answer, worker, out));
+    let (section, edns) = (Some(&question.section), question.edns.as_ref());
+    let envelope =
+        ResponseEnvelope { header: question.header, question: section, edns, incoming, context };
+    if let Some(answer) = answer_without_catalog(&question, context, incoming) {
+        return QueryDisposition::Reply(write_uncached(&envelope, &answer, worker, out));
     }
-    respond_from_stations(&envelope, &question, worker, out)
+    respond_with_lookup(&envelope, &question, worker, out)
 }
 
 /// Answers that need no name to be looked up.
 fn answer_without_catalog(
     question: &Question<'_>,
-    known: &Known<'_>,
-    incoming: &Incoming<'_>,
+    context: &QueryContext<'_>,
+    incoming: &IncomingQuery<'_>,
 ) -> Option<Answer> {
-    if !known.config.access.allows(incoming.source.ip()) && !known.outside.is_client_admitted() {
-        let why = Some(Why::Prohibited);
-        return Some(Answer { why, ..Answer::bare(ResponseCode::Refused) });
+    if !context.config.access.allows(incoming.source.ip()) && !context.upstream.is_client_admitted()
+    {
+        let ede = Some(ExtendedErrorKind::Prohibited);
+        return Some(Answer { ede, ..Answer::empty(ResponseCode::Refused) });
     }
-    if question.asked.class == CLASS_CHAOS {
-        return Some(identity::identify(&question.asked, known.config));
+    if question.section.class == CLASS_CHAOS {
+        return Some(identity::chaos_answer(&question.section, context.config));
     }
     None
 }
 
 /// The five stations, or the Sheet that they led to before.
-fn respond_from_stations(
-    envelope: &AnswerEnvelope<'_>,
+fn respond_with_lookup(
+    envelope: &ResponseEnvelope<'_>,
     question: &Question<'_>,
-    worker: &mut Worker,
+    worker: &mut DnsWorker,
     out: &mut Vec<u8>,
-) -> Outgoing {
-    let (asked, known) = (&question.asked, envelope.known);
-    let Worker { rng, cache, scratch } = worker;
-    if let Some(sheet) = cache.as_mut().and_then(|cache| cache.find(asked, known)) {
-        let is_truncated = fit::fit(envelope, sheet, scratch, rng, out);
-        let said = envelope.said(sheet, is_truncated);
-        return Outgoing::Reply(Said { is_cached: true, ..said });
+) -> QueryDisposition {
+    let (section, context) = (&question.section, envelope.context);
+    let DnsWorker { rng, cache, scratch } = worker;
+    if let Some(encoded) = cache.as_mut().and_then(|cache| cache.get(section, context)) {
+        let is_truncated = message::write_message(envelope, encoded, scratch, rng, out);
+        let stats = envelope.stats(encoded, is_truncated);
+        return QueryDisposition::Reply(AnswerStats { is_cached: true, ..stats });
     }
-    let target = target::locate(asked, known);
-    let outcome = resolve::resolve(asked, &target, Asker::of(question), known);
-    let denied = denied(&target, &outcome, asked, known);
-    if let (Some(cache), Some((key, reason))) = (cache.as_mut(), denied)
-        && let Some(sheet) = cache.find_denial(key, reason, known.view)
+    let target = target::classify_name(section, context);
+    let outcome = resolve::resolve(section, &target, DnsClient::from_question(question), context);
+    let denial = denial_key(&target, &outcome, section, context);
+    if let (Some(cache), Some((key, reason))) = (cache.as_mut(), denial)
+        && let Some(encoded) = cache.get_denial(key, reason, context.view)
     {
-        let is_truncated = fit::fit(envelope, sheet, scratch, rng, out);
-        return Outgoing::Reply(envelope.said(sheet, is_truncated));
+        let is_truncated = message::write_message(envelope, encoded, scratch, rng, out);
+        return QueryDisposition::Reply(envelope.stats(encoded, is_truncated));
     }
-    let scene = Scene { asked, target: &target, known };
-    let (answer, basis) = chain::follow_from(&scene, &outcome, question, rng, &mut Nobody);
-    if !answer.missing.is_empty() {
-        return Outgoing::Fetch(answer.missing);
+    let answer_context = AnswerContext { question: section, target: &target, context };
+    let (answer, dependency) =
+        chain::resolve_chain_from(&answer_context, &outcome, question, rng, &mut NoObserver);
+    if !answer.pending.is_empty() {
+        return QueryDisposition::Fetch(answer.pending);
     }
-    let is_compressed = known.config.compresses();
-    let Ok(sheet) = sheet::write(&answer, Some(asked), is_compressed) else {
-        return Outgoing::Reply(fail(envelope, out));
+    let is_compressed = context.config.is_compression_enabled();
+    let Ok(encoded) = encoded_answer::encode_answer(&answer, Some(section), is_compressed) else {
+        return QueryDisposition::Reply(write_servfail(envelope, out));
     };
-    let is_truncated = fit::fit(envelope, &sheet, scratch, rng, out);
-    let said = envelope.said(&sheet, is_truncated);
-    match (cache, basis, denied) {
-        (Some(cache), Some(basis), _) => cache.keep(asked, sheet, basis, known),
-        (Some(cache), None, Some((key, _))) => cache.keep_denial(key, sheet),
+    let is_truncated = message::write_message(envelope, &encoded, scratch, rng, out);
+    let stats = envelope.stats(&encoded, is_truncated);
+    match (cache, dependency, denial) {
+        (Some(cache), Some(dependency), _) => cache.insert(section, encoded, dependency, context),
+        (Some(cache), None, Some((key, _))) => cache.insert_denial(key, encoded),
         (Some(_), None, None) | (None, _, _) => {}
     }
-    Outgoing::Reply(said)
+    QueryDisposition::Reply(stats)
 }
 
 /// Returns the cache key and the reason of an NXDOMAIN answer that other names of the domain can share.
-fn denied(
+fn denial_key(
     target: &Target<'_>,
-    outcome: &Outcome<'_>,
-    asked: &Asked<'_>,
-    known: &Known<'_>,
-) -> Option<(DenialKey, Reason)> {
+    outcome: &LookupOutcome<'_>,
+    section: &QuestionSection<'_>,
+    context: &QueryContext<'_>,
+) -> Option<(DenialKey, NxDomainReason)> {
     match (target.zone, outcome) {
-        (Zone::Domain(domain), Outcome::NoName(reason))
-            if std::ptr::eq(domain, known.config.main_domain()) && known.config.compresses() =>
+        (MatchedZone::Domain(domain), LookupOutcome::NxDomain(reason))
+            if std::ptr::eq(domain, context.config.main_domain())
+                && context.config.is_compression_enabled() =>
         {
             // The names in the SOA's data would be compressed to pointers that are only valid for this query name.
-            let below_domain = asked.name.label_count().checked_sub(domain.label_count + 1)?;
-            if matches!(asked.name.labels().nth(below_domain)?, b"ns" | b"hostmaster") {
+            let below_domain = section.name.label_count().checked_sub(domain.label_count + 1)?;
+            if matches!(section.name.labels().nth(below_domain)?, b"ns" | b"hostmaster") {
                 return None;
             }
-            let domain_at = asked.name.suffix_at(domain.label_count);
-            let soa_owner_at = asked.name.suffix_at(target.soa_labels);
+            let domain_at = section.name.suffix_offset(domain.label_count);
+            let soa_owner_at = section.name.suffix_offset(target.soa_labels);
             Some((DenialKey { domain_at, soa_owner_at }, *reason))
         }
         _ => None,
@@ -330,25 +342,27 @@ fn denied(
 }
 
 /// Writes an answer that is not kept.
-fn write(
-    envelope: &AnswerEnvelope<'_>,
+fn write_uncached(
+    envelope: &ResponseEnvelope<'_>,
     answer: &Answer,
-    worker: &mut Worker,
+    worker: &mut DnsWorker,
     out: &mut Vec<u8>,
-) -> Said {
-    let is_compressed = envelope.known.config.compresses();
-    let Ok(sheet) = sheet::write(answer, envelope.asked, is_compressed) else {
-        return fail(envelope, out);
+) -> AnswerStats {
+    let is_compressed = envelope.context.config.is_compression_enabled();
+    let Ok(encoded) = encoded_answer::encode_answer(answer, envelope.question, is_compressed)
+    else {
+        return write_servfail(envelope, out);
     };
-    let is_truncated = fit::fit(envelope, &sheet, &mut worker.scratch, &mut worker.rng, out);
-    envelope.said(&sheet, is_truncated)
+    let is_truncated =
+        message::write_message(envelope, &encoded, &mut worker.scratch, &mut worker.rng, out);
+    envelope.stats(&encoded, is_truncated)
 }
 
 /// What is left where an answer cannot be written.
-fn fail(envelope: &AnswerEnvelope<'_>, out: &mut Vec<u8>) -> Said {
-    fit::header_only(envelope.head, out);
-    Said {
-        kind: envelope.asked.map(|asked| asked.kind),
+fn write_servfail(envelope: &ResponseEnvelope<'_>, out: &mut Vec<u8>) -> AnswerStats {
+    message::write_servfail_header(envelope.header, out);
+    AnswerStats {
+        qtype: envelope.question.map(|section| section.qtype),
         rcode: ResponseCode::ServFail,
         is_truncated: false,
         is_cached: false,

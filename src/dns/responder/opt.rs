@@ -6,54 +6,60 @@ use lictor_base::model::limits::{DNS_TCP_IDLE_TIMEOUT, EDNS_UDP_SIZE};
 
 use crate::responder::DnsTransport;
 use crate::responder::cookie;
-use crate::responder::fit::AnswerEnvelope;
+use crate::responder::encoded_answer::EncodedAnswer;
+use crate::responder::message::ResponseEnvelope;
 use crate::responder::question::{
     OPTION_COOKIE, OPTION_KEEPALIVE, OPTION_PADDING, OPTION_SERVER_ID, OPTION_SUBNET,
 };
-use crate::responder::sheet::Sheet;
 
 /// Writes it; nothing where the query has none.
-pub(super) fn write(envelope: &AnswerEnvelope<'_>, sheet: &Sheet, out: &mut Vec<u8>) {
+pub(super) fn write_opt(
+    envelope: &ResponseEnvelope<'_>,
+    encoded: &EncodedAnswer,
+    out: &mut Vec<u8>,
+) {
     let Some(edns) = envelope.edns else { return };
     // The root as owner, then type, our size, the code's higher bits, version 0; RFC 3225 §3: DO is copied.
     let [size_high, size_low] = EDNS_UDP_SIZE.to_be_bytes();
-    let rcode_high = u8::try_from(u16::from(sheet.rcode) >> 4).unwrap_or_default();
+    let rcode_high = u8::try_from(u16::from(encoded.rcode) >> 4).unwrap_or_default();
     let flags = if edns.dnssec_ok { FLAG_DO } else { 0 };
     out.extend_from_slice(&[0, 0, TYPE_OPT, size_high, size_low, rcode_high, 0, flags, 0, 0, 0]);
     let length_at = out.len() - 2;
-    let age_why = envelope.age_why(sheet.is_from_catalog, sheet.rcode);
-    for why in [sheet.why, age_why].into_iter().flatten() {
-        option(out, OPTION_EXTENDED_ERROR, |out| {
-            out.extend_from_slice(&why.code().to_be_bytes());
+    let stale_ede = envelope.stale_ede(encoded.is_from_catalog, encoded.rcode);
+    for ede in [encoded.ede, stale_ede].into_iter().flatten() {
+        write_option(out, OPTION_EXTENDED_ERROR, |out| {
+            out.extend_from_slice(&ede.code().to_be_bytes());
             // Writing into memory does not fail.
-            let _ = std::io::Write::write_fmt(out, format_args!("{why}"));
+            let _ = std::io::Write::write_fmt(out, format_args!("{ede}"));
         });
     }
-    let (config, options) = (envelope.known.config, &edns.options);
+    let (config, options) = (envelope.context.config, &edns.options);
     if options.wants_server_id && config.settings.enable_identity {
-        option(out, OPTION_SERVER_ID, |out| {
+        write_option(out, OPTION_SERVER_ID, |out| {
             let name = config.node.as_str().as_bytes();
             out.extend_from_slice(name.get(..SERVER_ID_BYTES_MAX).unwrap_or(name));
         });
     }
-    if let Some(sent) = options.cookie {
-        let (known, source) = (envelope.known, envelope.incoming.source.ip());
-        let made = cookie::make(sent, source, known.now, known.cookie_secret);
-        option(out, OPTION_COOKIE, |out| out.extend_from_slice(&made));
+    if let Some(client_cookie) = options.cookie {
+        let (context, source) = (envelope.context, envelope.incoming.source.ip());
+        let server_cookie =
+            cookie::generate(client_cookie, source, context.now, context.cookie_secret);
+        write_option(out, OPTION_COOKIE, |out| out.extend_from_slice(&server_cookie));
     }
     if options.wants_keepalive
         && matches!(envelope.incoming.transport, DnsTransport::Tcp | DnsTransport::Tls)
     {
         // RFC 7828 §3.1: in units of 100 ms.
         let units = u16::try_from(DNS_TCP_IDLE_TIMEOUT.as_millis() / 100).unwrap_or(u16::MAX);
-        option(out, OPTION_KEEPALIVE, |out| out.extend_from_slice(&units.to_be_bytes()));
+        write_option(out, OPTION_KEEPALIVE, |out| out.extend_from_slice(&units.to_be_bytes()));
     }
     if let Some(subnet) = options.subnet {
         // RFC 7871 §7.2.1: echoed, with a scope of 0 where the answer is the same for everybody.
-        option(out, OPTION_SUBNET, |out| {
+        write_option(out, OPTION_SUBNET, |out| {
             let scope_at = out.len() + SUBNET_SCOPE_AT;
             out.extend_from_slice(subnet);
-            if let (true, Some(prefix)) = (sheet.is_for_client, subnet.get(SUBNET_SCOPE_AT - 1))
+            if let (true, Some(prefix)) =
+                (encoded.is_client_specific, subnet.get(SUBNET_SCOPE_AT - 1))
                 && let Some(scope) = out.get_mut(scope_at)
             {
                 *scope = *prefix;
@@ -61,11 +67,11 @@ pub(super) fn write(envelope: &AnswerEnvelope<'_>, sheet: &Sheet, out: &mut Vec<
         });
     }
     let length = u16::try_from(out.len() - length_at - 2).unwrap_or_default();
-    fill(out, length_at, length);
+    patch_u16(out, length_at, length);
 }
 
 /// Whether the answer's length is to be hidden. In clear text that would hide nothing (RFC 7830 §6).
-pub(super) fn wants_padding(envelope: &AnswerEnvelope<'_>) -> bool {
+pub(super) fn wants_padding(envelope: &ResponseEnvelope<'_>) -> bool {
     envelope.edns.is_some_and(|edns| match envelope.incoming.transport {
         DnsTransport::Udp | DnsTransport::Tcp => false,
         DnsTransport::Tls | DnsTransport::Https => edns.options.is_padded,
@@ -76,28 +82,28 @@ pub(super) fn wants_padding(envelope: &AnswerEnvelope<'_>) -> bool {
 
 /// Fills a message up to whole blocks (RFC 8467 §4.1). It ends with its OPT record, of so many bytes. The last block
 /// of the largest message stays free for a signature.
-pub(super) fn pad(message: &mut Vec<u8>, opt_bytes: usize) {
-    let padded = (message.len() + OPTION_HEAD_BYTES).next_multiple_of(BLOCK_BYTES);
-    if usize::from(u16::MAX) < padded + BLOCK_BYTES {
+pub(super) fn pad_message(message: &mut Vec<u8>, opt_bytes: usize) {
+    let padded = (message.len() + OPTION_HEADER_BYTES).next_multiple_of(PADDING_BLOCK_BYTES);
+    if usize::from(u16::MAX) < padded + PADDING_BLOCK_BYTES {
         return;
     }
     let length_at = message.len() - opt_bytes + OPT_LENGTH_AT;
-    option(message, OPTION_PADDING, |out| out.resize(padded, 0));
-    fill(message, length_at, u16::try_from(padded - length_at - 2).unwrap_or_default());
+    write_option(message, OPTION_PADDING, |out| out.resize(padded, 0));
+    patch_u16(message, length_at, u16::try_from(padded - length_at - 2).unwrap_or_default());
 }
 
-fn option(out: &mut Vec<u8>, code: u16, write: impl FnOnce(&mut Vec<u8>)) {
+fn write_option(out: &mut Vec<u8>, code: u16, write: impl FnOnce(&mut Vec<u8>)) {
     out.extend_from_slice(&code.to_be_bytes());
     let length_at = out.len();
     out.extend_from_slice(&[0, 0]);
     write(out);
     let length = u16::try_from(out.len() - length_at - 2).unwrap_or_default();
-    fill(out, length_at, length);
+    patch_u16(out, length_at, length);
 }
 
-fn fill(out: &mut [u8], at: usize, number: u16) {
-    if let Some(place) = out.get_mut(at..at + 2) {
-        place.copy_from_slice(&number.to_be_bytes());
+fn patch_u16(out: &mut [u8], at: usize, number: u16) {
+    if let Some(slot) = out.get_mut(at..at + 2) {
+        slot.copy_from_slice(&number.to_be_bytes());
     }
 }
 
@@ -114,10 +120,10 @@ const SUBNET_SCOPE_AT: usize = 3;
 const OPT_LENGTH_AT: usize = 9;
 
 /// The code and the length of an option.
-const OPTION_HEAD_BYTES: usize = 4;
+const OPTION_HEADER_BYTES: usize = 4;
 
 /// What padded answers are multiples of.
-const BLOCK_BYTES: usize = 468;
+const PADDING_BLOCK_BYTES: usize = 468;
 
 /// Extended errors (RFC 8914 §2).
 const OPTION_EXTENDED_ERROR: u16 = 15;

@@ -8,7 +8,7 @@ use hickory_proto::rr::Name;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct QName<'q> {
     /// As the client spelled it, in wire form with the root's empty label.
-    spelled: &'q [u8],
+    original: &'q [u8],
     /// The same with ASCII letters folded; the rest of the buffer is zero.
     folded: [u8; NAME_BYTES_MAX],
     /// How many labels there are, the root not counted.
@@ -18,7 +18,7 @@ pub(super) struct QName<'q> {
 impl<'q> QName<'q> {
     /// Reads the name at the beginning of `bytes`; nothing if it is none. The first name of a message has
     /// nothing before it that a compression pointer could point at, so that pointers are no names here.
-    pub(super) fn read(bytes: &'q [u8]) -> Option<Self> {
+    pub(super) fn parse(bytes: &'q [u8]) -> Option<Self> {
         let mut labels: u8 = 0;
         let mut end: usize = 0;
         loop {
@@ -36,23 +36,23 @@ impl<'q> QName<'q> {
             }
             labels += 1;
         }
-        let spelled = bytes.get(..=end)?;
+        let original = bytes.get(..=end)?;
         let mut folded = [0; NAME_BYTES_MAX];
-        let copied = folded.get_mut(..spelled.len())?;
-        copied.copy_from_slice(spelled);
+        let copied = folded.get_mut(..original.len())?;
+        copied.copy_from_slice(original);
         // Lengths are below 64 and so no letters.
         copied.make_ascii_lowercase();
-        Some(Self { spelled, folded, labels })
+        Some(Self { original, folded, labels })
     }
 
     /// The wire form as it was spelled.
-    pub(super) fn spelled(&self) -> &'q [u8] {
-        self.spelled
+    pub(super) fn original(&self) -> &'q [u8] {
+        self.original
     }
 
     /// The wire form as names are compared (RFC 4343).
     pub(super) fn folded(&self) -> &[u8] {
-        self.folded.get(..self.spelled.len()).unwrap_or_default()
+        self.folded.get(..self.original.len()).unwrap_or_default()
     }
 
     /// How many labels there are, the root not counted.
@@ -61,12 +61,12 @@ impl<'q> QName<'q> {
     }
 
     /// The folded labels from the left.
-    pub(super) fn labels(&self) -> Labels<'_> {
-        Labels::of(self.folded())
+    pub(super) fn labels(&self) -> LabelIter<'_> {
+        LabelIter::new(self.folded())
     }
 
     /// Where the last `count` labels begin, in bytes from the name's beginning.
-    pub(super) fn suffix_at(&self, count: usize) -> usize {
+    pub(super) fn suffix_offset(&self, count: usize) -> usize {
         let skipped = self.label_count().saturating_sub(count);
         if skipped == 0 {
             return 0;
@@ -76,7 +76,7 @@ impl<'q> QName<'q> {
 
     /// Whether a folded name, in wire form, is its end.
     pub(super) fn ends_with(&self, folded: &[u8]) -> bool {
-        let Some(at) = self.spelled.len().checked_sub(folded.len()) else { return false };
+        let Some(at) = self.original.len().checked_sub(folded.len()) else { return false };
         // The same bytes are the same labels only where a label begins.
         self.folded().ends_with(folded) && self.is_label_start(at)
     }
@@ -95,7 +95,7 @@ impl<'q> QName<'q> {
 
     /// The name as other code knows it, spelled as the client did.
     pub(super) fn to_name(self) -> Name {
-        let mut name = Name::from_labels(Labels::of(self.spelled)).unwrap_or_default();
+        let mut name = Name::from_labels(LabelIter::new(self.original)).unwrap_or_default();
         name.set_fqdn(true);
         name
     }
@@ -103,19 +103,19 @@ impl<'q> QName<'q> {
 
 /// Labels of a name in wire form, from the left.
 #[derive(Clone, Debug)]
-pub(super) struct Labels<'n> {
+pub(super) struct LabelIter<'n> {
     /// What was not read yet.
     rest: &'n [u8],
 }
 
-impl<'n> Labels<'n> {
+impl<'n> LabelIter<'n> {
     /// The labels of a name in wire form.
-    pub(super) fn of(name: &'n [u8]) -> Self {
+    pub(super) fn new(name: &'n [u8]) -> Self {
         Self { rest: name }
     }
 }
 
-impl<'n> Iterator for Labels<'n> {
+impl<'n> Iterator for LabelIter<'n> {
     type Item = &'n [u8];
 
     fn next(&mut self) -> Option<&'n [u8]> {

@@ -69,7 +69,7 @@ impl Default for EdnsOptions {
 
 /// Why there is no query.
 #[derive(Debug, thiserror::Error)]
-pub enum QueryFault {
+pub enum BuildQueryError {
     /// The name cannot be written.
     #[error("`{name}` is no DNS name: labels have 1 to 63 bytes, and all together 255 at most")]
     Name {
@@ -81,7 +81,7 @@ pub enum QueryFault {
     #[error(
         "`{0}` is no record type; write a mnemonic such as A, SRV or CAA, ANY, or a number as in TYPE65280"
     )]
-    Kind(String),
+    RecordType(String),
     /// The options do not fit into a message.
     #[error("the query cannot be written")]
     Options(#[source] ProtoError),
@@ -91,17 +91,18 @@ pub enum QueryFault {
 /// word in any case, or `TYPE` and its number (RFC 3597 §5).
 ///
 /// # Errors
-/// [`QueryFault`], where name, type or options cannot be written.
-pub fn query(
+/// [`BuildQueryError`], where name, type or options cannot be written.
+pub fn build_query(
     name: &str,
     rtype: &str,
     options: &QueryOptions,
     id: u16,
-) -> Result<Vec<u8>, QueryFault> {
-    let fault = |source| QueryFault::Name { name: name.to_owned(), source };
-    let qname = parse_name(name).map_err(fault)?;
-    let kind = record_type(rtype).ok_or_else(|| QueryFault::Kind(rtype.to_owned()))?;
-    write(&qname, kind, options, id).map_err(QueryFault::Options)
+) -> Result<Vec<u8>, BuildQueryError> {
+    let error = |source| BuildQueryError::Name { name: name.to_owned(), source };
+    let qname = parse_name(name).map_err(error)?;
+    let qtype =
+        parse_record_type(rtype).ok_or_else(|| BuildQueryError::RecordType(rtype.to_owned()))?;
+    encode_query(&qname, qtype, options, id).map_err(BuildQueryError::Options)
 }
 
 /// Reads a name as it stands in zone files (RFC 1035 §5.1). Not hickory's reader, which refuses labels that
@@ -120,10 +121,10 @@ fn parse_name(text: &str) -> Result<Name, ProtoError> {
                 labels.push(Vec::new());
                 continue;
             }
-            b'\\' => unescape(&mut bytes).ok_or(ESCAPE)?,
+            b'\\' => unescape(&mut bytes).ok_or(BAD_ESCAPE)?,
             byte => byte,
         };
-        labels.last_mut().ok_or(ESCAPE)?.push(byte);
+        labels.last_mut().ok_or(BAD_ESCAPE)?.push(byte);
     }
     if labels.iter().any(Vec::is_empty) {
         return Err(ProtoError::Message("a label is empty"));
@@ -143,7 +144,12 @@ fn unescape(bytes: &mut impl Iterator<Item = u8>) -> Option<u8> {
     std::str::from_utf8(&digits).ok()?.parse().ok()
 }
 
-fn write(name: &Name, kind: u16, options: &QueryOptions, id: u16) -> Result<Vec<u8>, ProtoError> {
+fn encode_query(
+    name: &Name,
+    qtype: u16,
+    options: &QueryOptions,
+    id: u16,
+) -> Result<Vec<u8>, ProtoError> {
     let flag = |is_set: bool, bit: u16| if is_set { bit } else { 0 };
     let flags = u16::from(options.opcode & 0xF) << 11
         | flag(options.recursion_desired, 0x0100)
@@ -156,7 +162,7 @@ fn write(name: &Name, kind: u16, options: &QueryOptions, id: u16) -> Result<Vec<
         encoder.emit_u16(number)?;
     }
     name.emit(&mut encoder)?;
-    encoder.emit_u16(kind)?;
+    encoder.emit_u16(qtype)?;
     encoder.emit_u16(options.class)?;
     if let Some(edns) = &options.edns {
         encoder.emit_u8(0)?;
@@ -167,10 +173,10 @@ fn write(name: &Name, kind: u16, options: &QueryOptions, id: u16) -> Result<Vec<
         let length = encoder.place::<u16>()?;
         for (code, data) in &edns.options {
             encoder.emit_u16(*code)?;
-            encoder.emit_u16(u16::try_from(data.len()).map_err(|_| TOO_LONG)?)?;
+            encoder.emit_u16(u16::try_from(data.len()).map_err(|_| OPTION_TOO_LONG)?)?;
             encoder.emit_vec(data)?;
         }
-        let bytes = u16::try_from(encoder.len_since_place(&length)).map_err(|_| TOO_LONG)?;
+        let bytes = u16::try_from(encoder.len_since_place(&length)).map_err(|_| OPTION_TOO_LONG)?;
         length.replace(&mut encoder, bytes)?;
     }
     drop(encoder);
@@ -178,15 +184,15 @@ fn write(name: &Name, kind: u16, options: &QueryOptions, id: u16) -> Result<Vec<
 }
 
 /// The number of a type's word.
-fn record_type(word: &str) -> Option<u16> {
+fn parse_record_type(mnemonic: &str) -> Option<u16> {
     // Those that only questions have are hickory's to know.
-    let other = || word.to_ascii_uppercase().parse::<RecordType>().ok().map(u16::from);
-    zone::type_code(word).or_else(other)
+    let other = || mnemonic.to_ascii_uppercase().parse::<RecordType>().ok().map(u16::from);
+    zone::parse_type_mnemonic(mnemonic).or_else(other)
 }
 
 /// What is wrong behind a backslash.
-const ESCAPE: ProtoError =
+const BAD_ESCAPE: ProtoError =
     ProtoError::Message("a backslash needs a letter or three digits up to 255");
 
 /// What does not fit into its 16 bits.
-const TOO_LONG: ProtoError = ProtoError::Message("an option is longer than 65535 bytes");
+const OPTION_TOO_LONG: ProtoError = ProtoError::Message("an option is longer than 65535 bytes");

@@ -9,14 +9,14 @@ use hickory_proto::op::{OpCode, ResponseCode};
 use hickory_proto::rr::RecordType;
 
 use crate::responder::cookie;
-use crate::responder::cursor::Cursor;
+use crate::responder::cursor::MessageCursor;
 use crate::responder::qname::{LABEL_BYTES_MAX, QName};
-use crate::responder::subnet::{is_subnet, subnet_address};
-use crate::responder::{DnsTransport, Incoming};
+use crate::responder::subnet::{client_subnet_address, is_valid_client_subnet};
+use crate::responder::{DnsTransport, IncomingQuery};
 
 /// What the header of every answer repeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct AnswerHead {
+pub(super) struct QueryHeader {
     /// The client's number for the query.
     pub(super) id: u16,
     /// What kind of message it is.
@@ -28,39 +28,39 @@ pub(super) struct AnswerHead {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Asked<'q> {
+pub(super) struct QuestionSection<'q> {
     pub(super) name: QName<'q>,
     /// The type of record.
-    pub(super) kind: RecordType,
+    pub(super) qtype: RecordType,
     /// The class; IN, or ANY which is taken for it.
     pub(super) class: u16,
 }
 
-impl Asked<'_> {
+impl QuestionSection<'_> {
     pub(super) fn is_transfer(&self) -> bool {
-        matches!(self.kind, RecordType::AXFR | RecordType::IXFR)
+        matches!(self.qtype, RecordType::AXFR | RecordType::IXFR)
     }
 
     /// Whether the client asks for something else than an alias itself.
-    pub(super) fn follows_aliases(&self) -> bool {
-        !matches!(self.kind, RecordType::CNAME | RecordType::ANY)
+    pub(super) fn should_follow_cnames(&self) -> bool {
+        !matches!(self.qtype, RecordType::CNAME | RecordType::ANY)
     }
 }
 
 /// What the client's OPT record says (RFC 6891 §6.1.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Edns<'q> {
+pub(super) struct ClientEdns<'q> {
     /// Bytes that the client can receive in one datagram.
     pub(super) udp_size: u16,
     /// Whether it wants DNSSEC records (DO).
     pub(super) dnssec_ok: bool,
     /// The options that we know.
-    pub(super) options: Options<'q>,
+    pub(super) options: ClientEdnsOptions<'q>,
 }
 
 /// Options of a query that the answer depends on; others are passed over (RFC 6891 §6.1.2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Options<'q> {
+pub(super) struct ClientEdnsOptions<'q> {
     /// A cookie: 8 bytes of the client's, and perhaps some of ours (RFC 7873 §4).
     pub(super) cookie: Option<&'q [u8]>,
     /// Whether the client wants to know who answers (NSID, RFC 5001 §2.1).
@@ -77,10 +77,10 @@ pub(super) struct Options<'q> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Question<'q> {
     /// What the header repeats.
-    pub(super) head: AnswerHead,
-    pub(super) asked: Asked<'q>,
+    pub(super) header: QueryHeader,
+    pub(super) section: QuestionSection<'q>,
     /// What the client's OPT record says, if it sent one.
-    pub(super) edns: Option<Edns<'q>>,
+    pub(super) edns: Option<ClientEdns<'q>>,
     /// Whom the answer is for: the client that a resolver names (RFC 7871), else who asked.
     pub(super) client: IpAddr,
     /// Where in the message its TSIG record begins.
@@ -91,17 +91,17 @@ pub(super) struct Question<'q> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BadQuery<'q> {
     /// What the header repeats.
-    pub(super) head: AnswerHead,
+    pub(super) header: QueryHeader,
     /// The question, where it could be read.
-    pub(super) asked: Option<Asked<'q>>,
+    pub(super) question: Option<QuestionSection<'q>>,
     /// The OPT record, where there was one.
-    pub(super) edns: Option<Edns<'q>>,
+    pub(super) edns: Option<ClientEdns<'q>>,
     pub(super) rcode: ResponseCode,
 }
 
 /// Why there is no Question.
 #[derive(Clone, Debug)]
-pub(super) enum Unanswered<'q> {
+pub(super) enum QueryParseError<'q> {
     /// Nothing may be sent back.
     Ignored,
     /// Only a code is sent back.
@@ -111,32 +111,34 @@ pub(super) enum Unanswered<'q> {
 impl Question<'_> {
     pub(super) fn is_for_primary(&self) -> bool {
         self.signature_at.is_some()
-            || self.head.opcode == OpCode::Update
-            || self.asked.is_transfer()
+            || self.header.opcode == OpCode::Update
+            || self.section.is_transfer()
     }
 }
 
 /// Only a primary reads updates and requests for transfers. The zone of an update stands where the question does.
-pub(super) fn read<'q>(
-    incoming: &Incoming<'q>,
+pub(super) fn parse_query<'q>(
+    incoming: &IncomingQuery<'q>,
     is_primary: bool,
-) -> Result<Question<'q>, Unanswered<'q>> {
-    let mut cursor = Cursor { bytes: incoming.bytes, at: 0 };
-    let (head, counts) = read_head(&mut cursor).ok_or(Unanswered::Ignored)?;
+) -> Result<Question<'q>, QueryParseError<'q>> {
+    let mut cursor = MessageCursor { bytes: incoming.bytes, offset: 0 };
+    let (header, counts) = read_header(&mut cursor).ok_or(QueryParseError::Ignored)?;
     // Nobody listens on port 0; a datagram that claims it was forged.
     if incoming.transport == DnsTransport::Udp && incoming.source.port() == 0 {
-        return Err(Unanswered::Ignored);
+        return Err(QueryParseError::Ignored);
     }
-    let bad = |asked: Option<Asked<'q>>, edns: Option<Edns<'q>>, rcode: ResponseCode| {
-        Unanswered::Bad(Box::new(BadQuery { head, asked, edns, rcode }))
+    let bad = |section: Option<QuestionSection<'q>>,
+               edns: Option<ClientEdns<'q>>,
+               rcode: ResponseCode| {
+        QueryParseError::Bad(Box::new(BadQuery { header, question: section, edns, rcode }))
     };
-    if head.opcode != OpCode::Query && !(is_primary && head.opcode == OpCode::Update) {
+    if header.opcode != OpCode::Query && !(is_primary && header.opcode == OpCode::Update) {
         // RFC 8906 §8.1.4: NOTIMP, and nothing but the header, since the rest may have another shape.
         return Err(bad(None, None, ResponseCode::NotImp));
     }
     if counts.questions == 0
-        && head.opcode == OpCode::Query
-        && let (Some(opt), Body::Whole { .. }) = read_records(&mut cursor, counts)
+        && header.opcode == OpCode::Query
+        && let (Some(opt), BodyStatus::Complete { .. }) = read_records(&mut cursor, counts)
         && opt.version == 0
         && opt.edns.options.cookie.is_some()
     {
@@ -147,54 +149,60 @@ pub(super) fn read<'q>(
     if counts.questions != 1 {
         return Err(bad(None, None, ResponseCode::FormErr));
     }
-    let Some(asked) = read_asked(&mut cursor) else {
+    let Some(section) = read_question_section(&mut cursor) else {
         return Err(bad(None, None, ResponseCode::FormErr));
     };
     let (opt, body) = read_records(&mut cursor, counts);
     let edns = opt.as_ref().map(|opt| opt.edns);
     // RFC 9250 §4.3.3: both are errors of the protocol, which end the connection.
     if incoming.transport == DnsTransport::Quic
-        && (head.id != 0 || edns.is_some_and(|edns| edns.options.wants_keepalive))
+        && (header.id != 0 || edns.is_some_and(|edns| edns.options.wants_keepalive))
     {
-        return Err(Unanswered::Ignored);
+        return Err(QueryParseError::Ignored);
     }
-    let Body::Whole { signature_at } = body else {
-        return Err(bad(Some(asked), edns, ResponseCode::FormErr));
+    let BodyStatus::Complete { signature_at } = body else {
+        return Err(bad(Some(section), edns, ResponseCode::FormErr));
     };
     // RFC 6891 §6.1.3.
     if opt.is_some_and(|opt| opt.version != 0) {
-        return Err(bad(Some(asked), edns, ResponseCode::BADVERS));
+        return Err(bad(Some(section), edns, ResponseCode::BADVERS));
     }
-    if !matches!(asked.class, CLASS_IN | CLASS_CHAOS | CLASS_ANY) {
-        return Err(bad(Some(asked), edns, ResponseCode::Refused));
+    if !matches!(section.class, CLASS_IN | CLASS_CHAOS | CLASS_ANY) {
+        return Err(bad(Some(section), edns, ResponseCode::Refused));
     }
-    if !is_primary && asked.is_transfer() {
-        return Err(bad(Some(asked), edns, ResponseCode::NotImp));
+    if !is_primary && section.is_transfer() {
+        return Err(bad(Some(section), edns, ResponseCode::NotImp));
     }
-    if asked.kind == RecordType::OPT {
+    if section.qtype == RecordType::OPT {
         // RFC 6891 §6.1.1: a part of messages, not data that could be asked for.
-        return Err(bad(Some(asked), edns, ResponseCode::FormErr));
+        return Err(bad(Some(section), edns, ResponseCode::FormErr));
     }
-    let named = edns.and_then(|edns| subnet_address(edns.options.subnet?));
-    Ok(Question { head, asked, edns, client: named.unwrap_or(incoming.source.ip()), signature_at })
+    let subnet_ip = edns.and_then(|edns| client_subnet_address(edns.options.subnet?));
+    Ok(Question {
+        header,
+        section,
+        edns,
+        client: subnet_ip.unwrap_or(incoming.source.ip()),
+        signature_at,
+    })
 }
 
 /// How many entries each section says that it has.
 #[derive(Clone, Copy)]
-struct Counts {
+struct SectionCounts {
     questions: u16,
     /// ANCOUNT and NSCOUNT together: nothing is read from these sections.
-    others: u32,
+    answers_and_authorities: u32,
     additionals: u16,
 }
 
 /// Reads the header; nothing if it is no query's.
-fn read_head(cursor: &mut Cursor<'_>) -> Option<(AnswerHead, Counts)> {
-    let id = cursor.u16()?;
-    let flags = cursor.u16()?;
-    let questions = cursor.u16()?;
-    let others = u32::from(cursor.u16()?) + u32::from(cursor.u16()?);
-    let additionals = cursor.u16()?;
+fn read_header(cursor: &mut MessageCursor<'_>) -> Option<(QueryHeader, SectionCounts)> {
+    let id = cursor.read_u16()?;
+    let flags = cursor.read_u16()?;
+    let questions = cursor.read_u16()?;
+    let answers_and_authorities = u32::from(cursor.read_u16()?) + u32::from(cursor.read_u16()?);
+    let additionals = cursor.read_u16()?;
     // An answer to an answer could be answered for ever.
     if flags & FLAG_QR != 0 {
         return None;
@@ -202,57 +210,64 @@ fn read_head(cursor: &mut Cursor<'_>) -> Option<(AnswerHead, Counts)> {
     let opcode = OpCode::from_u8(u8::try_from(flags >> 11 & 0xF).unwrap_or_default());
     let is_set = |bit: u16| opcode == OpCode::Query && flags & bit != 0;
     let (recursion_desired, checking_disabled) = (is_set(FLAG_RD), is_set(FLAG_CD));
-    let head = AnswerHead { id, opcode, recursion_desired, checking_disabled };
-    Some((head, Counts { questions, others, additionals }))
+    let header = QueryHeader { id, opcode, recursion_desired, checking_disabled };
+    Some((header, SectionCounts { questions, answers_and_authorities, additionals }))
 }
 
-fn read_asked<'q>(cursor: &mut Cursor<'q>) -> Option<Asked<'q>> {
-    let name = QName::read(cursor.rest())?;
-    cursor.take(name.spelled().len())?;
-    Some(Asked { name, kind: RecordType::from(cursor.u16()?), class: cursor.u16()? })
+fn read_question_section<'q>(cursor: &mut MessageCursor<'q>) -> Option<QuestionSection<'q>> {
+    let name = QName::parse(cursor.remaining())?;
+    cursor.read_bytes(name.original().len())?;
+    Some(QuestionSection {
+        name,
+        qtype: RecordType::from(cursor.read_u16()?),
+        class: cursor.read_u16()?,
+    })
 }
 
 #[derive(Clone, Copy)]
-struct Opt<'q> {
+struct OptRecord<'q> {
     /// The version of EDNS that the client speaks.
     version: u8,
     /// What we take from it.
-    edns: Edns<'q>,
+    edns: ClientEdns<'q>,
 }
 
 /// Whether the sections behind the question can be read.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Body {
+enum BodyStatus {
     /// Yes, to the last byte.
-    Whole { signature_at: Option<usize> },
+    Complete { signature_at: Option<usize> },
     /// No.
     Malformed,
 }
 
 /// Reads the sections behind the question; the OPT record is found even where a later one is broken.
-fn read_records<'q>(cursor: &mut Cursor<'q>, counts: Counts) -> (Option<Opt<'q>>, Body) {
+fn read_records<'q>(
+    cursor: &mut MessageCursor<'q>,
+    counts: SectionCounts,
+) -> (Option<OptRecord<'q>>, BodyStatus) {
     let mut opt = None;
-    for _ in 0..counts.others {
-        let Some(record) = read_record(cursor) else { return (opt, Body::Malformed) };
-        if record.kind == RecordType::OPT {
-            return (opt, Body::Malformed);
+    for _ in 0..counts.answers_and_authorities {
+        let Some(record) = read_record(cursor) else { return (opt, BodyStatus::Malformed) };
+        if record.record_type == RecordType::OPT {
+            return (opt, BodyStatus::Malformed);
         }
     }
     let mut signature_at = None;
     let mut is_in_order = true;
     for _ in 0..counts.additionals {
-        let at = cursor.at;
-        let Some(record) = read_record(cursor) else { return (opt, Body::Malformed) };
+        let at = cursor.offset;
+        let Some(record) = read_record(cursor) else { return (opt, BodyStatus::Malformed) };
         // RFC 8945 §5.1: a signature that is not the last record makes the message malformed.
         is_in_order &= signature_at.is_none();
-        signature_at = signature_at.or((record.kind == RecordType::TSIG).then_some(at));
-        if record.kind != RecordType::OPT {
+        signature_at = signature_at.or((record.record_type == RecordType::TSIG).then_some(at));
+        if record.record_type != RecordType::OPT {
             continue;
         }
         let options = read_options(record.data);
-        let found = Opt {
+        let found = OptRecord {
             version: u8::try_from(record.ttl >> 16 & 0xFF).unwrap_or_default(),
-            edns: Edns {
+            edns: ClientEdns {
                 udp_size: record.class,
                 dnssec_ok: record.ttl & EDNS_FLAG_DO != 0,
                 options: options.unwrap_or_default(),
@@ -262,18 +277,18 @@ fn read_records<'q>(cursor: &mut Cursor<'q>, counts: Counts) -> (Option<Opt<'q>>
         let is_first = opt.is_none();
         opt.get_or_insert(found);
         if !is_first || !record.is_root || options.is_none() {
-            return (opt, Body::Malformed);
+            return (opt, BodyStatus::Malformed);
         }
     }
-    let is_whole = is_in_order && cursor.at == cursor.bytes.len();
-    (opt, if is_whole { Body::Whole { signature_at } } else { Body::Malformed })
+    let is_complete = is_in_order && cursor.offset == cursor.bytes.len();
+    (opt, if is_complete { BodyStatus::Complete { signature_at } } else { BodyStatus::Malformed })
 }
 
 /// A record of a query, unread but for its frame.
 struct RawRecord<'a> {
     /// Whether it is about the root.
     is_root: bool,
-    kind: RecordType,
+    record_type: RecordType,
     /// Its class; in an OPT record the size.
     class: u16,
     /// Its TTL; in an OPT record version and flags.
@@ -281,44 +296,44 @@ struct RawRecord<'a> {
     data: &'a [u8],
 }
 
-fn read_record<'a>(cursor: &mut Cursor<'a>) -> Option<RawRecord<'a>> {
+fn read_record<'a>(cursor: &mut MessageCursor<'a>) -> Option<RawRecord<'a>> {
     let mut is_root = true;
     loop {
-        let length = cursor.u8()?;
+        let length = cursor.read_u8()?;
         if length == 0 {
             break;
         }
         is_root = false;
-        if POINTER <= length {
+        if POINTER_BYTE_MIN <= length {
             // Not followed: nobody needs the name, and chains of pointers would cost time.
-            cursor.u8()?;
+            cursor.read_u8()?;
             break;
         }
         if LABEL_BYTES_MAX < usize::from(length) {
             return None;
         }
-        cursor.take(usize::from(length))?;
+        cursor.read_bytes(usize::from(length))?;
     }
-    let kind = RecordType::from(cursor.u16()?);
-    let class = cursor.u16()?;
-    let ttl = cursor.u32()?;
-    Some(RawRecord { is_root, kind, class, ttl, data: cursor.counted()? })
+    let record_type = RecordType::from(cursor.read_u16()?);
+    let class = cursor.read_u16()?;
+    let ttl = cursor.read_u32()?;
+    Some(RawRecord { is_root, record_type, class, ttl, data: cursor.read_length_prefixed()? })
 }
 
 /// An OPT record's data as a list of options (RFC 6891 §6.1.2); nothing if it is none, or one of the options
 /// that we know is malformed.
-fn read_options(data: &[u8]) -> Option<Options<'_>> {
-    let mut cursor = Cursor { bytes: data, at: 0 };
-    let mut options = Options::default();
-    while cursor.at < data.len() {
-        let (code, length) = (cursor.u16()?, cursor.u16()?);
-        let value = cursor.take(usize::from(length))?;
+fn read_options(data: &[u8]) -> Option<ClientEdnsOptions<'_>> {
+    let mut cursor = MessageCursor { bytes: data, offset: 0 };
+    let mut options = ClientEdnsOptions::default();
+    while cursor.offset < data.len() {
+        let (code, length) = (cursor.read_u16()?, cursor.read_u16()?);
+        let value = cursor.read_bytes(usize::from(length))?;
         match code {
-            OPTION_COOKIE if cookie::is_wellformed(value) => {
+            OPTION_COOKIE if cookie::is_well_formed(value) => {
                 // RFC 7873 §5.2: only the first counts.
                 options.cookie.get_or_insert(value);
             }
-            OPTION_SUBNET if is_subnet(value) => {
+            OPTION_SUBNET if is_valid_client_subnet(value) => {
                 options.subnet.get_or_insert(value);
             }
             // What `+subnet=0` sends: no family and no address. There is nothing to be echoed.
@@ -370,4 +385,4 @@ pub(super) const OPTION_KEEPALIVE: u16 = 11;
 pub(super) const OPTION_PADDING: u16 = 12;
 
 /// The first byte of a compression pointer is at least this (RFC 1035 §4.1.4).
-const POINTER: u8 = 0xC0;
+const POINTER_BYTE_MIN: u8 = 0xC0;

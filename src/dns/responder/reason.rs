@@ -5,74 +5,75 @@ use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
 
-use crate::responder::outside::Failure;
-use crate::responder::target::Absence;
+use crate::responder::target::InvalidNameReason;
+use crate::responder::upstream::UpstreamError;
 
 /// What an answer says about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Why {
+pub(super) enum ExtendedErrorKind {
     /// The catalog is not known yet.
     NotReady,
     /// The name is in no domain of ours, and nobody is there to ask.
-    Outside,
+    NotAuthoritative,
     /// The name is in no domain of ours, and the client did not want others to be asked (RD).
-    NotAsked,
+    RecursionNotDesired,
     /// The client may not ask.
     Prohibited,
     /// Nobody of those who were asked answered.
-    Failed(Failure),
+    UpstreamFailed(UpstreamError),
     /// The name does not exist.
-    Reason(Reason),
+    NxDomain(NxDomainReason),
     /// It was last known to be true so long ago (RFC 8767).
     Stale(Duration),
     /// That the name does not exist was last known to be true so long ago.
-    StaleDenial(Duration),
+    StaleNxDomain(Duration),
     /// The template that answers the name cannot be rendered with it.
-    Unrendered,
+    TemplateFailed,
     /// The token that the prepared query brings itself opens nothing.
-    TokenRefused,
+    TokenRejected,
     /// What is known was last known to be true so long ago that it is not told.
     TooOld(Duration),
     /// This agent does not hold what was asked for, and no server says it.
     NoServer,
 }
 
-impl Why {
+impl ExtendedErrorKind {
     /// What was last known to be true so long ago, by the code of the answer that tells it.
     pub(super) fn stale(age: Duration, rcode: ResponseCode) -> Self {
-        if rcode == ResponseCode::NXDomain { Self::StaleDenial(age) } else { Self::Stale(age) }
+        if rcode == ResponseCode::NXDomain { Self::StaleNxDomain(age) } else { Self::Stale(age) }
     }
 
     /// The registered number (RFC 8914 §4).
     pub(super) fn code(self) -> u16 {
         match self {
-            Self::Reason(Reason::Hidden) => 17,
-            Self::Reason(_) | Self::Unrendered | Self::TokenRefused => 0,
+            Self::NxDomain(NxDomainReason::Hidden) => 17,
+            Self::NxDomain(_) | Self::TemplateFailed | Self::TokenRejected => 0,
             Self::Stale(_) => 3,
-            Self::StaleDenial(_) => 19,
+            Self::StaleNxDomain(_) => 19,
             Self::NotReady | Self::TooOld(_) => 14,
             Self::Prohibited => 18,
-            Self::Outside | Self::NotAsked => 20,
-            Self::Failed(Failure::Useless | Failure::Loop) => 22,
-            Self::Failed(Failure::Unreachable | Failure::Overloaded) | Self::NoServer => 23,
+            Self::NotAuthoritative | Self::RecursionNotDesired => 20,
+            Self::UpstreamFailed(UpstreamError::Useless | UpstreamError::Loop) => 22,
+            Self::UpstreamFailed(UpstreamError::Unreachable | UpstreamError::Overloaded)
+            | Self::NoServer => 23,
         }
     }
 }
 
-impl fmt::Display for Why {
+impl fmt::Display for ExtendedErrorKind {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotReady => out.write_str("this agent does not know the catalog yet"),
-            Self::Outside => out.write_str("the name is in no domain of this agent"),
-            Self::NotAsked => out.write_str("recursion was not asked for"),
-            Self::Failed(failure) => failure.fmt(out),
+            Self::NotAuthoritative => out.write_str("the name is in no domain of this agent"),
+            Self::RecursionNotDesired => out.write_str("recursion was not asked for"),
+            Self::UpstreamFailed(failure) => failure.fmt(out),
             Self::Prohibited => out.write_str("this client may not ask"),
-            Self::Reason(reason) => reason.fmt(out),
-            Self::Unrendered => {
+            Self::NxDomain(reason) => reason.fmt(out),
+            Self::TemplateFailed => {
                 out.write_str("the prepared query's template cannot be rendered with this name")
             }
-            Self::TokenRefused => out.write_str("the prepared query's own token opens nothing"),
-            Self::Stale(age) | Self::StaleDenial(age) => {
+            Self::TokenRejected => out.write_str("the prepared query's own token opens nothing"),
+            Self::Stale(age) | Self::StaleNxDomain(age) => {
                 write!(out, "this was true {} s ago", age.as_secs())
             }
             Self::NoServer => out.write_str("this agent does not know it, and no server says it"),
@@ -86,21 +87,21 @@ impl fmt::Display for Why {
 /// Why a name does not exist: told to the client as an extended error (RFC 8914). Holds no text of the
 /// client's, so that its length is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reason {
+pub(super) enum NxDomainReason {
     /// The name cannot exist.
-    Absent(Absence),
+    InvalidName(InvalidNameReason),
     /// No such service is registered.
     UnknownService,
     /// The service has no instance with the tag.
     UnknownTag { instances: usize },
     /// All instances are left out because of their checks.
-    Unhealthy(Unhealthy),
+    Unhealthy(UnhealthyCounts),
     /// No healthy instance has the label that was asked for.
     UnknownInstance,
     /// There is no such prepared query.
     UnknownQuery,
     /// The prepared query means none of the service's instances.
-    Unfit { instances: usize },
+    NoMatchingInstance { instances: usize },
     /// No such machine is registered.
     UnknownNode,
     /// Nobody is registered at the address.
@@ -111,14 +112,14 @@ pub(super) enum Reason {
 
 /// A service of which nobody may be told, by its checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Unhealthy {
+pub(super) struct UnhealthyCounts {
     /// Instances that were asked for.
     pub(super) instances: usize,
     /// Those that warn, which `only_passing` leaves out.
     pub(super) warning: usize,
 }
 
-impl fmt::Display for Unhealthy {
+impl fmt::Display for UnhealthyCounts {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { instances, warning } = self;
         write!(out, "0 of {instances} instances passing")?;
@@ -126,13 +127,15 @@ impl fmt::Display for Unhealthy {
     }
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for NxDomainReason {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Absent(Absence::Form) => out.write_str("no name has this form"),
-            Self::Absent(Absence::Datacenter) => out.write_str("no such datacenter"),
-            Self::Absent(Absence::Address) => out.write_str("the name spells no address"),
-            Self::Absent(Absence::Mesh) => out.write_str("there is no service mesh"),
+            Self::InvalidName(InvalidNameReason::Form) => out.write_str("no name has this form"),
+            Self::InvalidName(InvalidNameReason::Datacenter) => out.write_str("no such datacenter"),
+            Self::InvalidName(InvalidNameReason::Address) => {
+                out.write_str("the name spells no address")
+            }
+            Self::InvalidName(InvalidNameReason::Mesh) => out.write_str("there is no service mesh"),
             Self::UnknownService => out.write_str("no such service"),
             Self::UnknownTag { instances } => {
                 write!(out, "0 of {instances} instances carry the tag")
@@ -140,7 +143,7 @@ impl fmt::Display for Reason {
             Self::Unhealthy(unhealthy) => unhealthy.fmt(out),
             Self::UnknownInstance => out.write_str("no healthy instance has this name"),
             Self::UnknownQuery => out.write_str("no such prepared query"),
-            Self::Unfit { instances } => {
+            Self::NoMatchingInstance { instances } => {
                 write!(out, "0 of {instances} instances fit the prepared query")
             }
             Self::UnknownNode => out.write_str("no such node"),

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 /// Whether a client subnet is one (RFC 7871 §6): a known family, no scope, and an address that has just the
 /// bytes that its prefix needs, with nothing set behind the prefix.
-pub(super) fn is_subnet(value: &[u8]) -> bool {
+pub(super) fn is_valid_client_subnet(value: &[u8]) -> bool {
     let Some((&[family_high, family, prefix, scope], address)) = value.split_first_chunk::<4>()
     else {
         return false;
@@ -21,7 +21,7 @@ pub(super) fn is_subnet(value: &[u8]) -> bool {
 }
 
 /// The address of a client subnet, those of its bits that the client tells.
-pub(super) fn subnet_address(subnet: &[u8]) -> Option<IpAddr> {
+pub(super) fn client_subnet_address(subnet: &[u8]) -> Option<IpAddr> {
     let (&[_, family, ..], address) = subnet.split_first_chunk::<4>()?;
     let mut bytes = [0; 16];
     bytes.get_mut(..address.len())?.copy_from_slice(address);

@@ -24,7 +24,7 @@ use crate::zone;
 
 /// The whole message. What does not parse is shown as bytes, with the reason.
 #[must_use]
-pub fn show(message: &[u8]) -> String {
+pub fn format_message(message: &[u8]) -> String {
     // hickory reports why it rejects a message, but it also rejects some valid records.
     let decoded =
         Message::from_vec(message).or_else(|error| zone::decode_message(message).ok_or(error));
@@ -34,8 +34,8 @@ pub fn show(message: &[u8]) -> String {
         (_, Ok(_)) => Err("no header".to_owned()),
     };
     match parsed {
-        Ok((flags, parsed)) => show_parsed(flags, &parsed, message.len()),
-        Err(reason) => show_bytes(message, &reason),
+        Ok((flags, parsed)) => format_parsed(flags, &parsed, message.len()),
+        Err(reason) => format_hex_dump(message, &reason),
     }
 }
 
@@ -43,23 +43,23 @@ pub fn show(message: &[u8]) -> String {
 /// aliases, which stand first in their own order; and the serial of SOA records, which counts the catalog's
 /// changes, replaced by a word.
 #[must_use]
-pub fn normalise(shown: &str) -> String {
-    let mut lines: Vec<String> = shown.lines().map(hide_serial).collect();
+pub fn normalize(formatted: &str) -> String {
+    let mut lines: Vec<String> = formatted.lines().map(hide_serial).collect();
     lines.sort_by(|left, right| {
-        let (left_part, right_part) = (part(left), part(right));
+        let (left_section, right_section) = (line_section(left), line_section(right));
         // Lines that belong to no section keep their order, as aliases do: the sort is stable.
-        left_part.cmp(&right_part).then_with(|| {
-            let is_told_in_order =
-                left_part == TextSection::Head || is_alias(left) && is_alias(right);
-            let is_free = (!is_alias(left)).cmp(&!is_alias(right));
-            is_free.then_with(|| if is_told_in_order { Ordering::Equal } else { left.cmp(right) })
+        left_section.cmp(&right_section).then_with(|| {
+            let keeps_order = left_section == TextSection::Head
+                || is_cname_or_dname(left) && is_cname_or_dname(right);
+            let cnames_first = (!is_cname_or_dname(left)).cmp(&!is_cname_or_dname(right));
+            cnames_first.then_with(|| if keeps_order { Ordering::Equal } else { left.cmp(right) })
         })
     });
     lines.into_iter().fold(String::new(), |text, line| text + &line + "\n")
 }
 
 /// Whether a line is a record that leads to another name.
-fn is_alias(line: &str) -> bool {
+fn is_cname_or_dname(line: &str) -> bool {
     matches!(line.split(' ').nth(4), Some("CNAME" | "DNAME"))
 }
 
@@ -76,7 +76,7 @@ enum TextSection {
     Additional,
 }
 
-fn part(line: &str) -> TextSection {
+fn line_section(line: &str) -> TextSection {
     match line.split(' ').next() {
         Some("answer") => TextSection::Answer,
         Some("authority") => TextSection::Authority,
@@ -89,7 +89,7 @@ fn hide_serial(line: &str) -> String {
     let words: Vec<&str> = line.split(' ').collect();
     match words.as_slice() {
         [section, owner, ttl, class, "SOA", mname, rname, _serial, timers @ ..]
-            if part(section) != TextSection::Head =>
+            if line_section(section) != TextSection::Head =>
         {
             let mut hidden = vec![*section, *owner, *ttl, *class, "SOA", *mname, *rname, "SERIAL"];
             hidden.extend(timers);
@@ -99,8 +99,8 @@ fn hide_serial(line: &str) -> String {
     }
 }
 
-fn show_parsed(flags: u16, message: &Message, bytes: usize) -> String {
-    let mut text = format!("status {}", rcode_word(u16::from(message.metadata.response_code)));
+fn format_parsed(flags: u16, message: &Message, bytes: usize) -> String {
+    let mut text = format!("status {}", rcode_mnemonic(u16::from(message.metadata.response_code)));
     let opcode = flags >> 11 & 0xF;
     if opcode != 0 {
         let _ = write!(text, ", opcode {opcode}");
@@ -115,14 +115,14 @@ fn show_parsed(flags: u16, message: &Message, bytes: usize) -> String {
         (0x0020, "ad"),
         (0x0010, "cd"),
     ];
-    let set = named.iter().filter(|(bit, _)| flags & bit != 0).map(|(_, word)| *word);
+    let set = named.iter().filter(|(bit, _)| flags & bit != 0).map(|(_, mnemonic)| *mnemonic);
     let _ =
         writeln!(text, ", flags {}, {bytes} bytes", or_none(&set.collect::<Vec<_>>().join(" ")));
     if let Some(edns) = &message.edns {
-        show_edns(&mut text, edns);
+        format_edns(&mut text, edns);
     }
     for query in &message.queries {
-        let _ = writeln!(text, "question {}", show_question(query));
+        let _ = writeln!(text, "question {}", format_question(query));
     }
     let sections = [
         ("answer", &message.answers),
@@ -131,7 +131,7 @@ fn show_parsed(flags: u16, message: &Message, bytes: usize) -> String {
     ];
     for (section, records) in sections {
         for record in records {
-            let _ = writeln!(text, "{section} {}", show_record(record));
+            let _ = writeln!(text, "{section} {}", format_record(record));
         }
     }
     text
@@ -141,7 +141,7 @@ fn or_none(words: &str) -> &str {
     if words.is_empty() { "none" } else { words }
 }
 
-fn show_edns(text: &mut String, edns: &Edns) {
+fn format_edns(text: &mut String, edns: &Edns) {
     let flags = edns.flags();
     let mut words = Vec::new();
     if flags.dnssec_ok {
@@ -156,48 +156,48 @@ fn show_edns(text: &mut String, edns: &Edns) {
     for (code, option) in edns.options().as_ref() {
         let _ = match option {
             EdnsOption::Unknown(OPTION_EXTENDED_ERROR, data) => {
-                writeln!(text, "{}", show_ede(data))
+                writeln!(text, "{}", format_ede(data))
             }
             other => {
                 let mut data = Vec::new();
                 // A list of bytes cannot be too long for itself: it was read from a message.
                 let _ = other.emit(&mut BinEncoder::new(&mut data));
-                writeln!(text, "option {} {}", u16::from(*code), or_none(&hex(&data)))
+                writeln!(text, "option {} {}", u16::from(*code), or_none(&to_hex(&data)))
             }
         };
     }
 }
 
-fn show_question(query: &Query) -> String {
-    let (class, kind) = (query.query_class(), type_word(query.query_type()));
-    format!("{} {class} {kind}", zone::spell_name(query.name()))
+fn format_question(query: &Query) -> String {
+    let (class, record_type) = (query.query_class(), type_mnemonic(query.query_type()));
+    format!("{} {class} {record_type}", zone::format_name(query.name()))
 }
 
 /// An extended error (RFC 8914 §2): a number and words.
-fn show_ede(data: &[u8]) -> String {
+fn format_ede(data: &[u8]) -> String {
     let Some((code, words)) = data.split_first_chunk::<2>() else {
-        return format!("option {OPTION_EXTENDED_ERROR} {}", or_none(&hex(data)));
+        return format!("option {OPTION_EXTENDED_ERROR} {}", or_none(&to_hex(data)));
     };
     let code = u16::from_be_bytes(*code);
     let words = escape(words);
     let colon = if words.is_empty() { "" } else { ": " };
-    format!("ede {code} {}{colon}{words}", ede_word(code))
+    format!("ede {code} {}{colon}{words}", ede_name(code))
 }
 
-pub(super) fn show_record(record: &Record) -> String {
-    let (name, kind) = (zone::spell_name(&record.name), record.record_type());
+pub(super) fn format_record(record: &Record) -> String {
+    let (name, record_type) = (zone::format_name(&record.name), record.record_type());
     let (ttl, class) = (record.ttl, record.dns_class);
-    let word = type_word(kind);
-    format!("{name} {ttl} {class} {word} {}", show_data(&record.data)).trim_end().to_owned()
+    let mnemonic = type_mnemonic(record_type);
+    format!("{name} {ttl} {class} {mnemonic} {}", format_rdata(&record.data)).trim_end().to_owned()
 }
 
 /// Not hickory's writer, which knows few types, and numbers in octal.
-pub(super) fn show_data(data: &RData) -> String {
+pub(super) fn format_rdata(data: &RData) -> String {
     let mut wire = Vec::new();
     let mut encoder = BinEncoder::new(&mut wire);
     encoder.set_name_encoding(NameEncoding::Uncompressed);
     match data.emit(&mut encoder) {
-        Ok(()) => zone::show_data(data.record_type().into(), &wire),
+        Ok(()) => zone::format_rdata(data.record_type().into(), &wire),
         // What was read can be written, but for what only hickory's own encoder could have put there.
         Err(_) => escape(data.to_string().as_bytes()),
     }
@@ -219,33 +219,33 @@ fn escape(bytes: &[u8]) -> String {
     text
 }
 
-fn hex(bytes: &[u8]) -> String {
+fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
         let _ = write!(text, "{byte:02x}");
         text
     })
 }
 
-fn show_bytes(message: &[u8], reason: &str) -> String {
+fn format_hex_dump(message: &[u8], reason: &str) -> String {
     let reason = escape(reason.as_bytes());
     let mut text = format!("unreadable, {} bytes: {reason}\n", message.len());
     for line in message.chunks(HEX_LINE_BYTES) {
-        let _ = writeln!(text, "hex {}", hex(line));
+        let _ = writeln!(text, "hex {}", to_hex(line));
     }
     text
 }
 
 /// A type's word, or its number where it has none (RFC 3597 §5).
-pub(super) fn type_word(kind: RecordType) -> String {
-    match kind {
-        RecordType::Unknown(_) | RecordType::ZERO => zone::type_word(kind.into()),
-        known => known.to_string(),
+pub(super) fn type_mnemonic(record_type: RecordType) -> String {
+    match record_type {
+        RecordType::Unknown(_) | RecordType::ZERO => zone::type_mnemonic(record_type.into()),
+        named_type => named_type.to_string(),
     }
 }
 
 /// The registry's word for a code.
-pub(super) fn rcode_word(rcode: u16) -> String {
-    let word = match rcode {
+pub(super) fn rcode_mnemonic(rcode: u16) -> String {
+    let mnemonic = match rcode {
         0 => "NOERROR",
         1 => "FORMERR",
         2 => "SERVFAIL",
@@ -261,11 +261,11 @@ pub(super) fn rcode_word(rcode: u16) -> String {
         23 => "BADCOOKIE",
         other => return format!("RCODE{other}"),
     };
-    word.to_owned()
+    mnemonic.to_owned()
 }
 
 /// The registry's words for an extended error.
-fn ede_word(code: u16) -> &'static str {
+fn ede_name(code: u16) -> &'static str {
     match code {
         0 => "Other",
         3 => "Stale Answer",

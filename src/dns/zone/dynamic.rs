@@ -3,16 +3,16 @@
 use hickory_proto::rr::{Name, RData};
 use lictor_base::model::zone_update::ZoneRecord;
 
-use crate::zone::set::{Set, Sets};
-use crate::zone::tree::{Branch, downward};
-use crate::zone::{StaticZone, bare, field, folded_name, layout};
+use crate::zone::rrset::{NodeRrsets, Rrset};
+use crate::zone::tree::{NameTree, labels_from_root};
+use crate::zone::{StaticZone, field, folded_name, layout, wire};
 
 impl StaticZone {
     /// A zone of nothing but its apex; none without an SOA. Records come in the order of their types.
     #[must_use]
-    pub fn of_apex(apex: Name, records: &[ZoneRecord]) -> Option<Self> {
-        let mut tree = Branch::default();
-        tree.value = sets(records);
+    pub fn from_apex_records(apex: Name, records: &[ZoneRecord]) -> Option<Self> {
+        let mut tree = NameTree::default();
+        tree.value = build_rrsets(records);
         Self::new(apex, tree, None, 1)
     }
 
@@ -23,33 +23,42 @@ impl StaticZone {
     }
 
     /// Replaces all records of one of its names.
-    pub fn replace(&mut self, name: &Name, records: &[ZoneRecord]) {
+    pub fn replace_records(&mut self, name: &Name, records: &[ZoneRecord]) {
         let apex_labels = self.apex().iter().len();
-        let path = || downward(name).skip(apex_labels);
-        let before = std::mem::replace(&mut self.tree.grow(path()).value, sets(records));
-        self.names =
-            self.names + usize::from(!records.is_empty()) - usize::from(!before.0.is_empty());
+        let path = || labels_from_root(name).skip(apex_labels);
+        let previous =
+            std::mem::replace(&mut self.tree.get_or_insert(path()).value, build_rrsets(records));
+        self.name_count = self.name_count + usize::from(!records.is_empty())
+            - usize::from(!previous.0.is_empty());
         self.tree.prune(path(), |sets| sets.0.is_empty());
         if path().len() == 0
-            && let Some(top) = Self::of_apex(name.clone(), records)
+            && let Some(apex_zone) = Self::from_apex_records(name.clone(), records)
         {
-            (self.soa, self.negative_ttl) = (top.soa, top.negative_ttl);
+            (self.soa, self.negative_ttl) = (apex_zone.soa, apex_zone.negative_ttl);
         }
     }
 }
 
-fn sets(records: &[ZoneRecord]) -> Sets {
-    Sets(records.chunk_by(|one, other| one.kind == other.kind).filter_map(Set::of).collect())
+fn build_rrsets(records: &[ZoneRecord]) -> NodeRrsets {
+    NodeRrsets(
+        records
+            .chunk_by(|one, other| one.kind == other.kind)
+            .filter_map(Rrset::from_records)
+            .collect(),
+    )
 }
 
 /// Reads a record's data whose names are not compressed; nothing where it is no data of that type, since one such record
 /// has secondaries refuse the whole zone.
 #[must_use]
-pub fn read_data(kind: u16, wire: &[u8]) -> Option<RData> {
-    let is_whole = layout::by_code(kind).is_none_or(|layout| bare::is_whole(layout.fields, wire));
-    field::decode(
-        kind,
+pub fn decode_rdata(type_code: u16, wire: &[u8]) -> Option<RData> {
+    let is_well_formed =
+        layout::by_code(type_code).is_none_or(|layout| wire::matches_layout(layout.fields, wire));
+    field::rdata_from_wire(
+        type_code,
         wire,
-        u16::try_from(wire.len()).ok().filter(|_| is_whole && !layout::is_meta(kind))?,
+        u16::try_from(wire.len())
+            .ok()
+            .filter(|_| is_well_formed && !layout::is_meta_type(type_code))?,
     )
 }

@@ -8,99 +8,104 @@ use hickory_proto::rr::rdata::NULL;
 use hickory_proto::rr::{Name, RData, RecordType};
 use hickory_proto::serialize::binary::{BinDecoder, BinEncodable, BinEncoder, Restrict};
 
-use crate::zone::layout::{self, DataField};
-use crate::zone::lexer::{Trouble, Word, ZoneEntry};
-use crate::zone::{bare, location, parameters, proof, rare, word};
+use crate::zone::layout::{self, RdataField};
+use crate::zone::lexer::{ZoneEntry, ZoneSyntaxError, ZoneToken};
+use crate::zone::{dnssec_fields, loc, rare_fields, svc_params, token, wire};
 
 /// The words of an entry that are not read yet.
 #[derive(Clone, Debug)]
-pub(super) struct Words<'w, 't> {
-    rest: &'w [Word<'t>],
+pub(super) struct TokenCursor<'w, 't> {
+    rest: &'w [ZoneToken<'t>],
     /// Offset of the entry's end.
     end: u32,
 }
 
-impl<'w, 't> Words<'w, 't> {
+impl<'w, 't> TokenCursor<'w, 't> {
     /// All words of an entry.
     pub(super) fn new(entry: &'w ZoneEntry<'t>) -> Self {
-        Self { rest: &entry.words, end: entry.end }
+        Self { rest: &entry.tokens, end: entry.end }
     }
 
     /// The next word, if there is one.
-    pub(super) fn next(&mut self) -> Option<Word<'t>> {
+    pub(super) fn next(&mut self) -> Option<ZoneToken<'t>> {
         let (first, rest) = self.rest.split_first()?;
         self.rest = rest;
         Some(*first)
     }
 
     /// The next word, which must be there.
-    pub(super) fn take(&mut self, what: &str) -> Result<Word<'t>, Trouble> {
+    pub(super) fn require(&mut self, field_name: &str) -> Result<ZoneToken<'t>, ZoneSyntaxError> {
         let end = self.end;
-        self.next()
-            .ok_or_else(|| Trouble::new(end, format!("the record ends where {what} should stand")))
+        self.next().ok_or_else(|| {
+            ZoneSyntaxError::new(end, format!("the record ends where {field_name} should stand"))
+        })
     }
 
     /// The next word, without taking it.
-    pub(super) fn peek(&self) -> Option<Word<'t>> {
+    pub(super) fn peek(&self) -> Option<ZoneToken<'t>> {
         self.rest.first().copied()
     }
 
     /// Offset of what comes next.
-    pub(super) fn at(&self) -> u32 {
-        self.peek().map_or(self.end, |word| word.at)
+    pub(super) fn offset(&self) -> u32 {
+        self.peek().map_or(self.end, |token| token.offset)
     }
 
     /// That nothing is left.
-    pub(super) fn finish(&self) -> Result<(), Trouble> {
+    pub(super) fn expect_end(&self) -> Result<(), ZoneSyntaxError> {
         match self.peek() {
             None => Ok(()),
-            Some(word) => {
-                let text = format!("`{}` is more than belongs here", word::shorten(word.raw));
-                let fault = Trouble::new(word.at, text);
-                Err(fault.hint("a comment begins with `;`, a string with blanks needs quotes"))
+            Some(token) => {
+                let text = format!("`{}` is more than belongs here", token::abbreviate(token.raw));
+                let error = ZoneSyntaxError::new(token.offset, text);
+                Err(error.hint("a comment begins with `;`, a string with blanks needs quotes"))
             }
         }
     }
 }
 
 /// A record's data from its words: as its type is written, or as RFC 3597 §5 writes any type.
-pub(super) fn data(
-    code: u16,
-    words: &mut Words<'_, '_>,
+pub(super) fn parse_rdata(
+    type_code: u16,
+    tokens: &mut TokenCursor<'_, '_>,
     origin: Option<&Name>,
-) -> Result<RData, Trouble> {
-    let at = words.at();
-    let layout = layout::by_code(code);
-    let is_generic = words.peek().is_some_and(|word| !word.is_quoted && word.raw == "\\#");
+) -> Result<RData, ZoneSyntaxError> {
+    let offset = tokens.offset();
+    let layout = layout::by_code(type_code);
+    let is_generic = tokens.peek().is_some_and(|token| !token.is_quoted && token.raw == "\\#");
     let mut wire = Vec::new();
     if is_generic {
-        words.next();
-        generic(words, &mut wire)?;
+        tokens.next();
+        put_generic_rdata(tokens, &mut wire)?;
         // What others find in bytes that nothing here reads is their affair: BIND, NSD and Knot differ on it.
-        let is_read = matches!(code, 1 | 2 | 5 | 6 | 12 | 15 | 16 | 28 | 33 | DNAME);
-        if is_read && layout.is_some_and(|layout| !bare::is_whole(layout.fields, &wire)) {
-            let text = format!("these bytes are no data of type {}", layout::word_of(code));
-            return Err(Trouble::new(at, text));
+        let is_interpreted = matches!(type_code, 1 | 2 | 5 | 6 | 12 | 15 | 16 | 28 | 33 | DNAME);
+        if is_interpreted
+            && layout.is_some_and(|layout| !wire::matches_layout(layout.fields, &wire))
+        {
+            let text =
+                format!("these bytes are no data of type {}", layout::format_type_code(type_code));
+            return Err(ZoneSyntaxError::new(offset, text));
         }
     } else if let Some(layout) = layout {
         for field in layout.fields {
-            put(*field, words, origin, &mut wire)?;
+            put_field(*field, tokens, origin, &mut wire)?;
         }
     } else {
-        let text = format!("type {} has no text form here", layout::word_of(code));
-        return Err(Trouble::new(at, text).hint("write `\\#`, the number of bytes, and their hex"));
+        let text = format!("type {} has no text form here", layout::format_type_code(type_code));
+        return Err(ZoneSyntaxError::new(offset, text)
+            .hint("write `\\#`, the number of bytes, and their hex"));
     }
-    words.finish()?;
+    tokens.expect_end()?;
     let length = u16::try_from(wire.len())
-        .map_err(|_| Trouble::new(at, "the record's data has more than 65535 bytes"))?;
-    decode(code, &wire, length).ok_or_else(|| {
-        let text = format!("this is no data of type {}", layout::word_of(code));
-        Trouble::new(at, text)
+        .map_err(|_| ZoneSyntaxError::new(offset, "the record's data has more than 65535 bytes"))?;
+    rdata_from_wire(type_code, &wire, length).ok_or_else(|| {
+        let text = format!("this is no data of type {}", layout::format_type_code(type_code));
+        ZoneSyntaxError::new(offset, text)
     })
 }
 
 /// The bytes of data that hickory does not know.
-pub(super) fn unread(data: &RData) -> Option<&[u8]> {
+pub(super) fn opaque_rdata(data: &RData) -> Option<&[u8]> {
     match data {
         RData::Unknown { rdata, .. } => Some(&rdata.anything),
         _ => None,
@@ -108,184 +113,218 @@ pub(super) fn unread(data: &RData) -> Option<&[u8]> {
 }
 
 /// The type that a signature is for (RFC 4034 §3.1.1).
-pub(super) fn covered(signature: &RData) -> Option<u16> {
-    let (code, _) = unread(signature)?.split_first_chunk::<2>()?;
-    Some(u16::from_be_bytes(*code))
+pub(super) fn type_covered(signature: &RData) -> Option<u16> {
+    let (type_code, _) = opaque_rdata(signature)?.split_first_chunk::<2>()?;
+    Some(u16::from_be_bytes(*type_code))
 }
 
 /// The domain name that data of one name consists of, for types that hickory does not know.
-pub(super) fn sole_name(data: &RData) -> Option<Name> {
+pub(super) fn target_name(data: &RData) -> Option<Name> {
     match data {
         RData::CNAME(name) => Some(name.0.clone()),
-        _ => bare::name(unread(data)?).map(|(name, _)| name),
+        _ => wire::split_name(opaque_rdata(data)?).map(|(name, _)| name),
     }
 }
 
 /// Bytes as hickory's data. What it does not read, or would write in other bytes, stays bytes.
-pub(super) fn decode(code: u16, wire: &[u8], length: u16) -> Option<RData> {
-    let kind = RecordType::from(code);
-    let read = RData::read(&mut BinDecoder::new(wire), kind, Restrict::new(length)).ok();
+pub(super) fn rdata_from_wire(type_code: u16, wire: &[u8], length: u16) -> Option<RData> {
+    let record_type = RecordType::from(type_code);
+    let decoded = RData::read(&mut BinDecoder::new(wire), record_type, Restrict::new(length)).ok();
     // RFC 1035's types and their like have one form, that hickory reads and writes as it is.
-    if matches!(code, 1 | 2 | 5 | 6 | 12 | 15 | 16 | 28 | 33) {
-        return read;
+    if matches!(type_code, 1 | 2 | 5 | 6 | 12 | 15 | 16 | 28 | 33) {
+        return decoded;
     }
-    let same = read.filter(|data| {
+    let lossless = decoded.filter(|data| {
         let mut written = Vec::with_capacity(wire.len());
         data.emit(&mut BinEncoder::new(&mut written)).is_ok() && written == wire
     });
-    Some(same.unwrap_or_else(|| {
+    Some(lossless.unwrap_or_else(|| {
         let mut rdata = NULL::new();
         rdata.anything = wire.to_vec();
-        RData::Unknown { code: kind, rdata }
+        RData::Unknown { code: record_type, rdata }
     }))
 }
 
 /// `\# LENGTH HEX…`, whose first word was read.
-fn generic(words: &mut Words<'_, '_>, wire: &mut Vec<u8>) -> Result<(), Trouble> {
-    let length = words.take("a number of bytes")?;
-    let bytes = word::number(length, "length", u32::from(u16::MAX))?;
-    if words.peek().is_some() {
-        hex(words, wire)?;
+fn put_generic_rdata(
+    tokens: &mut TokenCursor<'_, '_>,
+    wire: &mut Vec<u8>,
+) -> Result<(), ZoneSyntaxError> {
+    let length = tokens.require("a number of bytes")?;
+    let bytes = token::parse_number(length, "length", u32::from(u16::MAX))?;
+    if tokens.peek().is_some() {
+        put_hex(tokens, wire)?;
     }
     if usize::try_from(bytes).is_ok_and(|bytes| bytes == wire.len()) {
         return Ok(());
     }
     let text = format!("{bytes} bytes are announced, {} follow", wire.len());
-    Err(Trouble::new(length.at, text))
+    Err(ZoneSyntaxError::new(length.offset, text))
 }
 
 /// Adds one field's bytes.
-fn put(
-    field: DataField,
-    words: &mut Words<'_, '_>,
+fn put_field(
+    field: RdataField,
+    tokens: &mut TokenCursor<'_, '_>,
     origin: Option<&Name>,
     wire: &mut Vec<u8>,
-) -> Result<(), Trouble> {
+) -> Result<(), ZoneSyntaxError> {
     match field {
-        DataField::Name => wire.extend(word::name_bytes(words.take("a name")?, origin)?),
-        DataField::Ipv4 => {
-            let address: Ipv4Addr = parsed(words.take("an IPv4 address")?, "IPv4 address")?;
+        RdataField::Name => wire.extend(token::encode_name(tokens.require("a name")?, origin)?),
+        RdataField::Ipv4 => {
+            let address: Ipv4Addr =
+                parse_token(tokens.require("an IPv4 address")?, "IPv4 address")?;
             wire.extend(address.octets());
         }
-        DataField::Ipv6 => {
-            let address: Ipv6Addr = parsed(words.take("an IPv6 address")?, "IPv6 address")?;
+        RdataField::Ipv6 => {
+            let address: Ipv6Addr =
+                parse_token(tokens.require("an IPv6 address")?, "IPv6 address")?;
             wire.extend(address.octets());
         }
-        DataField::U8(what) => small(words.take(what)?, what, wire)?,
-        DataField::U16(what) => {
-            let number = word::number(words.take(what)?, what, u32::from(u16::MAX))?;
+        RdataField::U8(field_name) => put_u8(tokens.require(field_name)?, field_name, wire)?,
+        RdataField::U16(field_name) => {
+            let number =
+                token::parse_number(tokens.require(field_name)?, field_name, u32::from(u16::MAX))?;
             wire.extend(u16::try_from(number).unwrap_or(u16::MAX).to_be_bytes());
         }
-        DataField::U32(what) => {
-            wire.extend(word::number(words.take(what)?, what, u32::MAX)?.to_be_bytes());
+        RdataField::U32(field_name) => {
+            wire.extend(
+                token::parse_number(tokens.require(field_name)?, field_name, u32::MAX)?
+                    .to_be_bytes(),
+            );
         }
-        DataField::Seconds(what) => {
-            wire.extend(word::seconds(words.take(what)?, what, u32::MAX)?.to_be_bytes());
+        RdataField::Seconds(field_name) => {
+            wire.extend(
+                token::parse_seconds(tokens.require(field_name)?, field_name, u32::MAX)?
+                    .to_be_bytes(),
+            );
         }
-        DataField::Algorithm => named(words.take("an algorithm")?, "algorithm", ALGORITHMS, wire)?,
-        DataField::CertificateKind => {
-            let word = words.take("a kind of certificate")?;
-            let known = CERTIFICATES.iter().find(|(name, _)| name.eq_ignore_ascii_case(word.raw));
-            let number = match known {
+        RdataField::Algorithm => {
+            put_u8_or_mnemonic(tokens.require("an algorithm")?, "algorithm", ALGORITHMS, wire)?
+        }
+        RdataField::CertType => {
+            let token = tokens.require("a kind of certificate")?;
+            let entry = CERT_TYPES.iter().find(|(name, _)| name.eq_ignore_ascii_case(token.raw));
+            let number = match entry {
                 Some((_, number)) => u32::from(*number),
-                None => word::number(word, "kind of certificate", u32::from(u16::MAX))?,
+                None => token::parse_number(token, "kind of certificate", u32::from(u16::MAX))?,
             };
             wire.extend(u16::try_from(number).unwrap_or(u16::MAX).to_be_bytes());
         }
-        DataField::String => string(words.take("a string")?, wire)?,
-        DataField::Strings => {
-            strings(words.take("a string")?, wire)?;
-            while let Some(word) = words.next() {
-                strings(word, wire)?;
+        RdataField::String => put_string(tokens.require("a string")?, wire)?,
+        RdataField::Strings => {
+            put_txt_token(tokens.require("a string")?, wire)?;
+            while let Some(token) = tokens.next() {
+                put_txt_token(token, wire)?;
             }
         }
-        DataField::Tag => tag(words.take("a tag")?, wire)?,
-        DataField::Text => wire.extend(word::bytes(words.take("a text")?, usize::from(u16::MAX))?),
-        DataField::Hex => {
-            words.peek().map_or_else(|| words.take("hexadecimal data").map(|_| ()), |_| Ok(()))?;
-            hex(words, wire)?;
+        RdataField::CaaTag => put_caa_tag(tokens.require("a tag")?, wire)?,
+        RdataField::Text => {
+            wire.extend(token::parse_string(tokens.require("a text")?, usize::from(u16::MAX))?)
         }
-        DataField::Base64 => base64(words, wire)?,
-        DataField::Dashed(bytes) => dashed(words.take("an EUI")?, bytes, wire)?,
-        DataField::Types => proof::put_types(words, wire)?,
-        DataField::Location => location::put(words, wire)?,
-        DataField::Parameters => parameters::put(words, wire)?,
-        DataField::Prefixes => rare::put_prefixes(words, wire)?,
-        DataField::Gateway => rare::put_gateway(words, origin, wire)?,
-        DataField::Locator => rare::put_locator(words.take("a locator")?, wire)?,
-        DataField::Osi => rare::put_osi(words.take("an OSI address")?, wire)?,
-        DataField::Services => rare::put_services(words, wire)?,
-        DataField::EarlyTypes => rare::put_early_types(words, wire)?,
-        DataField::Type => proof::put_type(words.take("a type")?, wire)?,
-        DataField::Moment => proof::put_moment(words.take("a moment")?, wire)?,
-        DataField::Salt => proof::put_salt(words.take("a salt")?, wire)?,
-        DataField::Hash => proof::put_hash(words.take("a hash")?, wire)?,
+        RdataField::Hex => {
+            tokens
+                .peek()
+                .map_or_else(|| tokens.require("hexadecimal data").map(|_| ()), |_| Ok(()))?;
+            put_hex(tokens, wire)?;
+        }
+        RdataField::Base64 => put_base64(tokens, wire)?,
+        RdataField::Eui(bytes) => put_eui(tokens.require("an EUI")?, bytes, wire)?,
+        RdataField::TypeBitmap => dnssec_fields::put_type_bitmap(tokens, wire)?,
+        RdataField::Location => loc::put_loc(tokens, wire)?,
+        RdataField::SvcParams => svc_params::put_svc_params(tokens, wire)?,
+        RdataField::AplPrefixes => rare_fields::put_apl_prefixes(tokens, wire)?,
+        RdataField::IpsecGateway => rare_fields::put_ipsec_gateway(tokens, origin, wire)?,
+        RdataField::Locator => rare_fields::put_locator(tokens.require("a locator")?, wire)?,
+        RdataField::Nsap => rare_fields::put_nsap(tokens.require("an OSI address")?, wire)?,
+        RdataField::WksServices => rare_fields::put_wks_services(tokens, wire)?,
+        RdataField::NxtBitmap => rare_fields::put_nxt_bitmap(tokens, wire)?,
+        RdataField::Type => dnssec_fields::put_type(tokens.require("a type")?, wire)?,
+        RdataField::Timestamp => dnssec_fields::put_timestamp(tokens.require("a moment")?, wire)?,
+        RdataField::Salt => dnssec_fields::put_salt(tokens.require("a salt")?, wire)?,
+        RdataField::Hash => dnssec_fields::put_hash(tokens.require("a hash")?, wire)?,
     }
     Ok(())
 }
 
-fn parsed<T: std::str::FromStr>(word: Word<'_>, what: &str) -> Result<T, Trouble> {
-    let wrong = |_| Trouble::new(word.at, format!("`{}` is no {what}", word::shorten(word.raw)));
-    word.raw.parse().map_err(wrong)
+fn parse_token<T: std::str::FromStr>(
+    token: ZoneToken<'_>,
+    field_name: &str,
+) -> Result<T, ZoneSyntaxError> {
+    let invalid = |_| {
+        ZoneSyntaxError::new(
+            token.offset,
+            format!("`{}` is no {field_name}", token::abbreviate(token.raw)),
+        )
+    };
+    token.raw.parse().map_err(invalid)
 }
 
-fn small(word: Word<'_>, what: &str, wire: &mut Vec<u8>) -> Result<(), Trouble> {
-    let number = word::number(word, what, u32::from(u8::MAX))?;
+fn put_u8(
+    token: ZoneToken<'_>,
+    field_name: &str,
+    wire: &mut Vec<u8>,
+) -> Result<(), ZoneSyntaxError> {
+    let number = token::parse_number(token, field_name, u32::from(u8::MAX))?;
     wire.push(u8::try_from(number).unwrap_or(u8::MAX));
     Ok(())
 }
 
 /// A number of 8 bits that may be written as a mnemonic.
-fn named(
-    word: Word<'_>,
-    what: &str,
-    names: &[(&str, u8)],
+fn put_u8_or_mnemonic(
+    token: ZoneToken<'_>,
+    field_name: &str,
+    mnemonics: &[(&str, u8)],
     wire: &mut Vec<u8>,
-) -> Result<(), Trouble> {
-    match names.iter().find(|(name, _)| name.eq_ignore_ascii_case(word.raw)) {
+) -> Result<(), ZoneSyntaxError> {
+    match mnemonics.iter().find(|(name, _)| name.eq_ignore_ascii_case(token.raw)) {
         Some((_, number)) => wire.push(*number),
-        None => small(word, what, wire)?,
+        None => put_u8(token, field_name, wire)?,
     }
     Ok(())
 }
 
 /// A string with its length before it.
-pub(super) fn string(word: Word<'_>, wire: &mut Vec<u8>) -> Result<(), Trouble> {
-    let bytes = word::bytes(word, usize::from(u8::MAX))?;
+pub(super) fn put_string(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+    let bytes = token::parse_string(token, usize::from(u8::MAX))?;
     wire.push(u8::try_from(bytes.len()).unwrap_or(u8::MAX));
     wire.extend(bytes);
     Ok(())
 }
 
 /// A string, or two where quotes begin after a `=`, as BIND and NSD read `a="b c"`.
-fn strings(word: Word<'_>, wire: &mut Vec<u8>) -> Result<(), Trouble> {
-    let pair = word.raw.strip_suffix('"').and_then(|raw| raw.split_once("=\""));
-    let Some((before, quoted)) = pair.filter(|_| !word.is_quoted) else {
-        return string(word, wire);
+fn put_txt_token(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+    let pair = token.raw.strip_suffix('"').and_then(|raw| raw.split_once("=\""));
+    let Some((before, quoted)) = pair.filter(|_| !token.is_quoted) else {
+        return put_string(token, wire);
     };
-    string(Word { raw: word.raw.get(..=before.len()).unwrap_or_default(), ..word }, wire)?;
-    string(Word { raw: quoted, is_quoted: true, ..word }, wire)
+    put_string(
+        ZoneToken { raw: token.raw.get(..=before.len()).unwrap_or_default(), ..token },
+        wire,
+    )?;
+    put_string(ZoneToken { raw: quoted, is_quoted: true, ..token }, wire)
 }
 
-fn tag(word: Word<'_>, wire: &mut Vec<u8>) -> Result<(), Trouble> {
-    let is_tag = !word.raw.is_empty() && word.raw.bytes().all(|byte| byte.is_ascii_alphanumeric());
+fn put_caa_tag(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+    let is_tag =
+        !token.raw.is_empty() && token.raw.bytes().all(|byte| byte.is_ascii_alphanumeric());
     if is_tag {
-        return string(word, wire);
+        return put_string(token, wire);
     }
-    let text = format!("tag `{}` has more than letters and digits", word::shorten(word.raw));
-    Err(Trouble::new(word.at, text))
+    let text = format!("tag `{}` has more than letters and digits", token::abbreviate(token.raw));
+    Err(ZoneSyntaxError::new(token.offset, text))
 }
 
 /// Hexadecimal digits; a word may end in the middle of a byte.
-fn hex(words: &mut Words<'_, '_>, wire: &mut Vec<u8>) -> Result<(), Trouble> {
-    let at = words.at();
+fn put_hex(tokens: &mut TokenCursor<'_, '_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+    let offset = tokens.offset();
     let mut high: Option<u8> = None;
-    while let Some(word) = words.next() {
-        for letter in word.raw.bytes() {
-            let digit = char::from(letter).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
+    while let Some(token) = tokens.next() {
+        for ch in token.raw.bytes() {
+            let digit = char::from(ch).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
             let digit = digit.ok_or_else(|| {
-                let text = format!("`{}` is not hexadecimal", word::shorten(word.raw));
-                Trouble::new(word.at, text)
+                let text = format!("`{}` is not hexadecimal", token::abbreviate(token.raw));
+                ZoneSyntaxError::new(token.offset, text)
             })?;
             match high.take() {
                 Some(high) => wire.push(high << 4 | digit),
@@ -295,42 +334,48 @@ fn hex(words: &mut Words<'_, '_>, wire: &mut Vec<u8>) -> Result<(), Trouble> {
     }
     match high {
         None => Ok(()),
-        Some(_) => Err(Trouble::new(at, "an odd number of hexadecimal digits")),
+        Some(_) => Err(ZoneSyntaxError::new(offset, "an odd number of hexadecimal digits")),
     }
 }
 
-pub(super) fn base64(words: &mut Words<'_, '_>, wire: &mut Vec<u8>) -> Result<(), Trouble> {
-    let first = words.take("base 64 data")?;
+pub(super) fn put_base64(
+    tokens: &mut TokenCursor<'_, '_>,
+    wire: &mut Vec<u8>,
+) -> Result<(), ZoneSyntaxError> {
+    let first = tokens.require("base 64 data")?;
     let mut text = first.raw.to_owned();
-    while let Some(word) = words.next() {
-        text.push_str(word.raw);
+    while let Some(token) = tokens.next() {
+        text.push_str(token.raw);
     }
     let bytes = STANDARD.decode(text).map_err(|reason| {
-        Trouble::new(
-            first.at,
-            format!("this is not base 64: {}", lower(reason.to_string().trim_end_matches('.'))),
+        ZoneSyntaxError::new(
+            first.offset,
+            format!(
+                "this is not base 64: {}",
+                lowercase_first(reason.to_string().trim_end_matches('.'))
+            ),
         )
     })?;
     wire.extend(bytes);
     Ok(())
 }
 
-fn lower(text: &str) -> String {
-    let mut letters = text.chars();
-    letters.next().into_iter().flat_map(char::to_lowercase).chain(letters).collect()
+fn lowercase_first(text: &str) -> String {
+    let mut chars = text.chars();
+    chars.next().into_iter().flat_map(char::to_lowercase).chain(chars).collect()
 }
 
-fn dashed(word: Word<'_>, bytes: usize, wire: &mut Vec<u8>) -> Result<(), Trouble> {
-    let pairs: Vec<Option<u8>> = word
+fn put_eui(token: ZoneToken<'_>, bytes: usize, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+    let pairs: Vec<Option<u8>> = token
         .raw
         .split('-')
         .map(|pair| u8::from_str_radix(pair, 16).ok().filter(|_| pair.len() == 2))
         .collect();
     let pairs: Option<Vec<u8>> = pairs.into_iter().collect();
     let Some(pairs) = pairs.filter(|pairs| pairs.len() == bytes) else {
-        let text = format!("`{}` is no EUI", word::shorten(word.raw));
+        let text = format!("`{}` is no EUI", token::abbreviate(token.raw));
         let hint = format!("write {bytes} pairs of hexadecimal digits with dashes between");
-        return Err(Trouble::new(word.at, text).hint(hint));
+        return Err(ZoneSyntaxError::new(token.offset, text).hint(hint));
     };
     wire.extend(pairs);
     Ok(())
@@ -361,7 +406,7 @@ const ALGORITHMS: &[(&str, u8)] = &[
 ];
 
 /// RFC 4398 §2.1.
-pub(super) const CERTIFICATES: &[(&str, u16)] = &[
+pub(super) const CERT_TYPES: &[(&str, u16)] = &[
     ("PKIX", 1),
     ("SPKI", 2),
     ("PGP", 3),

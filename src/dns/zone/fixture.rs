@@ -13,65 +13,64 @@ use hickory_proto::rr::RData;
 use hickory_proto::serialize::binary::{BinEncodable, BinEncoder};
 
 use crate::zone::lookup::StaticZone;
-use crate::zone::set::Sets;
-use crate::zone::tree::Branch;
-use crate::zone::word::{spell, spell_name};
-use crate::zone::{Refused, Set, layout};
+use crate::zone::rrset::NodeRrsets;
+use crate::zone::token::{format_labels, format_name};
+use crate::zone::tree::NameTree;
+use crate::zone::{Rrset, ZoneParseError, layout};
 
 /// All records in the order of their names, as a listing.
-pub fn listing(zone: &StaticZone) -> String {
-    let mut text = format!("zone {}, {} names\n", spell_name(zone.apex()), zone.name_count());
+pub fn format_zone(zone: &StaticZone) -> String {
+    let mut text = format!("zone {}, {} names\n", format_name(zone.apex()), zone.name_count());
     let mut path: Vec<Vec<u8>> = zone.apex().iter().rev().map(<[u8]>::to_vec).collect();
-    list(zone.tree(), &mut path, &mut text);
+    format_subtree(zone.tree(), &mut path, &mut text);
     text
 }
 
-fn list(branch: &Branch<Sets>, path: &mut Vec<Vec<u8>>, text: &mut String) {
-    let owner = spell(path.iter().rev().map(Vec::as_slice));
-    for set in &branch.value.0 {
-        text.push_str(&show_set("", &owner, set));
+fn format_subtree(node: &NameTree<NodeRrsets>, path: &mut Vec<Vec<u8>>, text: &mut String) {
+    let owner = format_labels(path.iter().rev().map(Vec::as_slice));
+    for set in &node.value.0 {
+        text.push_str(&format_rrset("", &owner, set));
     }
-    let mut below: Vec<_> = branch.below().collect();
-    below.sort_by_key(|(label, _)| *label);
-    for (label, branch) in below {
+    let mut children: Vec<_> = node.children().collect();
+    children.sort_by_key(|(label, _)| *label);
+    for (label, node) in children {
         path.push(label.to_vec());
-        list(branch, path, text);
+        format_subtree(node, path, text);
         path.pop();
     }
 }
 
 /// What is wrong with a zone.
-pub fn show_refused(refused: &Refused) -> String {
-    let warnings = refused.warnings.iter().cloned().chain(refused.odd.warnings());
+pub fn format_parse_error(failure: &ZoneParseError) -> String {
+    let warnings = failure.warnings.iter().cloned().chain(failure.anomalies.warnings());
     let warnings = warnings.map(|warning| format!("warning: {warning}\n"));
-    warnings.chain(refused.faults.iter().map(|fault| format!("{fault}\n"))).collect()
+    warnings.chain(failure.errors.iter().map(|error| format!("{error}\n"))).collect()
 }
 
-pub(super) fn show_set(before: &str, owner: &str, set: &Set) -> String {
-    let word = layout::word_of(set.kind().into());
-    let lines = set
-        .data()
-        .iter()
-        .map(|data| format!("{before}{owner} {} {word} {}\n", set.ttl().0, show_data(data)));
+pub(super) fn format_rrset(prefix: &str, owner: &str, set: &Rrset) -> String {
+    let mnemonic = layout::format_type_code(set.record_type().into());
+    let lines = set.data().iter().map(|data| {
+        format!("{prefix}{owner} {} {mnemonic} {}\n", set.ttl().0, format_test_rdata(data))
+    });
     lines.collect()
 }
 
 /// Data in words where they are simple, else every byte of it.
-pub(super) fn show_data(data: &RData) -> String {
+pub(super) fn format_test_rdata(data: &RData) -> String {
     match data {
         RData::A(address) => address.to_string(),
         RData::AAAA(address) => address.to_string(),
-        RData::CNAME(name) => spell_name(name),
-        RData::NS(name) => spell_name(name),
-        RData::PTR(name) => spell_name(name),
-        RData::MX(mx) => format!("{} {}", mx.preference, spell_name(&mx.exchange)),
+        RData::CNAME(name) => format_name(name),
+        RData::NS(name) => format_name(name),
+        RData::PTR(name) => format_name(name),
+        RData::MX(mx) => format!("{} {}", mx.preference, format_name(&mx.exchange)),
         RData::SRV(srv) => {
-            format!("{} {} {} {}", srv.priority, srv.weight, srv.port, spell_name(&srv.target))
+            format!("{} {} {} {}", srv.priority, srv.weight, srv.port, format_name(&srv.target))
         }
         RData::SOA(soa) => format!(
             "{} {} {} {} {} {} {}",
-            spell_name(&soa.mname),
-            spell_name(&soa.rname),
+            format_name(&soa.mname),
+            format_name(&soa.rname),
             soa.serial,
             soa.refresh,
             soa.retry,

@@ -42,20 +42,20 @@ pub fn decode_message(bytes: &[u8]) -> Option<Message> {
 fn decode_record(message: &[u8], decoder: &mut BinDecoder<'_>) -> Option<Record> {
     let start = decoder.index();
     let owner = Name::read(decoder).ok()?;
-    let kind = decoder.read_u16().ok()?.unverified();
+    let type_code = decoder.read_u16().ok()?.unverified();
     let class = decoder.read_u16().ok()?.unverified();
     let ttl = decoder.read_u32().ok()?.unverified();
     let length = usize::from(decoder.read_u16().ok()?.unverified());
     let range = decoder.index()..decoder.index() + length;
     let raw = decoder.read_slice(length).ok()?.unverified();
-    if RecordType::from(kind) == RecordType::OPT {
+    if RecordType::from(type_code) == RecordType::OPT {
         let mut decoder = BinDecoder::new(message);
         decoder.read_slice(start).ok()?;
         return Record::read(&mut decoder).ok();
     }
     // Malformed data passes through too, except for the types that answers are built from: `decode` rejects those.
-    let wire = decompress_rdata(kind, message, range).unwrap_or_else(|| raw.to_vec());
-    let data = field::decode(kind, &wire, u16::try_from(wire.len()).ok()?)?;
+    let wire = decompress_rdata(type_code, message, range).unwrap_or_else(|| raw.to_vec());
+    let data = field::rdata_from_wire(type_code, &wire, u16::try_from(wire.len()).ok()?)?;
     let mut record = Record::from_rdata(owner, ttl, data);
     record.dns_class = DNSClass::from(class);
     Some(record)

@@ -9,7 +9,7 @@
 //! - The [`StaticZone`] of a file never changes, and keeps the rules of its kind: one SOA, NS at the apex, a CNAME
 //!   alone, nothing but glue below a cut, nothing below a DNAME, one TTL in a set, no record twice.
 //! - What two of BIND, NSD and Knot load is loaded. Records that break a rule without harm, as those that a
-//!   delegation hides, are left out or put right, and each [`Oddity`] is one warning with their number.
+//!   delegation hides, are left out or put right, and each [`RecordAnomaly`] is one warning with their number.
 //! - All that is wrong with a file is reported together, each with file, line and column, at most
 //!   [`ERRORS_COLLECTED_MAX`]; a zone with a fault is not taken.
 //! - Text of any kind, also half-written or binary, costs time in proportion to its length, and so do the
@@ -19,10 +19,10 @@
 //!   bytes, and then by hickory; hickory's own text readers are not used, since they know neither relative
 //!   names in every type, nor where in a line something is wrong, nor DNAME, LOC, URI, RP and `TYPEn`.
 //!
-//! Words: a `Set` is the records of one name and type (the RFCs' RRset). A `Cut` is a name that is delegated to other
+//! Words: a `Rrset` is the records of one name and type (the RFCs' RRset). A `Cut` is a name that is delegated to other
 //! servers.
 //!
-//! Deliberately absent: files and folders, which come in through [`Files`]; classes other than IN;
+//! Deliberately absent: files and folders, which come in through [`IncludeResolver`]; classes other than IN;
 //! signing: a zone that another program signed is served with its proofs.
 //!
 //! Refused although two of the three load it: a zero byte, since a file with one is no text; `\256`, a backslash
@@ -48,136 +48,141 @@ mod source;
 
 mod lexer;
 
-mod word;
+mod token;
 
 mod layout;
 
 mod field;
 
-mod location;
+mod loc;
 
-mod parameters;
+mod svc_params;
 
-mod rare;
+mod rare_fields;
 
-mod bare;
+mod wire;
 
-mod proof;
+mod dnssec_fields;
 
-mod show;
+mod presentation;
 
 mod reader;
 
 mod generate;
 
-mod findings;
+mod diagnostics;
 
 mod draft;
 
-mod check;
+mod validate;
 
-mod pointers;
+mod targets;
 
 mod tree;
 
-mod set;
+mod rrset;
 
-mod chain;
+mod nsec_chain;
 
 mod lookup;
 
-mod prove;
+mod dnssec_proof;
 
 mod zones;
 
 mod dynamic;
 
-mod soundness;
+mod rdata_rules;
 
-mod substitution;
+mod naptr_regexp;
 
 mod rdata;
 
 mod message;
 
-pub use self::dynamic::read_data;
-pub use self::findings::{OddRecords, Oddity};
-pub use self::lookup::{End, Glue, Referral, StaticZone, Step, ZoneAnswer};
+pub use self::diagnostics::{AnomalyReport, RecordAnomaly};
+pub use self::dnssec_proof::{DnssecProof, ProofRecord};
+pub use self::dynamic::decode_rdata;
+pub use self::lookup::{ChainRecord, GlueRrset, Referral, StaticZone, ZoneAnswer, ZoneOutcome};
 pub use self::message::decode_message;
-pub use self::prove::{Proof, ProofRecord};
+pub use self::presentation::{format_rdata, parse_type_mnemonic, type_mnemonic};
 pub use self::rdata::{decompress_rdata, fold_rdata};
-pub use self::set::Set;
-pub use self::show::{show_data, type_code, type_word};
-pub use self::soundness::is_sound;
-pub use self::source::{File, Files, NoFiles};
+pub use self::rdata_rules::is_valid_rdata;
+pub use self::rrset::Rrset;
+pub use self::source::{IncludeResolver, IncludedFile, NoIncludes};
+pub use self::token::format_name;
 #[cfg(test)]
 pub(crate) use self::tree::probes;
-pub use self::word::spell_name;
-pub use self::zones::{ApexIndex, Zones};
+pub use self::zones::{ApexIndex, ZoneSet};
 
 pub mod fixture;
 
 use hickory_proto::rr::Name;
 use lictor_base::model::config_error::ConfigError;
 
-use self::lexer::Word;
+use self::lexer::ZoneToken;
 use self::reader::ZoneReader;
 
 /// A zone that was read.
 #[derive(Clone, Debug)]
-pub struct Parsed {
+pub struct ParsedZone {
     pub zone: StaticZone,
     /// What is odd about it, in the order of the files.
     pub warnings: Vec<ConfigError>,
     /// Records that are odd in the same way.
-    pub odd: OddRecords,
+    pub anomalies: AnomalyReport,
 }
 
 /// A zone that was not taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refused {
+pub struct ZoneParseError {
     /// What is wrong with it, in the order of the files; never nothing.
-    pub faults: Vec<ConfigError>,
+    pub errors: Vec<ConfigError>,
     /// What is odd about it.
     pub warnings: Vec<ConfigError>,
     /// Records that are odd in the same way.
-    pub odd: OddRecords,
+    pub anomalies: AnomalyReport,
 }
 
 /// Reads a zone from the bytes of a master file (RFC 1035 §5).
 ///
-/// `name` is what faults call the file and what [`Files::read`] is told that an `$INCLUDE` stands in;
+/// `name` is what faults call the file and what [`IncludeResolver::read`] is told that an `$INCLUDE` stands in;
 /// `origin` holds until the first `$ORIGIN`. The zone's apex is the owner of its SOA.
 ///
 /// # Errors
-/// [`Refused`] with all that is wrong.
+/// [`ZoneParseError`] with all that is wrong.
 pub fn parse(
     name: &str,
     bytes: &[u8],
     origin: Option<&Name>,
-    files: &mut dyn Files,
-) -> Result<Parsed, Refused> {
+    files: &mut dyn IncludeResolver,
+) -> Result<ParsedZone, ZoneParseError> {
     let mut reader = ZoneReader::new(files);
     reader.read(name, bytes, origin.cloned());
-    let ZoneReader { texts, mut findings, draft, .. } = reader;
-    let zone = check::finish(draft, &mut findings);
-    let (warnings, odd) = (texts.resolve(&findings.warnings), findings.odd_records(&texts));
+    let ZoneReader { sources, mut diagnostics, draft, .. } = reader;
+    let zone = validate::build_zone(draft, &mut diagnostics);
+    let (warnings, anomalies) =
+        (sources.resolve(&diagnostics.warnings), diagnostics.anomaly_report(&sources));
     match zone {
-        Some(zone) => Ok(Parsed { zone, warnings, odd }),
-        None => Err(Refused { faults: texts.resolve(&findings.faults), warnings, odd }),
+        Some(zone) => Ok(ParsedZone { zone, warnings, anomalies }),
+        None => Err(ZoneParseError {
+            errors: sources.resolve(&diagnostics.errors),
+            warnings,
+            anomalies,
+        }),
     }
 }
 
 /// The zone that a text names, as `example.test`: absolute, also without a dot at its end.
 #[must_use]
-pub fn zone_name(text: &str) -> Option<Name> {
-    word::name(Word { at: 0, raw: text, is_quoted: true }, Some(&Name::root())).ok()
+pub fn parse_zone_name(text: &str) -> Option<Name> {
+    token::parse_name(ZoneToken { offset: 0, raw: text, is_quoted: true }, Some(&Name::root())).ok()
 }
 
 /// A name as the configuration and the catalog spell it: in lower case, with the last dot.
 #[must_use]
 pub fn folded_name(name: &Name) -> String {
-    spell_name(&name.to_lowercase())
+    format_name(&name.to_lowercase())
 }
 
 #[cfg(test)]

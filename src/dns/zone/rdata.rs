@@ -5,61 +5,63 @@ use std::ops::Range;
 use hickory_proto::rr::Name;
 use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder};
 
-use crate::zone::layout::{self, DataField};
-use crate::zone::{bare, soundness};
+use crate::zone::layout::{self, RdataField};
+use crate::zone::{rdata_rules, wire};
 
 /// Copies the record data at `range` of a message, with its names decompressed (RFC 3597 §4) and their case preserved.
 /// Returns `None` if a name, or a field before a name, is malformed. Empty data, as in a deletion, stays empty.
 #[must_use]
-pub fn decompress_rdata(kind: u16, message: &[u8], range: Range<usize>) -> Option<Vec<u8>> {
-    let (message, mut at) = (message.get(..range.end)?, range.start);
+pub fn decompress_rdata(type_code: u16, message: &[u8], range: Range<usize>) -> Option<Vec<u8>> {
+    let (message, mut offset) = (message.get(..range.end)?, range.start);
     let mut data = Vec::with_capacity(range.len());
-    let fields = if range.is_empty() { &[] } else { fields_through_last_name(kind) };
+    let fields = if range.is_empty() { &[] } else { fields_through_last_name(type_code) };
     for field in fields {
-        let rest = message.get(at..)?;
-        if *field == DataField::Name {
+        let rest = message.get(offset..)?;
+        if *field == RdataField::Name {
             let mut decoder = BinDecoder::new(message);
-            decoder.read_slice(at).ok()?;
+            decoder.read_slice(offset).ok()?;
             for label in &Name::read(&mut decoder).ok()? {
                 data.push(u8::try_from(label.len()).ok()?);
                 data.extend_from_slice(label);
             }
             data.push(0);
-            at = decoder.index();
+            offset = decoder.index();
         } else {
-            let length = rest.len() - bare::skip(*field, rest)?.len();
+            let length = rest.len() - wire::skip_field(*field, rest)?.len();
             data.extend_from_slice(rest.get(..length)?);
-            at += length;
+            offset += length;
         }
     }
-    data.extend_from_slice(message.get(at..)?);
+    data.extend_from_slice(message.get(offset..)?);
     Some(data)
 }
 
 /// Lower-cases the names in uncompressed record data, so that equal records have equal bytes (RFC 2136 §1.1.1, RFC 4343).
 #[must_use]
-pub fn fold_rdata(kind: u16, wire: &[u8]) -> Vec<u8> {
+pub fn fold_rdata(type_code: u16, wire: &[u8]) -> Vec<u8> {
     let mut folded = wire.to_vec();
-    let (mut at, fields) = soundness::embedded_names(kind, wire)
-        .unwrap_or_else(|| (0, fields_through_last_name(kind).to_vec()));
+    let (mut offset, fields) = rdata_rules::embedded_names(type_code, wire)
+        .unwrap_or_else(|| (0, fields_through_last_name(type_code).to_vec()));
     for field in fields {
-        let Some(rest) = wire.get(at..).and_then(|rest| bare::skip(field, rest)) else { break };
+        let Some(rest) = wire.get(offset..).and_then(|rest| wire::skip_field(field, rest)) else {
+            break;
+        };
         let end = wire.len() - rest.len();
-        if field == DataField::Name {
+        if field == RdataField::Name {
             // Label lengths are below 64, so they are not letters.
-            folded.get_mut(at..end).unwrap_or_default().make_ascii_lowercase();
+            folded.get_mut(offset..end).unwrap_or_default().make_ascii_lowercase();
         }
-        at = end;
+        offset = end;
     }
     folded
 }
 
-fn fields_through_last_name(kind: u16) -> &'static [DataField] {
-    let fields = match kind {
-        MD | MF => &[DataField::Name],
-        _ => layout::by_code(kind).map(|layout| layout.fields).unwrap_or_default(),
+fn fields_through_last_name(type_code: u16) -> &'static [RdataField] {
+    let fields = match type_code {
+        MD | MF => &[RdataField::Name],
+        _ => layout::by_code(type_code).map(|layout| layout.fields).unwrap_or_default(),
     };
-    let last = fields.iter().rposition(|field| *field == DataField::Name);
+    let last = fields.iter().rposition(|field| *field == RdataField::Name);
     last.and_then(|last| fields.get(..=last)).unwrap_or_default()
 }
 

@@ -4,114 +4,125 @@ use hickory_proto::rr::Name;
 use lictor_base::model::limits::ZONE_INCLUDE_DEPTH_MAX;
 use lictor_base::model::number::Ttl;
 
+use crate::zone::diagnostics::{RecordAnomaly, ZoneDiagnostics};
 use crate::zone::draft::{DraftRecord, ZoneDraft};
-use crate::zone::field::{self, Words};
-use crate::zone::findings::{Findings, Oddity};
-use crate::zone::lexer::{Lexer, Trouble, Word, ZoneEntry};
-use crate::zone::source::{Files, Note, SourceMark, Texts};
-use crate::zone::{generate, layout, word};
+use crate::zone::field::{self, TokenCursor};
+use crate::zone::lexer::{ZoneEntry, ZoneLexer, ZoneSyntaxError, ZoneToken};
+use crate::zone::source::{Diagnostic, IncludeResolver, SourceMap, SourceMark};
+use crate::zone::{generate, layout, token};
 
 /// What is read so far.
 pub(super) struct ZoneReader<'f> {
     /// Where included files come from.
-    pub(super) files: &'f mut dyn Files,
-    pub(super) texts: Texts,
+    pub(super) files: &'f mut dyn IncludeResolver,
+    pub(super) sources: SourceMap,
     /// What is wrong, and what is odd.
-    pub(super) findings: Findings,
+    pub(super) diagnostics: ZoneDiagnostics,
     pub(super) draft: ZoneDraft,
     /// The last `$TTL`.
     default_ttl: Option<Ttl>,
     /// The TTL that a record stated last.
-    stated_ttl: Option<Ttl>,
+    last_explicit_ttl: Option<Ttl>,
     /// Names of the files that are being read, the outermost first.
-    open: Vec<String>,
+    include_stack: Vec<String>,
 }
 
 /// What a text says of the lines that follow.
-pub(super) struct Context {
+pub(super) struct FileContext {
     /// Which text it is.
-    text: u32,
+    source: u32,
     /// What relative names are below.
     pub(super) origin: Option<Name>,
     /// The owner of the record before.
-    owner: LineOwner,
+    owner: PreviousOwner,
 }
 
 /// Whom a line that begins with a blank is about.
 #[derive(Clone)]
-enum LineOwner {
+enum PreviousOwner {
     /// Nobody was named yet.
-    Nobody,
+    None,
     /// Somebody was named who cannot be; that was said.
-    Garbled,
-    Known(Name),
+    Invalid,
+    Valid(Name),
 }
 
 impl<'f> ZoneReader<'f> {
     /// A reader that has read nothing.
-    pub(super) fn new(files: &'f mut dyn Files) -> Self {
+    pub(super) fn new(files: &'f mut dyn IncludeResolver) -> Self {
         Self {
             files,
-            texts: Texts::default(),
-            findings: Findings::default(),
+            sources: SourceMap::default(),
+            diagnostics: ZoneDiagnostics::default(),
             draft: ZoneDraft::default(),
             default_ttl: None,
-            stated_ttl: None,
-            open: Vec::new(),
+            last_explicit_ttl: None,
+            include_stack: Vec::new(),
         }
     }
 
     /// Reads a file and all that it includes.
     pub(super) fn read(&mut self, name: &str, bytes: &[u8], origin: Option<Name>) {
-        self.read_after(LineOwner::Nobody, name, bytes, origin);
+        self.read_with_owner(PreviousOwner::None, name, bytes, origin);
     }
 
     /// Reads a file that begins where another names an owner.
-    fn read_after(&mut self, owner: LineOwner, name: &str, bytes: &[u8], origin: Option<Name>) {
-        let (text, opened) = self.texts.open(name, bytes);
-        let shown = match opened {
-            Ok(shown) => shown,
-            Err(fault) => return self.findings.faults.add(fault),
+    fn read_with_owner(
+        &mut self,
+        owner: PreviousOwner,
+        name: &str,
+        bytes: &[u8],
+        origin: Option<Name>,
+    ) {
+        let (text, opened) = self.sources.add_file(name, bytes);
+        let printable = match opened {
+            Ok(printable) => printable,
+            Err(error) => return self.diagnostics.errors.add(error),
         };
-        self.open.push(name.to_owned());
-        let mut lexer = Lexer::new(&shown);
-        let mut context = Context { text, origin, owner };
-        while let Some(entry) = lexer.next() {
-            if self.findings.faults.is_full() || self.draft.is_full() {
+        self.include_stack.push(name.to_owned());
+        let mut lexer = ZoneLexer::new(&printable);
+        let mut context = FileContext { source: text, origin, owner };
+        while let Some(entry) = lexer.next_entry() {
+            if self.diagnostics.errors.is_full() || self.draft.is_full() {
                 break;
             }
-            let done = entry.and_then(|entry| self.entry(&mut context, &entry));
-            if let Err(trouble) = done {
-                self.fault(&context, trouble);
+            let result = entry.and_then(|entry| self.read_entry(&mut context, &entry));
+            if let Err(syntax_error) = result {
+                self.report_error(&context, syntax_error);
             }
         }
-        self.open.pop();
+        self.include_stack.pop();
     }
 
-    fn entry(&mut self, context: &mut Context, entry: &ZoneEntry<'_>) -> Result<(), Trouble> {
-        let first = entry.words.first().filter(|word| !word.is_quoted && !entry.is_indented);
-        match first.and_then(|word| word.raw.strip_prefix('$')) {
-            None => self.record(context, entry, None),
+    fn read_entry(
+        &mut self,
+        context: &mut FileContext,
+        entry: &ZoneEntry<'_>,
+    ) -> Result<(), ZoneSyntaxError> {
+        let first = entry.tokens.first().filter(|token| !token.is_quoted && !entry.is_indented);
+        match first.and_then(|token| token.raw.strip_prefix('$')) {
+            None => self.read_record(context, entry, None),
             Some(directive) => {
-                let mut words = Words::new(entry);
-                let word = words.take("a directive")?;
+                let mut tokens = TokenCursor::new(entry);
+                let token = tokens.require("a directive")?;
                 match directive.to_ascii_uppercase().as_str() {
                     "ORIGIN" => {
-                        let origin = word::name(words.take("a name")?, context.origin.as_ref())?;
+                        let origin =
+                            token::parse_name(tokens.require("a name")?, context.origin.as_ref())?;
                         context.origin = Some(origin);
-                        words.finish()
+                        tokens.expect_end()
                     }
                     "TTL" => {
-                        self.default_ttl = Some(word::ttl(words.take("a TTL")?)?);
-                        words.finish()
+                        self.default_ttl = Some(token::parse_ttl(tokens.require("a TTL")?)?);
+                        tokens.expect_end()
                     }
-                    "INCLUDE" => self.include(context, word, words),
-                    "GENERATE" => generate::run(self, context, word.at, words),
+                    "INCLUDE" => self.read_include(context, token, tokens),
+                    "GENERATE" => generate::expand(self, context, token.offset, tokens),
                     _ => {
-                        let text = format!("unknown directive `{}`", word::shorten(word.raw));
+                        let text = format!("unknown directive `{}`", token::abbreviate(token.raw));
                         let hint = "there are $ORIGIN, $TTL, $INCLUDE and $GENERATE; write `\\$` \
                                     for a name that begins with `$`";
-                        Err(Trouble::new(word.at, text).hint(hint))
+                        Err(ZoneSyntaxError::new(token.offset, text).hint(hint))
                     }
                 }
             }
@@ -120,144 +131,157 @@ impl<'f> ZoneReader<'f> {
 
     /// `$INCLUDE FILE [ORIGIN]`. Origin and owner are as before when the file ends (RFC 1035 §5.1); `$TTL`
     /// goes on.
-    fn include(
+    fn read_include(
         &mut self,
-        context: &Context,
-        directive: Word<'_>,
-        mut words: Words<'_, '_>,
-    ) -> Result<(), Trouble> {
-        let path = words.take("a file")?;
-        let origin = match words.next() {
-            Some(word) => Some(word::name(word, context.origin.as_ref())?),
+        context: &FileContext,
+        directive: ZoneToken<'_>,
+        mut tokens: TokenCursor<'_, '_>,
+    ) -> Result<(), ZoneSyntaxError> {
+        let path = tokens.require("a file")?;
+        let origin = match tokens.next() {
+            Some(token) => Some(token::parse_name(token, context.origin.as_ref())?),
             None => context.origin.clone(),
         };
-        words.finish()?;
-        let shown = word::shorten(path.raw);
-        if ZONE_INCLUDE_DEPTH_MAX < self.open.len() {
+        tokens.expect_end()?;
+        let printable = token::abbreviate(path.raw);
+        if ZONE_INCLUDE_DEPTH_MAX < self.include_stack.len() {
             let text = format!("more than {ZONE_INCLUDE_DEPTH_MAX} files include each other");
-            return Err(Trouble::new(directive.at, text));
+            return Err(ZoneSyntaxError::new(directive.offset, text));
         }
-        let bytes = word::bytes(path, usize::from(u16::MAX))?;
-        let from = self.open.last().cloned().unwrap_or_default();
+        let bytes = token::parse_string(path, usize::from(u16::MAX))?;
+        let from = self.include_stack.last().cloned().unwrap_or_default();
         let found = match std::str::from_utf8(&bytes) {
             Ok(path) => self.files.read(path, &from),
             Err(_) => Err("the name is not UTF-8".to_owned()),
         };
         let file = found.map_err(|reason| {
-            Trouble::new(path.at, format!("`{shown}` cannot be included: {reason}"))
+            ZoneSyntaxError::new(path.offset, format!("`{printable}` cannot be included: {reason}"))
         })?;
-        if self.open.contains(&file.name) {
-            let text = format!("`{shown}` includes itself");
-            return Err(Trouble::new(path.at, text).hint("take this line out"));
+        if self.include_stack.contains(&file.name) {
+            let text = format!("`{printable}` includes itself");
+            return Err(ZoneSyntaxError::new(path.offset, text).hint("take this line out"));
         }
-        self.read_after(context.owner.clone(), &file.name, &file.bytes, origin);
+        self.read_with_owner(context.owner.clone(), &file.name, &file.bytes, origin);
         Ok(())
     }
 
     /// `[OWNER] [TTL] [CLASS] TYPE DATA`, TTL and class in either order. Whatever is wrong with a record
     /// that a directive made is said of the directive.
-    pub(super) fn record(
+    pub(super) fn read_record(
         &mut self,
-        context: &mut Context,
+        context: &mut FileContext,
         entry: &ZoneEntry<'_>,
-        made_by: Option<u32>,
-    ) -> Result<(), Trouble> {
-        let mut words = Words::new(entry);
-        let at = made_by.unwrap_or(words.at());
+        directive_offset: Option<u32>,
+    ) -> Result<(), ZoneSyntaxError> {
+        let mut tokens = TokenCursor::new(entry);
+        let offset = directive_offset.unwrap_or(tokens.offset());
         if !entry.is_indented {
-            let owner = word::name(words.take("an owner")?, context.origin.as_ref());
-            context.owner =
-                owner.as_ref().map_or(LineOwner::Garbled, |owner| LineOwner::Known(owner.clone()));
+            let owner = token::parse_name(tokens.require("an owner")?, context.origin.as_ref());
+            context.owner = owner
+                .as_ref()
+                .map_or(PreviousOwner::Invalid, |owner| PreviousOwner::Valid(owner.clone()));
             owner?;
         }
-        let head = head(&mut words)?;
+        let header = parse_record_header(&mut tokens)?;
         let owner = match &context.owner {
-            LineOwner::Known(owner) => owner,
-            LineOwner::Garbled => return Ok(()),
-            LineOwner::Nobody => {
-                let fault =
-                    Trouble::new(at, "the line begins with a blank, and no name stands before it");
-                return Err(fault.hint("write the owner's name, or `@` for the origin"));
+            PreviousOwner::Valid(owner) => owner,
+            PreviousOwner::Invalid => return Ok(()),
+            PreviousOwner::None => {
+                let error = ZoneSyntaxError::new(
+                    offset,
+                    "the line begins with a blank, and no name stands before it",
+                );
+                return Err(error.hint("write the owner's name, or `@` for the origin"));
             }
         };
-        if let Some(ttl) = head.ttl {
-            self.stated_ttl = Some(ttl);
+        if let Some(ttl) = header.ttl {
+            self.last_explicit_ttl = Some(ttl);
         }
-        let mark = SourceMark { text: context.text, at };
-        let name = || format!("{} of `{}`", layout::word_of(head.code), word::spell_name(owner));
-        let data = field::data(head.code, &mut words, context.origin.as_ref())?;
+        let mark = SourceMark { source: context.source, offset };
+        let name = || {
+            format!(
+                "{} of `{}`",
+                layout::format_type_code(header.type_code),
+                token::format_name(owner)
+            )
+        };
+        let data = field::parse_rdata(header.type_code, &mut tokens, context.origin.as_ref())?;
         // RFC 2308 §4, then RFC 1035 §5.1.
-        let mut ttl = head.ttl.or(self.default_ttl).or(self.stated_ttl);
+        let mut ttl = header.ttl.or(self.default_ttl).or(self.last_explicit_ttl);
         if ttl.is_none() {
-            self.findings.odd(Oddity::WithoutTtl, mark, name);
+            self.diagnostics.record_anomaly(RecordAnomaly::MissingTtl, mark, name);
         } else if ttl.is_some_and(|ttl| TTL_MAX < ttl) {
-            self.findings.odd(Oddity::LongTtl, mark, name);
+            self.diagnostics.record_anomaly(RecordAnomaly::TtlTooLarge, mark, name);
             ttl = Some(Ttl(0));
         }
-        let record = DraftRecord { code: head.code, ttl, data, mark };
-        self.draft.add(owner, record, &mut self.findings);
+        let record = DraftRecord { type_code: header.type_code, ttl, data, mark };
+        self.draft.add(owner, record, &mut self.diagnostics);
         Ok(())
     }
 
-    fn fault(&mut self, context: &Context, trouble: Trouble) {
-        let Trouble { at, text, hint } = trouble;
-        let note = Note { hint, ..Note::new(SourceMark { text: context.text, at }, text) };
-        self.findings.faults.add(note);
+    fn report_error(&mut self, context: &FileContext, syntax_error: ZoneSyntaxError) {
+        let ZoneSyntaxError { offset, message: text, hint } = syntax_error;
+        let diagnostic = Diagnostic {
+            hint,
+            ..Diagnostic::new(SourceMark { source: context.source, offset }, text)
+        };
+        self.diagnostics.errors.add(diagnostic);
     }
 }
 
 /// What stands between an owner and data.
-struct RecordHead {
+struct RecordHeader {
     /// The TTL that was stated.
     ttl: Option<Ttl>,
-    code: u16,
+    type_code: u16,
 }
 
-fn head(words: &mut Words<'_, '_>) -> Result<RecordHead, Trouble> {
+fn parse_record_header(tokens: &mut TokenCursor<'_, '_>) -> Result<RecordHeader, ZoneSyntaxError> {
     let (mut ttl, mut has_class) = (None, false);
     loop {
-        let word = words.take("a type")?;
-        if is_class(word.raw) {
-            check_class(word, has_class)?;
+        let token = tokens.require("a type")?;
+        if is_class(token.raw) {
+            check_class(token, has_class)?;
             has_class = true;
-        } else if word.raw.starts_with(|letter: char| letter.is_ascii_digit()) {
+        } else if token.raw.starts_with(|ch: char| ch.is_ascii_digit()) {
             if ttl.is_some() {
-                return Err(Trouble::new(word.at, "the TTL is stated twice"));
+                return Err(ZoneSyntaxError::new(token.offset, "the TTL is stated twice"));
             }
-            ttl = Some(word::ttl(word)?);
+            ttl = Some(token::parse_ttl(token)?);
         } else {
-            let shown = word::shorten(word.raw);
-            let code = layout::code_of(word.raw).ok_or_else(|| {
-                let fault = Trouble::new(word.at, format!("unknown type `{shown}`"));
-                fault.hint("write `TYPEnumber \\# length hex` for a type without a name here")
+            let printable = token::abbreviate(token.raw);
+            let type_code = layout::parse_type_code(token.raw).ok_or_else(|| {
+                let error =
+                    ZoneSyntaxError::new(token.offset, format!("unknown type `{printable}`"));
+                error.hint("write `TYPEnumber \\# length hex` for a type without a name here")
             })?;
-            if layout::is_meta(code) {
-                let text = format!("`{shown}` is no type of records in a zone");
-                return Err(Trouble::new(word.at, text));
+            if layout::is_meta_type(type_code) {
+                let text = format!("`{printable}` is no type of records in a zone");
+                return Err(ZoneSyntaxError::new(token.offset, text));
             }
-            return Ok(RecordHead { ttl, code });
+            return Ok(RecordHeader { ttl, type_code });
         }
     }
 }
 
 /// Whether a word is a class: a mnemonic, or `CLASSn` (RFC 3597 §5).
-pub(super) fn is_class(word: &str) -> bool {
-    let number = word.split_at_checked(5).filter(|(start, _)| start.eq_ignore_ascii_case("CLASS"));
+pub(super) fn is_class(token: &str) -> bool {
+    let number = token.split_at_checked(5).filter(|(start, _)| start.eq_ignore_ascii_case("CLASS"));
     let is_numbered = number.is_some_and(|(_, number)| number.parse::<u16>().is_ok());
     let names = ["IN", "CH", "CS", "HS", "NONE", "ANY"];
-    is_numbered || names.iter().any(|name| name.eq_ignore_ascii_case(word))
+    is_numbered || names.iter().any(|name| name.eq_ignore_ascii_case(token))
 }
 
-fn check_class(word: Word<'_>, is_again: bool) -> Result<(), Trouble> {
-    if is_again {
-        return Err(Trouble::new(word.at, "the class is stated twice"));
+fn check_class(token: ZoneToken<'_>, is_repeated: bool) -> Result<(), ZoneSyntaxError> {
+    if is_repeated {
+        return Err(ZoneSyntaxError::new(token.offset, "the class is stated twice"));
     }
-    let number = word.raw.get(5..).and_then(|number| number.parse::<u16>().ok());
-    if word.raw.eq_ignore_ascii_case("IN") || number == Some(1) {
+    let number = token.raw.get(5..).and_then(|number| number.parse::<u16>().ok());
+    if token.raw.eq_ignore_ascii_case("IN") || number == Some(1) {
         return Ok(());
     }
-    let text = format!("class `{}`, but zones are of class IN", word::shorten(word.raw));
-    Err(Trouble::new(word.at, text))
+    let text = format!("class `{}`, but zones are of class IN", token::abbreviate(token.raw));
+    Err(ZoneSyntaxError::new(token.offset, text))
 }
 
 /// RFC 2181 §8: a greater one counts as 0.

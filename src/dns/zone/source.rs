@@ -10,27 +10,27 @@ use lictor_base::model::text::{self, TextDecodeError, TextErrorKind};
 
 /// A file of a zone.
 #[derive(Clone, Debug)]
-pub struct File {
+pub struct IncludedFile {
     /// What faults call it. Two files of one name are the same file.
     pub name: String,
     pub bytes: Vec<u8>,
 }
 
 /// Where `$INCLUDE` finds files.
-pub trait Files {
+pub trait IncludeResolver {
     /// Reads the file that `path` names in the file called `from`.
     ///
     /// # Errors
     /// Why it cannot be read, in words that go on from "cannot be included: ".
-    fn read(&mut self, path: &str, from: &str) -> Result<File, String>;
+    fn read(&mut self, path: &str, from: &str) -> Result<IncludedFile, String>;
 }
 
 /// No file anywhere.
 #[derive(Clone, Copy, Debug)]
-pub struct NoFiles;
+pub struct NoIncludes;
 
-impl Files for NoFiles {
-    fn read(&mut self, _path: &str, _from: &str) -> Result<File, String> {
+impl IncludeResolver for NoIncludes {
+    fn read(&mut self, _path: &str, _from: &str) -> Result<IncludedFile, String> {
         Err("there are no other files here".to_owned())
     }
 }
@@ -40,30 +40,30 @@ impl Files for NoFiles {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct SourceMark {
     /// Index of the text; `$INCLUDE` makes one more each time.
-    pub(super) text: u32,
+    pub(super) source: u32,
     /// Offset in bytes.
-    pub(super) at: u32,
+    pub(super) offset: u32,
 }
 
 /// Something to say about a place.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Note {
+pub(super) struct Diagnostic {
     pub(super) mark: SourceMark,
-    pub(super) text: String,
+    pub(super) message: String,
     /// Where the other thing stands that the text ends with.
-    pub(super) other: Option<SourceMark>,
+    pub(super) related: Option<SourceMark>,
     pub(super) hint: Option<String>,
 }
 
-impl Note {
+impl Diagnostic {
     /// A note without more.
     pub(super) fn new(mark: SourceMark, text: impl Into<String>) -> Self {
-        Self { mark, text: text.into(), other: None, hint: None }
+        Self { mark, message: text.into(), related: None, hint: None }
     }
 
     /// The note with a place after its text.
-    pub(super) fn other(self, other: SourceMark) -> Self {
-        Self { other: Some(other), ..self }
+    pub(super) fn related(self, related: SourceMark) -> Self {
+        Self { related: Some(related), ..self }
     }
 
     /// The note with a piece of advice.
@@ -74,28 +74,28 @@ impl Note {
 
 /// The first notes in the order of their places, at most [`ERRORS_COLLECTED_MAX`].
 #[derive(Clone, Debug, Default)]
-pub(super) struct Notes {
+pub(super) struct DiagnosticList {
     /// In the order of their places.
-    kept: BTreeSet<Note>,
+    entries: BTreeSet<Diagnostic>,
 }
 
-impl Notes {
+impl DiagnosticList {
     /// Keeps a note, unless enough stand before it.
-    pub(super) fn add(&mut self, note: Note) {
-        self.kept.insert(note);
-        if ERRORS_COLLECTED_MAX < self.kept.len() {
-            self.kept.pop_last();
+    pub(super) fn add(&mut self, diagnostic: Diagnostic) {
+        self.entries.insert(diagnostic);
+        if ERRORS_COLLECTED_MAX < self.entries.len() {
+            self.entries.pop_last();
         }
     }
 
     /// Whether there is nothing to say.
     pub(super) fn is_empty(&self) -> bool {
-        self.kept.is_empty()
+        self.entries.is_empty()
     }
 
     /// Whether whatever comes later in the texts is dropped.
     pub(super) fn is_full(&self) -> bool {
-        ERRORS_COLLECTED_MAX <= self.kept.len()
+        ERRORS_COLLECTED_MAX <= self.entries.len()
     }
 }
 
@@ -103,112 +103,120 @@ impl Notes {
 struct SourceText {
     /// What faults call it.
     name: Arc<str>,
-    whole: Arc<str>,
+    content: Arc<str>,
     /// Where `\DDD` stands for a byte of the file, in their order: one column, not four.
     escapes: Vec<usize>,
 }
 
 /// All texts of a zone.
 #[derive(Default)]
-pub(super) struct Texts {
+pub(super) struct SourceMap {
     /// In the order in which they were opened.
-    texts: Vec<SourceText>,
+    sources: Vec<SourceText>,
     bytes: usize,
 }
 
-impl Texts {
+impl SourceMap {
     /// Takes a file in as text. What is no text, or too much, is a note, and of no use beyond that.
-    pub(super) fn open(&mut self, name: &str, bytes: &[u8]) -> (u32, Result<Arc<str>, Note>) {
-        let text = u32::try_from(self.texts.len()).unwrap_or(u32::MAX);
-        let is_beyond = ZONE_BYTES_MAX < self.bytes.saturating_add(bytes.len())
-            || ZONE_FILES_MAX <= self.texts.len();
+    pub(super) fn add_file(
+        &mut self,
+        name: &str,
+        bytes: &[u8],
+    ) -> (u32, Result<Arc<str>, Diagnostic>) {
+        let text = u32::try_from(self.sources.len()).unwrap_or(u32::MAX);
+        let exceeds_limits = ZONE_BYTES_MAX < self.bytes.saturating_add(bytes.len())
+            || ZONE_FILES_MAX <= self.sources.len();
         // A place in what is no text is counted in the text before it.
-        let readable = if is_beyond { &[] } else { bytes };
+        let readable = if exceeds_limits { &[] } else { bytes };
         let mut escapes = Vec::new();
-        let (shown, flaw): (Arc<str>, _) = match text::decode(readable) {
+        let (decoded, flaw): (Arc<str>, _) = match text::decode(readable) {
             // Editors of long ago ended lines with CR alone.
-            Ok(whole) if whole.contains('\r') && !whole.contains('\n') => {
-                (Arc::from(whole.replace('\r', "\n")), None)
+            Ok(content) if content.contains('\r') && !content.contains('\n') => {
+                (Arc::from(content.replace('\r', "\n")), None)
             }
-            Ok(whole) => (Arc::from(whole), None),
+            Ok(content) => (Arc::from(content), None),
             Err(TextDecodeError { kind: TextErrorKind::NotUtf8, .. })
-                if has_room_escaped(readable) =>
+                if fits_when_escaped(readable) =>
             {
-                (Arc::from(escape(readable, &mut escapes)), None)
+                (Arc::from(escape_invalid_utf8(readable, &mut escapes)), None)
             }
             Err(TextDecodeError { before, kind: flaw }) => (Arc::from(before), Some(flaw)),
         };
         // A character of two bytes in UTF-16 may have three in UTF-8.
-        self.bytes = self.bytes.saturating_add(bytes.len().max(shown.len()));
-        self.texts.push(SourceText { name: Arc::from(name), whole: Arc::clone(&shown), escapes });
-        let note = |at: usize, says: String, hint: &str| {
-            let mark = SourceMark { text, at: u32::try_from(at).unwrap_or(u32::MAX) };
-            (text, Err(Note::new(mark, says).hint(hint)))
+        self.bytes = self.bytes.saturating_add(bytes.len().max(decoded.len()));
+        self.sources.push(SourceText {
+            name: Arc::from(name),
+            content: Arc::clone(&decoded),
+            escapes,
+        });
+        let diagnostic = |at: usize, message: String, hint: &str| {
+            let mark = SourceMark { source: text, offset: u32::try_from(at).unwrap_or(u32::MAX) };
+            (text, Err(Diagnostic::new(mark, message).hint(hint)))
         };
         if ZONE_BYTES_MAX < self.bytes {
-            let says = format!("the zone's files have more than {} MiB", ZONE_BYTES_MAX >> 20);
-            return note(0, says, "split it into several zones");
+            let message = format!("the zone's files have more than {} MiB", ZONE_BYTES_MAX >> 20);
+            return diagnostic(0, message, "split it into several zones");
         }
-        if ZONE_FILES_MAX < self.texts.len() {
-            let says = format!("more than {ZONE_FILES_MAX} files are included");
-            return note(0, says, "put them together");
+        if ZONE_FILES_MAX < self.sources.len() {
+            let message = format!("more than {ZONE_FILES_MAX} files are included");
+            return diagnostic(0, message, "put them together");
         }
         match flaw {
-            Some(TextErrorKind::NulByte) => note(
-                shown.len(),
+            Some(TextErrorKind::NulByte) => diagnostic(
+                decoded.len(),
                 TextErrorKind::NulByte.to_string(),
                 "write `\\000` for a byte that is zero",
             ),
-            Some(TextErrorKind::NotUtf8) => note(
-                shown.len(),
+            Some(TextErrorKind::NotUtf8) => diagnostic(
+                decoded.len(),
                 TextErrorKind::NotUtf8.to_string(),
                 "save it as UTF-8, or write `\\DDD`",
             ),
-            Some(flaw) => note(shown.len(), flaw.to_string(), flaw.hint()),
-            None => (text, Ok(shown)),
+            Some(flaw) => diagnostic(decoded.len(), flaw.to_string(), flaw.hint()),
+            None => (text, Ok(decoded)),
         }
     }
 
     /// Notes with their lines and columns. Each text is read through once.
-    pub(super) fn resolve(&self, notes: &Notes) -> Vec<ConfigError> {
+    pub(super) fn resolve(&self, diagnostics: &DiagnosticList) -> Vec<ConfigError> {
         let mut marks: BTreeSet<SourceMark> = BTreeSet::new();
-        for note in &notes.kept {
-            marks.insert(note.mark);
-            marks.extend(note.other);
+        for diagnostic in &diagnostics.entries {
+            marks.insert(diagnostic.mark);
+            marks.extend(diagnostic.related);
         }
-        let places: BTreeMap<SourceMark, SourceLocation> = self.places(&marks).collect();
-        let faults = notes.kept.iter().filter_map(|note| {
-            let mut text = note.text.clone();
-            if let Some(other) = note.other.and_then(|other| places.get(&other)) {
-                text = format!("{text} {other}");
+        let locations: BTreeMap<SourceMark, SourceLocation> = self.locations(&marks).collect();
+        let errors = diagnostics.entries.iter().filter_map(|diagnostic| {
+            let mut text = diagnostic.message.clone();
+            if let Some(related) = diagnostic.related.and_then(|related| locations.get(&related)) {
+                text = format!("{text} {related}");
             }
             Some(ConfigError {
-                location: Some(places.get(&note.mark)?.clone()),
+                location: Some(locations.get(&diagnostic.mark)?.clone()),
                 message: text,
-                hint: note.hint.clone(),
+                hint: diagnostic.hint.clone(),
             })
         });
-        faults.collect()
+        errors.collect()
     }
 
     /// The places of marks, which come in order.
-    fn places(
+    fn locations(
         &self,
         marks: &BTreeSet<SourceMark>,
     ) -> impl Iterator<Item = (SourceMark, SourceLocation)> {
         let mut text = u32::MAX;
         let (mut line, mut column, mut before) = (1_u32, 1_u32, 0_usize);
         marks.iter().filter_map(move |mark| {
-            if mark.text != text {
-                (text, line, column, before) = (mark.text, 1, 1, 0);
+            if mark.source != text {
+                (text, line, column, before) = (mark.source, 1, 1, 0);
             }
-            let SourceText { name, whole, escapes } =
-                self.texts.get(usize::try_from(text).ok()?)?;
-            let at = usize::try_from(mark.at).ok()?.min(whole.len());
-            for (offset, letter) in whole.get(before..at).unwrap_or_default().char_indices() {
-                (line, column) = match letter {
+            let SourceText { name, content, escapes } =
+                self.sources.get(usize::try_from(text).ok()?)?;
+            let at = usize::try_from(mark.offset).ok()?.min(content.len());
+            for (offset, ch) in content.get(before..at).unwrap_or_default().char_indices() {
+                (line, column) = match ch {
                     '\n' => (line.saturating_add(1), 1),
-                    _ if is_digit_of(escapes, before + offset) => (line, column),
+                    _ if is_escape_digit(escapes, before + offset) => (line, column),
                     _ => (line, column.saturating_add(1)),
                 };
             }
@@ -220,7 +228,7 @@ impl Texts {
 
 /// A file with `\DDD` for each byte that is no UTF-8 (RFC 1035 §5.1): old zones are in Latin-1, most of them in
 /// remarks alone, and every other name server loads them.
-fn escape(bytes: &[u8], escapes: &mut Vec<usize>) -> String {
+fn escape_invalid_utf8(bytes: &[u8], escapes: &mut Vec<usize>) -> String {
     let bytes = bytes.strip_prefix(text::UTF8_BOM).unwrap_or(bytes);
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -234,13 +242,13 @@ fn escape(bytes: &[u8], escapes: &mut Vec<usize>) -> String {
     text
 }
 
-fn has_room_escaped(bytes: &[u8]) -> bool {
-    let odd: usize = bytes.utf8_chunks().map(|chunk| chunk.invalid().len()).sum();
-    bytes.len().saturating_add(odd.saturating_mul(3)) <= ZONE_BYTES_MAX
+fn fits_when_escaped(bytes: &[u8]) -> bool {
+    let invalid_bytes: usize = bytes.utf8_chunks().map(|chunk| chunk.invalid().len()).sum();
+    bytes.len().saturating_add(invalid_bytes.saturating_mul(3)) <= ZONE_BYTES_MAX
 }
 
 /// Whether an offset is one of the three digits of an escape.
-fn is_digit_of(escapes: &[usize], offset: usize) -> bool {
+fn is_escape_digit(escapes: &[usize], offset: usize) -> bool {
     let after = escapes.partition_point(|escape| *escape < offset);
     let last = after.checked_sub(1).and_then(|index| escapes.get(index));
     last.is_some_and(|escape| offset - escape <= 3)

@@ -6,33 +6,36 @@ use hickory_proto::rr::Name;
 
 /// A name with what it holds, and the names below it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Branch<T> {
+pub(super) struct NameTree<T> {
     /// What the name holds.
     pub(super) value: T,
     /// The names that have one label more, by that label, folded. Boxed, since most names have none.
-    below: Option<Box<Below<T>>>,
+    children: Option<Box<ChildMap<T>>>,
 }
 
 /// Names by their lowest label, folded.
 #[derive(Clone, Debug)]
-struct Below<T>(HashMap<Box<[u8]>, Branch<T>>);
+struct ChildMap<T>(HashMap<Box<[u8]>, NameTree<T>>);
 
-impl<T: Default> Branch<T> {
+impl<T: Default> NameTree<T> {
     /// The name one label below.
-    pub(super) fn get(&self, label: &[u8]) -> Option<&Self> {
+    pub(super) fn child(&self, label: &[u8]) -> Option<&Self> {
         #[cfg(test)]
-        probes::count();
-        self.below.as_ref()?.0.get(FoldedLabel::new(label).as_bytes())
+        probes::increment();
+        self.children.as_ref()?.0.get(FoldedLabel::new(label).as_bytes())
     }
 
     /// The name so many labels below, the highest label first; made where there is none.
-    pub(super) fn grow<'l>(&mut self, labels: impl Iterator<Item = &'l [u8]>) -> &mut Self {
-        let mut branch = self;
+    pub(super) fn get_or_insert<'l>(
+        &mut self,
+        labels: impl Iterator<Item = &'l [u8]>,
+    ) -> &mut Self {
+        let mut node = self;
         for label in labels {
-            let below = branch.below.get_or_insert_with(|| Box::new(Below(HashMap::new())));
-            branch = below.0.entry(FoldedLabel::new(label).as_bytes().into()).or_default();
+            let children = node.children.get_or_insert_with(|| Box::new(ChildMap(HashMap::new())));
+            node = children.0.entry(FoldedLabel::new(label).as_bytes().into()).or_default();
         }
-        branch
+        node
     }
 
     /// Removes the names on a path that hold nothing and have none below them; returns whether this is such a one.
@@ -41,44 +44,45 @@ impl<T: Default> Branch<T> {
         mut labels: impl Iterator<Item = &'l [u8]>,
         is_empty: fn(&T) -> bool,
     ) -> bool {
-        if let (Some(label), Some(below)) = (labels.next().map(FoldedLabel::new), &mut self.below)
-            && below.0.get_mut(label.as_bytes()).is_some_and(|next| next.prune(labels, is_empty))
+        if let (Some(label), Some(children)) =
+            (labels.next().map(FoldedLabel::new), &mut self.children)
+            && children.0.get_mut(label.as_bytes()).is_some_and(|next| next.prune(labels, is_empty))
         {
-            below.0.remove(label.as_bytes());
+            children.0.remove(label.as_bytes());
         }
-        is_empty(&self.value) && self.below.as_ref().is_none_or(|below| below.0.is_empty())
+        is_empty(&self.value) && self.children.as_ref().is_none_or(|children| children.0.is_empty())
     }
 
     /// Takes a name out, with all that is below it.
     pub(super) fn detach<'l>(&mut self, labels: impl Iterator<Item = &'l [u8]>) -> Self {
-        std::mem::take(self.grow(labels))
+        std::mem::take(self.get_or_insert(labels))
     }
 
     /// The names one label below with that label, folded, in no order.
-    pub(super) fn below(&self) -> impl Iterator<Item = (&[u8], &Self)> {
-        let below = self.below.iter().flat_map(|below| &below.0);
-        below.map(|(label, branch)| (&**label, branch))
+    pub(super) fn children(&self) -> impl Iterator<Item = (&[u8], &Self)> {
+        let children = self.children.iter().flat_map(|children| &children.0);
+        children.map(|(label, node)| (&**label, node))
     }
 
-    /// As [`Branch::below`], to be changed.
-    pub(super) fn below_mut(&mut self) -> impl Iterator<Item = (&[u8], &mut Self)> {
-        let below = self.below.iter_mut().flat_map(|below| &mut below.0);
-        below.map(|(label, branch)| (&**label, branch))
+    /// As [`NameTree::children`], to be changed.
+    pub(super) fn children_mut(&mut self) -> impl Iterator<Item = (&[u8], &mut Self)> {
+        let children = self.children.iter_mut().flat_map(|children| &mut children.0);
+        children.map(|(label, node)| (&**label, node))
     }
 
     /// The same tree with other values. It recurses as deep as a name has labels, 127 at most.
-    pub(super) fn map<U>(self, change: &mut impl FnMut(T) -> U) -> Branch<U> {
-        let value = change(self.value);
-        let below = self.below.map(|below| {
-            let below = below.0.into_iter().map(|(label, branch)| (label, branch.map(change)));
-            Box::new(Below(below.collect()))
+    pub(super) fn map<U>(self, transform: &mut impl FnMut(T) -> U) -> NameTree<U> {
+        let value = transform(self.value);
+        let children = self.children.map(|children| {
+            let children = children.0.into_iter().map(|(label, node)| (label, node.map(transform)));
+            Box::new(ChildMap(children.collect()))
         });
-        Branch { value, below }
+        NameTree { value, children }
     }
 }
 
 /// The labels of a name from the top down.
-pub(super) fn downward(name: &Name) -> impl ExactSizeIterator<Item = &[u8]> {
+pub(super) fn labels_from_root(name: &Name) -> impl ExactSizeIterator<Item = &[u8]> {
     name.iter().rev()
 }
 
@@ -117,7 +121,7 @@ pub(crate) mod probes {
         static PROBES: Cell<usize> = const { Cell::new(0) };
     }
 
-    pub(super) fn count() {
+    pub(super) fn increment() {
         PROBES.set(PROBES.get() + 1);
     }
 

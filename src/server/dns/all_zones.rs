@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use lictor_base::model::lock::lock;
 use lictor_base::supervise::spawn_blocking;
-use lictor_dns::responder::primary::{ServedChange, ServedZones};
-use lictor_dns::zone::{StaticZone, Zones};
+use lictor_dns::responder::primary::{ServedZones, ServedZonesChange};
+use lictor_dns::zone::{StaticZone, ZoneSet};
 use lictor_state::catalog::reply::Topic;
 use tokio_util::sync::CancellationToken;
 
@@ -15,7 +15,7 @@ use crate::server::dns::front::Front;
 
 #[derive(Default)]
 pub(super) struct AllZones {
-    pub(super) shown: ArcSwap<Zones>,
+    pub(super) shown: ArcSwap<ZoneSet>,
     served: Mutex<ServedZones>,
     /// The zone files that `dns_zones` also names, by lower-case apex.
     pub(super) seed_files: ArcSwap<BTreeMap<String, Arc<StaticZone>>>,
@@ -34,7 +34,7 @@ pub(super) struct ZoneChanges {
 
 impl Front {
     /// Shows the dynamic zones as the catalog has them now, and other `files` if they are given.
-    pub(super) fn show_zones(&self, files: Option<Zones>) {
+    pub(super) fn show_zones(&self, files: Option<ZoneSet>) {
         let mut served = lock(&self.zones.served);
         let config = self.config.load_full();
         if let Some(files) = files {
@@ -48,16 +48,16 @@ impl Front {
             }
             self.zones.seed_files.store(Arc::new(seed_files));
         }
-        let change = served.follow(&self.reader.load(), &config);
+        let change = served.sync_with(&self.reader.load(), &config);
         // A new pointer would clear the answer caches.
-        if change == ServedChange::Updated(Vec::new()) {
+        if change == ServedZonesChange::Updated(Vec::new()) {
             return;
         }
         self.zones.shown.store(Arc::new(served.zones().clone()));
         let mut changes = lock(&self.zones.changes);
         match change {
-            ServedChange::Rebuilt => changes.is_rebuilt = true,
-            ServedChange::Updated(apexes) => changes.updated.extend(apexes),
+            ServedZonesChange::Rebuilt => changes.is_rebuilt = true,
+            ServedZonesChange::Updated(apexes) => changes.updated.extend(apexes),
         }
     }
 

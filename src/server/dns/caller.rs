@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use lictor_cluster::remote::{ResolveRequest, Visit};
-use lictor_dns::responder::outside::Visitor;
+use lictor_dns::responder::upstream::RemoteCaller;
 use lictor_state::acl::{Authorizer, DnsPermissions, TokenResolver};
 use lictor_state::catalog::prepared::ResolvedQuery;
 
@@ -14,7 +14,7 @@ pub(in crate::server) struct Caller {
     /// Whether the client gets WAN addresses for names of other datacenters.
     pub(super) wants_wan: bool,
     /// Set if the query comes from another datacenter.
-    pub(super) visitor: Option<Visitor>,
+    pub(super) visitor: Option<RemoteCaller>,
     /// The rights of the forwarding agent, and the authorizer that replaces this agent's DNS token for them.
     delegated: Option<(DnsPermissions, Authorizer)>,
 }
@@ -34,7 +34,7 @@ impl Caller {
         let ResolveRequest { client, wants_wan, visit, rights, .. } = request;
         let Some(visit) = visit else { return Self::new(client, wants_wan, rights) };
         let query = visit.query.map(ResolvedQuery::from_remote_datacenter);
-        let visitor = Some(Visitor { wants_wan: visit.wants_wan, query });
+        let visitor = Some(RemoteCaller { wants_wan: visit.wants_wan, query });
         let acl = match &rights {
             Some(rights) => Some(rights.cross_dc_authorizer(tokens).await),
             None => None,

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use lictor_base::model::explanation::{DnsExplanation, ExplainRequest, QuestionReport};
 use lictor_base::supervise::catch_panic;
 use lictor_dns::responder::query::{EdnsOptions, QueryOptions};
-use lictor_dns::responder::{self, Incoming, Known};
+use lictor_dns::responder::{self, IncomingQuery, QueryContext};
 use lictor_state::acl::{Authorizer, DnsPermissions};
 
 use crate::server::dns::caller::Caller;
@@ -26,10 +26,10 @@ impl Front {
         let edns =
             edns.map(|udp_size| EdnsOptions { udp_size, dnssec_ok, ..EdnsOptions::default() });
         let options = QueryOptions { edns, ..QueryOptions::default() };
-        let bytes = responder::query(&enquiry.name, &enquiry.qtype, &options, 0)
+        let bytes = responder::build_query(&enquiry.name, &enquiry.qtype, &options, 0)
             .map_err(|fault| fault.to_string())?;
         let source = SocketAddr::new(enquiry.client, UNKNOWN_PORT);
-        let incoming = Incoming { bytes: &bytes, transport: enquiry.transport, source };
+        let incoming = IncomingQuery { bytes: &bytes, transport: enquiry.transport, source };
         let caller = Caller::new(enquiry.client, self.config.load().translate_wan_addrs, rights);
         let findings = self.fetcher.hold(self, &incoming, &caller).await;
         if findings.is_any_served() {
@@ -45,7 +45,7 @@ impl Front {
 }
 
 /// Says in the log why a question found nothing. It is answered once more for that, station by station.
-pub(in crate::server::dns) fn tell_reason(known: &Known<'_>, incoming: &Incoming<'_>) {
+pub(in crate::server::dns) fn tell_reason(known: &QueryContext<'_>, incoming: &IncomingQuery<'_>) {
     let mut rng = fastrand::Rng::with_seed(0);
     let explain = || responder::explain::explain(known, incoming, &mut rng, known.acl);
     // As for the answer itself: no bug may take the thread.

@@ -12,8 +12,13 @@ use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::prepared_query::QueryFailover;
 use lictor_base::supervise::catch_panic;
 use lictor_dns::forward::Forwarder;
-use lictor_dns::responder::outside::{Ask, Failure, Fetched, Lack, NoExcerpt, Outside, Visitor};
-use lictor_dns::responder::{self, DnsTransport, Incoming, Known, Outgoing, Worker};
+use lictor_dns::responder::upstream::{
+    ExcerptMiss, PendingLookup, RemoteCaller, UpstreamError, UpstreamQuery, UpstreamResult,
+    UpstreamSource,
+};
+use lictor_dns::responder::{
+    self, DnsTransport, DnsWorker, IncomingQuery, QueryContext, QueryDisposition,
+};
 use lictor_state::catalog::view::ExcerptSet;
 use lictor_state::catalog::{Catalog, ExcerptKey, View};
 use tokio::sync::Semaphore;
@@ -27,7 +32,7 @@ use crate::server::dns::servers::DnsServers;
 
 /// A query that waits.
 pub(in crate::server) struct WaitingQuery {
-    pub(in crate::server) lacks: Vec<Lack>,
+    pub(in crate::server) lacks: Vec<PendingLookup>,
     pub(in crate::server) bytes: Vec<u8>,
     pub(in crate::server) transport: DnsTransport,
     pub(in crate::server) source: SocketAddr,
@@ -45,23 +50,23 @@ pub(in crate::server) struct Fetcher {
     places: Semaphore,
     /// Makes and counts their answers, which nobody asks for twice: the forwarder remembers what they are
     /// made of.
-    desk: Mutex<(Worker, Meter)>,
+    desk: Mutex<(DnsWorker, Meter)>,
 }
 
 /// What came of what a query lacks.
 #[derive(Default)]
 pub(in crate::server) struct FetchedFacts {
-    asked: Vec<(Ask, Fetched)>,
-    missing: Vec<(ExcerptKey, NoExcerpt)>,
-    served: Vec<(Ask, Fetched)>,
+    asked: Vec<(UpstreamQuery, UpstreamResult)>,
+    missing: Vec<(ExcerptKey, ExcerptMiss)>,
+    served: Vec<(UpstreamQuery, UpstreamResult)>,
 }
 
 enum FetchOutcome {
-    Asked(Ask, Fetched),
+    Asked(UpstreamQuery, UpstreamResult),
     /// The View has it now.
     Held,
-    Missing(ExcerptKey, NoExcerpt),
-    Served(Ask, Fetched),
+    Missing(ExcerptKey, ExcerptMiss),
+    Served(UpstreamQuery, UpstreamResult),
 }
 
 impl Fetcher {
@@ -72,7 +77,7 @@ impl Fetcher {
         node: &NodeName,
         rng: fastrand::Rng,
     ) -> Self {
-        let desk = (Worker::without_cache(rng), Meter::waiting(node));
+        let desk = (DnsWorker::without_cache(rng), Meter::waiting(node));
         let places = Semaphore::new(DNS_QUERIES_WAITING_MAX);
         Self { forwarder, servers, datacenters, places, desk: Mutex::new(desk) }
     }
@@ -101,8 +106,8 @@ impl Fetcher {
             front.await_stored_catalog().await;
         }
         for lack in &lacks {
-            if let Lack::Ask(ask) = lack {
-                self.forwarder.asked_by(caller.client, ask);
+            if let PendingLookup::Recursor(ask) = lack {
+                self.forwarder.observe_client_query(caller.client, ask);
             }
         }
         // Each round follows an alias further; chains are bounded, and so are rounds. A service that is too large to be
@@ -113,7 +118,7 @@ impl Fetcher {
             findings.extend(join_all(found).await);
             let outside = self.heard(&findings, Some(caller));
             let (bytes, transport) = (&*waiting.bytes, waiting.transport);
-            let incoming = Incoming { bytes, transport, source: waiting.source };
+            let incoming = IncomingQuery { bytes, transport, source: waiting.source };
             match self.answer(front, &outside, &incoming) {
                 Ok(reply) => return reply,
                 Err(more) => lacks = more,
@@ -126,7 +131,7 @@ impl Fetcher {
     pub(in crate::server) async fn hold(
         &self,
         front: &Front,
-        incoming: &Incoming<'_>,
+        incoming: &IncomingQuery<'_>,
         caller: &Caller,
     ) -> FetchedFacts {
         let mut findings = FetchedFacts::default();
@@ -135,14 +140,14 @@ impl Fetcher {
         // What is held may lag behind a change of this moment.
         join_all(self.needs(front, incoming).iter().map(|key| servers.renew(key))).await;
         for _ in 0..=DNS_CNAME_CHAIN_MAX {
-            let Outgoing::Fetch(mut lacks) = ({
+            let QueryDisposition::Fetch(mut lacks) = ({
                 let outside = self.heard(&findings, None);
                 let (moment, mut worker) = (front.moment(), front.worker());
                 front.respond_with(&moment, &outside, incoming, &mut worker, &mut Vec::new())
             }) else {
                 break;
             };
-            lacks.retain(|lack| !matches!(lack, Lack::Ask(_)));
+            lacks.retain(|lack| !matches!(lack, PendingLookup::Recursor(_)));
             if lacks.is_empty() {
                 break;
             }
@@ -153,15 +158,18 @@ impl Fetcher {
     }
 
     /// What an answer takes of the catalog, be it held or not.
-    fn needs(&self, front: &Front, incoming: &Incoming<'_>) -> Vec<ExcerptKey> {
+    fn needs(&self, front: &Front, incoming: &IncomingQuery<'_>) -> Vec<ExcerptKey> {
         let (moment, outside) = (front.moment(), self.heard(FetchedFacts::NONE, None));
         let nothing = View::from_excerpts(Catalog::default(), ExcerptSet::default());
-        let known = Known { view: &nothing, ..front.known(&moment, &outside) };
+        let known = QueryContext { view: &nothing, ..front.known(&moment, &outside) };
         let answer = || responder::respond(&known, incoming, &mut front.worker(), &mut Vec::new());
-        let Ok(Outgoing::Fetch(lacks)) = catch_panic(answer) else { return Vec::new() };
+        let Ok(QueryDisposition::Fetch(lacks)) = catch_panic(answer) else { return Vec::new() };
         let needs = lacks.into_iter().filter_map(|lack| match lack {
-            Lack::Excerpt(key) => Some(key),
-            Lack::Ask(_) | Lack::Server(_) | Lack::Datacenter(..) | Lack::Failover(..) => None,
+            PendingLookup::Excerpt(key) => Some(key),
+            PendingLookup::Recursor(_)
+            | PendingLookup::Server(_)
+            | PendingLookup::Datacenter(..)
+            | PendingLookup::Failover(..) => None,
         });
         needs.collect()
     }
@@ -183,26 +191,26 @@ impl Fetcher {
         &self,
         front: &Front,
         outside: &Heard<'_>,
-        incoming: &Incoming<'_>,
-    ) -> Result<Option<Vec<u8>>, Vec<Lack>> {
+        incoming: &IncomingQuery<'_>,
+    ) -> Result<Option<Vec<u8>>, Vec<PendingLookup>> {
         let mut desk = lock(&self.desk);
         let (worker, meter) = &mut *desk;
         let mut reply = Vec::new();
         let moment = front.moment_for(outside.caller);
         match front.respond_with(&moment, outside, incoming, worker, &mut reply) {
-            Outgoing::Reply(said) => {
+            QueryDisposition::Reply(said) => {
                 meter.count(&said);
                 Ok(Some(reply))
             }
-            Outgoing::Fetch(lacks) => Err(lacks),
-            Outgoing::Ignore | Outgoing::ForPrimary => Ok(None),
+            QueryDisposition::Fetch(lacks) => Err(lacks),
+            QueryDisposition::Ignore | QueryDisposition::ForPrimary => Ok(None),
         }
     }
 
     async fn fetch(
         &self,
         front: &Front,
-        lack: Lack,
+        lack: PendingLookup,
         caller: &Caller,
         may_fetch: bool,
     ) -> FetchOutcome {
@@ -210,40 +218,44 @@ impl Fetcher {
         let datacenters = self.datacenters.as_ref().filter(|_| may_fetch);
         let servers = self.servers.as_ref().filter(|_| may_fetch);
         match (lack, servers) {
-            (Lack::Ask(ask), _) if may_fetch => {
+            (PendingLookup::Recursor(ask), _) if may_fetch => {
                 let fetched = self.forwarder.fetch(ask.clone()).await;
                 FetchOutcome::Asked(ask, fetched)
             }
-            (Lack::Ask(ask), _) => FetchOutcome::Asked(ask, Fetched::Failed(Failure::Overloaded)),
-            (Lack::Excerpt(key), Some(servers)) => match servers.follow(&key).await {
+            (PendingLookup::Recursor(ask), _) => {
+                FetchOutcome::Asked(ask, UpstreamResult::Failed(UpstreamError::Overloaded))
+            }
+            (PendingLookup::Excerpt(key), Some(servers)) => match servers.follow(&key).await {
                 None => FetchOutcome::Held,
                 Some(why) => FetchOutcome::Missing(key, why),
             },
-            (Lack::Excerpt(key), None) => FetchOutcome::Missing(key, NoExcerpt::Failed),
+            (PendingLookup::Excerpt(key), None) => FetchOutcome::Missing(key, ExcerptMiss::Failed),
             // A server knows the way to other datacenters.
             (
-                Lack::Server(ask) | Lack::Datacenter(_, ask) | Lack::Failover(.., ask),
+                PendingLookup::Server(ask)
+                | PendingLookup::Datacenter(_, ask)
+                | PendingLookup::Failover(.., ask),
                 Some(servers),
             ) => {
                 let fetched = servers.ask(&ask, &forwarded()).await;
                 FetchOutcome::Served(ask, fetched)
             }
-            (Lack::Server(ask), None) => {
-                FetchOutcome::Served(ask, Fetched::Failed(Failure::Overloaded))
+            (PendingLookup::Server(ask), None) => {
+                FetchOutcome::Served(ask, UpstreamResult::Failed(UpstreamError::Overloaded))
             }
-            (Lack::Datacenter(name, ask), None) => {
+            (PendingLookup::Datacenter(name, ask), None) => {
                 let fetched = match datacenters {
                     Some(known) => datacenters::ask(known, &name, &ask, &forwarded()).await,
-                    None => Fetched::Failed(Failure::Overloaded),
+                    None => UpstreamResult::Failed(UpstreamError::Overloaded),
                 };
                 FetchOutcome::Served(ask, fetched)
             }
-            (Lack::Failover(query, candidates, ask), None) => {
+            (PendingLookup::Failover(query, candidates, ask), None) => {
                 let fetched = match datacenters {
                     Some(known) => {
                         datacenters::fail_over(known, &query, &candidates, &ask, &forwarded()).await
                     }
-                    None => Fetched::Failed(Failure::Overloaded),
+                    None => UpstreamResult::Failed(UpstreamError::Overloaded),
                 };
                 FetchOutcome::Served(ask, fetched)
             }
@@ -281,45 +293,45 @@ pub(in crate::server) struct Heard<'a> {
     caller: Option<&'a Caller>,
 }
 
-impl Outside for Heard<'_> {
-    fn look(&self, ask: &Ask) -> Option<Fetched> {
+impl UpstreamSource for Heard<'_> {
+    fn recursor_result(&self, ask: &UpstreamQuery) -> Option<UpstreamResult> {
         if let Some((_, fetched)) = self.findings.asked.iter().find(|(asked, _)| asked == ask) {
             return Some(fetched.clone());
         }
         // A probe that comes back proves a loop, and would go round in it.
         let forwarder = &self.fetcher.forwarder;
-        if forwarder.sees(&ask.name) {
-            return Some(Fetched::Failed(Failure::Loop));
+        if forwarder.intercept_loop_probe(&ask.name) {
+            return Some(UpstreamResult::Failed(UpstreamError::Loop));
         }
-        forwarder.cached(ask)
+        forwarder.lookup_cached(ask)
     }
 
-    fn excerpt(&self, key: &ExcerptKey) -> Option<NoExcerpt> {
+    fn excerpt_miss(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
         self.findings.missing.iter().find(|(missing, _)| missing == key).map(|(_, why)| *why)
     }
 
-    fn look_at_server(&self, ask: &Ask) -> Option<Fetched> {
+    fn server_result(&self, ask: &UpstreamQuery) -> Option<UpstreamResult> {
         let served = self.findings.served.iter().find(|(asked, _)| asked == ask);
         served.map(|(_, fetched)| fetched.clone())
     }
 
-    fn reaches(&self, folded_datacenter: &str) -> bool {
+    fn can_reach_datacenter(&self, folded_datacenter: &str) -> bool {
         // Nobody asks on for somebody else: two datacenters may each take a name for the other's.
-        self.visitor().is_none()
+        self.remote_caller().is_none()
             && match &self.fetcher.datacenters {
                 Some(known) => known.has_other(folded_datacenter),
                 None => self.fetcher.servers.is_some(),
             }
     }
 
-    fn failovers(&self, failover: &QueryFailover) -> Vec<Datacenter> {
+    fn failover_datacenters(&self, failover: &QueryFailover) -> Vec<Datacenter> {
         // A query that another datacenter sent along is asked here only; its own servers go on.
-        let is_lent = self.visitor().is_some_and(|visitor| visitor.query.is_some());
+        let is_lent = self.remote_caller().is_some_and(|visitor| visitor.query.is_some());
         let known = self.fetcher.datacenters.as_ref().filter(|_| !is_lent);
         known.map(|known| failover.candidates(&known.others())).unwrap_or_default()
     }
 
-    fn visitor(&self) -> Option<&Visitor> {
+    fn remote_caller(&self) -> Option<&RemoteCaller> {
         self.caller?.visitor.as_ref()
     }
 

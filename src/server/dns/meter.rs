@@ -7,7 +7,7 @@ use std::time::Instant;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
 use lictor_base::model::name::NodeName;
-use lictor_dns::responder::{DnsTransport, Said};
+use lictor_dns::responder::{AnswerStats, DnsTransport};
 use metrics::{Counter, Histogram};
 
 use crate::server::clock;
@@ -88,9 +88,9 @@ impl Meter {
         }
     }
 
-    pub(in crate::server) fn count(&mut self, said: &Said) {
+    pub(in crate::server) fn count(&mut self, said: &AnswerStats) {
         self.answered += 1;
-        self.answered_ptr += usize::from(said.kind == Some(RecordType::PTR));
+        self.answered_ptr += usize::from(said.qtype == Some(RecordType::PTR));
         self.queries.increment(1);
         if said.is_cached { &self.hits } else { &self.misses }.increment(1);
         if said.is_truncated {
@@ -99,7 +99,7 @@ impl Meter {
         if said.is_stale {
             self.stale.increment(1);
         }
-        let (kind, kind_word) = kind_of(said.kind);
+        let (kind, kind_word) = kind_of(said.qtype);
         let (rcode, rcode_word) = rcode_of(said.rcode);
         if let Some(counter) = self.answers.get_mut(kind).and_then(|row| row.get_mut(rcode)) {
             let transport = self.transport;

@@ -155,8 +155,8 @@ impl Dns {
     pub(in crate::server) async fn reload_forwarder(
         &self,
         config: &Config,
-    ) -> Result<(), forward::Fault> {
-        self.forwarder.configure(&config.forward).await
+    ) -> Result<(), forward::ForwardError> {
+        self.forwarder.reconfigure(&config.forward).await
     }
 
     /// Answers by a new configuration, and from zone files as they are now.

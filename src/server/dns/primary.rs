@@ -13,9 +13,9 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::repeats::RepeatSuppressor;
 use lictor_base::model::zone_update::{UpdateOutcome, ZoneUpdate};
 use lictor_base::supervise::spawn_blocking;
-use lictor_dns::responder::outside::Nothing;
-use lictor_dns::responder::primary::{self, PrimaryTask, Refusal, Replier, Transfer};
-use lictor_dns::responder::{DnsTransport, Incoming};
+use lictor_dns::responder::primary::{self, PrimaryError, PrimaryTask, ReplyBuilder, ZoneTransfer};
+use lictor_dns::responder::upstream::NoUpstream;
+use lictor_dns::responder::{DnsTransport, IncomingQuery};
 use lictor_state::catalog::Command;
 use lictor_state::catalog::reply::Reply;
 use lictor_state::cluster::{ProposeError, Proposer};
@@ -102,7 +102,7 @@ impl Primary {
         }
     }
 
-    fn count_update(&self, key: &str) -> Result<(), Refusal> {
+    fn count_update(&self, key: &str) -> Result<(), PrimaryError> {
         let ((second, counts), now) = (&mut *lock(&self.rates), clock::now().0 / 1_000);
         if std::mem::replace(second, now) != now {
             counts.clear();
@@ -114,12 +114,12 @@ impl Primary {
         if *count <= UPDATES_PER_SECOND_MAX {
             Ok(())
         } else {
-            Err(Refusal::new(ResponseCode::Refused, cause()))
+            Err(PrimaryError::new(ResponseCode::Refused, cause()))
         }
     }
 
-    pub(super) async fn commit(&self, update: &ZoneUpdate) -> Result<UpdateOutcome, Refusal> {
-        let failed = |cause: &str| Refusal::new(ResponseCode::ServFail, cause);
+    pub(super) async fn commit(&self, update: &ZoneUpdate) -> Result<UpdateOutcome, PrimaryError> {
+        let failed = |cause: &str| PrimaryError::new(ResponseCode::ServFail, cause);
         let propose = self.propose.as_ref().ok_or_else(|| failed("this agent is no server"))?;
         let once =
             || propose.propose(&Principal::Agent, Command::ZoneUpdate(Box::new(update.clone())));
@@ -132,7 +132,7 @@ impl Primary {
             // A retry cannot help, so the client must not see a temporary error.
             let is_final = matches!(fault, ProposeError::TooLarge { .. });
             let rcode = if is_final { ResponseCode::Refused } else { ResponseCode::ServFail };
-            Refusal::new(rcode, fault.to_string())
+            PrimaryError::new(rcode, fault.to_string())
         };
         let Reply::Updated(outcome) = reply.map_err(refusal)? else {
             return Err(failed("the leader has an older version, which takes no updates"));
@@ -142,11 +142,11 @@ impl Primary {
 }
 
 impl Front {
-    /// Begins to answer a message of [`Outgoing::ForPrimary`](lictor_dns::responder::Outgoing::ForPrimary); nothing where too
+    /// Begins to answer a message of [`QueryDisposition::ForPrimary`](lictor_dns::responder::QueryDisposition::ForPrimary); nothing where too
     /// many are under way.
     pub(in crate::server) fn begin_as_primary(
         self: &Arc<Self>,
-        incoming: &Incoming<'_>,
+        incoming: &IncomingQuery<'_>,
     ) -> Option<BoxFuture<'static, Replies>> {
         let draw = || self.primary.next_nonce.fetch_add(1, Ordering::Relaxed);
         self.begin_with_nonce(incoming, primary::needs_nonce(incoming).then(draw))
@@ -155,7 +155,7 @@ impl Front {
     /// The same with the nonce of the agent that received the message.
     pub(super) fn begin_with_nonce(
         self: &Arc<Self>,
-        incoming: &Incoming<'_>,
+        incoming: &IncomingQuery<'_>,
         nonce: Option<u64>,
     ) -> Option<BoxFuture<'static, Replies>> {
         let place = Arc::clone(&self.primary.requests).try_acquire_owned().ok()?;
@@ -174,7 +174,7 @@ impl Front {
         let (incoming, client) = (message.incoming(), message.source.ip());
         if let Some(servers) = self.fetcher.servers() {
             let refused =
-                primary::refuse_forwarding(&self.known(&self.moment(), &Nothing), &incoming);
+                primary::forwarding_refusal(&self.known(&self.moment(), &NoUpstream), &incoming);
             if let Some((replier, refusal)) = refused {
                 return Some(self.conclude(replier, Err(refusal), client));
             }
@@ -183,12 +183,13 @@ impl Front {
                 None => Replies::failure(incoming.bytes),
             });
         }
-        let (mut replier, task) = primary::admit(&self.known(&self.moment(), &Nothing), &incoming)?;
+        let (mut replier, task) =
+            primary::admit_request(&self.known(&self.moment(), &NoUpstream), &incoming)?;
         let done = match task {
             Ok(PrimaryTask::Query(query)) => {
                 let answer =
                     self.complete(Vec::new(), query, message.transport, message.source).await;
-                return Some(answer.map(|answer| replier.answer(answer, clock::now())).into());
+                return Some(answer.map(|answer| replier.sign_answer(answer, clock::now())).into());
             }
             Ok(PrimaryTask::Transfer) => match self.primary.transfers.take(client).await {
                 Some(place) => {
@@ -196,9 +197,10 @@ impl Front {
                         .await
                         .ok();
                 }
-                None => {
-                    Err(Refusal::new(ResponseCode::ServFail, "too many transfers are under way"))
-                }
+                None => Err(PrimaryError::new(
+                    ResponseCode::ServFail,
+                    "too many transfers are under way",
+                )),
             },
             Ok(PrimaryTask::Update(key, mut update)) => {
                 // A receipt without a nonce belongs to a message that arrived in clear text, and may have been captured.
@@ -215,16 +217,16 @@ impl Front {
     fn transfer(
         &self,
         message: &HeldMessage,
-        mut replier: Replier,
+        mut replier: ReplyBuilder,
         place: TransferPlace,
     ) -> Replies {
         let client = message.source.ip();
-        match primary::transfer(
-            &self.known(&self.moment(), &Nothing),
+        match primary::build_transfer(
+            &self.known(&self.moment(), &NoUpstream),
             &message.incoming(),
             &mut replier,
         ) {
-            Ok(Transfer { zone, messages, records, warning }) => {
+            Ok(ZoneTransfer { zone, messages, record_count: records, warning }) => {
                 metrics::counter!("lictor.dns.primary.transfers").increment(1);
                 tracing::debug!(zone, %client, records, "Transferring zone");
                 if let Some(cause) = warning {
@@ -241,7 +243,7 @@ impl Front {
         key: &str,
         update: &ZoneUpdate,
         client: IpAddr,
-    ) -> Result<ResponseCode, Refusal> {
+    ) -> Result<ResponseCode, PrimaryError> {
         // Whoever repeats a message that they overheard must not use up the key's rate.
         let known = self.reader.load().update_outcome(update.receipt);
         let outcome = match known {
@@ -260,25 +262,25 @@ impl Front {
         };
         // The client's next question finds what it wrote.
         self.catch_up_zones().await;
-        primary::judge_outcome(update, outcome)
+        primary::outcome_to_rcode(update, outcome)
     }
 
     fn conclude(
         &self,
-        mut replier: Replier,
-        done: Result<ResponseCode, Refusal>,
+        mut replier: ReplyBuilder,
+        done: Result<ResponseCode, PrimaryError>,
         client: IpAddr,
     ) -> Replies {
-        let rcode = done.unwrap_or_else(|Refusal { rcode, cause }| {
+        let rcode = done.unwrap_or_else(|PrimaryError { rcode, cause }| {
             metrics::counter!("lictor.dns.primary.refusals").increment(1);
             self.primary.warn(client, "A DNS request was not carried out", &cause);
             rcode
         });
-        Some(replier.code(rcode, clock::now())).into()
+        Some(replier.rcode_reply(rcode, clock::now())).into()
     }
 }
 
-/// An [`Incoming`] that owns its bytes.
+/// An [`IncomingQuery`] that owns its bytes.
 struct HeldMessage {
     bytes: Vec<u8>,
     transport: DnsTransport,
@@ -286,12 +288,12 @@ struct HeldMessage {
 }
 
 impl HeldMessage {
-    fn of(&Incoming { bytes, transport, source }: &Incoming<'_>) -> Self {
+    fn of(&IncomingQuery { bytes, transport, source }: &IncomingQuery<'_>) -> Self {
         Self { bytes: bytes.to_vec(), transport, source }
     }
 
-    fn incoming(&self) -> Incoming<'_> {
-        Incoming { bytes: &self.bytes, transport: self.transport, source: self.source }
+    fn incoming(&self) -> IncomingQuery<'_> {
+        IncomingQuery { bytes: &self.bytes, transport: self.transport, source: self.source }
     }
 }
 

@@ -14,8 +14,8 @@ use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::limits::NOTIFY_INTERVAL;
 use lictor_base::model::lock::lock;
 use lictor_base::model::principal::Principal;
-use lictor_dns::responder::outside::Nothing;
-use lictor_dns::responder::primary::{notification, serial_of};
+use lictor_dns::responder::primary::{build_notify, zone_serial};
+use lictor_dns::responder::upstream::NoUpstream;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::apply::DnsSettingsChanged;
@@ -118,13 +118,13 @@ impl Front {
 
     fn due(&self, schedule: &mut NotifySchedule) -> Vec<Notice> {
         let moment = self.moment();
-        let known = self.known(&moment, &Nothing);
+        let known = self.known(&moment, &NoUpstream);
         let notice =
             |(zone, serial, NotifyTarget { secondary, key }): (String, u32, NotifyTarget)| {
-                let message = notification(&known, &zone, key.as_deref(), rand::random())?;
+                let message = build_notify(&known, &zone, key.as_deref(), rand::random())?;
                 Some(Notice { zone, secondary, serial, message })
             };
-        schedule.due(|zone| serial_of(&known, zone)).into_iter().filter_map(notice).collect()
+        schedule.due(|zone| zone_serial(&known, zone)).into_iter().filter_map(notice).collect()
     }
 
     /// A secondary that does not take it gets it again in each round, so that it is current soon after it works again.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use lictor_config::LoadedZones;
-use lictor_dns::zone::{StaticZone, Zones};
+use lictor_dns::zone::{StaticZone, ZoneSet};
 
 /// The zones in use, each with its file.
 #[derive(Clone, Default)]
@@ -32,8 +32,8 @@ impl ZoneFiles {
     }
 
     /// The zones, to be looked into.
-    pub(in crate::server) fn zones(&self) -> Zones {
-        Zones::new(self.zones.iter().map(|(_, zone)| Arc::clone(zone)))
+    pub(in crate::server) fn zones(&self) -> ZoneSet {
+        ZoneSet::new(self.zones.iter().map(|(_, zone)| Arc::clone(zone)))
     }
 }
 

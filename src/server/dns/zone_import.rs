@@ -6,7 +6,7 @@ use hickory_proto::op::ResponseCode;
 use lictor_base::model::limits::TSIG_FUDGE_SECONDS;
 use lictor_base::model::zone_update::{UpdateOutcome, UpdateReceipt};
 use lictor_base::supervise::spawn_blocking;
-use lictor_dns::responder::primary::{Refusal, ZoneImport};
+use lictor_dns::responder::primary::{PrimaryError, ZoneImport};
 
 use crate::server::clock;
 use crate::server::dns::front::Front;
@@ -29,14 +29,14 @@ impl Front {
                         "Ignoring a zone file: the catalog already has this dynamic zone"
                     );
                 }
-                Err(Refusal { rcode: ResponseCode::Refused, cause }) => {
+                Err(PrimaryError { rcode: ResponseCode::Refused, cause }) => {
                     tracing::error!(
                         zone,
                         cause,
                         "A dynamic zone is served from its file and refuses updates"
                     );
                 }
-                Err(Refusal { cause, .. }) => {
+                Err(PrimaryError { cause, .. }) => {
                     tracing::debug!(zone, cause, "The import of a zone file will be retried");
                     return;
                 }
@@ -50,7 +50,7 @@ impl Front {
     ///
     /// # Errors
     /// REFUSED if the file cannot be imported, and SERVFAIL if the command was not committed.
-    pub(super) async fn import_zone_file(&self, zone: &str) -> Result<bool, Refusal> {
+    pub(super) async fn import_zone_file(&self, zone: &str) -> Result<bool, PrimaryError> {
         let file = self.zones.seed_files.load().get(zone).cloned();
         let stored = self.reader.load().dynamic_zone(zone).cloned();
         let Some(file) = file.filter(|_| stored.as_ref().is_none_or(|stored| stored.is_reset))
@@ -61,10 +61,10 @@ impl Front {
         let import = spawn_blocking(move || ZoneImport::new(&file))
             .await
             .map_err(|_| {
-                Refusal::new(ResponseCode::ServFail, "the import of a zone file panicked")
+                PrimaryError::new(ResponseCode::ServFail, "the import of a zone file panicked")
             })?
             .map_err(|error| {
-                Refusal::new(
+                PrimaryError::new(
                     ResponseCode::Refused,
                     format!("the file of `{zone}` cannot be imported: {error}"),
                 )

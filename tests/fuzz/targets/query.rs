@@ -7,8 +7,10 @@ use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::rdata::{A, CNAME, SOA, TXT};
 use hickory_proto::rr::{Name, RData, Record};
 use lictor_base::model::limits::UDP_ANSWER_BYTES_MAX;
-use lictor_dns::responder::outside::{Ask, Failure, Fetched, Outside, Told};
-use lictor_dns::responder::{DnsTransport, Worker, text};
+use lictor_dns::responder::upstream::{
+    UpstreamAnswer, UpstreamError, UpstreamQuery, UpstreamResult, UpstreamSource,
+};
+use lictor_dns::responder::{DnsTransport, DnsWorker, text};
 
 use super::world::{ODD, PLAIN, World};
 
@@ -19,7 +21,7 @@ pub(crate) fn query(bytes: &[u8]) {
 }
 
 fn check(world: &World, bytes: &[u8]) {
-    let mut worker = Worker::new(fastrand::Rng::with_seed(0));
+    let mut worker = DnsWorker::new(fastrand::Rng::with_seed(0));
     // The same question in other letters comes first: what was kept for it has to serve this one too.
     let other = in_other_letters(bytes);
     for transport in [DnsTransport::Udp, DnsTransport::Tcp, DnsTransport::Tls] {
@@ -40,7 +42,7 @@ fn check(world: &World, bytes: &[u8]) {
 
 /// Checks a reply against the query.
 fn check_reply(bytes: &[u8], transport: DnsTransport, reply: &[u8]) {
-    let shown = text::show(reply);
+    let shown = text::format_message(reply);
     assert!(shown.starts_with("status "), "{shown}");
     let sent = Sent::read(bytes);
     assert_eq!(reply[..2], bytes[..2], "the id\n{shown}");
@@ -152,13 +154,19 @@ fn u16_at(bytes: &[u8], at: usize) -> u16 {
 /// Recursors that know everything: what they say depends on its name alone.
 struct Somebody;
 
-impl Outside for Somebody {
-    fn look(&self, ask: &Ask) -> Option<Fetched> {
+impl UpstreamSource for Somebody {
+    fn recursor_result(&self, ask: &UpstreamQuery) -> Option<UpstreamResult> {
         let name = || ask.name.clone();
-        let name_of = |text| lictor_dns::zone::zone_name(text).unwrap();
+        let name_of = |text| lictor_dns::zone::parse_zone_name(text).unwrap();
         let told = |rcode, answers, authorities| {
-            let told = Told { rcode, answers, authorities, additionals: Vec::new(), stale: None };
-            Some(Fetched::Told(Arc::new(told)))
+            let told = UpstreamAnswer {
+                rcode,
+                answers,
+                authorities,
+                additionals: Vec::new(),
+                stale_for: None,
+            };
+            Some(UpstreamResult::Answered(Arc::new(told)))
         };
         let record = |owner: Name, data| Record::from_rdata(owner, 60, data);
         let soa = || {
@@ -166,14 +174,14 @@ impl Outside for Somebody {
             record(name_of("example.org"), RData::SOA(SOA::new(server, mailbox, 1, 2, 3, 4, 5)))
         };
         let alias = |to| record(name(), RData::CNAME(CNAME(name_of(to))));
-        let kind = u16::from(ask.kind);
+        let kind = u16::from(ask.qtype);
         let sum: usize = ask.name.iter().flatten().map(|byte| usize::from(*byte)).sum();
         match sum % 8 {
             0 => told(ResponseCode::NXDomain, Vec::new(), vec![soa()]),
             1 => told(ResponseCode::NoError, Vec::new(), vec![soa()]),
             2 => told(ResponseCode::NoError, vec![alias("web.service.consul")], Vec::new()),
             3 => told(ResponseCode::NoError, vec![alias("www.example.org")], Vec::new()),
-            4 => Some(Fetched::Failed(Failure::Unreachable)),
+            4 => Some(UpstreamResult::Failed(UpstreamError::Unreachable)),
             5 if kind == 16 => {
                 let text = RData::TXT(TXT::try_new([&[b'x'; 250][..]; 40].into_iter()).unwrap());
                 told(ResponseCode::NoError, vec![record(name(), text)], Vec::new())

@@ -5,18 +5,20 @@ use std::sync::{Arc, LazyLock};
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{DNSClass, RecordType};
-use lictor_dns::forward::hear;
-use lictor_dns::responder::outside::{Ask, Fetched, Outside, Told};
+use lictor_dns::forward::classify_fuzzed_reply;
 use lictor_dns::responder::query::EdnsOptions;
-use lictor_dns::responder::{DnsTransport, QueryOptions, Worker, query, text};
+use lictor_dns::responder::upstream::{
+    UpstreamAnswer, UpstreamQuery, UpstreamResult, UpstreamSource,
+};
+use lictor_dns::responder::{DnsTransport, DnsWorker, QueryOptions, build_query, text};
 
 use super::world::ODD;
 
 /// Judges bytes as a reply, and answers with what is believed of it.
 pub(crate) fn reply(bytes: &[u8]) {
-    let hearing = hear(&ASK, ID, LETTERS, bytes).unwrap();
+    let hearing = classify_fuzzed_reply(&ASK, ID, LETTERS, bytes).unwrap();
     let question = &hearing.query[HEAD_BYTES..QUESTION_END];
-    for (told, is_udp) in [(hearing.by_udp, true), (hearing.by_tcp, false)] {
+    for (told, is_udp) in [(hearing.over_udp, true), (hearing.over_tcp, false)] {
         let Some(told) = told else { continue };
         let echo = &bytes[HEAD_BYTES..QUESTION_END];
         assert_eq!(bytes[..2], hearing.query[..2], "another id");
@@ -29,7 +31,7 @@ pub(crate) fn reply(bytes: &[u8]) {
     }
 }
 
-fn check_told(told: &Told) {
+fn check_told(told: &UpstreamAnswer) {
     let rcode = told.rcode;
     assert!(matches!(rcode, ResponseCode::NoError | ResponseCode::NXDomain), "{rcode}");
     for record in told.answers.iter().chain(&told.authorities).chain(&told.additionals) {
@@ -40,16 +42,16 @@ fn check_told(told: &Told) {
 }
 
 /// Answers a client with it: once as what was asked for, once as what aliases lead to.
-fn tell_on(told: Told) {
-    let fetched = Always(Fetched::Told(Arc::new(told)));
+fn tell_on(told: UpstreamAnswer) {
+    let fetched = Always(UpstreamResult::Answered(Arc::new(told)));
     let edns = EdnsOptions { dnssec_ok: true, ..EdnsOptions::default() };
     let secure = QueryOptions { edns: Some(edns), ..QueryOptions::default() };
     for name in ["www.example.org", "outside.alias.test", "mx.alias.test", "named.service.consul"] {
-        let bytes = query(name, "A", &secure, ID).unwrap();
-        let mut worker = Worker::new(fastrand::Rng::with_seed(0));
+        let bytes = build_query(name, "A", &secure, ID).unwrap();
+        let mut worker = DnsWorker::new(fastrand::Rng::with_seed(0));
         for (transport, size_max) in [(DnsTransport::Udp, 1_232), (DnsTransport::Tcp, 65_535)] {
             let reply = ODD.ask(&bytes, transport, &fetched, &mut worker).unwrap();
-            let shown = text::show(&reply);
+            let shown = text::format_message(&reply);
             assert!(shown.starts_with("status "), "{name}: {shown}");
             assert!(shown.contains("\nedns version 0"), "{name}: {shown}");
             assert!(reply.len() <= size_max, "{name}: {shown}");
@@ -58,17 +60,17 @@ fn tell_on(told: Told) {
 }
 
 /// Whatever is asked, the same is known.
-struct Always(Fetched);
+struct Always(UpstreamResult);
 
-impl Outside for Always {
-    fn look(&self, _: &Ask) -> Option<Fetched> {
+impl UpstreamSource for Always {
+    fn recursor_result(&self, _: &UpstreamQuery) -> Option<UpstreamResult> {
         Some(self.0.clone())
     }
 }
 
-static ASK: LazyLock<Ask> = LazyLock::new(|| Ask {
-    name: lictor_dns::zone::zone_name("www.example.org").unwrap(),
-    kind: RecordType::A,
+static ASK: LazyLock<UpstreamQuery> = LazyLock::new(|| UpstreamQuery {
+    name: lictor_dns::zone::parse_zone_name("www.example.org").unwrap(),
+    qtype: RecordType::A,
     dnssec_ok: true,
     checking_disabled: false,
 });

@@ -11,11 +11,12 @@ use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId, Service
 use lictor_base::model::number::{Revision, Ttl, Weights};
 use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
-use lictor_dns::responder::outside::Outside;
+use lictor_dns::responder::upstream::UpstreamSource;
 use lictor_dns::responder::{
-    CookieSecret, DnsTransport, Incoming, Known, Outgoing, Setup, Worker, respond,
+    CookieSecret, DnsTransport, DnsWorker, IncomingQuery, QueryContext, QueryDisposition,
+    ResponderConfig, respond,
 };
-use lictor_dns::zone::{NoFiles, Zones, parse};
+use lictor_dns::zone::{NoIncludes, ZoneSet, parse};
 use lictor_state::acl::{AclsDisabled, Authorizer};
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::command::{CheckRegistration, NodeAttributes, Registration};
@@ -25,14 +26,14 @@ use serde_json::json;
 /// A catalog, zones and settings.
 pub(crate) struct World {
     view: View,
-    zones: Arc<Zones>,
-    config: Arc<Setup>,
+    zones: Arc<ZoneSet>,
+    config: Arc<ResponderConfig>,
 }
 
 pub(crate) static PLAIN: LazyLock<World> = LazyLock::new(|| World {
     view: view(),
     zones: zones(),
-    config: Arc::new(Setup::new(config())),
+    config: Arc::new(ResponderConfig::new(config())),
 });
 
 /// Others are asked, and every setting is another one than Consul's.
@@ -49,7 +50,7 @@ pub(crate) static ODD: LazyLock<World> = LazyLock::new(|| {
     settings.truncation = TruncationPolicy::Never;
     settings.disable_compression = true;
     settings.additional_node_meta_txt = false;
-    World { view: view(), zones: zones(), config: Arc::new(Setup::new(config)) }
+    World { view: view(), zones: zones(), config: Arc::new(ResponderConfig::new(config)) }
 });
 
 impl World {
@@ -59,10 +60,10 @@ impl World {
         &self,
         bytes: &[u8],
         transport: DnsTransport,
-        outside: &dyn Outside,
-        worker: &mut Worker,
+        outside: &dyn UpstreamSource,
+        worker: &mut DnsWorker,
     ) -> Option<Vec<u8>> {
-        let known = Known {
+        let known = QueryContext {
             view: &self.view,
             acl: &Authorizer::allow_all(),
             tokens: &AclsDisabled,
@@ -71,10 +72,10 @@ impl World {
             age: Duration::ZERO,
             cookie_secret: CookieSecret([7; 16]),
             zones: &self.zones,
-            outside,
+            upstream: outside,
         };
-        let incoming = Incoming { bytes, transport, source: SOURCE.into() };
-        let mut without = Worker::without_cache(fastrand::Rng::with_seed(SEED));
+        let incoming = IncomingQuery { bytes, transport, source: SOURCE.into() };
+        let mut without = DnsWorker::without_cache(fastrand::Rng::with_seed(SEED));
         let mut reply = Vec::new();
         let outgoing = respond(&known, &incoming, &mut without, &mut reply);
         for _ in 0..2 {
@@ -84,10 +85,12 @@ impl World {
             assert_eq!(reply, again, "with the cache, {outgoing:?}");
         }
         match outgoing {
-            Outgoing::Reply(_) => Some(reply),
-            Outgoing::ForPrimary => panic!("this agent has no keys"),
-            Outgoing::Ignore => None,
-            Outgoing::Fetch(asks) => panic!("everything is known, and yet {asks:?} are missing"),
+            QueryDisposition::Reply(_) => Some(reply),
+            QueryDisposition::ForPrimary => panic!("this agent has no keys"),
+            QueryDisposition::Ignore => None,
+            QueryDisposition::Fetch(asks) => {
+                panic!("everything is known, and yet {asks:?} are missing")
+            }
         }
     }
 }
@@ -97,15 +100,15 @@ fn config() -> DnsConfig {
 }
 
 /// The example zone, one with every kind of cut, and one whose aliases lead everywhere.
-fn zones() -> Arc<Zones> {
+fn zones() -> Arc<ZoneSet> {
     let texts = [
         include_str!("../../../zones/example.test.zone"),
         include_str!("../../zones/good_delegation.zone"),
         ALIASES,
     ];
-    let origin = lictor_dns::zone::zone_name("example.test");
-    let read = |text: &str| parse("zone", text.as_bytes(), origin.as_ref(), &mut NoFiles);
-    Arc::new(Zones::new(texts.map(|text| Arc::new(read(text).unwrap().zone))))
+    let origin = lictor_dns::zone::parse_zone_name("example.test");
+    let read = |text: &str| parse("zone", text.as_bytes(), origin.as_ref(), &mut NoIncludes);
+    Arc::new(ZoneSet::new(texts.map(|text| Arc::new(read(text).unwrap().zone))))
 }
 
 fn view() -> View {

@@ -8,7 +8,9 @@ use hickory_proto::rr::{Name, RData, RecordType};
 use hickory_proto::serialize::binary::{BinEncodable, BinEncoder, NameEncoding};
 use lictor_base::model::config_error::ConfigError;
 use lictor_base::model::limits::ZONE_CNAME_CHAIN_MAX;
-use lictor_dns::zone::{End, NoFiles, Set, StaticZone, ZoneAnswer, parse, spell_name, zone_name};
+use lictor_dns::zone::{
+    NoIncludes, Rrset, StaticZone, ZoneAnswer, ZoneOutcome, format_name, parse, parse_zone_name,
+};
 
 use super::config::line_lengths;
 
@@ -17,16 +19,16 @@ pub(crate) fn zone(bytes: &[u8]) {
     if makes_many_records(bytes) {
         return;
     }
-    let origin = zone_name("example.test");
-    match parse("zone", bytes, origin.as_ref(), &mut NoFiles) {
+    let origin = parse_zone_name("example.test");
+    match parse("zone", bytes, origin.as_ref(), &mut NoIncludes) {
         Ok(parsed) => {
             check_places(bytes, &parsed.warnings);
             check_copy(&parsed.zone);
             check_lookups(bytes, &parsed.zone);
         }
         Err(refused) => {
-            assert!(!refused.faults.is_empty());
-            check_places(bytes, &refused.faults);
+            assert!(!refused.errors.is_empty());
+            check_places(bytes, &refused.errors);
             check_places(bytes, &refused.warnings);
         }
     }
@@ -57,25 +59,25 @@ fn check_places(bytes: &[u8], faults: &[ConfigError]) {
 fn check_copy(zone: &StaticZone) {
     let lines = written(zone);
     let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
-    match parse("copy", text.as_bytes(), None, &mut NoFiles) {
+    match parse("copy", text.as_bytes(), None, &mut NoIncludes) {
         Ok(copy) => assert_eq!(written(&copy.zone), lines),
-        Err(refused) => panic!("{text}\nis not taken: {:?}", refused.faults),
+        Err(refused) => panic!("{text}\nis not taken: {:?}", refused.errors),
     }
-    let owners: BTreeSet<Labels> = zone.sets().map(|(owner, _)| folded(&owner)).collect();
+    let owners: BTreeSet<Labels> = zone.rrsets().map(|(owner, _)| folded(&owner)).collect();
     assert_eq!(owners.len(), zone.name_count());
 }
 
 /// A line for each record.
 fn written(zone: &StaticZone) -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
-    for (owner, set) in zone.sets() {
+    for (owner, set) in zone.rrsets() {
         for data in set.data() {
             let mut bytes = Vec::new();
             let mut encoder = BinEncoder::new(&mut bytes);
             encoder.set_name_encoding(NameEncoding::Uncompressed);
             data.emit(&mut encoder).expect("data of a zone can be sent");
-            let mut line = spell_name(&owner);
-            let (ttl, code) = (set.ttl().0, u16::from(set.kind()));
+            let mut line = format_name(&owner);
+            let (ttl, code) = (set.ttl().0, u16::from(set.record_type()));
             let _ = write!(line, " {ttl} TYPE{code} \\# {} ", bytes.len());
             for byte in &bytes {
                 let _ = write!(line, "{byte:02x}");
@@ -88,27 +90,27 @@ fn written(zone: &StaticZone) -> BTreeSet<String> {
 
 /// Asks for names that are there and for their neighbours.
 fn check_lookups(bytes: &[u8], zone: &StaticZone) {
-    let sets: Vec<_> = zone.sets().collect();
+    let sets: Vec<_> = zone.rrsets().collect();
     let reference = Reference::new(zone.apex(), &sets);
     let seed = bytes.iter().fold(0, |sum: u64, byte| sum.wrapping_mul(31) + u64::from(*byte));
     let mut rng = fastrand::Rng::with_seed(seed);
     for _ in 0..OWNERS_ASKED_MAX.min(2 * sets.len()) {
         let Some((owner, set)) = rng.choice(&sets) else { return };
-        let kinds = [set.kind(), rng.choice(KINDS).copied().unwrap_or(RecordType::A)];
+        let kinds = [set.record_type(), rng.choice(KINDS).copied().unwrap_or(RecordType::A)];
         for name in neighbours(owner, set, &mut rng) {
             for kind in kinds.iter().chain(&[RecordType::A, RecordType::ANY]) {
                 let found = zone.lookup(&name, *kind);
                 // Proofs of any zone are made in bounded time, whatever its signer left out.
-                let _ = zone.prove(&found);
+                let _ = zone.dnssec_proof(&found);
                 let expected = reference.lookup(&name, *kind);
-                assert_eq!(show(&found), expected, "{} {kind}", spell_name(&name));
+                assert_eq!(show(&found), expected, "{} {kind}", format_name(&name));
             }
         }
     }
 }
 
 /// A name, names above and below it, beside it, and those that it points at; none that is too long to be one.
-fn neighbours(owner: &Name, set: &Set, rng: &mut fastrand::Rng) -> Vec<Name> {
+fn neighbours(owner: &Name, set: &Rrset, rng: &mut fastrand::Rng) -> Vec<Name> {
     let labels: Labels = owner.iter().map(<[u8]>::to_vec).collect();
     let below = |label: &[u8], labels: &[Vec<u8>]| [&[label.to_vec()], labels].concat();
     let above = labels.get(rng.usize(..=labels.len())..).unwrap_or_default().to_vec();
@@ -165,22 +167,22 @@ fn target(data: &RData) -> Option<Labels> {
 /// A zone as a list, which is read from its beginning to its end for everything that there is to know.
 struct Reference<'z> {
     apex: Labels,
-    sets: Vec<(Labels, &'z Set)>,
+    sets: Vec<(Labels, &'z Rrset)>,
 }
 
 /// What a name is a part of.
 enum Part<'z> {
     /// Another zone's, whose servers are these.
-    Cut(Labels, &'z Set),
+    Cut(Labels, &'z Rrset),
     /// What a DNAME of this owner makes.
-    Made(Labels, &'z Set),
+    Made(Labels, &'z Rrset),
     /// This zone's, where it is found under this name.
     Here(Labels),
     Nowhere,
 }
 
 impl<'z> Reference<'z> {
-    fn new(apex: &Name, sets: &[(Name, &'z Set)]) -> Self {
+    fn new(apex: &Name, sets: &[(Name, &'z Rrset)]) -> Self {
         let sets = sets.iter().map(|(owner, set)| (folded(owner), *set)).collect();
         Self { apex: folded(apex), sets }
     }
@@ -236,7 +238,7 @@ impl<'z> Reference<'z> {
 
     fn part(&self, name: &[Vec<u8>]) -> Part<'z> {
         let above = self.sets.iter().filter(|(owner, set)| {
-            let is_cut = set.kind() == RecordType::NS && *owner != self.apex;
+            let is_cut = set.record_type() == RecordType::NS && *owner != self.apex;
             let is_alias = is_dname(set) && owner.as_slice() != name;
             name.ends_with(owner) && (is_cut || is_alias)
         });
@@ -260,22 +262,23 @@ impl<'z> Reference<'z> {
         self.sets.iter().any(|(owner, _)| owner.ends_with(name))
     }
 
-    fn of(&self, name: &[Vec<u8>], kind: RecordType) -> Option<&'z Set> {
-        let mut sets = self.sets.iter().filter(|(owner, set)| owner == name && set.kind() == kind);
+    fn of(&self, name: &[Vec<u8>], kind: RecordType) -> Option<&'z Rrset> {
+        let mut sets =
+            self.sets.iter().filter(|(owner, set)| owner == name && set.record_type() == kind);
         sets.next().map(|(_, set)| *set)
     }
 
     /// What answers a type; to ANY, the lowest (RFC 8482 §4.1).
-    fn answer(&self, name: &[Vec<u8>], kind: RecordType) -> Option<&'z Set> {
+    fn answer(&self, name: &[Vec<u8>], kind: RecordType) -> Option<&'z Rrset> {
         if kind != RecordType::ANY {
             return self.of(name, kind);
         }
         let sets = self.sets.iter().filter(|(owner, _)| owner == name).map(|(_, set)| *set);
-        sets.min_by_key(|set| u16::from(set.kind()))
+        sets.min_by_key(|set| u16::from(set.record_type()))
     }
 
     /// What is said at a cut and below it.
-    fn refer(&self, name: &[Vec<u8>], kind: RecordType, cut: &[Vec<u8>], ns: &Set) -> String {
+    fn refer(&self, name: &[Vec<u8>], kind: RecordType, cut: &[Vec<u8>], ns: &Rrset) -> String {
         let ds = self.of(cut, RecordType::DS);
         // RFC 4035 §3.1.4.1: DS belongs to the zone above.
         if kind == RecordType::DS && cut.len() == name.len() {
@@ -296,47 +299,47 @@ impl<'z> Reference<'z> {
     }
 }
 
-fn is_dname(set: &Set) -> bool {
-    set.kind() == RecordType::DNAME
+fn is_dname(set: &Rrset) -> bool {
+    set.record_type() == RecordType::DNAME
 }
 
 /// What a zone says, in words.
 fn show(found: &ZoneAnswer<'_>) -> String {
     let mut text = String::new();
-    for step in &found.steps {
-        let (owner, ttl) = (spell_name(&step.owner), step.ttl.0);
+    for step in &found.cname_chain {
+        let (owner, ttl) = (format_name(&step.owner), step.ttl.0);
         // What a DNAME made is told by the name that comes next.
         let _ = match &step.data {
             std::borrow::Cow::Borrowed(data) => writeln!(text, "step {owner} {ttl} {data:?}"),
             std::borrow::Cow::Owned(_) => writeln!(text, "step {owner} {ttl} made"),
         };
     }
-    let name = spell_name(&found.name);
-    let end = match &found.end {
-        End::Data(set) => format!("data at {name}{}", show_set(set)),
-        End::NoData => format!("no data at {name}"),
-        End::NoName => format!("no name at {name}"),
-        End::Leaves => format!("leaves at {name}"),
-        End::TooLong => format!("too long at {name}"),
-        End::Steps => format!("that is all at {name}"),
-        End::Referral(referral) => {
+    let name = format_name(&found.name);
+    let end = match &found.outcome {
+        ZoneOutcome::Data(set) => format!("data at {name}{}", show_set(set)),
+        ZoneOutcome::NoData => format!("no data at {name}"),
+        ZoneOutcome::NxDomain => format!("no name at {name}"),
+        ZoneOutcome::OutOfZone => format!("leaves at {name}"),
+        ZoneOutcome::NameTooLong => format!("too long at {name}"),
+        ZoneOutcome::ChainOnly => format!("that is all at {name}"),
+        ZoneOutcome::Referral(referral) => {
             let glue = referral.glue.iter();
             let glue: String = glue
-                .map(|glue| format!("\nglue {}{}", spell_name(glue.owner), show_set(glue.set)))
+                .map(|glue| format!("\nglue {}{}", format_name(glue.owner), show_set(glue.set)))
                 .collect();
-            let (cut, ds) = (spell_name(&referral.cut), referral.ds.map(show_set));
+            let (cut, ds) = (format_name(&referral.cut), referral.ds.map(show_set));
             format!("refer {cut}{}\n{}{glue}", show_set(referral.ns), ds.unwrap_or_default())
         }
     };
     text + &end
 }
 
-fn show_set(set: &Set) -> String {
+fn show_set(set: &Rrset) -> String {
     set.data().iter().map(|data| format!(" {} {data:?}", set.ttl().0)).collect()
 }
 
 fn spell(labels: &[Vec<u8>]) -> String {
-    spell_name(&Name::from_labels(labels.iter().map(Vec::as_slice)).unwrap())
+    format_name(&Name::from_labels(labels.iter().map(Vec::as_slice)).unwrap())
 }
 
 /// How many of a zone's names are asked for at most, with their neighbours.

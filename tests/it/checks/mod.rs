@@ -16,7 +16,7 @@ mod tls;
 use std::net::{TcpListener, UdpSocket};
 
 use fs_err as fs;
-use lictor_dns::responder::{QueryOptions, query, text};
+use lictor_dns::responder::{QueryOptions, build_query, text};
 use nix::sched::{CpuSet, sched_getaffinity};
 use nix::sys::stat::Mode;
 use nix::unistd::Pid;
@@ -56,8 +56,8 @@ fn until_check(agent: &Agent, service: &str, status: &str) -> String {
 
 /// The code, the addresses and the explanation of an A question.
 fn dig(agent: &Agent, name: &str) -> String {
-    let question = query(name, "A", &QueryOptions::default(), 7).unwrap();
-    let shown = text::normalise(&text::show(&ask_udp(agent.dns, &question).unwrap()));
+    let question = build_query(name, "A", &QueryOptions::default(), 7).unwrap();
+    let shown = text::normalize(&text::format_message(&ask_udp(agent.dns, &question).unwrap()));
     let mut said = String::new();
     for line in shown.lines() {
         let words: Vec<&str> = line.split(' ').collect();

@@ -9,26 +9,30 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_cluster::remote::Excerpts;
 use lictor_dns::forward::ServerQuery;
-use lictor_dns::responder::outside::{Ask, Failure, Fetched, Lack, NoExcerpt, Outside};
-use lictor_dns::responder::{DnsTransport, Incoming, Known, Outgoing, Worker, respond, text};
+use lictor_dns::responder::upstream::{
+    ExcerptMiss, PendingLookup, UpstreamError, UpstreamQuery, UpstreamResult, UpstreamSource,
+};
+use lictor_dns::responder::{
+    DnsTransport, DnsWorker, IncomingQuery, QueryContext, QueryDisposition, respond, text,
+};
 use lictor_state::catalog::{ExcerptKey, View};
 
 /// What the agent got for one question.
 struct Agent<'s> {
-    server: &'s Known<'s>,
+    server: &'s QueryContext<'s>,
     client: IpAddr,
     excerpts: Excerpts,
     missing: Vec<ExcerptKey>,
-    served: Vec<(Ask, Fetched)>,
+    served: Vec<(UpstreamQuery, UpstreamResult)>,
 }
 
-/// What an agent answers that asks such a server, as [`text::normalise`] shows it, and whether the server answered for it.
+/// What an agent answers that asks such a server, as [`text::normalize`] shows it, and whether the server answered for it.
 /// Recursors are asked by `server.outside`; `fetch` has it know what they say.
 pub(super) fn ask_agent(
-    server: &Known<'_>,
-    incoming: &Incoming<'_>,
+    server: &QueryContext<'_>,
+    incoming: &IncomingQuery<'_>,
     rng: &fastrand::Rng,
-    fetch: impl Fn(Ask),
+    fetch: impl Fn(UpstreamQuery),
 ) -> (String, bool) {
     let (excerpts, client) = (Excerpts::default(), incoming.source.ip());
     let mut agent = Agent { server, client, excerpts, missing: Vec::new(), served: Vec::new() };
@@ -38,16 +42,16 @@ pub(super) fn ask_agent(
     loop {
         let view = agent.borrow().excerpts.view();
         let outside = AgentOutside(&agent);
-        let known = Known { view: &view, outside: &outside, ..*server };
-        let (mut worker, mut bytes) = (Worker::without_cache(rng.clone()), Vec::new());
+        let known = QueryContext { view: &view, upstream: &outside, ..*server };
+        let (mut worker, mut bytes) = (DnsWorker::without_cache(rng.clone()), Vec::new());
         let lacks = match respond(&known, incoming, &mut worker, &mut bytes) {
-            Outgoing::ForPrimary => panic!("this agent has no keys"),
-            Outgoing::Ignore => return ("ignored\n".to_owned(), false),
-            Outgoing::Reply(_) => {
+            QueryDisposition::ForPrimary => panic!("this agent has no keys"),
+            QueryDisposition::Ignore => return ("ignored\n".to_owned(), false),
+            QueryDisposition::Reply(_) => {
                 let is_served = !agent.borrow().served.is_empty();
-                return (text::normalise(&text::show(&bytes)), is_served);
+                return (text::normalize(&text::format_message(&bytes)), is_served);
             }
-            Outgoing::Fetch(lacks) => lacks,
+            QueryDisposition::Fetch(lacks) => lacks,
         };
         for (place, lack) in lacks.iter().enumerate() {
             // Both addresses of a host lack the same.
@@ -55,9 +59,11 @@ pub(super) fn ask_agent(
                 continue;
             }
             match lack.clone() {
-                Lack::Ask(ask) => fetch(ask),
-                Lack::Excerpt(key) => agent.borrow_mut().follow(key),
-                Lack::Server(ask) | Lack::Datacenter(_, ask) | Lack::Failover(.., ask) => {
+                PendingLookup::Recursor(ask) => fetch(ask),
+                PendingLookup::Excerpt(key) => agent.borrow_mut().follow(key),
+                PendingLookup::Server(ask)
+                | PendingLookup::Datacenter(_, ask)
+                | PendingLookup::Failover(.., ask) => {
                     agent.borrow_mut().ask(ask);
                 }
             }
@@ -76,37 +82,37 @@ impl Agent<'_> {
         }
     }
 
-    fn ask(&mut self, ask: Ask) {
+    fn ask(&mut self, ask: UpstreamQuery) {
         assert!(self.served.iter().all(|(asked, _)| *asked != ask), "{ask:?} is asked twice");
         let query = ServerQuery::new(&ask).unwrap();
         let source = (self.client, 53).into();
-        let incoming = Incoming { bytes: query.bytes(), transport: DnsTransport::Tcp, source };
-        let mut worker = Worker::without_cache(fastrand::Rng::with_seed(1));
+        let incoming = IncomingQuery { bytes: query.bytes(), transport: DnsTransport::Tcp, source };
+        let mut worker = DnsWorker::without_cache(fastrand::Rng::with_seed(1));
         let mut reply = Vec::new();
         let outgoing = respond(self.server, &incoming, &mut worker, &mut reply);
-        assert!(matches!(outgoing, Outgoing::Reply(_)), "{outgoing:?}");
-        let told = query.told(&reply).map(|told| Fetched::Told(Arc::new(told)));
-        self.served.push((ask, told.unwrap_or(Fetched::Failed(Failure::Useless))));
+        assert!(matches!(outgoing, QueryDisposition::Reply(_)), "{outgoing:?}");
+        let told = query.parse_reply(&reply).map(|told| UpstreamResult::Answered(Arc::new(told)));
+        self.served.push((ask, told.unwrap_or(UpstreamResult::Failed(UpstreamError::Useless))));
     }
 }
 
 struct AgentOutside<'a, 's>(&'a RefCell<Agent<'s>>);
 
-impl Outside for AgentOutside<'_, '_> {
-    fn look(&self, ask: &Ask) -> Option<Fetched> {
-        self.0.borrow().server.outside.look(ask)
+impl UpstreamSource for AgentOutside<'_, '_> {
+    fn recursor_result(&self, ask: &UpstreamQuery) -> Option<UpstreamResult> {
+        self.0.borrow().server.upstream.recursor_result(ask)
     }
 
-    fn excerpt(&self, key: &ExcerptKey) -> Option<NoExcerpt> {
-        self.0.borrow().missing.contains(key).then_some(NoExcerpt::Absent)
+    fn excerpt_miss(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
+        self.0.borrow().missing.contains(key).then_some(ExcerptMiss::NotFound)
     }
 
-    fn look_at_server(&self, ask: &Ask) -> Option<Fetched> {
+    fn server_result(&self, ask: &UpstreamQuery) -> Option<UpstreamResult> {
         let agent = self.0.borrow();
         agent.served.iter().find(|(asked, _)| asked == ask).map(|(_, fetched)| fetched.clone())
     }
 
-    fn reaches(&self, _: &str) -> bool {
+    fn can_reach_datacenter(&self, _: &str) -> bool {
         true
     }
 }

@@ -1,6 +1,6 @@
 //! What DNS counts, as `/v1/agent/metrics` shows it to Prometheus.
 
-use lictor_dns::responder::{QueryOptions, query};
+use lictor_dns::responder::{QueryOptions, build_query};
 
 use super::live::ask_tcp;
 use crate::harness::Agent;
@@ -27,7 +27,7 @@ fn every_answer_is_counted_by_what_it_is() {
         ("www.example.org", "MX"),
         ("9.9.9.10.in-addr.arpa", "PTR"),
     ] {
-        let query = query(name, kind, &QueryOptions::default(), 7).unwrap();
+        let query = build_query(name, kind, &QueryOptions::default(), 7).unwrap();
         ask_tcp(agent.dns, &query).expect("an answer");
     }
     ask_tcp(agent.dns, &[0; 12]).expect("an answer");

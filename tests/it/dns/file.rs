@@ -2,9 +2,9 @@
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, Record, RecordType};
-use lictor_dns::responder::outside::Ask;
-use lictor_dns::responder::{DnsTransport, QueryOptions, query};
-use lictor_dns::zone::{End, NoFiles, Set, parse, zone_name};
+use lictor_dns::responder::upstream::UpstreamQuery;
+use lictor_dns::responder::{DnsTransport, QueryOptions, build_query};
+use lictor_dns::zone::{NoIncludes, Rrset, ZoneOutcome, parse, parse_zone_name};
 
 pub(super) struct File {
     /// What is to be done, each with its line, from 1.
@@ -63,8 +63,8 @@ pub(super) struct Script {
 
 impl Script {
     /// What is said to a question: nothing that is known of it is SERVFAIL, as `None` says here.
-    pub(super) fn of<'s>(scripts: &'s [Self], ask: &Ask) -> Option<&'s Self> {
-        let is_asked = |script: &&Self| script.name == ask.name && script.kind == ask.kind;
+    pub(super) fn of<'s>(scripts: &'s [Self], ask: &UpstreamQuery) -> Option<&'s Self> {
+        let is_asked = |script: &&Self| script.name == ask.name && script.kind == ask.qtype;
         let mut asked = scripts.iter().filter(is_asked);
         let exact = asked.clone().find(|script| script.dnssec_ok == ask.dnssec_ok);
         exact.or_else(|| asked.find(|script| !script.dnssec_ok))
@@ -184,7 +184,7 @@ impl Step {
 fn parse_record(line: &str) -> Result<Record, String> {
     let mut words = line.split(' ');
     let (owner, ttl) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-    let name = zone_name(owner).ok_or(format!("`{owner}` is no name"))?;
+    let name = parse_zone_name(owner).ok_or(format!("`{owner}` is no name"))?;
     let ttl: u32 = number("TTL", ttl)?;
     // It is read as a record of a zone in which it can stand.
     let kind = words.nth(1);
@@ -193,13 +193,13 @@ fn parse_record(line: &str) -> Result<Record, String> {
         Some("NS") if owner == "." => format!(". 1 IN SOA . . 1 1 1 1 1\n{line}\n"),
         _ => format!(". 1 IN SOA . . 1 1 1 1 1\n. 1 IN NS ns.invalid.\n{line}\n"),
     };
-    let parsed = parse("record", text.as_bytes(), None, &mut NoFiles);
-    let zone = parsed.map_err(|refused| format!("`{line}` is no record: {}", refused.faults[0]))?;
-    let data = |set: &Set| set.data().first().cloned();
-    let data = match zone.zone.lookup(&name, RecordType::ANY).end {
+    let parsed = parse("record", text.as_bytes(), None, &mut NoIncludes);
+    let zone = parsed.map_err(|refused| format!("`{line}` is no record: {}", refused.errors[0]))?;
+    let data = |set: &Rrset| set.data().first().cloned();
+    let data = match zone.zone.lookup(&name, RecordType::ANY).outcome {
         _ if kind == Some("SOA") => data(zone.zone.soa()),
-        End::Data(set) => data(set),
-        End::Referral(referral) => data(referral.ns),
+        ZoneOutcome::Data(set) => data(set),
+        ZoneOutcome::Referral(referral) => data(referral.ns),
         _ => None,
     };
     let data = data.ok_or(format!("`{line}` is no record"))?;
@@ -277,7 +277,7 @@ fn parse_pairs(wanted: &str, words: &[&str]) -> Result<Pairs, String> {
 }
 
 fn parse_recursor(name: &str, kind: &str, words: &[&str]) -> Result<Step, String> {
-    let asked = query(name, kind, &QueryOptions::default(), ID);
+    let asked = build_query(name, kind, &QueryOptions::default(), ID);
     let asked = asked.map_err(|fault| fault.to_string())?;
     let asked = hickory_proto::op::Message::from_vec(&asked).map_err(|fault| fault.to_string())?;
     let question = asked.queries.first().ok_or("no question")?;
@@ -422,7 +422,7 @@ fn parse_question(name: &str, kind: &str, words: &[&str]) -> Result<Step, String
             _ => return Err(format!("there is no option `{key}`")),
         }
     }
-    let bytes = query(name, kind, &options, ID).map_err(|fault| fault.to_string())?;
+    let bytes = build_query(name, kind, &options, ID).map_err(|fault| fault.to_string())?;
     Ok(Step::Ask(Question { bytes, transport, is_some }))
 }
 

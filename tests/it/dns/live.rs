@@ -41,8 +41,10 @@ pub(super) fn differences(file: &File) -> Vec<String> {
                 DnsTransport::Udp => ask_udp(agent.dns, &question.bytes),
                 _ => ask_tcp(agent.dns, &question.bytes),
             };
-            let came =
-                came.map_or_else(|| "ignored\n".to_owned(), |b| text::normalise(&text::show(&b)));
+            let came = came.map_or_else(
+                || "ignored\n".to_owned(),
+                |b| text::normalize(&text::format_message(&b)),
+            );
             let shown = |text: &str| match recursor {
                 Some(_) => hide_ttls(&comparable(text, question)),
                 None => comparable(text, question),

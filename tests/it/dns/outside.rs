@@ -13,7 +13,7 @@ use hickory_server::net::runtime::TokioRuntimeProvider;
 use hickory_server::store::in_memory::InMemoryZoneHandler;
 use hickory_server::zone_handler::{AxfrPolicy, Catalog, ZoneType};
 
-use lictor_dns::responder::{QueryOptions, query, text};
+use lictor_dns::responder::{QueryOptions, build_query, text};
 use nix::sys::signal::Signal;
 use serde_json::json;
 use tokio::runtime::Runtime;
@@ -25,8 +25,8 @@ use crate::harness::{Agent, wait_until};
 use crate::ports::free_address;
 
 fn ask(agent: &Agent, name: &str) -> String {
-    let query = query(name, "A", &QueryOptions::default(), 9).unwrap();
-    text::show(&ask_udp_patiently(agent.dns, &query))
+    let query = build_query(name, "A", &QueryOptions::default(), 9).unwrap();
+    text::format_message(&ask_udp_patiently(agent.dns, &query))
 }
 
 /// Asks until the answer holds a text.
@@ -73,7 +73,7 @@ fn recursors_that_fail_delay_no_name_of_our_own() {
         socket.connect(agent.dns).unwrap();
         socket.set_read_timeout(Some(HANG)).unwrap();
         let mut answer = [0; 2_048];
-        let foreign = query("www.example.org", "A", &QueryOptions::default(), 9).unwrap();
+        let foreign = build_query("www.example.org", "A", &QueryOptions::default(), 9).unwrap();
         socket.send(&foreign).unwrap();
         socket.send(&question()).unwrap();
         let mut shown = Vec::new();
@@ -84,7 +84,7 @@ fn recursors_that_fail_delay_no_name_of_our_own() {
         // A dead one may be found out at once; a silent one is waited for, and our own name is not.
         let own = shown.iter().position(|answer| is_good(answer)).expect("our own name is told");
         assert!(own == 0 || recursor != silent.address, "it was told behind the other");
-        let other = text::show(&shown[1 - own]);
+        let other = text::format_message(&shown[1 - own]);
         assert!(other.starts_with("status SERVFAIL") && other.contains("\nede 2"), "{other}");
     }
 }

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 
 use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
 use lictor_dns::responder::DnsTransport;
-use lictor_dns::responder::outside::Ask;
+use lictor_dns::responder::upstream::UpstreamQuery;
 
 use super::file::Script;
 
@@ -127,9 +127,9 @@ fn is_probe(query: &Message) -> bool {
 /// What scripts say to a query.
 fn answer(scripts: &[Script], query: &Message) -> Option<Message> {
     let question = &query.queries[0];
-    let ask = Ask {
+    let ask = UpstreamQuery {
         name: question.name().clone(),
-        kind: question.query_type(),
+        qtype: question.query_type(),
         dnssec_ok: query.edns.as_ref().is_some_and(|edns| edns.flags().dnssec_ok),
         checking_disabled: query.metadata.checking_disabled,
     };

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use lictor_dns::responder::query::EdnsOptions;
-use lictor_dns::responder::{QueryOptions, query, text};
+use lictor_dns::responder::{QueryOptions, build_query, text};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -13,12 +13,12 @@ use super::live::{ask_tcp, ask_udp};
 use crate::harness::Agent;
 
 pub(super) fn question() -> Vec<u8> {
-    query("n1.node.consul", "A", &QueryOptions::default(), 0x1c70).unwrap()
+    build_query("n1.node.consul", "A", &QueryOptions::default(), 0x1c70).unwrap()
 }
 
 /// Whether an answer is the one to [`question`].
 pub(super) fn is_good(answer: &[u8]) -> bool {
-    text::show(answer).contains("\nanswer n1.node.consul. 0 IN A 127.0.0.1\n")
+    text::format_message(answer).contains("\nanswer n1.node.consul. 0 IN A 127.0.0.1\n")
 }
 
 pub(super) fn assert_answers(agent: &Agent) {
@@ -82,8 +82,9 @@ fn questions_may_come_before_answers_are_read() {
     let agent = Agent::dev().start();
     let mut stream = connect(agent.dns);
     let ids: Vec<u16> = (0..200).collect();
-    let question =
-        |id: &u16| framed(&query("n1.node.consul", "A", &QueryOptions::default(), *id).unwrap());
+    let question = |id: &u16| {
+        framed(&build_query("n1.node.consul", "A", &QueryOptions::default(), *id).unwrap())
+    };
     stream.write_all(&ids.iter().flat_map(question).collect::<Vec<u8>>()).unwrap();
     let mut answered: Vec<u16> = Vec::new();
     for _ in &ids {
@@ -132,8 +133,8 @@ fn an_answer_that_comes_back_is_not_answered() {
     let version = QueryOptions { edns: Some(version), ..QueryOptions::default() };
     let shapes = [
         question(),
-        query("www.example.org", "A", &QueryOptions::default(), 1).unwrap(),
-        query("consul", "SOA", &version, 2).unwrap(),
+        build_query("www.example.org", "A", &QueryOptions::default(), 1).unwrap(),
+        build_query("consul", "SOA", &version, 2).unwrap(),
         // An unknown opcode, and no question at all.
         vec![0, 3, 0x78, 0, 0, 0, 0, 0, 0, 0, 0, 0],
         vec![0, 4, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0],
@@ -143,15 +144,15 @@ fn an_answer_that_comes_back_is_not_answered() {
         assert_eq!(answer[..2], shape[..2]);
         // As an echo service would, or another server that takes the answer for a question.
         socket.send(&answer).unwrap();
-        assert!(is_good(&ask(&question())), "{}", text::show(&answer));
+        assert!(is_good(&ask(&question())), "{}", text::format_message(&answer));
     }
 }
 
 #[test]
 fn a_large_answer_over_tcp_is_whole_and_says_so() {
     let (agent, _dir) = start_with_many(900);
-    let question = query("big.service.consul", "SRV", &QueryOptions::default(), 7).unwrap();
-    let shown = text::show(&ask_tcp(agent.dns, &question).unwrap());
+    let question = build_query("big.service.consul", "SRV", &QueryOptions::default(), 7).unwrap();
+    let shown = text::format_message(&ask_tcp(agent.dns, &question).unwrap());
     assert!(shown.starts_with("status NOERROR, flags qr aa rd, "), "{}", &shown[..200]);
     let count = |section: &str| shown.lines().filter(|line| line.starts_with(section)).count();
     assert_eq!((count("answer "), count("edns ")), (900, 1));
@@ -192,7 +193,7 @@ fn seeds() -> Vec<Vec<u8>> {
         ("consul", "SOA"),
         ("a.b.c.d.e.f.g.h.i.j.k.l.m.n.o.p.service.consul", "TXT"),
     ];
-    let seed = |shape| asked.map(|(name, kind)| query(name, kind, shape, 0x1c71).unwrap());
+    let seed = |shape| asked.map(|(name, kind)| build_query(name, kind, shape, 0x1c71).unwrap());
     shapes.iter().flat_map(seed).collect()
 }
 

@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-use lictor_dns::responder::{QueryOptions, query};
+use lictor_dns::responder::{QueryOptions, build_query};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::Signal;
 use socket2::{Domain, Socket, Type};
@@ -99,7 +99,7 @@ fn a_stop_closes_idle_connections_and_waits_for_none() {
 #[test]
 fn client_that_does_not_read_delays_nobody() {
     let (agent, _dir) = start_with_many(200);
-    let question = query("big.service.consul", "SRV", &QueryOptions::default(), 7).unwrap();
+    let question = build_query("big.service.consul", "SRV", &QueryOptions::default(), 7).unwrap();
     let ask_until_full = |_| {
         let mut stream = connect_from([127, 0, 0, 1], agent.dns);
         stream.set_write_timeout(Some(Duration::from_millis(100))).unwrap();

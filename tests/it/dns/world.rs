@@ -20,11 +20,16 @@ use lictor_base::model::prepared_query::{
 };
 use lictor_base::model::service::{Service, TaggedAddress};
 use lictor_base::model::time::Now;
-use lictor_dns::responder::outside::{Ask, Failure, Fetched, Lack, Outside, Told};
-use lictor_dns::responder::{
-    CookieSecret, DnsTransport, Incoming, Known, Outgoing, Setup, Worker, respond, text,
+use lictor_dns::responder::upstream::{
+    PendingLookup, UpstreamAnswer, UpstreamError, UpstreamQuery, UpstreamResult, UpstreamSource,
 };
-use lictor_dns::zone::{NoFiles, Refused, StaticZone, Zones, parse, type_word, zone_name};
+use lictor_dns::responder::{
+    CookieSecret, DnsTransport, DnsWorker, IncomingQuery, QueryContext, QueryDisposition,
+    ResponderConfig, respond, text,
+};
+use lictor_dns::zone::{
+    NoIncludes, StaticZone, ZoneParseError, ZoneSet, parse, parse_zone_name, type_mnemonic,
+};
 use lictor_state::acl::{AclsDisabled, Authorizer};
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::command::{CheckRegistration, NodeAttributes, Registration};
@@ -41,24 +46,24 @@ pub(super) struct World {
     revision: u64,
     config: DnsConfig,
     /// What follows from them.
-    setup: Arc<Setup>,
-    zones: Arc<Zones>,
+    setup: Arc<ResponderConfig>,
+    zones: Arc<ZoneSet>,
     scripts: Vec<Script>,
     /// How long ago the catalog was last current.
     age: Duration,
     /// Remembers answers from question to question.
-    worker: Worker,
+    worker: DnsWorker,
 }
 
 impl World {
     /// An empty catalog, and an agent called `agent` in `dc1`.
     pub(super) fn new() -> Result<Self, NameError> {
         let config = DnsConfig::new(Datacenter::new("dc1")?, NodeName::new("agent")?);
-        let worker = Worker::new(fastrand::Rng::with_seed(0));
+        let worker = DnsWorker::new(fastrand::Rng::with_seed(0));
         Ok(Self {
             catalog: Catalog::default(),
             revision: 0,
-            setup: Arc::new(Setup::new(config.clone())),
+            setup: Arc::new(ResponderConfig::new(config.clone())),
             config,
             zones: Arc::default(),
             scripts: Vec::new(),
@@ -88,12 +93,12 @@ impl World {
         match step {
             Step::Config { key, value } => {
                 self.configure(key, value)?;
-                self.setup = Arc::new(Setup::new(self.config.clone()));
+                self.setup = Arc::new(ResponderConfig::new(self.config.clone()));
             }
             Step::Zone { apex, text } => self.add_zone(apex, text)?,
             Step::Recursor(script) => {
                 self.config.is_recursive = true;
-                self.setup = Arc::new(Setup::new(self.config.clone()));
+                self.setup = Arc::new(ResponderConfig::new(self.config.clone()));
                 self.scripts.push(script.clone());
             }
             Step::Age(seconds) => self.age = Duration::from_secs(*seconds),
@@ -133,15 +138,16 @@ impl World {
     }
 
     fn add_zone(&mut self, apex: &str, text: &str) -> Result<(), String> {
-        let shown = |refused: Refused| {
-            refused.faults.iter().map(|fault| format!("{fault}\n")).collect::<String>()
+        let shown = |refused: ZoneParseError| {
+            refused.errors.iter().map(|fault| format!("{fault}\n")).collect::<String>()
         };
         let file = format!("{apex}.zone");
-        let origin = zone_name(apex);
-        let parsed = parse(&file, text.as_bytes(), origin.as_ref(), &mut NoFiles).map_err(shown)?;
+        let origin = parse_zone_name(apex);
+        let parsed =
+            parse(&file, text.as_bytes(), origin.as_ref(), &mut NoIncludes).map_err(shown)?;
         let added = Arc::new(parsed.zone);
         let zones = self.zones.iter().cloned().chain([added]).collect::<Vec<Arc<StaticZone>>>();
-        self.zones = Arc::new(Zones::new(zones));
+        self.zones = Arc::new(ZoneSet::new(zones));
         Ok(())
     }
 
@@ -206,10 +212,10 @@ impl World {
     /// by one that remembers them.
     pub(super) fn ask_over(&mut self, question: &Question, transport: DnsTransport) -> String {
         let source = SocketAddr::from(([192, 0, 2, 254], 5353));
-        let incoming = Incoming { bytes: &question.bytes, transport, source };
+        let incoming = IncomingQuery { bytes: &question.bytes, transport, source };
         let view = View::new(self.catalog.clone());
         let outside = Scripted { scripts: &self.scripts, fetched: RefCell::default() };
-        let known = Known {
+        let known = QueryContext {
             view: &view,
             acl: &Authorizer::allow_all(),
             tokens: &AclsDisabled,
@@ -218,26 +224,26 @@ impl World {
             age: self.age,
             cookie_secret: CookieSecret([0; 16]),
             zones: &self.zones,
-            outside: &outside,
+            upstream: &outside,
         };
         // Anew for each question, so that a new one changes no other's answer.
         let rng = fastrand::Rng::with_seed(1);
-        let mut without = Worker::without_cache(rng.clone());
+        let mut without = DnsWorker::without_cache(rng.clone());
         let (mut bytes, mut again) = (Vec::new(), Vec::new());
         let outgoing = outside.respond(&known, &incoming, &mut without, &mut bytes);
         let asked = outside.fetched.take();
         for _ in 0..2 {
             self.worker.rng = rng.clone();
             let _ = outside.respond(&known, &incoming, &mut self.worker, &mut again);
-            assert_eq!(again, bytes, "with the cache\n{}", text::show(&again));
+            assert_eq!(again, bytes, "with the cache\n{}", text::format_message(&again));
             assert_eq!(outside.fetched.take(), asked, "with the cache");
         }
         let fetch = |ask| outside.fetched.borrow_mut().push(ask);
         let (held, is_served) = ask_agent(&known, &incoming, &rng, fetch);
-        let told = text::normalise(&text::show(&bytes));
+        let told = text::normalize(&text::format_message(&bytes));
         // TODO(dns): an agent that is no server does not know whether somebody is in a network, and asks recursors about it.
         let is_network = [".arpa. IN DS\n", ".arpa. IN SOA\n"].iter().any(|end| told.contains(end));
-        if !matches!(outgoing, Outgoing::Ignore) && !is_network {
+        if !matches!(outgoing, QueryDisposition::Ignore) && !is_network {
             // A server words and draws its answer anew.
             let outline = |text: &str| if is_served { outline(text) } else { text.to_owned() };
             assert_eq!(outline(&held), outline(&told), "an agent says\n{held}\na server\n{told}");
@@ -245,12 +251,12 @@ impl World {
         let asked_by_agent = outside.fetched.take();
         assert!(is_served || asked_by_agent == asked, "an agent that is no server");
         match outgoing {
-            Outgoing::ForPrimary => panic!("this agent has no keys"),
-            Outgoing::Ignore => "ignored\n".to_owned(),
-            Outgoing::Fetch(asks) => panic!("nobody answers {asks:?}"),
-            Outgoing::Reply(_) => {
+            QueryDisposition::ForPrimary => panic!("this agent has no keys"),
+            QueryDisposition::Ignore => "ignored\n".to_owned(),
+            QueryDisposition::Fetch(asks) => panic!("nobody answers {asks:?}"),
+            QueryDisposition::Reply(_) => {
                 assert_eq!(bytes.get(..2), question.bytes.get(..2), "the id comes back");
-                show_asks(&asked) + &text::normalise(&text::show(&bytes))
+                show_asks(&asked) + &text::normalize(&text::format_message(&bytes))
             }
         }
     }
@@ -317,26 +323,26 @@ impl World {
 struct Scripted<'s> {
     scripts: &'s [Script],
     /// Questions that were fetched for one query, in their order.
-    fetched: RefCell<Vec<Ask>>,
+    fetched: RefCell<Vec<UpstreamQuery>>,
 }
 
 impl Scripted<'_> {
     /// Answers a query, and fetches what that needs as the server does.
     fn respond(
         &self,
-        known: &Known<'_>,
-        incoming: &Incoming<'_>,
-        worker: &mut Worker,
+        known: &QueryContext<'_>,
+        incoming: &IncomingQuery<'_>,
+        worker: &mut DnsWorker,
         out: &mut Vec<u8>,
-    ) -> Outgoing {
+    ) -> QueryDisposition {
         loop {
             let outgoing = respond(known, incoming, worker, out);
-            let Outgoing::Fetch(lacks) = outgoing else { return outgoing };
+            let QueryDisposition::Fetch(lacks) = outgoing else { return outgoing };
             let ask = |lack| match lack {
-                Lack::Ask(ask) => ask,
+                PendingLookup::Recursor(ask) => ask,
                 lack => panic!("a server lacks {lack:?}"),
             };
-            let asks: Vec<Ask> = lacks.into_iter().map(ask).collect();
+            let asks: Vec<UpstreamQuery> = lacks.into_iter().map(ask).collect();
             let mut fetched = self.fetched.borrow_mut();
             assert!(!asks.is_empty() && asks.iter().all(|ask| !fetched.contains(ask)), "{asks:?}");
             fetched.extend(asks);
@@ -344,23 +350,23 @@ impl Scripted<'_> {
     }
 }
 
-impl Outside for Scripted<'_> {
-    fn look(&self, ask: &Ask) -> Option<Fetched> {
+impl UpstreamSource for Scripted<'_> {
+    fn recursor_result(&self, ask: &UpstreamQuery) -> Option<UpstreamResult> {
         if !self.fetched.borrow().contains(ask) {
             return None;
         }
         let Some(script) = Script::of(self.scripts, ask) else {
-            return Some(Fetched::Failed(Failure::Useless));
+            return Some(UpstreamResult::Failed(UpstreamError::Useless));
         };
         let Some(rcode) = script.rcode else {
-            return Some(Fetched::Failed(Failure::Unreachable));
+            return Some(UpstreamResult::Failed(UpstreamError::Unreachable));
         };
         if !matches!(rcode, ResponseCode::NoError | ResponseCode::NXDomain) {
-            return Some(Fetched::Failed(Failure::Useless));
+            return Some(UpstreamResult::Failed(UpstreamError::Useless));
         }
         let [answers, authorities, additionals] = script.sections.clone();
-        let told = Told { rcode, answers, authorities, additionals, stale: None };
-        Some(Fetched::Told(Arc::new(told)))
+        let told = UpstreamAnswer { rcode, answers, authorities, additionals, stale_for: None };
+        Some(UpstreamResult::Answered(Arc::new(told)))
     }
 }
 
@@ -371,11 +377,11 @@ fn outline(text: &str) -> String {
 }
 
 /// A line for each question that others were asked.
-fn show_asks(asks: &[Ask]) -> String {
+fn show_asks(asks: &[UpstreamQuery]) -> String {
     asks.iter().fold(String::new(), |mut text, ask| {
         let flag = |is_set, word| if is_set { word } else { "" };
         let (wants, checks) = (flag(ask.dnssec_ok, " do"), flag(ask.checking_disabled, " cd"));
-        let kind = type_word(ask.kind.into());
+        let kind = type_mnemonic(ask.qtype.into());
         let _ = writeln!(text, "ask {} {kind}{wants}{checks}", ask.name);
         text
     })

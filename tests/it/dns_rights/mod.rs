@@ -13,7 +13,7 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 use lictor_base::model::primary_config::{TSIG_ALGORITHMS, TsigKeyConfig, TsigSecret};
 use lictor_base::model::time::Now;
 use lictor_dns::responder::primary::sign_request;
-use lictor_dns::responder::{QueryOptions, query, text};
+use lictor_dns::responder::{QueryOptions, build_query, text};
 use serde_json::{Value, json};
 
 use self::transports::Transport;
@@ -56,15 +56,17 @@ async fn each_name_over_each_transport_is_judged_by_the_agent_that_is_asked() {
         }
         for (role, agent, allowed, denied) in agents {
             for (name, kind, revealing) in NAMES {
-                let message = query(name, kind, &QueryOptions::default(), 0).unwrap();
+                let message = build_query(name, kind, &QueryOptions::default(), 0).unwrap();
                 for transport in Transport::ALL {
                     let case = format!(
                         "{name} {kind} at the {role} over {transport:?}, token at the {holder}"
                     );
-                    let answer = text::show(&transport.exchange(agent, allowed, &message).await);
+                    let answer =
+                        text::format_message(&transport.exchange(agent, allowed, &message).await);
                     assert_eq!(answer.contains(revealing), role == holder, "{case}:\n{answer}");
                     assert!(is_answer(&answer), "{case}:\n{answer}");
-                    let answer = text::show(&transport.exchange(agent, denied, &message).await);
+                    let answer =
+                        text::format_message(&transport.exchange(agent, denied, &message).await);
                     assert!(answer.starts_with("status REFUSED"), "{case}:\n{answer}");
                 }
             }
@@ -253,7 +255,7 @@ async fn fill_dynamic_zone(server: &Agent) {
         ]
         .map(|(owner, data)| Record::from_rdata(name(owner), 60, data)),
     );
-    let reply = text::show(&Transport::Tcp.exchange(server, LOCALHOST, &update).await);
+    let reply = text::format_message(&Transport::Tcp.exchange(server, LOCALHOST, &update).await);
     assert!(reply.starts_with("status NOERROR"), "{reply}");
 }
 
@@ -282,8 +284,8 @@ fn signed_update(records: impl IntoIterator<Item = Record>) -> Vec<u8> {
 }
 
 async fn dig(agent: &Agent, name: &str) -> String {
-    let message = query(name, "A", &QueryOptions::default(), 0).unwrap();
-    text::show(&Transport::Tcp.exchange(agent, LOCALHOST, &message).await)
+    let message = build_query(name, "A", &QueryOptions::default(), 0).unwrap();
+    text::format_message(&Transport::Tcp.exchange(agent, LOCALHOST, &message).await)
 }
 
 async fn resolves(agent: &Agent, name: &str) -> bool {

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use hickory_proto::rr::{DNSClass, Name, RData, Record};
-use lictor_dns::responder::{QueryOptions, query, text};
+use lictor_dns::responder::{QueryOptions, build_query, text};
 
 use super::transports::{Transport, https_statuses};
 use super::{KEY, LOCALHOST, client_of, listening, resolves, signed_update};
@@ -19,7 +19,8 @@ async fn identical_update_with_id_0_is_applied_again_only_over_encrypted_transpo
             (deletion.dns_class, deletion.ttl) = (DNSClass::NONE, 0);
             let (add, delete) = (signed_update([address(&name)]), signed_update([deletion]));
             for update in [&add, &delete, &add] {
-                let reply = text::show(&transport.exchange(agent, LOCALHOST, update).await);
+                let reply =
+                    text::format_message(&transport.exchange(agent, LOCALHOST, update).await);
                 assert!(reply.starts_with("status NOERROR"), "{name}: {reply}");
             }
             let is_encrypted = !matches!(transport, Transport::Udp | Transport::Tcp);
@@ -37,7 +38,7 @@ async fn client_agent_refuses_updates_from_addresses_that_it_denies() {
     let (server, client) = agents();
     let update = signed_update([address("a.dyn.test.")]);
     for transport in Transport::ALL {
-        let reply = text::show(&transport.exchange(&client, DENIED, &update).await);
+        let reply = text::format_message(&transport.exchange(&client, DENIED, &update).await);
         assert!(reply.starts_with("status REFUSED"), "{transport:?}: {reply}");
     }
     assert!(!resolves(&server, "a.dyn.test").await);
@@ -47,7 +48,7 @@ async fn client_agent_refuses_updates_from_addresses_that_it_denies() {
 
 #[tokio::test]
 async fn block_endpoints_covers_dns_over_https() {
-    let message = query("consul", "SOA", &QueryOptions::default(), 0).unwrap();
+    let message = build_query("consul", "SOA", &QueryOptions::default(), 0).unwrap();
     for (prefix, status) in [("/dns-query", 403), ("/v1/kv", 200)] {
         let config = format!(r#"http_config {{ block_endpoints = ["{prefix}"] }}"#);
         let agent = listening(Agent::dev(), DENIED).args(["-hcl", &config]).start();

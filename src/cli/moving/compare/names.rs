@@ -7,7 +7,7 @@ use std::{fmt, io};
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{RData, RecordType};
 use lictor_base::model::service::CONSUL_SERVICE;
-use lictor_dns::responder::query::{QueryOptions, query};
+use lictor_dns::responder::query::{QueryOptions, build_query};
 use serde_json::{Number, Value};
 
 use crate::cli::api::agent::AgentSelf;
@@ -140,7 +140,7 @@ impl NameServer {
 
     /// The answer, and its size in bytes.
     fn ask(&mut self, question: &NameQuestion) -> io::Result<(Message, usize)> {
-        let query = query(&question.name, question.kind.into(), &QueryOptions::default(), 1);
+        let query = build_query(&question.name, question.kind.into(), &QueryOptions::default(), 1);
         let mut stream = self.stream.take().map_or_else(|| dig::connect(self.address), Ok)?;
         let answer = dig::exchange(&mut stream, &query.map_err(io::Error::other)?)?;
         self.stream = Some(stream);

@@ -9,67 +9,72 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 use lictor_base::model::forward_config::{DNS_PORT, Recursor};
 use lictor_base::model::limits::RECURSORS_MAX;
 
-use crate::forward::fault::Fault;
+use crate::forward::error::ForwardError;
 use crate::forward::hosts::HostAddresses;
 
 /// What addresses depend on besides the configuration.
 #[derive(Clone, Debug, Default)]
 pub(in crate::forward) struct ResolverContext {
     /// The name servers of the machine.
-    pub(in crate::forward) system: Vec<SocketAddr>,
+    pub(in crate::forward) system_resolvers: Vec<SocketAddr>,
     /// Where recursors are that are stated by name.
     pub(in crate::forward) hosts: HostAddresses,
     /// Where this agent listens for DNS.
     pub(in crate::forward) listeners: Vec<SocketAddr>,
     /// The machine's own addresses.
-    pub(in crate::forward) own: Vec<IpAddr>,
+    pub(in crate::forward) local_ips: Vec<IpAddr>,
 }
 
 /// The addresses to ask, each once. Those of the system that are this agent are left out, for the machine's
 /// resolver may well point at it, and so are those of names.
 ///
 /// # Errors
-/// [`Fault::Own`] where a stated recursor is this agent.
-pub(in crate::forward) fn addresses(
-    stated: &[Recursor],
-    place: &ResolverContext,
-) -> Result<Vec<SocketAddr>, Fault> {
+/// [`ForwardError::OwnListener`] where a stated recursor is this agent.
+pub(in crate::forward) fn resolve_recursors(
+    configured: &[Recursor],
+    context: &ResolverContext,
+) -> Result<Vec<SocketAddr>, ForwardError> {
     let mut found = Vec::new();
-    for recursor in stated {
+    for recursor in configured {
         match recursor {
-            Recursor::Address(address) if place.is_ours(*address) => {
-                return Err(Fault::Own(*address));
+            Recursor::Address(address) if context.is_own_listener(*address) => {
+                return Err(ForwardError::OwnListener(*address));
             }
             Recursor::Address(address) => found.push(*address),
             Recursor::Host(host, port) => {
-                let addresses = place.hosts.get(&(host.clone(), *port)).into_iter().flatten();
-                found.extend(addresses.filter(|address| !place.is_ours(**address)));
+                let addresses = context.hosts.get(&(host.clone(), *port)).into_iter().flatten();
+                found.extend(addresses.filter(|address| !context.is_own_listener(**address)));
             }
             Recursor::System => {
-                found.extend(place.system.iter().filter(|address| !place.is_ours(**address)));
+                found.extend(
+                    context
+                        .system_resolvers
+                        .iter()
+                        .filter(|address| !context.is_own_listener(**address)),
+                );
             }
         }
     }
-    let mut each_once = Vec::new();
+    let mut unique = Vec::new();
     for address in found.into_iter().take(RECURSORS_MAX) {
-        if !each_once.contains(&address) {
-            each_once.push(address);
+        if !unique.contains(&address) {
+            unique.push(address);
         }
     }
-    Ok(each_once)
+    Ok(unique)
 }
 
 impl ResolverContext {
     /// Whether who asks an address asks this agent.
-    fn is_ours(&self, address: SocketAddr) -> bool {
+    fn is_own_listener(&self, address: SocketAddr) -> bool {
         let ip = address.ip().to_canonical();
-        let is_here = ip.is_loopback() || ip.is_unspecified() || self.own.contains(&ip);
+        let is_local = ip.is_loopback() || ip.is_unspecified() || self.local_ips.contains(&ip);
         self.listeners.iter().any(|listener| {
-            let at = listener.ip().to_canonical();
-            let is_reached = if at.is_unspecified() {
-                is_here && at.is_ipv4() == ip.is_ipv4()
+            let listener_ip = listener.ip().to_canonical();
+            let is_reached = if listener_ip.is_unspecified() {
+                is_local && listener_ip.is_ipv4() == ip.is_ipv4()
             } else {
-                at == ip || (ip.is_unspecified() && at.is_loopback())
+                listener_ip == ip || (ip.is_unspecified() && listener_ip.is_loopback())
             };
             listener.port() == address.port() && is_reached
         })
@@ -78,7 +83,7 @@ impl ResolverContext {
 
 /// The name servers of a resolv.conf; `scope` knows the number of an interface. Lines that are no name server
 /// or no address are passed over.
-pub fn name_servers(text: &str, scope: impl Fn(&str) -> Option<u32>) -> Vec<SocketAddr> {
+pub fn name_servers(text: &str, interface_index: impl Fn(&str) -> Option<u32>) -> Vec<SocketAddr> {
     let mut found = Vec::new();
     for line in text.lines() {
         let mut words = line.split_whitespace();
@@ -86,15 +91,18 @@ pub fn name_servers(text: &str, scope: impl Fn(&str) -> Option<u32>) -> Vec<Sock
         let (addr, zone) = word.split_once('%').map_or((word, None), |(a, z)| (a, Some(z)));
         let address = match (addr.parse::<IpAddr>(), zone) {
             (Ok(IpAddr::V6(addr)), Some(zone)) => {
-                let Some(scope) = zone.parse().ok().or_else(|| scope(zone)) else { continue };
-                SocketAddr::V6(SocketAddrV6::new(addr, DNS_PORT, 0, scope))
+                let Some(interface_index) = zone.parse().ok().or_else(|| interface_index(zone))
+                else {
+                    continue;
+                };
+                SocketAddr::V6(SocketAddrV6::new(addr, DNS_PORT, 0, interface_index))
             }
             (Ok(addr), None) => SocketAddr::new(addr, DNS_PORT),
             _ => continue,
         };
         // resolv.conf(5) lets `0.0.0.0` stand for this machine.
-        let here = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), DNS_PORT);
-        found.push(if address.ip().is_unspecified() { here } else { address });
+        let localhost = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), DNS_PORT);
+        found.push(if address.ip().is_unspecified() { localhost } else { address });
     }
     found
 }

@@ -2,24 +2,24 @@ use std::net::{IpAddr, SocketAddr};
 
 use lictor_base::model::forward_config::Recursor;
 
-use super::{ResolverContext, addresses, name_servers};
-use crate::forward::fault::Fault;
+use super::{ResolverContext, name_servers, resolve_recursors};
+use crate::forward::error::ForwardError;
 
-fn at(text: &str) -> SocketAddr {
+fn addr(text: &str) -> SocketAddr {
     text.parse().unwrap()
 }
 
-fn place(listeners: &[&str], system: &[&str]) -> ResolverContext {
+fn resolver_context(listeners: &[&str], system: &[&str]) -> ResolverContext {
     ResolverContext {
-        system: system.iter().map(|text| at(text)).collect(),
-        hosts: [(("dns".to_owned(), 53), vec![at("127.0.0.1:53"), at("192.0.2.9:53")])].into(),
-        listeners: listeners.iter().map(|text| at(text)).collect(),
-        own: vec!["10.0.0.5".parse::<IpAddr>().unwrap(), "2001:db8::5".parse().unwrap()],
+        system_resolvers: system.iter().map(|text| addr(text)).collect(),
+        hosts: [(("dns".to_owned(), 53), vec![addr("127.0.0.1:53"), addr("192.0.2.9:53")])].into(),
+        listeners: listeners.iter().map(|text| addr(text)).collect(),
+        local_ips: vec!["10.0.0.5".parse::<IpAddr>().unwrap(), "2001:db8::5".parse().unwrap()],
     }
 }
 
 #[test]
-fn own_address_is_no_recursor() {
+fn own_listener_is_not_a_recursor() {
     // Listener, recursor, whether the recursor is the listener.
     let cases = [
         ("127.0.0.1:53", "127.0.0.1:53", true),
@@ -38,45 +38,53 @@ fn own_address_is_no_recursor() {
         ("10.0.0.5:53", "10.0.0.5:53", true),
         ("10.0.0.5:53", "127.0.0.1:53", false),
     ];
-    for (listener, recursor, is_ours) in cases {
-        let found = addresses(&[Recursor::Address(at(recursor))], &place(&[listener], &[]));
-        let expected = if is_ours { Err(Fault::Own(at(recursor))) } else { Ok(vec![at(recursor)]) };
+    for (listener, recursor, is_own_listener) in cases {
+        let found = resolve_recursors(
+            &[Recursor::Address(addr(recursor))],
+            &resolver_context(&[listener], &[]),
+        );
+        let expected = if is_own_listener {
+            Err(ForwardError::OwnListener(addr(recursor)))
+        } else {
+            Ok(vec![addr(recursor)])
+        };
         assert_eq!(found, expected, "{listener} {recursor}");
         // The system may name us, since programs on it ask us.
-        let found = addresses(&[Recursor::System], &place(&[listener], &[recursor]));
-        let expected = if is_ours { vec![] } else { vec![at(recursor)] };
+        let found =
+            resolve_recursors(&[Recursor::System], &resolver_context(&[listener], &[recursor]));
+        let expected = if is_own_listener { vec![] } else { vec![addr(recursor)] };
         assert_eq!(found, Ok(expected), "{listener} {recursor}");
     }
 }
 
 #[test]
-fn the_system_stands_where_it_is_stated_and_each_one_once() {
-    let place = place(&[], &["192.0.2.2:53", "192.0.2.1:53"]);
-    let stated = [
-        Recursor::Address(at("192.0.2.1:53")),
+fn system_recursors_keep_position_without_duplicates() {
+    let context = resolver_context(&[], &["192.0.2.2:53", "192.0.2.1:53"]);
+    let configured = [
+        Recursor::Address(addr("192.0.2.1:53")),
         Recursor::System,
-        Recursor::Address(at("192.0.2.3:53")),
+        Recursor::Address(addr("192.0.2.3:53")),
     ];
-    let expected = ["192.0.2.1:53", "192.0.2.2:53", "192.0.2.3:53"].map(at);
-    assert_eq!(addresses(&stated, &place), Ok(expected.to_vec()));
+    let expected = ["192.0.2.1:53", "192.0.2.2:53", "192.0.2.3:53"].map(addr);
+    assert_eq!(resolve_recursors(&configured, &context), Ok(expected.to_vec()));
 }
 
 #[test]
-fn a_name_stands_for_its_addresses_and_never_for_ours() {
-    let stated = [Recursor::Host("dns".to_owned(), 53), Recursor::Host("none".to_owned(), 53)];
-    let found = |listeners| addresses(&stated, &place(listeners, &[]));
-    assert_eq!(found(&[]), Ok(vec![at("127.0.0.1:53"), at("192.0.2.9:53")]));
-    assert_eq!(found(&["127.0.0.1:53"]), Ok(vec![at("192.0.2.9:53")]));
+fn hostname_resolves_without_own_listeners() {
+    let configured = [Recursor::Host("dns".to_owned(), 53), Recursor::Host("none".to_owned(), 53)];
+    let found = |listeners| resolve_recursors(&configured, &resolver_context(listeners, &[]));
+    assert_eq!(found(&[]), Ok(vec![addr("127.0.0.1:53"), addr("192.0.2.9:53")]));
+    assert_eq!(found(&["127.0.0.1:53"]), Ok(vec![addr("192.0.2.9:53")]));
 }
 
 #[test]
-fn a_fault_says_which_one() {
-    let fault = Fault::Own(at("127.0.0.1:53"));
-    assert_eq!(fault.to_string(), "recursor `127.0.0.1:53` is this agent itself");
+fn error_names_the_recursor() {
+    let error = ForwardError::OwnListener(addr("127.0.0.1:53"));
+    assert_eq!(error.to_string(), "recursor `127.0.0.1:53` is this agent itself");
 }
 
 #[test]
-fn name_servers_are_read_as_the_c_library_does() {
+fn resolv_conf_is_parsed_like_libc() {
     let scope = |name: &str| (name == "eth0").then_some(2);
     let cases: [(&str, &[&str]); 9] = [
         ("", &[]),

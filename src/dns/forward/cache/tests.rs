@@ -8,19 +8,19 @@ use hickory_proto::rr::rdata::{A, CNAME, SOA};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use lictor_base::model::time::Now;
 
-use super::{Cache, CacheLookup, bounded};
-use crate::responder::outside::{Ask, Failure, Told};
+use super::{CacheLookup, ForwardCache, clamp_ttls};
+use crate::responder::upstream::{UpstreamAnswer, UpstreamError, UpstreamQuery};
 
 fn name(text: &str) -> Name {
     Name::from_ascii(text).unwrap()
 }
 
-fn ask(text: &str) -> Ask {
+fn a_query(text: &str) -> UpstreamQuery {
     let kind = RecordType::A;
-    Ask { name: name(text), kind, dnssec_ok: false, checking_disabled: false }
+    UpstreamQuery { name: name(text), qtype: kind, dnssec_ok: false, checking_disabled: false }
 }
 
-fn a(owner: &str, ttl: u32) -> Record {
+fn a_record(owner: &str, ttl: u32) -> Record {
     Record::from_rdata(name(owner), ttl, RData::A(A(Ipv4Addr::LOCALHOST)))
 }
 
@@ -34,46 +34,53 @@ fn soa(ttl: u32, minimum: u32) -> Record {
 }
 
 /// An answer; what a test does not set is empty.
-fn told(rcode: ResponseCode, answers: Vec<Record>, authorities: Vec<Record>) -> Told {
-    Told { rcode, answers, authorities, additionals: Vec::new(), stale: None }
+fn upstream_answer(
+    rcode: ResponseCode,
+    answers: Vec<Record>,
+    authorities: Vec<Record>,
+) -> UpstreamAnswer {
+    UpstreamAnswer { rcode, answers, authorities, additionals: Vec::new(), stale_for: None }
 }
 
-fn show(found: &CacheLookup) -> String {
-    let records = |told: &Told| {
-        let sections = [&told.answers, &told.authorities, &told.additionals];
+fn format_lookup(found: &CacheLookup) -> String {
+    let records = |answer: &UpstreamAnswer| {
+        let sections = [&answer.answers, &answer.authorities, &answer.additionals];
         let sections = sections.map(|records| {
             records.iter().map(|r| format!("{} {}", r.record_type(), r.ttl)).collect::<Vec<_>>()
         });
-        format!("{:?} {}", told.rcode, sections.map(|texts| texts.join(" ")).join(" | "))
+        format!("{:?} {}", answer.rcode, sections.map(|texts| texts.join(" ")).join(" | "))
     };
     match found {
         CacheLookup::Missing => "missing".to_owned(),
-        CacheLookup::Fresh(told) => format!("fresh {}", records(told)),
+        CacheLookup::Fresh(answer) => format!("fresh {}", records(answer)),
         CacheLookup::Failed(failure) => format!("failed {failure:?}"),
-        CacheLookup::Stale(told, recheck) => {
-            let since = told.stale.unwrap_or_default().as_secs();
-            format!("stale {since}s {recheck:?} {}", records(told))
+        CacheLookup::Stale(answer, recheck) => {
+            let since = answer.stale_for.unwrap_or_default().as_secs();
+            format!("stale {since}s {recheck:?} {}", records(answer))
         }
     }
 }
 
 /// Keeps an answer at 0 and shows what is found at each second.
-fn check(told: Told, seconds: &[u64], expected: &Expect) {
-    let cache = Cache::new(1 << 20);
-    cache.put(ask("a."), &Arc::new(bounded(told)), Now(0));
-    let mut shown = String::new();
+fn check(answer: UpstreamAnswer, seconds: &[u64], expected: &Expect) {
+    let cache = ForwardCache::new(1 << 20);
+    cache.insert(a_query("a."), &Arc::new(clamp_ttls(answer)), Now(0));
+    let mut formatted = String::new();
     for second in seconds {
-        let found = cache.find(&ask("A."), Now(second * 1_000));
-        writeln!(shown, "{second}: {}", show(&found)).unwrap();
+        let found = cache.lookup(&a_query("A."), Now(second * 1_000));
+        writeln!(formatted, "{second}: {}", format_lookup(&found)).unwrap();
     }
-    expected.assert_eq(&shown);
+    expected.assert_eq(&formatted);
 }
 
 #[test]
-fn an_answer_lives_as_long_as_its_shortest_record() {
-    let mut answer =
-        told(ResponseCode::NoError, vec![cname("a.", 100), a("b.", 40)], vec![a("ns.", 20)]);
-    answer.additionals = vec![a("ns.", 5)];
+fn answer_expires_with_its_shortest_ttl() {
+    let mut answer = upstream_answer(
+        ResponseCode::NoError,
+        vec![cname("a.", 100), a_record("b.", 40)],
+        vec![a_record("ns.", 20)],
+    );
+    answer.additionals = vec![a_record("ns.", 5)];
     check(
         answer,
         &[0, 4, 5, 20, 39, 40, 86_439, 86_440],
@@ -91,26 +98,27 @@ fn an_answer_lives_as_long_as_its_shortest_record() {
 }
 
 #[test]
-fn failures_count_until_a_recursor_answers_again() {
-    let cache = Cache::new(1 << 20);
-    let answer = told(ResponseCode::NoError, vec![a("a.", 1)], vec![]);
-    cache.put(ask("a."), &Arc::new(bounded(answer)), Now(0));
+fn recovery_clears_cached_failures() {
+    let cache = ForwardCache::new(1 << 20);
+    let answer = upstream_answer(ResponseCode::NoError, vec![a_record("a.", 1)], vec![]);
+    cache.insert(a_query("a."), &Arc::new(clamp_ttls(answer)), Now(0));
     for name in ["a.", "b."] {
-        cache.put_failure(ask(name), Failure::Unreachable, Now(2_000));
+        cache.insert_failure(a_query(name), UpstreamError::Unreachable, Now(2_000));
     }
-    let found = |now| ["a.", "b."].map(|name| show(&cache.find(&ask(name), Now(now))));
+    let found =
+        |now| ["a.", "b."].map(|name| format_lookup(&cache.lookup(&a_query(name), Now(now))));
     let later = "stale 2s Later NoError A 30 |  | ";
     assert_eq!(found(3_000), [later, "failed Unreachable"]);
-    cache.note_recovery(Now(3_000));
+    cache.record_recovery(Now(3_000));
     assert_eq!(found(3_000), ["stale 2s Due NoError A 30 |  | ", "missing"]);
-    cache.put_failure(ask("b."), Failure::Unreachable, Now(3_000));
+    cache.insert_failure(a_query("b."), UpstreamError::Unreachable, Now(3_000));
     assert_eq!(found(3_001)[1], "failed Unreachable", "this one came after it");
 }
 
 #[test]
-fn times_are_bounded() {
+fn ttls_are_clamped() {
     // RFC 2181 §8: a TTL with the top bit set is zero.
-    let answer = |ttl| told(ResponseCode::NoError, vec![a("a.", ttl)], vec![]);
+    let answer = |ttl| upstream_answer(ResponseCode::NoError, vec![a_record("a.", ttl)], vec![]);
     check(
         answer(i32::MAX.unsigned_abs()),
         &[0, 86_399, 86_400],
@@ -137,8 +145,8 @@ fn times_are_bounded() {
 }
 
 #[test]
-fn a_no_lives_as_long_as_its_soa_says() {
-    let nxdomain = |authorities| told(ResponseCode::NXDomain, vec![], authorities);
+fn negative_answer_uses_soa_ttl() {
+    let nxdomain = |authorities| upstream_answer(ResponseCode::NXDomain, vec![], authorities);
     check(
         nxdomain(vec![soa(300, 60)]),
         &[0, 59, 60],
@@ -166,13 +174,13 @@ fn a_no_lives_as_long_as_its_soa_says() {
     "#]],
     );
     check(
-        nxdomain(vec![a("ns.", 60)]),
+        nxdomain(vec![a_record("ns.", 60)]),
         &[0],
         &expect![[r#"
         0: missing
     "#]],
     );
-    let nodata = told(ResponseCode::NoError, vec![], vec![soa(300, 60)]);
+    let nodata = upstream_answer(ResponseCode::NoError, vec![], vec![soa(300, 60)]);
     check(
         nodata,
         &[0, 59, 60],
@@ -183,9 +191,9 @@ fn a_no_lives_as_long_as_its_soa_says() {
     "#]],
     );
     // An alias to nothing: the sooner of both.
-    let alias = |rcode| told(rcode, vec![cname("a.", 10)], vec![soa(300, 60)]);
+    let with_cname = |rcode| upstream_answer(rcode, vec![cname("a.", 10)], vec![soa(300, 60)]);
     check(
-        alias(ResponseCode::NXDomain),
+        with_cname(ResponseCode::NXDomain),
         &[9, 10],
         &expect![[r#"
         9: fresh NXDomain CNAME 1 | SOA 51 | 
@@ -193,14 +201,14 @@ fn a_no_lives_as_long_as_its_soa_says() {
     "#]],
     );
     check(
-        alias(ResponseCode::NoError),
+        with_cname(ResponseCode::NoError),
         &[9, 10],
         &expect![[r#"
         9: fresh NoError CNAME 1 | SOA 51 | 
         10: stale 0s Due NoError CNAME 30 | SOA 30 | 
     "#]],
     );
-    let dangling = told(ResponseCode::NoError, vec![cname("a.", 10)], vec![]);
+    let dangling = upstream_answer(ResponseCode::NoError, vec![cname("a.", 10)], vec![]);
     check(
         dangling,
         &[0],
@@ -211,33 +219,34 @@ fn a_no_lives_as_long_as_its_soa_says() {
 }
 
 #[test]
-fn a_failure_is_believed_for_a_moment_and_forgets_no_answer() {
-    let cache = Cache::new(1 << 20);
-    let answer = || Arc::new(told(ResponseCode::NoError, vec![a("a.", 10)], vec![]));
-    let mut shown = String::new();
-    let mut look = |seconds: u64, cache: &Cache| {
-        let found = show(&cache.find(&ask("a."), Now(seconds * 1_000)));
-        writeln!(shown, "{seconds}: {found}").unwrap();
+fn failure_is_cached_briefly_and_keeps_stale_answer() {
+    let cache = ForwardCache::new(1 << 20);
+    let answer =
+        || Arc::new(upstream_answer(ResponseCode::NoError, vec![a_record("a.", 10)], vec![]));
+    let mut formatted = String::new();
+    let mut log_lookup = |seconds: u64, cache: &ForwardCache| {
+        let found = format_lookup(&cache.lookup(&a_query("a."), Now(seconds * 1_000)));
+        writeln!(formatted, "{seconds}: {found}").unwrap();
     };
-    cache.put_failure(ask("a."), Failure::Useless, Now(0));
+    cache.insert_failure(a_query("a."), UpstreamError::Useless, Now(0));
     for seconds in 0..3 {
-        look(seconds, &cache);
+        log_lookup(seconds, &cache);
     }
-    cache.put(ask("a."), &answer(), Now(3_000));
-    cache.put_failure(ask("a."), Failure::Unreachable, Now(13_000));
+    cache.insert(a_query("a."), &answer(), Now(3_000));
+    cache.insert_failure(a_query("a."), UpstreamError::Unreachable, Now(13_000));
     for seconds in [12, 13, 42, 43] {
-        look(seconds, &cache);
+        log_lookup(seconds, &cache);
     }
     // Beyond its time as a stale answer it is one no more.
-    cache.put_failure(ask("a."), Failure::Unreachable, Now(86_413_000));
+    cache.insert_failure(a_query("a."), UpstreamError::Unreachable, Now(86_413_000));
     for seconds in [86_413, 86_415] {
-        look(seconds, &cache);
+        log_lookup(seconds, &cache);
     }
     // What must not be kept takes with it what was.
-    cache.put(ask("a."), &answer(), Now(86_420_000));
-    let nothing = told(ResponseCode::NoError, vec![a("a.", 0)], vec![]);
-    cache.put(ask("a."), &Arc::new(nothing), Now(86_421_000));
-    look(86_421, &cache);
+    cache.insert(a_query("a."), &answer(), Now(86_420_000));
+    let nothing = upstream_answer(ResponseCode::NoError, vec![a_record("a.", 0)], vec![]);
+    cache.insert(a_query("a."), &Arc::new(nothing), Now(86_421_000));
+    log_lookup(86_421, &cache);
     expect![[r#"
         0: failed Useless
         1: failed Useless
@@ -250,55 +259,62 @@ fn a_failure_is_believed_for_a_moment_and_forgets_no_answer() {
         86415: missing
         86421: missing
     "#]]
-    .assert_eq(&shown);
+    .assert_eq(&formatted);
 }
 
 #[test]
-fn questions_differ_by_all_but_the_case_of_letters() {
-    let cache = Cache::new(1 << 20);
-    let answer = Arc::new(told(ResponseCode::NoError, vec![a("a.", 10)], vec![]));
-    cache.put(ask("Www.Example."), &answer, Now(0));
-    let is_found = |ask: &Ask| matches!(cache.find(ask, Now(0)), CacheLookup::Fresh(_));
-    assert!(is_found(&ask("wWW.eXAMPLE.")));
-    assert!(!is_found(&ask("ww.example.")));
-    assert!(!is_found(&Ask { kind: RecordType::AAAA, ..ask("www.example.") }));
-    assert!(!is_found(&Ask { dnssec_ok: true, ..ask("www.example.") }));
-    assert!(!is_found(&Ask { checking_disabled: true, ..ask("www.example.") }));
+fn cache_key_ignores_only_case() {
+    let cache = ForwardCache::new(1 << 20);
+    let answer = Arc::new(upstream_answer(ResponseCode::NoError, vec![a_record("a.", 10)], vec![]));
+    cache.insert(a_query("Www.Example."), &answer, Now(0));
+    let is_found =
+        |query: &UpstreamQuery| matches!(cache.lookup(query, Now(0)), CacheLookup::Fresh(_));
+    assert!(is_found(&a_query("wWW.eXAMPLE.")));
+    assert!(!is_found(&a_query("ww.example.")));
+    assert!(!is_found(&UpstreamQuery { qtype: RecordType::AAAA, ..a_query("www.example.") }));
+    assert!(!is_found(&UpstreamQuery { dnssec_ok: true, ..a_query("www.example.") }));
+    assert!(!is_found(&UpstreamQuery { checking_disabled: true, ..a_query("www.example.") }));
 }
 
 #[test]
-fn random_names_do_not_push_out_what_is_asked_for() {
+fn random_names_do_not_evict_hot_entries() {
     const BYTES_MAX: u64 = 1 << 20;
-    let cache = Cache::new(BYTES_MAX);
-    let answer = Arc::new(told(ResponseCode::NoError, vec![a("a.", 3_600)], vec![]));
-    let hot: Vec<Ask> = (0..200).map(|number| ask(&format!("hot-{number}."))).collect();
+    let cache = ForwardCache::new(BYTES_MAX);
+    let answer =
+        Arc::new(upstream_answer(ResponseCode::NoError, vec![a_record("a.", 3_600)], vec![]));
+    let hot: Vec<UpstreamQuery> =
+        (0..200).map(|number| a_query(&format!("hot-{number}."))).collect();
     let mut misses = 0;
     for round in 0..200_u32 {
-        for ask in &hot {
-            if !matches!(cache.find(ask, Now(0)), CacheLookup::Fresh(_)) {
+        for query in &hot {
+            if !matches!(cache.lookup(query, Now(0)), CacheLookup::Fresh(_)) {
                 misses += 1;
-                cache.put(ask.clone(), &answer, Now(0));
+                cache.insert(query.clone(), &answer, Now(0));
             }
         }
         for number in 0..500 {
-            let random = ask(&format!("random-{round}-{number}."));
+            let random = a_query(&format!("random-{round}-{number}."));
             match number % 2 {
-                0 => cache.put(random, &answer, Now(0)),
-                _ => cache.put_failure(random, Failure::Useless, Now(0)),
+                0 => cache.insert(random, &answer, Now(0)),
+                _ => cache.insert_failure(random, UpstreamError::Useless, Now(0)),
             }
         }
-        assert!(cache.size().1 <= BYTES_MAX, "{:?}", cache.size());
+        assert!(cache.usage().1 <= BYTES_MAX, "{:?}", cache.usage());
     }
     // Each once, and a few while the cache learned.
     assert!(misses <= 240, "{misses} of 40,000 questions for 200 names were not answered");
-    assert!(BYTES_MAX / 2 < cache.size().1, "the flood was there: {:?}", cache.size());
+    assert!(BYTES_MAX / 2 < cache.usage().1, "the flood was there: {:?}", cache.usage());
 }
 
 #[test]
-fn an_answer_that_is_larger_than_the_cache_is_not_kept() {
-    let cache = Cache::new(64 << 10);
-    let records = (0..1_000).map(|_| a("a.", 60)).collect();
-    cache.put(ask("a."), &Arc::new(told(ResponseCode::NoError, records, vec![])), Now(0));
-    assert_eq!(show(&cache.find(&ask("a."), Now(0))), "missing");
-    assert_eq!(cache.size(), (0, 0));
+fn oversized_answer_is_not_cached() {
+    let cache = ForwardCache::new(64 << 10);
+    let records = (0..1_000).map(|_| a_record("a.", 60)).collect();
+    cache.insert(
+        a_query("a."),
+        &Arc::new(upstream_answer(ResponseCode::NoError, records, vec![])),
+        Now(0),
+    );
+    assert_eq!(format_lookup(&cache.lookup(&a_query("a."), Now(0))), "missing");
+    assert_eq!(cache.usage(), (0, 0));
 }

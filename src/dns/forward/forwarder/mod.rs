@@ -16,15 +16,15 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::forward::cache::{Cache, CacheLookup, Recheck};
-use crate::forward::choice::{Path, RecursorStanding};
-use crate::forward::clock::Clock;
-use crate::forward::fault::Fault;
-use crate::forward::flight::{Circle, join};
+use crate::forward::cache::{CacheLookup, FailureRecheck, ForwardCache};
+use crate::forward::clock::MonotonicClock;
+use crate::forward::error::ForwardError;
 use crate::forward::hosts::{self, HostAddresses};
-use crate::forward::probe::{self, Probes};
-use crate::forward::{count, patrol, surroundings};
-use crate::responder::outside::{Ask, Failure, Fetched, Told};
+use crate::forward::probe::{self, LoopProbes};
+use crate::forward::selector::{ForwardingPath, RecursorStatus};
+use crate::forward::upstreams::{Upstreams, join_or_start_fetch};
+use crate::forward::{prober, system, telemetry};
+use crate::responder::upstream::{UpstreamAnswer, UpstreamError, UpstreamQuery, UpstreamResult};
 
 /// Asks recursors for what this agent does not know, and keeps what they say. To be used inside a Tokio
 /// runtime; what it has under way ends when it is dropped.
@@ -36,14 +36,14 @@ pub struct Forwarder {
 /// What the tasks of a forwarder share.
 pub(in crate::forward) struct ForwarderInner {
     /// The recursors of now, with all that is under way to them. A new configuration replaces it.
-    pub(in crate::forward) circle: ArcSwap<Circle>,
-    pub(in crate::forward) probes: Mutex<Probes>,
+    pub(in crate::forward) upstreams: ArcSwap<Upstreams>,
+    pub(in crate::forward) probes: Mutex<LoopProbes>,
     /// Told when a recursor failed or asked us what it was asked: it may forward to us, or be back soon.
-    pub(in crate::forward) suspicion: Notify,
-    pub(in crate::forward) clock: Clock,
+    pub(in crate::forward) probe_trigger: Notify,
+    pub(in crate::forward) clock: MonotonicClock,
     pub(in crate::forward) rng: Mutex<fastrand::Rng>,
     /// What is not configured.
-    pub(in crate::forward) terms: Terms,
+    pub(in crate::forward) options: ForwarderOptions,
     /// Where this agent listens for DNS.
     listeners: Vec<SocketAddr>,
     pub(in crate::forward) tasks: TaskTracker,
@@ -52,27 +52,27 @@ pub(in crate::forward) struct ForwarderInner {
 
 /// What is not configured, and what tests shorten.
 #[derive(Clone, Debug)]
-pub(in crate::forward) struct Terms {
+pub(in crate::forward) struct ForwarderOptions {
     /// After how long a client is told what is stale (RFC 8767 §5, "client response timer").
     pub(in crate::forward) stale_after: Duration,
     /// How often recursors are probed for loops.
-    pub(in crate::forward) probe_every: Duration,
+    pub(in crate::forward) probe_interval: Duration,
     /// Where the machine's name servers stand.
     pub(in crate::forward) resolv_conf: PathBuf,
     /// Questions under way at one time.
-    pub(in crate::forward) flights_max: usize,
+    pub(in crate::forward) in_flight_max: usize,
 }
 
 /// What a forwarder is doing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stats {
+pub struct ForwarderStats {
     /// Each recursor, in the order stated, and how it does.
-    pub recursors: Vec<(SocketAddr, RecursorStanding)>,
+    pub recursors: Vec<(SocketAddr, RecursorStatus)>,
     /// Questions of which something is kept.
     pub cached: usize,
     /// What that takes, in bytes.
     pub cached_bytes: u64,
-    pub under_way: usize,
+    pub in_flight: usize,
 }
 
 impl Forwarder {
@@ -81,44 +81,54 @@ impl Forwarder {
     /// open; `seed` is what random orders start from.
     ///
     /// # Errors
-    /// [`Fault::Own`] where a recursor is one of `listeners`.
+    /// [`ForwardError::Own`] where a recursor is one of `listeners`.
     pub async fn new(
         config: &ForwardConfig,
         listeners: Vec<SocketAddr>,
-        questions_max: usize,
+        in_flight_max: usize,
         seed: u64,
-    ) -> Result<Self, Fault> {
-        let terms = Terms { flights_max: questions_max, ..Terms::default() };
-        let hosts = hosts::look_up(&config.recursors, &HostAddresses::new()).await;
-        Self::with_terms(config, hosts, listeners, seed, (terms, Clock::start()))
+    ) -> Result<Self, ForwardError> {
+        let options =
+            ForwarderOptions { in_flight_max: in_flight_max, ..ForwarderOptions::default() };
+        let hosts = hosts::resolve_hosts(&config.recursors, &HostAddresses::new()).await;
+        Self::with_options(config, hosts, listeners, seed, (options, MonotonicClock::start()))
     }
 
-    pub(in crate::forward) fn with_terms(
+    pub(in crate::forward) fn with_options(
         config: &ForwardConfig,
         hosts: HostAddresses,
         listeners: Vec<SocketAddr>,
         seed: u64,
-        (terms, clock): (Terms, Clock),
-    ) -> Result<Self, Fault> {
-        let addresses = surroundings::addresses(config, &hosts, &listeners, &terms.resolv_conf)?;
-        let cache = Arc::new(Cache::new(FORWARD_CACHE_BYTES_MAX));
+        (options, clock): (ForwarderOptions, MonotonicClock),
+    ) -> Result<Self, ForwardError> {
+        let addresses =
+            system::recursor_addresses(config, &hosts, &listeners, &options.resolv_conf)?;
+        let cache = Arc::new(ForwardCache::new(FORWARD_CACHE_BYTES_MAX));
         let shared = Arc::new(ForwarderInner {
-            circle: ArcSwap::from_pointee(Circle::new(config.clone(), hosts, addresses, cache)),
+            upstreams: ArcSwap::from_pointee(Upstreams::new(
+                config.clone(),
+                hosts,
+                addresses,
+                cache,
+            )),
             probes: Mutex::default(),
-            suspicion: Notify::new(),
+            probe_trigger: Notify::new(),
             clock,
             rng: Mutex::new(fastrand::Rng::with_seed(seed)),
-            terms,
+            options,
             listeners,
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
         });
-        let (patrolling, mut part) = (
+        let (prober_shared, mut component) = (
             Arc::clone(&shared),
             TaskSupervisor::new("search for loops of recursors", &shared.stop),
         );
         shared.spawn(async move {
-            while part.should_restart_after(patrol::patrol(Arc::clone(&patrolling))).await {}
+            while component
+                .should_restart_after(prober::run_prober(Arc::clone(&prober_shared)))
+                .await
+            {}
         });
         Ok(Self { shared })
     }
@@ -127,103 +137,105 @@ impl Forwarder {
     /// it; answers that are kept stay where the addresses do.
     ///
     /// # Errors
-    /// [`Fault::Own`]; the old configuration stays then.
-    pub async fn configure(&self, config: &ForwardConfig) -> Result<(), Fault> {
+    /// [`ForwardError::Own`]; the old configuration stays then.
+    pub async fn reconfigure(&self, config: &ForwardConfig) -> Result<(), ForwardError> {
         let shared = &self.shared;
-        let before = shared.circle.load_full();
-        let hosts = hosts::look_up(&config.recursors, &before.hosts).await;
-        let addresses = shared.addresses(config, &hosts)?;
-        let cache = if before.addresses() == addresses {
-            Arc::clone(&before.cache)
+        let previous = shared.upstreams.load_full();
+        let hosts = hosts::resolve_hosts(&config.recursors, &previous.hosts).await;
+        let addresses = shared.recursor_addresses(config, &hosts)?;
+        let cache = if previous.addresses() == addresses {
+            Arc::clone(&previous.cache)
         } else {
-            Arc::new(Cache::new(FORWARD_CACHE_BYTES_MAX))
+            Arc::new(ForwardCache::new(FORWARD_CACHE_BYTES_MAX))
         };
-        shared.circle.store(Arc::new(Circle::new(config.clone(), hosts, addresses, cache)));
-        shared.spawn(patrol::round(Arc::clone(shared)));
+        shared.upstreams.store(Arc::new(Upstreams::new(config.clone(), hosts, addresses, cache)));
+        shared.spawn(prober::probe_all(Arc::clone(shared)));
         Ok(())
     }
 
     /// Whether there is anybody to ask. Where not, questions are refused rather than fetched.
     #[must_use]
     pub fn has_recursors(&self) -> bool {
-        self.shared.circle.load().has_recursors()
+        self.shared.upstreams.load().has_recursors()
     }
 
     /// What is known already. Never waits.
     #[must_use]
-    pub fn cached(&self, ask: &Ask) -> Option<Fetched> {
+    pub fn lookup_cached(&self, query: &UpstreamQuery) -> Option<UpstreamResult> {
         let now = self.shared.clock.now();
-        let fetched = match self.shared.circle.load().cache.find(ask, now) {
-            CacheLookup::Fresh(told) | CacheLookup::Stale(told, Recheck::Later) => {
-                Fetched::Told(told)
+        let fetched = match self.shared.upstreams.load().cache.lookup(query, now) {
+            CacheLookup::Fresh(answer) | CacheLookup::Stale(answer, FailureRecheck::Later) => {
+                UpstreamResult::Answered(answer)
             }
-            CacheLookup::Failed(failure) => Fetched::Failed(failure),
-            CacheLookup::Stale(_, Recheck::Due) | CacheLookup::Missing => return None,
+            CacheLookup::Failed(failure) => UpstreamResult::Failed(failure),
+            CacheLookup::Stale(_, FailureRecheck::Due) | CacheLookup::Missing => return None,
         };
-        count::found(&fetched);
+        telemetry::count_cache_hit(&fetched);
         Some(fetched)
     }
 
     /// What is known, or else what the recursors say. Equal questions that are under way at one time are asked
     /// once. Waits no longer than [`FORWARD_TIME_MAX`](lictor_base::model::limits::FORWARD_TIME_MAX); whoever goes
     /// away before ends nothing, and what comes is kept for the next one.
-    pub async fn fetch(&self, ask: Ask) -> Fetched {
-        let circle = self.shared.circle.load_full();
-        let known = match circle.cache.find(&ask, self.shared.clock.now()) {
-            CacheLookup::Fresh(told) | CacheLookup::Stale(told, Recheck::Later) => {
-                let fetched = Fetched::Told(told);
-                count::found(&fetched);
+    pub async fn fetch(&self, query: UpstreamQuery) -> UpstreamResult {
+        let upstreams = self.shared.upstreams.load_full();
+        let stale = match upstreams.cache.lookup(&query, self.shared.clock.now()) {
+            CacheLookup::Fresh(answer) | CacheLookup::Stale(answer, FailureRecheck::Later) => {
+                let fetched = UpstreamResult::Answered(answer);
+                telemetry::count_cache_hit(&fetched);
                 return fetched;
             }
             CacheLookup::Failed(failure) => {
-                count::found(&Fetched::Failed(failure));
-                return Fetched::Failed(failure);
+                telemetry::count_cache_hit(&UpstreamResult::Failed(failure));
+                return UpstreamResult::Failed(failure);
             }
-            CacheLookup::Stale(told, Recheck::Due) => Some(told),
+            CacheLookup::Stale(answer, FailureRecheck::Due) => Some(answer),
             CacheLookup::Missing => None,
         };
-        let landing = match join(&self.shared, &circle, &ask) {
-            Ok(flight) => flight.landing(),
-            Err(failure) => return without(known, failure),
+        let completion = match join_or_start_fetch(&self.shared, &upstreams, &query) {
+            Ok(pending) => pending.completion(),
+            Err(failure) => return stale_or_failure(stale, failure),
         };
-        let Some(known) = known else {
-            let fetched = landing.await;
-            count::fetched(&fetched);
+        let Some(stale) = stale else {
+            let fetched = completion.await;
+            telemetry::count_fetch(&fetched);
             return fetched;
         };
         // RFC 8767 §5: the fetch goes on, and the next client hears what it brought.
-        match timeout(self.shared.terms.stale_after, landing).await {
-            Ok(Fetched::Told(told)) => {
-                let fetched = Fetched::Told(told);
-                count::fetched(&fetched);
+        match timeout(self.shared.options.stale_after, completion).await {
+            Ok(UpstreamResult::Answered(answer)) => {
+                let fetched = UpstreamResult::Answered(answer);
+                telemetry::count_fetch(&fetched);
                 fetched
             }
-            Ok(Fetched::Failed(failure)) => without(Some(known), failure),
-            Err(_) => without(Some(known), Failure::Unreachable),
+            Ok(UpstreamResult::Failed(failure)) => stale_or_failure(Some(stale), failure),
+            Err(_) => stale_or_failure(Some(stale), UpstreamError::Unreachable),
         }
     }
 
     /// Takes note of who asks for what is not known. A recursor that asks what it is being asked may forward to this
     /// agent: a probe finds out, before the question that waits for itself runs out of time.
-    pub fn asked_by(&self, asker: IpAddr, ask: &Ask) {
-        let circle = self.shared.circle.load();
-        let is_recursor = circle
+    pub fn observe_client_query(&self, client: IpAddr, query: &UpstreamQuery) {
+        let upstreams = self.shared.upstreams.load();
+        let is_recursor = upstreams
             .addresses()
             .iter()
-            .any(|recursor| recursor.ip().to_canonical() == asker.to_canonical());
-        if is_recursor && circle.is_under_way(ask) {
-            self.shared.suspicion.notify_one();
+            .any(|recursor| recursor.ip().to_canonical() == client.to_canonical());
+        if is_recursor && upstreams.is_in_flight(query) {
+            self.shared.probe_trigger.notify_one();
         }
     }
 
     /// Takes note of a name that somebody asks this agent for, and that is none of its own. Where it is one of
     /// our loop probes, says so: the question is to be answered with an error (REFUSED), never forwarded.
     #[must_use]
-    pub fn sees(&self, name: &Name) -> bool {
-        let Some(nonce) = probe::nonce(name) else { return false };
+    pub fn intercept_loop_probe(&self, name: &Name) -> bool {
+        let Some(nonce) = probe::parse_nonce(name) else { return false };
         let now = self.shared.clock.now();
-        let Some(recursor) = lock(&self.shared.probes).returned(nonce, now) else { return false };
-        if lock(&self.shared.circle.load().choice).leads(recursor, Path::Loop) {
+        let Some(recursor) = lock(&self.shared.probes).mark_returned(nonce, now) else {
+            return false;
+        };
+        if lock(&self.shared.upstreams.load().selector).set_path(recursor, ForwardingPath::Loop) {
             tracing::warn!(
                 %recursor,
                 "the recursor forwards to this agent and is not asked; take one of the two out of the other's configuration"
@@ -234,11 +246,11 @@ impl Forwarder {
 
     /// What it is doing.
     #[must_use]
-    pub fn stats(&self) -> Stats {
-        let circle = self.shared.circle.load();
-        let (cached, cached_bytes) = circle.cache.size();
-        let recursors = lock(&circle.choice).standings(self.shared.clock.now());
-        Stats { recursors, cached, cached_bytes, under_way: circle.under_way() }
+    pub fn stats(&self) -> ForwarderStats {
+        let upstreams = self.shared.upstreams.load();
+        let (cached, cached_bytes) = upstreams.cache.usage();
+        let recursors = lock(&upstreams.selector).statuses(self.shared.clock.now());
+        ForwarderStats { recursors, cached, cached_bytes, in_flight: upstreams.in_flight_count() }
     }
 
     /// Ends what is under way, and waits for it.
@@ -257,25 +269,25 @@ impl Drop for Forwarder {
 
 impl ForwarderInner {
     /// Looks up anew where those recursors are that are stated by name.
-    pub(in crate::forward) async fn look_up(&self) {
-        let circle = self.circle.load_full();
-        let hosts = hosts::look_up(&circle.config.recursors, &circle.hosts).await;
-        if hosts == circle.hosts {
+    pub(in crate::forward) async fn refresh_hosts(&self) {
+        let upstreams = self.upstreams.load_full();
+        let hosts = hosts::resolve_hosts(&upstreams.config.recursors, &upstreams.hosts).await;
+        if hosts == upstreams.hosts {
             return;
         }
-        let Ok(addresses) = self.addresses(&circle.config, &hosts) else { return };
-        let cache = Arc::clone(&circle.cache);
-        let next = Circle::new(circle.config.clone(), hosts, addresses, cache);
+        let Ok(addresses) = self.recursor_addresses(&upstreams.config, &hosts) else { return };
+        let cache = Arc::clone(&upstreams.cache);
+        let next = Upstreams::new(upstreams.config.clone(), hosts, addresses, cache);
         // A configuration that came meanwhile has looked up its own.
-        self.circle.compare_and_swap(&circle, Arc::new(next));
+        self.upstreams.compare_and_swap(&upstreams, Arc::new(next));
     }
 
-    fn addresses(
+    fn recursor_addresses(
         &self,
         config: &ForwardConfig,
         hosts: &HostAddresses,
-    ) -> Result<Vec<SocketAddr>, Fault> {
-        surroundings::addresses(config, hosts, &self.listeners, &self.terms.resolv_conf)
+    ) -> Result<Vec<SocketAddr>, ForwardError> {
+        system::recursor_addresses(config, hosts, &self.listeners, &self.options.resolv_conf)
     }
 
     /// Runs something until it ends or the forwarder does.
@@ -287,21 +299,21 @@ impl ForwarderInner {
     }
 }
 
-impl Default for Terms {
+impl Default for ForwarderOptions {
     fn default() -> Self {
         Self {
             stale_after: Duration::from_millis(1_800),
-            probe_every: Duration::from_secs(300),
+            probe_interval: Duration::from_secs(300),
             resolv_conf: PathBuf::from("/etc/resolv.conf"),
-            flights_max: lictor_base::model::limits::FORWARDS_MAX,
+            in_flight_max: lictor_base::model::limits::FORWARDS_MAX,
         }
     }
 }
 
 /// What is told where nothing new came.
-fn without(known: Option<Arc<Told>>, failure: Failure) -> Fetched {
-    let fetched = known.map_or(Fetched::Failed(failure), Fetched::Told);
-    count::fetched(&fetched);
+fn stale_or_failure(stale: Option<Arc<UpstreamAnswer>>, failure: UpstreamError) -> UpstreamResult {
+    let fetched = stale.map_or(UpstreamResult::Failed(failure), UpstreamResult::Answered);
+    telemetry::count_fetch(&fetched);
     fetched
 }
 

@@ -17,55 +17,61 @@ use hickory_proto::rr::{Name, RecordType};
 use lictor_base::model::limits::RECURSORS_MAX;
 use lictor_base::model::time::Now;
 
-use crate::responder::outside::Ask;
+use crate::responder::upstream::UpstreamQuery;
 
 /// The probes that were sent a moment ago.
 #[derive(Debug, Default)]
-pub(in crate::forward) struct Probes {
-    sent: Vec<Sent>,
+pub(in crate::forward) struct LoopProbes {
+    sent: Vec<SentProbe>,
 }
 
 #[derive(Debug)]
-struct Sent {
+struct SentProbe {
     /// What makes its name one of a kind.
     nonce: u64,
     /// Whom it went to.
     recursor: SocketAddr,
-    at: Now,
+    sent_at: Now,
     /// Whether it came back to us.
-    fate: Fate,
+    status: ProbeStatus,
 }
 
 /// What became of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::forward) enum Fate {
+pub(in crate::forward) enum ProbeStatus {
     /// Nobody asked us for it.
-    Away,
+    Outstanding,
     Returned,
 }
 
-impl Probes {
+impl LoopProbes {
     /// Begins a probe, and forgets those whose time is over.
-    pub(in crate::forward) fn begin(&mut self, nonce: u64, recursor: SocketAddr, now: Now) {
-        self.sent.retain(|sent| now.since(sent.at) < REMEMBERED);
+    pub(in crate::forward) fn record_sent(&mut self, nonce: u64, recursor: SocketAddr, now: Now) {
+        self.sent.retain(|sent| now.since(sent.sent_at) < PROBE_LIFETIME);
         if PROBES_MAX <= self.sent.len() {
             self.sent.remove(0);
         }
-        self.sent.push(Sent { nonce, recursor, at: now, fate: Fate::Away });
+        self.sent.push(SentProbe {
+            nonce,
+            recursor,
+            sent_at: now,
+            status: ProbeStatus::Outstanding,
+        });
     }
 
     /// Takes note of a question that came in. Where it is a probe of ours, who was sent it.
-    pub(in crate::forward) fn returned(&mut self, nonce: u64, now: Now) -> Option<SocketAddr> {
-        let mut recent = self.sent.iter_mut().filter(|sent| now.since(sent.at) < REMEMBERED);
+    pub(in crate::forward) fn mark_returned(&mut self, nonce: u64, now: Now) -> Option<SocketAddr> {
+        let mut recent =
+            self.sent.iter_mut().filter(|sent| now.since(sent.sent_at) < PROBE_LIFETIME);
         let sent = recent.find(|sent| sent.nonce == nonce)?;
-        sent.fate = Fate::Returned;
+        sent.status = ProbeStatus::Returned;
         Some(sent.recursor)
     }
 
     /// What became of a probe.
-    pub(in crate::forward) fn fate(&self, nonce: u64) -> Fate {
+    pub(in crate::forward) fn status(&self, nonce: u64) -> ProbeStatus {
         let sent = self.sent.iter().find(|sent| sent.nonce == nonce);
-        sent.map_or(Fate::Away, |sent| sent.fate)
+        sent.map_or(ProbeStatus::Outstanding, |sent| sent.status)
     }
 }
 
@@ -73,22 +79,22 @@ impl Probes {
 ///
 /// # Errors
 /// Never, as long as the name is short.
-pub(in crate::forward) fn ask(nonce: u64) -> Result<Ask, ProtoError> {
+pub(in crate::forward) fn probe_query(nonce: u64) -> Result<UpstreamQuery, ProtoError> {
     let first = format!("{nonce:0NONCE_CHARS$x}");
     let mut labels = vec![first.as_bytes()];
-    labels.extend(BELOW);
+    labels.extend(PROBE_SUFFIX);
     let name = Name::from_labels(labels)?;
-    Ok(Ask { name, kind: RecordType::TXT, dnssec_ok: false, checking_disabled: false })
+    Ok(UpstreamQuery { name, qtype: RecordType::TXT, dnssec_ok: false, checking_disabled: false })
 }
 
 /// The number in a probe's name, where a name is one; a look at the number of labels spares most the rest.
-pub(in crate::forward) fn nonce(name: &Name) -> Option<u64> {
-    if usize::from(name.num_labels()) != 1 + BELOW.len() {
+pub(in crate::forward) fn parse_nonce(name: &Name) -> Option<u64> {
+    if usize::from(name.num_labels()) != 1 + PROBE_SUFFIX.len() {
         return None;
     }
     let mut labels = name.iter();
     let first = labels.next()?;
-    if !labels.zip(BELOW).all(|(label, ours)| label.eq_ignore_ascii_case(ours)) {
+    if !labels.zip(PROBE_SUFFIX).all(|(label, expected)| label.eq_ignore_ascii_case(expected)) {
         return None;
     }
     if first.len() != NONCE_CHARS || !first.iter().all(u8::is_ascii_hexdigit) {
@@ -98,13 +104,13 @@ pub(in crate::forward) fn nonce(name: &Name) -> Option<u64> {
 }
 
 /// The labels below which probes stand.
-const BELOW: [&[u8]; 3] = [b"lictor-loop-probe", b"example", b"com"];
+const PROBE_SUFFIX: [&[u8]; 3] = [b"lictor-loop-probe", b"example", b"com"];
 
 /// Hexadecimal digits of a probe's first label.
 const NONCE_CHARS: usize = 16;
 
 /// For how long a probe is known as ours: longer than any resolver holds a question.
-const REMEMBERED: Duration = Duration::from_secs(60);
+const PROBE_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Probes that are known at one time.
 const PROBES_MAX: usize = 8 * RECURSORS_MAX;

@@ -23,12 +23,12 @@ impl std::fmt::Debug for CookieSecret {
 
 /// Whether an option's value is a cookie: 8 bytes of the client's, and none or 8 to 32 of a server's
 /// (RFC 7873 §4).
-pub(super) fn is_wellformed(value: &[u8]) -> bool {
+pub(super) fn is_well_formed(value: &[u8]) -> bool {
     matches!(value.len(), CLIENT_BYTES | 16..=40)
 }
 
 /// The cookie for a client that sent `value`, made `now`.
-pub(super) fn make(
+pub(super) fn generate(
     value: &[u8],
     source: IpAddr,
     now: Now,
@@ -42,7 +42,7 @@ pub(super) fn make(
         *to = *from;
     }
     let (before, rest) = cookie.split_at_mut(CLIENT_BYTES + 4);
-    let (stamp, proof) = rest.split_at_mut(4);
+    let (stamp, hash) = rest.split_at_mut(4);
     stamp.copy_from_slice(&seconds.to_be_bytes());
     // RFC 9018 §4.4: SipHash-2-4 over all of that and the client's address.
     let mut hasher = SipHasher24::new_with_key(&secret.0);
@@ -52,7 +52,7 @@ pub(super) fn make(
         IpAddr::V4(ip) => hasher.write(&ip.octets()),
         IpAddr::V6(ip) => hasher.write(&ip.octets()),
     }
-    proof.copy_from_slice(&hasher.finish().to_le_bytes());
+    hash.copy_from_slice(&hasher.finish().to_le_bytes());
     cookie
 }
 

@@ -9,12 +9,12 @@ fn hex(text: &str) -> Vec<u8> {
 
 fn check(client: &str, source: &str, seconds: u64, secret: &str, expected: &str) {
     let secret = CookieSecret(hex(secret).try_into().unwrap());
-    let made = make(&hex(client), source.parse().unwrap(), Now(seconds * 1_000), secret);
-    assert_eq!(made.to_vec(), hex(&format!("{}{expected}", &client[..16])));
+    let cookie = generate(&hex(client), source.parse().unwrap(), Now(seconds * 1_000), secret);
+    assert_eq!(cookie.to_vec(), hex(&format!("{}{expected}", &client[..16])));
 }
 
 #[test]
-fn cookies_are_those_of_rfc_9018() {
+fn cookies_match_rfc_9018_test_vectors() {
     // Appendix A.1 to A.4.
     let secret = "e5e973e5a6b2a43f48e7dc849e37bfcf";
     check(
@@ -41,7 +41,7 @@ fn cookies_are_those_of_rfc_9018() {
 }
 
 #[test]
-fn other_lengths_are_no_cookies() {
-    let lengths: Vec<usize> = (0..=64).filter(|length| is_wellformed(&vec![0; *length])).collect();
+fn invalid_cookie_lengths_are_rejected() {
+    let lengths: Vec<usize> = (0..=64).filter(|length| is_well_formed(&vec![0; *length])).collect();
     assert_eq!(lengths, [8].into_iter().chain(16..=40).collect::<Vec<_>>());
 }

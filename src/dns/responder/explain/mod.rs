@@ -15,11 +15,11 @@ mod instances;
 
 mod prepared;
 
-mod words;
+mod describe;
 
-mod show;
+mod render;
 
-pub use self::show::show;
+pub use self::render::render;
 
 use lictor_base::model::explanation::{
     AnswerReport, DnsExplanation, EdnsReport, ExtendedErrorReport, MessageReport, QuestionReport,
@@ -27,100 +27,125 @@ use lictor_base::model::explanation::{
 use lictor_state::acl::Authorizer;
 
 use crate::responder::answer::{Answer, AnswerOrder};
-use crate::responder::cache::Basis;
-use crate::responder::explain::names::Names;
-use crate::responder::fit::{AnswerEnvelope, Budget, Scratch};
-use crate::responder::outside::{Ask, Lack};
-use crate::responder::question::{Asked, CLASS_CHAOS, Edns, Unanswered};
-use crate::responder::record::{Data, Owner, Rr, Set};
-use crate::responder::sheet::Sheet;
-use crate::responder::{DnsTransport, Incoming, Known, chain, fit, question, sheet, text};
+use crate::responder::cache::CacheDependency;
+use crate::responder::encoded_answer::EncodedAnswer;
+use crate::responder::explain::names::NameTrace;
+use crate::responder::message::{MessageBudget, ResponseEnvelope, ScratchBuffers};
+use crate::responder::question::{CLASS_CHAOS, ClientEdns, QueryParseError, QuestionSection};
+use crate::responder::record::{AdditionalSet, OwnerName, RecordData, ResourceRecord};
+use crate::responder::upstream::{PendingLookup, UpstreamQuery};
+use crate::responder::{
+    DnsTransport, IncomingQuery, QueryContext, chain, encoded_answer, message, question, text,
+};
 use crate::zone;
 
 /// Says why a query is answered as it is; nothing of what is not answered at all. Instances that the `viewer` may
 /// not see are not spoken of, unless an answer tells them.
 #[must_use]
 pub fn explain(
-    known: &Known<'_>,
-    incoming: &Incoming<'_>,
+    context: &QueryContext<'_>,
+    incoming: &IncomingQuery<'_>,
     rng: &mut fastrand::Rng,
     viewer: &Authorizer,
 ) -> Option<DnsExplanation> {
-    let question = match question::read(incoming, false) {
+    let question = match question::parse_query(incoming, false) {
         Ok(question) => question,
-        Err(Unanswered::Ignored) => return None,
-        Err(Unanswered::Bad(query)) => {
-            let (head, asked, edns) = (query.head, query.asked.as_ref(), query.edns.as_ref());
-            let envelope = AnswerEnvelope { head, asked, edns, incoming, known };
-            let found = ExplainedStations {
-                answer: Answer::bare(query.rcode),
-                basis: None,
-                names: Names::seen_by(viewer),
+        Err(QueryParseError::Ignored) => return None,
+        Err(QueryParseError::Bad(query)) => {
+            let (header, section, edns) =
+                (query.header, query.question.as_ref(), query.edns.as_ref());
+            let envelope = ResponseEnvelope { header, question: section, edns, incoming, context };
+            let found = LookupTrace {
+                answer: Answer::empty(query.rcode),
+                dependency: None,
+                names: NameTrace::new(viewer),
             };
-            return Some(found.explain(&envelope, rng));
+            return Some(found.into_explanation(&envelope, rng));
         }
     };
-    let (asked, edns) = (Some(&question.asked), question.edns.as_ref());
-    let envelope = AnswerEnvelope { head: question.head, asked, edns, incoming, known };
-    let mut names = Names::seen_by(viewer);
-    if let Some(answer) = super::answer_without_catalog(&question, known, incoming) {
-        return Some(ExplainedStations { answer, basis: None, names }.explain(&envelope, rng));
+    let (section, edns) = (Some(&question.section), question.edns.as_ref());
+    let envelope =
+        ResponseEnvelope { header: question.header, question: section, edns, incoming, context };
+    let mut names = NameTrace::new(viewer);
+    if let Some(answer) = super::answer_without_catalog(&question, context, incoming) {
+        return Some(
+            LookupTrace { answer, dependency: None, names }.into_explanation(&envelope, rng),
+        );
     }
-    let (answer, basis) = chain::follow(&question, known, rng, &mut names);
-    Some(ExplainedStations { answer, basis, names }.explain(&envelope, rng))
+    let (answer, dependency) = chain::resolve_chain(&question, context, rng, &mut names);
+    Some(LookupTrace { answer, dependency, names }.into_explanation(&envelope, rng))
 }
 
 /// What the stations up to the Answer came to.
-struct ExplainedStations {
+struct LookupTrace {
     answer: Answer,
     /// What it rests on, if it may be kept.
-    basis: Option<Basis>,
+    dependency: Option<CacheDependency>,
     /// Names that were looked up.
-    names: Names,
+    names: NameTrace,
 }
 
-impl ExplainedStations {
+impl LookupTrace {
     /// Goes on to the message, and tells of all stations.
-    fn explain(self, envelope: &AnswerEnvelope<'_>, rng: &mut fastrand::Rng) -> DnsExplanation {
-        let Self { answer, basis, names } = self;
+    fn into_explanation(
+        self,
+        envelope: &ResponseEnvelope<'_>,
+        rng: &mut fastrand::Rng,
+    ) -> DnsExplanation {
+        let Self { answer, dependency, names } = self;
         let question = question_report(envelope);
-        if !answer.missing.is_empty() {
-            let asks = answer.missing.iter().filter_map(|lack| match lack {
-                Lack::Ask(ask) => Some(show_ask(ask)),
-                // The outcome of the name says it.
-                Lack::Excerpt(_) | Lack::Server(_) | Lack::Datacenter(..) | Lack::Failover(..) => {
-                    None
+        if !answer.pending.is_empty() {
+            let asks = answer.pending.iter().filter_map(|lookup| match lookup {
+                PendingLookup::Recursor(upstream_query) => {
+                    Some(format_upstream_query(upstream_query))
                 }
+                // The outcome of the name says it.
+                PendingLookup::Excerpt(_)
+                | PendingLookup::Server(_)
+                | PendingLookup::Datacenter(..)
+                | PendingLookup::Failover(..) => None,
             });
             let asks = asks.collect();
-            let names = names.without_message();
+            let names = names.into_reports();
             return DnsExplanation { question, names, asks, answer: None, message: None };
         }
-        let is_compressed = envelope.known.config.compresses();
-        let sheet = sheet::write(&answer, envelope.asked, is_compressed);
-        let report = Some(answer_report(&answer, basis.as_ref(), envelope));
-        let Ok(sheet) = sheet else {
-            let (names, message) = (names.without_message(), Some(unwritable(envelope)));
+        let is_compressed = envelope.context.config.is_compression_enabled();
+        let encoded = encoded_answer::encode_answer(&answer, envelope.question, is_compressed);
+        let report = Some(answer_report(&answer, dependency.as_ref(), envelope));
+        let Ok(encoded) = encoded else {
+            let (names, message) = (names.into_reports(), Some(servfail_report(envelope)));
             return DnsExplanation { question, names, asks: Vec::new(), answer: report, message };
         };
         let mut out = Vec::new();
-        let is_truncated = fit::fit(envelope, &sheet, &mut Scratch::default(), rng, &mut out);
-        let page = Page { envelope, sheet: &sheet, answer: &answer, out: &out, is_truncated };
-        let (message, told) = page.report();
-        let limit = page.limit(message.answers);
-        let names = names.with_message(&told, &limit);
+        let is_truncated = message::write_message(
+            envelope,
+            &encoded,
+            &mut ScratchBuffers::default(),
+            rng,
+            &mut out,
+        );
+        let written = WrittenMessage {
+            envelope,
+            encoded: &encoded,
+            answer: &answer,
+            out: &out,
+            is_truncated,
+        };
+        let (message, sent) = written.report();
+        let limit = written.describe_limit(message.answers);
+        let names = names.into_reports_for_message(&sent, &limit);
         DnsExplanation { question, names, asks: Vec::new(), answer: report, message: Some(message) }
     }
 }
 
-fn question_report(envelope: &AnswerEnvelope<'_>) -> QuestionReport {
-    let (head, asked) = (envelope.head, envelope.asked);
-    let flags = [(head.recursion_desired, "rd"), (head.checking_disabled, "cd")];
-    let set = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, word)| word.to_owned());
+fn question_report(envelope: &ResponseEnvelope<'_>) -> QuestionReport {
+    let (header, section) = (envelope.header, envelope.question);
+    let flags = [(header.recursion_desired, "rd"), (header.checking_disabled, "cd")];
+    let set = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name.to_owned());
     QuestionReport {
-        name: asked.map(|asked| zone::spell_name(&asked.name.to_name())).unwrap_or_default(),
-        kind: asked.map(|asked| text::type_word(asked.kind)).unwrap_or_default(),
-        class: asked.map(|asked| DNSClass::from(asked.class).to_string()).unwrap_or_default(),
+        name: section.map(|section| zone::format_name(&section.name.to_name())).unwrap_or_default(),
+        kind: section.map(|section| text::type_mnemonic(section.qtype)).unwrap_or_default(),
+        class: section.map(|section| DNSClass::from(section.class).to_string()).unwrap_or_default(),
         transport: envelope.incoming.transport,
         client: envelope.incoming.source.ip(),
         flags: set.collect(),
@@ -128,7 +153,7 @@ fn question_report(envelope: &AnswerEnvelope<'_>) -> QuestionReport {
     }
 }
 
-fn edns_report(edns: &Edns<'_>) -> EdnsReport {
+fn edns_report(edns: &ClientEdns<'_>) -> EdnsReport {
     let options = [
         (edns.options.cookie.is_some(), "cookie"),
         (edns.options.wants_server_id, "nsid"),
@@ -136,64 +161,68 @@ fn edns_report(edns: &Edns<'_>) -> EdnsReport {
         (edns.options.subnet.is_some(), "subnet"),
     ];
     let sent = options.into_iter().filter(|(is_sent, _)| *is_sent);
-    let options = sent.map(|(_, word)| word.to_owned()).collect();
+    let options = sent.map(|(_, name)| name.to_owned()).collect();
     EdnsReport { udp_size: edns.udp_size, dnssec_ok: edns.dnssec_ok, options }
 }
 
-fn show_ask(ask: &Ask) -> String {
-    format!("{} {}", zone::spell_name(&ask.name), text::type_word(ask.kind))
+fn format_upstream_query(upstream_query: &UpstreamQuery) -> String {
+    format!(
+        "{} {}",
+        zone::format_name(&upstream_query.name),
+        text::type_mnemonic(upstream_query.qtype)
+    )
 }
 
 fn answer_report(
     answer: &Answer,
-    basis: Option<&Basis>,
-    envelope: &AnswerEnvelope<'_>,
+    dependency: Option<&CacheDependency>,
+    envelope: &ResponseEnvelope<'_>,
 ) -> AnswerReport {
-    let line = |record: &Rr| show_record(record, envelope.asked);
-    let age_why = envelope.age_why(answer.is_from_catalog, answer.rcode);
-    let whys = [answer.why, age_why].into_iter().flatten();
-    let set = |set: &Set| -> Vec<String> {
-        let record = |(ttl, data): &(_, Data)| {
-            line(&Rr { owner: set.owner.clone(), ttl: *ttl, data: data.clone() })
+    let line = |record: &ResourceRecord| format_record(record, envelope.question);
+    let stale_ede = envelope.stale_ede(answer.is_from_catalog, answer.rcode);
+    let edes = [answer.ede, stale_ede].into_iter().flatten();
+    let set = |set: &AdditionalSet| -> Vec<String> {
+        let record = |(ttl, data): &(_, RecordData)| {
+            line(&ResourceRecord { owner: set.owner.clone(), ttl: *ttl, data: data.clone() })
         };
         set.records.iter().map(record).collect()
     };
     AnswerReport {
-        rcode: text::rcode_word(answer.rcode.into()),
+        rcode: text::rcode_mnemonic(answer.rcode.into()),
         is_authoritative: answer.is_authoritative,
-        answers: answer.answers.iter().map(|offer| line(&offer.record)).collect(),
+        answers: answer.answers.iter().map(|entry| line(&entry.record)).collect(),
         is_shuffled: answer.order == AnswerOrder::Shuffled,
-        answers_max: Some(answer.told_max).filter(|max| *max != usize::MAX),
-        authorities: answer.authorities.iter().map(|offer| line(&offer.record)).collect(),
-        additionals: answer.sets.iter().flat_map(set).collect(),
-        errors: whys
-            .map(|why| ExtendedErrorReport { code: why.code(), text: why.to_string() })
+        answers_max: Some(answer.answers_max).filter(|max| *max != usize::MAX),
+        authorities: answer.authorities.iter().map(|entry| line(&entry.record)).collect(),
+        additionals: answer.additional_sets.iter().flat_map(set).collect(),
+        errors: edes
+            .map(|reason| ExtendedErrorReport { code: reason.code(), text: reason.to_string() })
             .collect(),
-        cache: words::of_basis(basis, answer.is_drawn),
+        cache: describe::describe_caching(dependency, answer.is_sampled),
     }
 }
 
-fn show_record(record: &Rr, asked: Option<&Asked<'_>>) -> String {
-    let name = || asked.map_or_else(Name::root, |asked| asked.name.to_name());
+fn format_record(record: &ResourceRecord, section: Option<&QuestionSection<'_>>) -> String {
+    let name = || section.map_or_else(Name::root, |section| section.name.to_name());
     let owner = match &record.owner {
-        Owner::Question => name(),
-        Owner::Suffix(labels) => name().trim_to(*labels),
-        Owner::Named(name) => name.to_name(),
+        OwnerName::Question => name(),
+        OwnerName::Suffix(labels) => name().trim_to(*labels),
+        OwnerName::Named(name) => name.to_name(),
     };
-    let mut shown = Record::from_rdata(owner, record.ttl.0, record.data.to_rdata());
-    if asked.is_some_and(|asked| asked.class == CLASS_CHAOS) {
-        shown.dns_class = DNSClass::CH;
+    let mut formatted = Record::from_rdata(owner, record.ttl.0, record.data.to_rdata());
+    if section.is_some_and(|section| section.class == CLASS_CHAOS) {
+        formatted.dns_class = DNSClass::CH;
     }
-    text::show_record(&shown)
+    text::format_record(&formatted)
 }
 
 /// The message where a record cannot be written.
-fn unwritable(envelope: &AnswerEnvelope<'_>) -> MessageReport {
+fn servfail_report(envelope: &ResponseEnvelope<'_>) -> MessageReport {
     let mut out = Vec::new();
-    fit::header_only(envelope.head, &mut out);
+    message::write_servfail_header(envelope.header, &mut out);
     MessageReport {
         bytes: out.len(),
-        bytes_max: Budget::new(envelope, None).bytes,
+        bytes_max: MessageBudget::new(envelope, None).bytes,
         records_max: None,
         is_truncated: false,
         answers: 0,
@@ -204,10 +233,10 @@ fn unwritable(envelope: &AnswerEnvelope<'_>) -> MessageReport {
 }
 
 /// A message with what it was made of.
-struct Page<'a> {
+struct WrittenMessage<'a> {
     /// Whom it is for.
-    envelope: &'a AnswerEnvelope<'a>,
-    sheet: &'a Sheet,
+    envelope: &'a ResponseEnvelope<'a>,
+    encoded: &'a EncodedAnswer,
     /// The same as records.
     answer: &'a Answer,
     out: &'a [u8],
@@ -215,7 +244,7 @@ struct Page<'a> {
     is_truncated: bool,
 }
 
-impl Page<'_> {
+impl WrittenMessage<'_> {
     /// What there is to say of it, and the records in its answer section.
     fn report(&self) -> (MessageReport, BTreeSet<String>) {
         let parsed = Message::from_vec(self.out).unwrap_or_else(|_| Message::query());
@@ -228,41 +257,41 @@ impl Page<'_> {
             answers: parsed.answers.len(),
             authorities: parsed.authorities.len(),
             additionals: parsed.additionals.len(),
-            left_out: self.left_out(&parsed),
+            left_out: self.describe_omissions(&parsed),
         };
         (message, parsed.answers.iter().map(|record| data_key(&record.data)).collect())
     }
 
-    fn left_out(&self, parsed: &Message) -> Vec<String> {
-        let mut left_out = Vec::new();
-        let least = if self.answer.is_drawn { "at least " } else { "" };
-        let mut add = |what: &str, all: usize, written: usize, why: &str| {
+    fn describe_omissions(&self, parsed: &Message) -> Vec<String> {
+        let mut omissions = Vec::new();
+        let least = if self.answer.is_sampled { "at least " } else { "" };
+        let mut add = |section_name: &str, all: usize, written: usize, reason: &str| {
             let missing = all.saturating_sub(written);
             if 0 < missing {
-                left_out.push(format!("{missing} of {least}{all} {what}: {why}"));
+                omissions.push(format!("{missing} of {least}{all} {section_name}: {reason}"));
             }
         };
         let bytes = self.budget().bytes;
         let (answers, authorities) = (parsed.answers.len(), parsed.authorities.len());
-        add("answers", self.sheet.answer_count(), answers, &self.limit(answers));
+        add("answers", self.encoded.answer_count(), answers, &self.describe_limit(answers));
         let full = format!("{bytes} bytes are the most");
-        add("authority records", self.sheet.authorities().len(), authorities, &full);
-        let additionals = self.answer.sets.iter().map(|set| set.records.len()).sum();
-        let why = format!("what they help with is left out, or {full}");
-        add("additional records", additionals, parsed.additionals.len(), &why);
-        left_out
+        add("authority records", self.encoded.authorities().len(), authorities, &full);
+        let additionals = self.answer.additional_sets.iter().map(|set| set.records.len()).sum();
+        let reason = format!("what they help with is left out, or {full}");
+        add("additional records", additionals, parsed.additionals.len(), &reason);
+        omissions
     }
 
-    fn budget(&self) -> Budget {
-        Budget::new(self.envelope, self.sheet.limit_offset)
+    fn budget(&self) -> MessageBudget {
+        MessageBudget::new(self.envelope, self.encoded.limit_offset)
     }
 
     /// Which limit was met, where so many answers were written and there are more.
-    fn limit(&self, written: usize) -> String {
+    fn describe_limit(&self, written: usize) -> String {
         let budget = self.budget();
-        if written == self.sheet.told_max {
+        if written == self.encoded.answers_max {
             let first = self.answer.answers.first();
-            return if first.is_some_and(|offer| offer.record.data.alias().is_some()) {
+            return if first.is_some_and(|entry| entry.record.data.cname_target().is_some()) {
                 "a name has one alias".to_owned()
             } else if self.answer.weights.is_empty() {
                 format!("`a_record_limit` is {written}")
@@ -273,7 +302,7 @@ impl Page<'_> {
         if written != budget.records {
             format!("{} bytes are the most", budget.bytes)
         } else if self.envelope.incoming.transport == DnsTransport::Udp {
-            let cnames = self.sheet.limit_offset.map_or(0, usize::from);
+            let cnames = self.encoded.limit_offset.map_or(0, usize::from);
             format!("`udp_answer_limit` is {}", written - cnames)
         } else {
             format!("{written} are the most")
@@ -283,7 +312,7 @@ impl Page<'_> {
 
 /// A record's data as it is compared: names in messages may be spelled otherwise.
 fn data_key(data: &RData) -> String {
-    format!("{} {}", data.record_type(), text::show_data(data)).to_lowercase()
+    format!("{} {}", data.record_type(), text::format_rdata(data)).to_lowercase()
 }
 
 #[cfg(test)]

@@ -5,89 +5,107 @@ use std::collections::BTreeSet;
 use lictor_base::model::explanation::{InstanceVerdict, NameReport};
 use lictor_state::acl::Authorizer;
 
-use crate::responder::answer::Scene;
-use crate::responder::chain::Witness;
-use crate::responder::explain::instances::{self, ReportDraft};
-use crate::responder::explain::{prepared, words};
-use crate::responder::resolve::Outcome;
-use crate::responder::target::{Meaning, Zone};
+use crate::responder::answer::AnswerContext;
+use crate::responder::chain::LookupObserver;
+use crate::responder::explain::instances::{self, InstanceReportDraft};
+use crate::responder::explain::{describe, prepared};
+use crate::responder::resolve::LookupOutcome;
+use crate::responder::target::{MatchedZone, NameKind};
 use crate::zone;
 
 /// Each name that was looked up, with its instances while the message is not known.
-pub(super) struct Names {
+pub(super) struct NameTrace {
     /// What whoever reads the reports may see.
     viewer: Authorizer,
     /// In their order.
-    seen: Vec<(NameReport, Vec<ReportDraft>)>,
+    lookups: Vec<(NameReport, Vec<InstanceReportDraft>)>,
 }
 
-impl Witness for Names {
-    fn see(&mut self, scene: &Scene<'_>, outcome: &Outcome<'_>) {
-        let (target, view) = (scene.target, scene.known.view);
-        let revision = match (&target.zone, &target.meaning) {
-            (Zone::Static(_) | Zone::Unloaded(_) | Zone::Outside, _)
-            | (_, Meaning::InDatacenter { .. }) => None,
-            (Zone::Domain(_) | Zone::Reverse4 | Zone::Reverse6, _) if !view.is_ready() => None,
-            (_, Meaning::Service { name, .. } | Meaning::Instance { service: name, .. }) => {
+impl LookupObserver for NameTrace {
+    fn on_lookup(&mut self, answer_context: &AnswerContext<'_>, outcome: &LookupOutcome<'_>) {
+        let (target, view) = (answer_context.target, answer_context.context.view);
+        let revision = match (&target.zone, &target.kind) {
+            (MatchedZone::Static(_) | MatchedZone::Unloaded(_) | MatchedZone::Outside, _)
+            | (_, NameKind::InDatacenter { .. }) => None,
+            (MatchedZone::Domain(_) | MatchedZone::Reverse4 | MatchedZone::Reverse6, _)
+                if !view.is_ready() =>
+            {
+                None
+            }
+            (_, NameKind::Service { name, .. } | NameKind::Instance { service: name, .. }) => {
                 Some(view.service_revision(name))
             }
-            (_, Meaning::Query { name }) => Some(prepared::revision(view, name)),
-            (_, Meaning::Node { name }) => Some(view.node_revision(name)),
-            (Zone::Domain(_) | Zone::Reverse4 | Zone::Reverse6, _) => Some(view.revision()),
+            (_, NameKind::Query { name }) => Some(prepared::query_revision(view, name)),
+            (_, NameKind::Node { name }) => Some(view.node_revision(name)),
+            (MatchedZone::Domain(_) | MatchedZone::Reverse4 | MatchedZone::Reverse6, _) => {
+                Some(view.revision())
+            }
         };
-        let drafts = match &target.meaning {
-            Meaning::Service { name, tag } => {
-                instances::judge_all(scene, outcome, (name, tag.as_deref()), &self.viewer)
+        let drafts = match &target.kind {
+            NameKind::Service { name, tag } => instances::evaluate_instances(
+                answer_context,
+                outcome,
+                (name, tag.as_deref()),
+                &self.viewer,
+            ),
+            NameKind::Instance { service, .. } => instances::evaluate_instances(
+                answer_context,
+                outcome,
+                (service, None),
+                &self.viewer,
+            ),
+            NameKind::Query { name } => {
+                prepared::evaluate_instances(answer_context, outcome, name, &self.viewer)
             }
-            Meaning::Instance { service, .. } => {
-                instances::judge_all(scene, outcome, (service, None), &self.viewer)
-            }
-            Meaning::Query { name } => prepared::judge_all(scene, outcome, name, &self.viewer),
-            Meaning::Apex
-            | Meaning::NameServer
-            | Meaning::Network(_)
-            | Meaning::Supernet
-            | Meaning::Empty
-            | Meaning::ServiceTypes
-            | Meaning::BrowseDomain
-            | Meaning::Resolver
-            | Meaning::Node { .. }
-            | Meaning::Addresses(_)
-            | Meaning::Reverse(_)
-            | Meaning::InDatacenter { .. }
-            | Meaning::Absent(_)
-            | Meaning::Elsewhere => Vec::new(),
+            NameKind::Apex
+            | NameKind::NameServer
+            | NameKind::Network(_)
+            | NameKind::Supernet
+            | NameKind::Empty
+            | NameKind::ServiceTypes
+            | NameKind::BrowseDomain
+            | NameKind::Resolver
+            | NameKind::Node { .. }
+            | NameKind::Addresses(_)
+            | NameKind::Reverse(_)
+            | NameKind::InDatacenter { .. }
+            | NameKind::Absent(_)
+            | NameKind::Elsewhere => Vec::new(),
         };
         let report = NameReport {
-            name: zone::spell_name(&scene.asked.name.to_name()),
-            zone: words::zone_report(target.zone),
-            meaning: words::of_meaning(target),
-            outcome: words::of_outcome(outcome, &drafts, &self.viewer),
+            name: zone::format_name(&answer_context.question.name.to_name()),
+            zone: describe::zone_report(target.zone),
+            meaning: describe::describe_target(target),
+            outcome: describe::describe_outcome(outcome, &drafts, &self.viewer),
             revision: revision.map(|revision| revision.0),
             instances: Vec::new(),
         };
-        self.seen.push((report, drafts));
+        self.lookups.push((report, drafts));
     }
 }
 
-impl Names {
+impl NameTrace {
     /// No names yet.
-    pub(super) fn seen_by(viewer: &Authorizer) -> Self {
-        Self { viewer: viewer.clone(), seen: Vec::new() }
+    pub(super) fn new(viewer: &Authorizer) -> Self {
+        Self { viewer: viewer.clone(), lookups: Vec::new() }
     }
 
     /// The reports, where there is no message.
-    pub(super) fn without_message(self) -> Vec<NameReport> {
-        self.settle(|_| {})
+    pub(super) fn into_reports(self) -> Vec<NameReport> {
+        self.finish_with(|_| {})
     }
 
     /// The reports, where a message has these records, and this limit left out others.
-    pub(super) fn with_message(self, told: &BTreeSet<String>, limit: &str) -> Vec<NameReport> {
-        self.settle(|draft| {
+    pub(super) fn into_reports_for_message(
+        self,
+        sent: &BTreeSet<String>,
+        limit: &str,
+    ) -> Vec<NameReport> {
+        self.finish_with(|draft| {
             if draft.report.verdict != InstanceVerdict::Eligible {
                 return;
             }
-            if draft.records.iter().any(|record| told.contains(record)) {
+            if draft.records.iter().any(|record| sent.contains(record)) {
                 draft.report.verdict = InstanceVerdict::Included;
             } else {
                 draft.report.verdict = InstanceVerdict::OverLimit;
@@ -96,14 +114,14 @@ impl Names {
         })
     }
 
-    fn settle(self, change: impl Fn(&mut ReportDraft)) -> Vec<NameReport> {
-        let settle = |(report, drafts): (NameReport, Vec<ReportDraft>)| {
+    fn finish_with(self, change: impl Fn(&mut InstanceReportDraft)) -> Vec<NameReport> {
+        let finish = |(report, drafts): (NameReport, Vec<InstanceReportDraft>)| {
             let instances = drafts.into_iter().map(|mut draft| {
                 change(&mut draft);
                 draft.report
             });
             NameReport { instances: instances.collect(), ..report }
         };
-        self.seen.into_iter().map(settle).collect()
+        self.lookups.into_iter().map(finish).collect()
     }
 }

@@ -16,125 +16,135 @@ use lictor_state::catalog::Instance;
 use lictor_state::catalog::state::ServiceEntry;
 use smallvec::SmallVec;
 
-use crate::responder::addresses::Addresses;
-use crate::responder::answer::{Answer, AnswerOrder, Scene};
-use crate::responder::numbered::Numbered;
+use crate::responder::addresses::DualStackAddress;
+use crate::responder::answer::{Answer, AnswerContext, AnswerOrder};
+use crate::responder::effective_address::EffectiveAddress;
+use crate::responder::eligibility::{Eligibility, evaluate_instance};
 use crate::responder::qname::NAME_BYTES_MAX;
-use crate::responder::reach::Reach;
 use crate::responder::record::{
-    Data, Help, Offer, Owner, Set, address_name, alias_data, host_name, meta_data, node_name,
+    AdditionalSet, AnswerRecord, Glue, OwnerName, RecordData, address_name, cname_rdata,
+    meta_to_txt, node_name, parse_host_name,
 };
-use crate::responder::target::Meaning;
-use crate::responder::verdict::{Verdict, judge};
-use crate::responder::wire::WireName;
-use crate::responder::{browse, glue};
+use crate::responder::small_map::SmallIndexMap;
+use crate::responder::target::NameKind;
+use crate::responder::wire_name::WireName;
+use crate::responder::{dns_sd, glue};
 
 /// What becomes of an instance that may be told.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum InstanceFate {
+pub(super) enum InstanceOutcome {
     /// It is told by the record of this number.
-    Offered(usize),
+    Included(usize),
     /// It is told by the alias of this number, unless any instance has an address.
-    Alias(usize),
+    Cname(usize),
     /// The record of this number, an earlier instance's, says the same.
     Duplicate(usize),
     /// This address of it was not asked for.
-    OtherType(IpAddr),
+    OtherFamily(IpAddr),
     /// DNS cannot spell where it is reached.
-    Unspellable,
+    Unrepresentable,
 }
 
 /// What the operator set for the answers about one service.
 #[derive(Clone, Copy)]
-pub(super) struct ServiceTerms {
+pub(super) struct ServiceDnsSettings {
     pub(super) ttl: Ttl,
     /// How many addresses are drawn by weight; 0 for all, without a draw.
     pub(super) answers: u16,
 }
 
-impl Scene<'_> {
+impl AnswerContext<'_> {
     /// The instances of a service that may be told; which of them are is decided for each message anew.
-    pub(super) fn instances(&self, service: &ServiceEntry, rng: &fastrand::Rng) -> Answer {
-        let instances = draw(service, rng).into_iter().filter(|instance| self.is_told(instance));
-        self.answer_from(instances, self.terms(service))
+    pub(super) fn service_answer(&self, service: &ServiceEntry, rng: &fastrand::Rng) -> Answer {
+        let instances = sample_instances(service, rng)
+            .into_iter()
+            .filter(|instance| self.is_included(instance));
+        self.instances_answer(instances, self.service_settings(service))
     }
 
     /// Whether an instance may be told to who asks for this name.
-    pub(super) fn is_told(&self, instance: &Instance) -> bool {
-        let tag = match &self.target.meaning {
-            Meaning::Service { tag, .. } => tag.as_deref(),
+    pub(super) fn is_included(&self, instance: &Instance) -> bool {
+        let tag = match &self.target.kind {
+            NameKind::Service { tag, .. } => tag.as_deref(),
             _ => None,
         };
-        self.is_meant(instance)
-            && judge(instance, tag, self.config(), self.known.acl) == Verdict::Kept
+        self.matches_instance_label(instance)
+            && evaluate_instance(instance, tag, self.config(), self.context.acl)
+                == Eligibility::Eligible
     }
 
-    pub(super) fn terms(&self, service: &ServiceEntry) -> ServiceTerms {
+    pub(super) fn service_settings(&self, service: &ServiceEntry) -> ServiceDnsSettings {
         let (settings, name) = (&self.config().settings, service.name.folded());
-        ServiceTerms {
+        ServiceDnsSettings {
             ttl: settings.service_ttl.lookup(name),
             answers: settings.answers.lookup(name),
         }
     }
 
     /// The records of instances, until there are more than any message holds.
-    pub(super) fn answer_from<'i>(
+    pub(super) fn instances_answer<'i>(
         &self,
         instances: impl Iterator<Item = &'i Arc<Instance>>,
-        terms: ServiceTerms,
+        dns_settings: ServiceDnsSettings,
     ) -> Answer {
-        self.answer_seen(instances, terms, MESSAGE_BYTES_MAX, &mut |_, _| {})
+        self.observed_instances_answer(instances, dns_settings, MESSAGE_BYTES_MAX, &mut |_, _| {})
     }
 
     /// The records of instances, until they have more than `bytes_max` bytes. `saw` hears what becomes of each
     /// instance: of an address each, where it has two.
-    pub(super) fn answer_seen<'i>(
+    pub(super) fn observed_instances_answer<'i>(
         &self,
         instances: impl Iterator<Item = &'i Arc<Instance>>,
-        terms: ServiceTerms,
+        dns_settings: ServiceDnsSettings,
         bytes_max: usize,
-        saw: &mut impl FnMut(&Arc<Instance>, InstanceFate),
+        observe: &mut impl FnMut(&Arc<Instance>, InstanceOutcome),
     ) -> Answer {
-        if let Some(kind) = self.browsed_type() {
-            return self.instance_pointers(&kind, instances, terms.ttl, saw);
+        if let Some(service_type) = self.browsed_service_type() {
+            return self.instance_ptr_answer(&service_type, instances, dns_settings.ttl, observe);
         }
-        match self.kind() {
-            RecordType::TXT if matches!(self.target.meaning, Meaning::Instance { .. }) => {
+        match self.qtype() {
+            RecordType::TXT if matches!(self.target.kind, NameKind::Instance { .. }) => {
                 let text = |instance: &Arc<Instance>| {
-                    saw(instance, InstanceFate::Offered(0));
-                    Offer::alone(Owner::Question, terms.ttl, browse::text(instance, self.config()))
+                    observe(instance, InstanceOutcome::Included(0));
+                    AnswerRecord::new(
+                        OwnerName::Question,
+                        dns_settings.ttl,
+                        dns_sd::instance_txt(instance, self.config()),
+                    )
                 };
-                Answer::positive(instances.take(1).map(text).collect())
+                Answer::authoritative(instances.take(1).map(text).collect())
             }
-            RecordType::SRV => self.locations(instances, terms.ttl, bytes_max, saw),
+            RecordType::SRV => self.srv_answer(instances, dns_settings.ttl, bytes_max, observe),
             // Types that the name does not hold are asked of what it is an alias of.
-            _ => self.instance_addresses(instances, terms, bytes_max, saw),
+            _ => self.address_answer(instances, dns_settings, bytes_max, observe),
         }
     }
 
     /// Where an instance is reached: at its own address, unless that is an alias of what was asked.
-    fn reach<'i>(&self, instance: &'i Instance) -> Reach<'i> {
-        let reach = Reach::of_instance(instance, self.side());
-        match reach.alias().and_then(host_name) {
-            Some(name) if self.is_asked(&name) => Reach::of_node(&instance.node, self.side()),
-            Some(_) | None => reach,
+    fn instance_address<'i>(&self, instance: &'i Instance) -> EffectiveAddress<'i> {
+        let address = EffectiveAddress::for_instance(instance, self.network_scope());
+        match address.cname_target().and_then(parse_host_name) {
+            Some(name) if self.is_question_name(&name) => {
+                EffectiveAddress::for_node(&instance.node, self.network_scope())
+            }
+            Some(_) | None => address,
         }
     }
 
-    fn is_asked(&self, name: &WireName) -> bool {
-        name.bytes().eq_ignore_ascii_case(self.asked.name.spelled())
+    fn is_question_name(&self, name: &WireName) -> bool {
+        name.bytes().eq_ignore_ascii_case(self.question.name.original())
     }
 
-    fn instance_addresses<'i>(
+    fn address_answer<'i>(
         &self,
         instances: impl Iterator<Item = &'i Arc<Instance>>,
-        terms: ServiceTerms,
+        dns_settings: ServiceDnsSettings,
         bytes_max: usize,
-        saw: &mut impl FnMut(&Arc<Instance>, InstanceFate),
+        observe: &mut impl FnMut(&Arc<Instance>, InstanceOutcome),
     ) -> Answer {
-        let mut seen = Numbered::new();
-        let mut offers = Vec::with_capacity(expected(&instances));
-        let mut aliases: Vec<RData> = Vec::new();
+        let mut seen = SmallIndexMap::new();
+        let mut records = Vec::with_capacity(initial_capacity(&instances));
+        let mut cnames: Vec<RData> = Vec::new();
         let mut weights: Vec<u32> = Vec::new();
         let mut has_address = false;
         let mut bytes = 0;
@@ -142,138 +152,154 @@ impl Scene<'_> {
             if bytes_max < bytes {
                 break;
             }
-            let reach = self.reach(instance);
-            if let Some(host) = reach.alias() {
-                let data = alias_data(host);
-                let fate = data.as_ref().map(|_| InstanceFate::Alias(aliases.len()));
-                saw(instance, fate.unwrap_or(InstanceFate::Unspellable));
-                aliases.extend(data);
-            } else if reach.ips.is_empty() {
+            let address = self.instance_address(instance);
+            if let Some(host) = address.cname_target() {
+                let data = cname_rdata(host);
+                let outcome = data.as_ref().map(|_| InstanceOutcome::Cname(cnames.len()));
+                observe(instance, outcome.unwrap_or(InstanceOutcome::Unrepresentable));
+                cnames.extend(data);
+            } else if address.ips.is_empty() {
                 // A registration may state no address, or what is none.
-                saw(instance, InstanceFate::Unspellable);
+                observe(instance, InstanceOutcome::Unrepresentable);
             }
-            for ip in reach.ips.iter() {
+            for ip in address.ips.iter() {
                 has_address = true;
                 if !self.wants_address(ip) {
-                    saw(instance, InstanceFate::OtherType(ip));
+                    observe(instance, InstanceOutcome::OtherFamily(ip));
                     continue;
                 }
                 // RFC 2181 §5: a set holds each record once.
-                if let Some(first) = seen.find(ip) {
+                if let Some(first) = seen.get(ip) {
                     if let Some(weight) = weights.get_mut(first) {
                         *weight = weight.saturating_add(instance.weight().into());
                     }
-                    saw(instance, InstanceFate::Duplicate(first));
+                    observe(instance, InstanceOutcome::Duplicate(first));
                     continue;
                 }
-                saw(instance, InstanceFate::Offered(offers.len()));
-                seen.add(ip, offers.len());
+                observe(instance, InstanceOutcome::Included(records.len()));
+                seen.insert(ip, records.len());
                 bytes += RECORD_BYTES_MIN + if ip.is_ipv4() { 4 } else { 16 };
-                offers.push(Offer::alone(Owner::Question, terms.ttl, Data::Address(ip)));
-                weights.extend((0 < terms.answers).then(|| u32::from(instance.weight())));
+                records.push(AnswerRecord::new(
+                    OwnerName::Question,
+                    dns_settings.ttl,
+                    RecordData::Address(ip),
+                ));
+                weights.extend((0 < dns_settings.answers).then(|| u32::from(instance.weight())));
             }
         }
         if !has_address {
             // RFC 2181 §10.1: an alias stands alone, so that there is one and only without addresses.
             // The name has SRV records too, which nobody would ask for who remembers the alias.
-            let alias = |data| Offer::alone(Owner::Question, Ttl(0), data);
-            offers.extend(aliases.into_iter().map(alias));
-            return Answer { told_max: 1, ..shuffled(offers) };
+            let cname = |data| AnswerRecord::new(OwnerName::Question, Ttl(0), data);
+            records.extend(cnames.into_iter().map(cname));
+            return Answer { answers_max: 1, ..shuffled_answer(records) };
         }
-        let limits = [self.config().settings.a_record_limit, terms.answers].into_iter();
-        let told_max = limits.filter(|limit| 0 < *limit).min().map_or(usize::MAX, usize::from);
-        Answer { told_max, weights, is_drawn: bytes_max < bytes, ..shuffled(offers) }
+        let limits = [self.config().settings.a_record_limit, dns_settings.answers].into_iter();
+        let answers_max = limits.filter(|limit| 0 < *limit).min().map_or(usize::MAX, usize::from);
+        Answer { answers_max, weights, is_sampled: bytes_max < bytes, ..shuffled_answer(records) }
     }
 
     /// One SRV for each place (RFC 2782), with its addresses.
-    pub(super) fn locations<'i>(
+    pub(super) fn srv_answer<'i>(
         &self,
         mut instances: impl Iterator<Item = &'i Arc<Instance>>,
         ttl: Ttl,
         bytes_max: usize,
-        saw: &mut impl FnMut(&Arc<Instance>, InstanceFate),
+        observe: &mut impl FnMut(&Arc<Instance>, InstanceOutcome),
     ) -> Answer {
-        let tells_texts = self.config().settings.additional_node_meta_txt;
-        let mut seen = Numbered::new();
-        let count = expected(&instances);
-        let mut offers: Vec<Offer> = Vec::with_capacity(count);
-        let mut helpers = Helpers::new(count, ttl);
+        let is_meta_txt_enabled = self.config().settings.additional_node_meta_txt;
+        let mut seen = SmallIndexMap::new();
+        let count = initial_capacity(&instances);
+        let mut records: Vec<AnswerRecord> = Vec::with_capacity(count);
+        let mut glue_builder = GlueBuilder::new(count, ttl);
         let mut bytes = 0;
-        let places = std::iter::from_fn(|| {
+        let candidates = std::iter::from_fn(|| {
             // In a short loop of its own, since instances lie all over the memory: while one of them is fetched,
             // the processor asks for the next ones.
-            let mut places = Vec::with_capacity(count.min(PLACES_AT_ONCE));
-            let next = instances.by_ref().take(PLACES_AT_ONCE);
-            places.extend(next.map(|instance| self.place(instance)));
-            (!places.is_empty()).then_some(places)
+            let mut candidates = Vec::with_capacity(count.min(SRV_BATCH_SIZE));
+            let next = instances.by_ref().take(SRV_BATCH_SIZE);
+            candidates.extend(next.map(|instance| self.srv_candidate(instance)));
+            (!candidates.is_empty()).then_some(candidates)
         });
-        for place in places.flatten() {
+        for candidate in candidates.flatten() {
             if bytes_max < bytes {
                 break;
             }
-            let (instance, node) = (place.instance, &place.instance.node);
-            let has_texts = tells_texts && glue::has_texts(&node.meta);
-            let is_named = has_texts || place.reach.is_nodes;
+            let (instance, node) = (candidate.instance, &candidate.instance.node);
+            let has_txt = is_meta_txt_enabled && glue::should_add_meta_txt(&node.meta);
+            let is_named = has_txt || candidate.address.is_node_address;
             let node_name = is_named.then(|| node_name(&node.name, self.domain())).flatten();
-            let Some(location) = self.location(node, &place.reach, node_name.as_ref()) else {
-                saw(instance, InstanceFate::Unspellable);
+            let Some(resolved) = self.srv_target(node, &candidate.address, node_name.as_ref())
+            else {
+                observe(instance, InstanceOutcome::Unrepresentable);
                 continue;
             };
             // One place may be registered twice, under two ids or by two nodes.
-            let (spot, port) = (location.spot, place.port);
-            if let Some(first) = seen.find((spot, port)) {
-                saw(instance, InstanceFate::Duplicate(first));
+            let (key, port) = (resolved.key, candidate.port);
+            if let Some(first) = seen.get((key, port)) {
+                observe(instance, InstanceOutcome::Duplicate(first));
                 continue;
             }
-            saw(instance, InstanceFate::Offered(offers.len()));
-            seen.add((spot, port), offers.len());
-            bytes += RECORD_BYTES_MIN + LOCATION_BYTES_MIN + location.name.bytes().len();
-            let (weight, target) = (place.weight, location.name.clone());
-            let data = Data::Location { weight, port, target };
-            let mut offer = Offer::alone(Owner::Question, ttl, data);
+            observe(instance, InstanceOutcome::Included(records.len()));
+            seen.insert((key, port), records.len());
+            bytes += RECORD_BYTES_MIN + SRV_FIXED_BYTES + resolved.name.bytes().len();
+            let (weight, target) = (candidate.weight, resolved.name.clone());
+            let data = RecordData::Srv { weight, port, target };
+            let mut record = AnswerRecord::new(OwnerName::Question, ttl, data);
             // Under the machine's own name, even where the service has another address, as in Consul.
-            if let Some(name) = node_name.filter(|_| has_texts) {
-                offer.texts = Some(helpers.texts(node, name, matches!(spot, Spot::Node(_))));
+            if let Some(name) = node_name.filter(|_| has_txt) {
+                record.txt_glue =
+                    Some(glue_builder.txt_glue(node, name, matches!(key, SrvTargetKey::Node(_))));
             }
-            offer.addresses = helpers.addresses(location);
-            offers.push(offer);
+            record.address_glue = glue_builder.address_glue(resolved);
+            records.push(record);
         }
-        Answer { sets: helpers.sets, is_drawn: bytes_max < bytes, ..shuffled(offers) }
+        Answer {
+            additional_sets: glue_builder.sets,
+            is_sampled: bytes_max < bytes,
+            ..shuffled_answer(records)
+        }
     }
 
-    fn place<'i>(&self, instance: &'i Arc<Instance>) -> SrvTarget<'i> {
+    fn srv_candidate<'i>(&self, instance: &'i Arc<Instance>) -> SrvCandidate<'i> {
         let service = &instance.service;
-        let port = self.side().port(&service.tagged_addresses).unwrap_or(service.port);
+        let port =
+            self.network_scope().tagged_port(&service.tagged_addresses).unwrap_or(service.port);
         let weight = instance.weight();
-        SrvTarget { instance, reach: self.reach(instance), weight, port }
+        SrvCandidate { instance, address: self.instance_address(instance), weight, port }
     }
 
     /// What an SRV record points at: the node's name, or one that spells the service's own addresses. Never
     /// an alias (RFC 2782): a host name is told as it is. Its addresses are those that A and AAAA tell.
-    fn location<'i>(
+    fn srv_target<'i>(
         &self,
         node: &'i Node,
-        reach: &Reach<'i>,
+        address: &EffectiveAddress<'i>,
         node_name: Option<&WireName>,
-    ) -> Option<Location<'i>> {
-        if let Some(host) = reach.alias() {
-            let (spot, name) = (Spot::Host(host), host_name(host)?);
-            return Some(Location { spot, name, ips: Addresses::default() });
+    ) -> Option<ResolvedSrvTarget<'i>> {
+        if let Some(host) = address.cname_target() {
+            let (key, name) = (SrvTargetKey::Host(host), parse_host_name(host)?);
+            return Some(ResolvedSrvTarget { key, name, ips: DualStackAddress::default() });
         }
-        let ips = reach.ips;
+        let ips = address.ips;
         // DNS cannot spell every node's name, but every address.
-        let (spot, name) = match node_name {
-            Some(name) if reach.is_nodes => (Spot::Node(node.name.folded()), name.clone()),
-            Some(_) | None => (Spot::Addresses(ips), address_name(ips, self.domain())?),
+        let (key, name) = match node_name {
+            Some(name) if address.is_node_address => {
+                (SrvTargetKey::Node(node.name.folded()), name.clone())
+            }
+            Some(_) | None => (SrvTargetKey::Addresses(ips), address_name(ips, self.domain())?),
         };
-        Some(Location { spot, name, ips })
+        Some(ResolvedSrvTarget { key, name, ips })
     }
 }
 
 /// The instances of a service, in a random order where a message may not have room for all.
-pub(super) fn draw<'i>(service: &'i ServiceEntry, rng: &fastrand::Rng) -> Vec<&'i Arc<Instance>> {
+pub(super) fn sample_instances<'i>(
+    service: &'i ServiceEntry,
+    rng: &fastrand::Rng,
+) -> Vec<&'i Arc<Instance>> {
     let mut instances: Vec<_> = service.instances.values().collect();
-    if MESSAGE_BYTES_MAX / LOCATION_BYTES_MAX < instances.len() {
+    if MESSAGE_BYTES_MAX / SRV_RECORD_BYTES_MAX < instances.len() {
         // By a generator of its own: the message is made with the same numbers, be this Answer kept or made anew.
         rng.clone().fork().shuffle(&mut instances);
     }
@@ -281,86 +307,93 @@ pub(super) fn draw<'i>(service: &'i ServiceEntry, rng: &fastrand::Rng) -> Vec<&'
 }
 
 /// How many records room is made for at first.
-fn expected<'i>(instances: &impl Iterator<Item = &'i Arc<Instance>>) -> usize {
-    instances.size_hint().1.unwrap_or_default().min(RECORDS_EXPECTED_MAX)
+fn initial_capacity<'i>(instances: &impl Iterator<Item = &'i Arc<Instance>>) -> usize {
+    instances.size_hint().1.unwrap_or_default().min(INITIAL_CAPACITY_MAX)
 }
 
 /// What an SRV record says of an instance.
-struct SrvTarget<'i> {
+struct SrvCandidate<'i> {
     instance: &'i Arc<Instance>,
     /// Where it is reached.
-    reach: Reach<'i>,
+    address: EffectiveAddress<'i>,
     /// Its share of the traffic.
     weight: u16,
     port: u16,
 }
 
 /// An answer whose records have no order.
-fn shuffled(answers: Vec<Offer>) -> Answer {
-    Answer { order: AnswerOrder::Shuffled, ..Answer::positive(answers) }
+fn shuffled_answer(answers: Vec<AnswerRecord>) -> Answer {
+    Answer { order: AnswerOrder::Shuffled, ..Answer::authoritative(answers) }
 }
 
 /// Additional records of locations, each set made once.
-struct Helpers<'i> {
+struct GlueBuilder<'i> {
     /// The TTL of them all.
     ttl: Ttl,
-    sets: Vec<Set>,
+    sets: Vec<AdditionalSet>,
     /// Those with addresses, by what they are the addresses of.
-    addresses: Numbered<Spot<'i>>,
+    address_glue: SmallIndexMap<SrvTargetKey<'i>>,
     /// Those with texts, by folded node name.
-    texts: Numbered<&'i str>,
+    txt_glue: SmallIndexMap<&'i str>,
 }
 
-impl<'i> Helpers<'i> {
+impl<'i> GlueBuilder<'i> {
     fn new(count: usize, ttl: Ttl) -> Self {
         let sets = Vec::with_capacity(count);
-        Self { ttl, sets, addresses: Numbered::new(), texts: Numbered::new() }
+        Self { ttl, sets, address_glue: SmallIndexMap::new(), txt_glue: SmallIndexMap::new() }
     }
 
     /// The addresses of a location, if we know them.
-    fn addresses(&mut self, location: Location<'i>) -> Option<Help> {
-        if location.ips.is_empty() {
+    fn address_glue(&mut self, resolved: ResolvedSrvTarget<'i>) -> Option<Glue> {
+        if resolved.ips.is_empty() {
             return None;
         }
-        let set = self.addresses.find(location.spot).unwrap_or_else(|| {
-            self.addresses.add(location.spot, self.sets.len());
-            let records = location.ips.iter().map(|ip| (self.ttl, Data::Address(ip)));
-            push(&mut self.sets, location.name, records)
+        let set = self.address_glue.get(resolved.key).unwrap_or_else(|| {
+            self.address_glue.insert(resolved.key, self.sets.len());
+            let records = resolved.ips.iter().map(|ip| (self.ttl, RecordData::Address(ip)));
+            push_additional_set(&mut self.sets, resolved.name, records)
         });
-        Some(Help { set, is_about_target: true })
+        Some(Glue { set_index: set, is_for_target: true })
     }
 
     /// What there is to say about a machine.
-    fn texts(&mut self, node: &'i Node, name: WireName, is_about: bool) -> Help {
-        let set = self.texts.find(node.name.folded()).unwrap_or_else(|| {
-            self.texts.add(node.name.folded(), self.sets.len());
-            let records = meta_data(&node.meta).map(|data| (self.ttl, data.into()));
-            push(&mut self.sets, name, records)
+    fn txt_glue(&mut self, node: &'i Node, name: WireName, is_for_target: bool) -> Glue {
+        let set = self.txt_glue.get(node.name.folded()).unwrap_or_else(|| {
+            self.txt_glue.insert(node.name.folded(), self.sets.len());
+            let records = meta_to_txt(&node.meta).map(|data| (self.ttl, data.into()));
+            push_additional_set(&mut self.sets, name, records)
         });
-        Help { set, is_about_target: is_about }
+        Glue { set_index: set, is_for_target: is_for_target }
     }
 }
 
-fn push(sets: &mut Vec<Set>, owner: WireName, records: impl Iterator<Item = (Ttl, Data)>) -> usize {
-    sets.push(Set { owner: Owner::Named(owner), records: records.collect::<SmallVec<_>>() });
+fn push_additional_set(
+    sets: &mut Vec<AdditionalSet>,
+    owner: WireName,
+    records: impl Iterator<Item = (Ttl, RecordData)>,
+) -> usize {
+    sets.push(AdditionalSet {
+        owner: OwnerName::Named(owner),
+        records: records.collect::<SmallVec<_>>(),
+    });
     sets.len() - 1
 }
 
 /// What an SRV record points at.
-struct Location<'i> {
+struct ResolvedSrvTarget<'i> {
     /// What the name stands for.
-    spot: Spot<'i>,
+    key: SrvTargetKey<'i>,
     name: WireName,
     /// Its addresses, if we know them.
-    ips: Addresses,
+    ips: DualStackAddress,
 }
 
 /// What a location's name stands for; two are the same if their names are.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-enum Spot<'i> {
+enum SrvTargetKey<'i> {
     /// A machine, by folded name.
     Node(&'i str),
-    Addresses(Addresses),
+    Addresses(DualStackAddress),
     /// A host of somebody else's.
     Host(&'i str),
 }
@@ -372,16 +405,16 @@ const MESSAGE_BYTES_MAX: usize = u16::MAX as usize;
 const RECORD_BYTES_MIN: usize = 12;
 
 /// Priority, weight and port of an SRV record, in bytes.
-const LOCATION_BYTES_MIN: usize = 6;
+const SRV_FIXED_BYTES: usize = 6;
 
 /// Longest SRV record whose owner is a pointer, in bytes; addresses are shorter.
-const LOCATION_BYTES_MAX: usize = RECORD_BYTES_MIN + LOCATION_BYTES_MIN + NAME_BYTES_MAX;
+const SRV_RECORD_BYTES_MAX: usize = RECORD_BYTES_MIN + SRV_FIXED_BYTES + NAME_BYTES_MAX;
 
 /// Records that room is made for at first, however many instances there are: about as many SRV records fit.
-const RECORDS_EXPECTED_MAX: usize = 1_500;
+const INITIAL_CAPACITY_MAX: usize = 1_500;
 
 /// Instances that are looked at before records are made of them.
-const PLACES_AT_ONCE: usize = 64;
+const SRV_BATCH_SIZE: usize = 64;
 
 #[cfg(test)]
 mod tests;

@@ -10,13 +10,14 @@ use lictor_state::catalog::command::{NodeAttributes, Registration};
 use lictor_state::catalog::{Catalog, Command, View};
 
 use super::*;
-use crate::responder::tests::{config, known, service, source};
+use crate::responder::tests::{client_address, query_context, test_config, test_service};
 use crate::responder::{
-    DnsTransport, Incoming, Known, Outgoing, QueryOptions, Setup, Worker, query, respond, text,
+    DnsTransport, DnsWorker, IncomingQuery, QueryContext, QueryDisposition, QueryOptions,
+    ResponderConfig, build_query, respond, text,
 };
 
 /// So many machines with an instance of `web` each, which share so many addresses.
-fn view(instances: u32, addresses: u32) -> View {
+fn view_with_instances(instances: u32, addresses: u32) -> View {
     let mut catalog = Catalog::default();
     for at in 0..instances {
         let address = Address::Ip(Ipv4Addr::from(0x0a00_0000 + at % addresses).into());
@@ -24,7 +25,7 @@ fn view(instances: u32, addresses: u32) -> View {
         let registration = Registration {
             node: NodeName::new(&format!("n{at}")).unwrap(),
             node_info: Some(NodeAttributes { id, address, tagged_addresses, meta }),
-            service: Some(service("web")),
+            service: Some(test_service("web")),
             checks: Vec::new(),
         };
         let command = Command::Register(Box::new(registration));
@@ -34,54 +35,57 @@ fn view(instances: u32, addresses: u32) -> View {
 }
 
 /// What the answer section of a reply tells, and whether TC is set.
-fn ask(
-    known: &Known<'_>,
-    kind: &str,
+fn query_answers(
+    context: &QueryContext<'_>,
+    qtype: &str,
     transport: DnsTransport,
-    worker: &mut Worker,
+    worker: &mut DnsWorker,
 ) -> (BTreeSet<String>, bool) {
-    let bytes = query("web.service.consul", kind, &QueryOptions::default(), 7).unwrap();
+    let bytes = build_query("web.service.consul", qtype, &QueryOptions::default(), 7).unwrap();
     let (incoming, mut reply) =
-        (Incoming { bytes: &bytes, transport, source: source(5353) }, Vec::new());
-    let outgoing = respond(known, &incoming, worker, &mut reply);
-    let Outgoing::Reply(said) = outgoing else { panic!("no reply") };
-    let shown = text::show(&reply);
-    let answers = shown.lines().filter(|line| line.starts_with("answer")).map(str::to_owned);
-    (answers.collect(), said.is_truncated)
+        (IncomingQuery { bytes: &bytes, transport, source: client_address(5353) }, Vec::new());
+    let disposition = respond(context, &incoming, worker, &mut reply);
+    let QueryDisposition::Reply(stats) = disposition else { panic!("no reply") };
+    let text = text::format_message(&reply);
+    let answers = text.lines().filter(|line| line.starts_with("answer")).map(str::to_owned);
+    (answers.collect(), stats.is_truncated)
 }
 
 #[test]
-fn of_a_large_service_others_have_their_turn_each_second() {
-    let (view, config) = (view(5_000, 5_000), Arc::new(Setup::new(config())));
-    let mut worker = Worker::new(fastrand::Rng::with_seed(1));
-    for kind in ["A", "SRV"] {
-        let mut ask = |now| {
-            let known = Known { now: Now(now), ..known(&view, &config) };
-            let (answers, is_truncated) = ask(&known, kind, DnsTransport::Tcp, &mut worker);
-            assert!(is_truncated && 1_000 < answers.len(), "{kind} {}", answers.len());
+fn large_service_is_resampled_every_second() {
+    let (view, config) =
+        (view_with_instances(5_000, 5_000), Arc::new(ResponderConfig::new(test_config())));
+    let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
+    for qtype in ["A", "SRV"] {
+        let mut query_at = |now| {
+            let context = QueryContext { now: Now(now), ..query_context(&view, &config) };
+            let (answers, is_truncated) =
+                query_answers(&context, qtype, DnsTransport::Tcp, &mut worker);
+            assert!(is_truncated && 1_000 < answers.len(), "{qtype} {}", answers.len());
             answers
         };
         // One message leaves out a few of those that were drawn.
-        let mut all = ask(1_000);
-        let drawn = all.len();
-        all.extend(ask(1_999));
-        assert!(all.len() < drawn + 100, "{kind}: {drawn}, then {}", all.len());
-        all.extend(ask(2_000));
-        assert!(drawn + 500 < all.len(), "{kind}: {drawn}, then {}", all.len());
+        let mut all = query_at(1_000);
+        let sampled = all.len();
+        all.extend(query_at(1_999));
+        assert!(all.len() < sampled + 100, "{qtype}: {sampled}, then {}", all.len());
+        all.extend(query_at(2_000));
+        assert!(sampled + 500 < all.len(), "{qtype}: {sampled}, then {}", all.len());
         for now in 3..60 {
-            all.extend(ask(now * 1_000));
+            all.extend(query_at(now * 1_000));
         }
-        assert_eq!(all.len(), 5_000, "{kind}");
+        assert_eq!(all.len(), 5_000, "{qtype}");
     }
 }
 
 #[test]
-fn instances_that_share_addresses_are_told_whole_however_many_they_are() {
-    let (view, config) = (view(5_000, 50), Arc::new(Setup::new(config())));
-    let known = known(&view, &config);
+fn shared_addresses_are_deduplicated_not_sampled() {
+    let (view, config) =
+        (view_with_instances(5_000, 50), Arc::new(ResponderConfig::new(test_config())));
+    let context = query_context(&view, &config);
     for seed in 0..10 {
-        let mut worker = Worker::without_cache(fastrand::Rng::with_seed(seed));
-        let (answers, is_truncated) = ask(&known, "A", DnsTransport::Udp, &mut worker);
+        let mut worker = DnsWorker::without_cache(fastrand::Rng::with_seed(seed));
+        let (answers, is_truncated) = query_answers(&context, "A", DnsTransport::Udp, &mut worker);
         assert_eq!((answers.len(), is_truncated), (50, false));
     }
 }

@@ -14,14 +14,15 @@ use lictor_state::catalog::{Catalog, Command};
 use serde_json::json;
 
 use super::*;
-use crate::responder::tests::{config, known, service, source};
+use crate::responder::tests::{client_address, query_context, test_config, test_service};
 use crate::responder::{
-    DnsTransport, Incoming, Outgoing, QueryOptions, Setup, Worker, query, respond, text,
+    DnsTransport, DnsWorker, IncomingQuery, QueryDisposition, QueryOptions, ResponderConfig,
+    build_query, respond, text,
 };
 
 /// `SERVICE on NODE ADDRESS`, `place NODE SECONDS`, `query SERVICE [NEAR]` stores or changes the query `q`, and
 /// `delete query`.
-fn parse(line: &str, has_query: bool) -> Command {
+fn parse_command(line: &str, has_query: bool) -> Command {
     let id = "11111111-0000-0000-0000-000000000000";
     match *line.split(' ').collect::<Vec<&str>>() {
         ["place", node, seconds] => {
@@ -49,11 +50,16 @@ fn parse(line: &str, has_query: bool) -> Command {
         [name, "on", node, address] => {
             let (tagged_addresses, meta) = Default::default();
             let address = Address::new(address).unwrap();
-            let machine =
+            let node_input =
                 Some(NodeAttributes { id: String::new(), address, tagged_addresses, meta });
-            let service = Some(service(name));
+            let service = Some(test_service(name));
             let (node, checks) = (NodeName::new(node).unwrap(), Vec::new());
-            Command::Register(Box::new(Registration { node, node_info: machine, service, checks }))
+            Command::Register(Box::new(Registration {
+                node,
+                node_info: node_input,
+                service,
+                checks,
+            }))
         }
         _ => panic!("no command: {line}"),
     }
@@ -62,36 +68,38 @@ fn parse(line: &str, has_query: bool) -> Command {
 /// Applies line after line, and shows what `q.query.consul` is then; `kept` where a worker that has answered it in
 /// another round has not to make it anew, and each time the same as one that remembers nothing.
 fn check(lines: &str, expected: &Expect) {
-    let (mut catalog, mut shown) = (Catalog::default(), String::new());
-    let config = Arc::new(Setup::new(config()));
-    let mut worker = Worker::new(fastrand::Rng::with_seed(1));
-    let bytes = query("q.query.consul", "A", &QueryOptions::default(), 7).unwrap();
-    let incoming = Incoming { bytes: &bytes, transport: DnsTransport::Udp, source: source(5353) };
+    let (mut catalog, mut text) = (Catalog::default(), String::new());
+    let config = Arc::new(ResponderConfig::new(test_config()));
+    let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
+    let bytes = build_query("q.query.consul", "A", &QueryOptions::default(), 7).unwrap();
+    let incoming =
+        IncomingQuery { bytes: &bytes, transport: DnsTransport::Udp, source: client_address(5353) };
     for (revision, line) in (1..).zip(lines.lines().map(str::trim)) {
-        let command = parse(line, catalog.prepared_queries().next().is_some());
+        let command = parse_command(line, catalog.prepared_queries().next().is_some());
         let _ = apply(&mut catalog, Revision(revision), Now(0), &command);
         let view = View::new(catalog.clone());
-        let ask = |worker: &mut Worker| {
+        let run_query = |worker: &mut DnsWorker| {
             worker.rng = fastrand::Rng::with_seed(1);
             let mut reply = Vec::new();
-            let outgoing = respond(&known(&view, &config), &incoming, worker, &mut reply);
-            let Outgoing::Reply(said) = outgoing else { panic!("no reply") };
-            (text::show(&reply), said.is_cached)
+            let disposition =
+                respond(&query_context(&view, &config), &incoming, worker, &mut reply);
+            let QueryDisposition::Reply(stats) = disposition else { panic!("no reply") };
+            (text::format_message(&reply), stats.is_cached)
         };
-        let (wanted, _) = ask(&mut Worker::without_cache(fastrand::Rng::with_seed(1)));
-        let (came, is_cached) = ask(&mut worker);
-        assert_eq!(came, wanted, "after {line}");
-        let answers = wanted.lines().filter(|line| line.starts_with("answer"));
+        let (uncached, _) = run_query(&mut DnsWorker::without_cache(fastrand::Rng::with_seed(1)));
+        let (actual, is_cached) = run_query(&mut worker);
+        assert_eq!(actual, uncached, "after {line}");
+        let answers = uncached.lines().filter(|line| line.starts_with("answer"));
         let answers: Vec<&str> = answers.filter_map(|line| line.rsplit(' ').next()).collect();
-        let kept = if is_cached { ", kept" } else { "" };
-        let rcode = wanted.split([' ', ',']).nth(1).unwrap();
-        writeln!(shown, "{line}: {rcode} {}{kept}", answers.join(" ")).unwrap();
+        let cached = if is_cached { ", kept" } else { "" };
+        let rcode = uncached.split([' ', ',']).nth(1).unwrap();
+        writeln!(text, "{line}: {rcode} {}{cached}", answers.join(" ")).unwrap();
     }
-    expected.assert_eq(&shown);
+    expected.assert_eq(&text);
 }
 
 #[test]
-fn an_answer_is_kept_until_a_query_or_the_service_changes() {
+fn answer_is_cached_until_query_or_service_changes() {
     check(
         "web on n1 192.0.2.1
         query web
@@ -117,7 +125,7 @@ fn an_answer_is_kept_until_a_query_or_the_service_changes() {
 }
 
 #[test]
-fn the_nearest_comes_first_and_is_ranked_anew() {
+fn nearest_instance_is_first_and_ranking_is_not_cached() {
     check(
         "web on n1 192.0.2.1
         web on n2 192.0.2.2
@@ -153,26 +161,28 @@ fn the_nearest_comes_first_and_is_ranked_anew() {
 }
 
 #[test]
-fn a_large_service_is_ranked_once_a_second() {
+fn large_service_is_ranked_once_per_second() {
     let mut catalog = Catalog::default();
     let lines = (1..=5_000_u32).map(|at| {
         let address = std::net::Ipv4Addr::from(0x0a00_0000 + at);
         format!("web on n{at} {address}")
     });
     for (revision, line) in (1..).zip(lines.chain(["query web n3".to_owned()])) {
-        let _ = apply(&mut catalog, Revision(revision), Now(0), &parse(&line, false));
+        let _ = apply(&mut catalog, Revision(revision), Now(0), &parse_command(&line, false));
     }
-    let (view, config) = (View::new(catalog), Arc::new(Setup::new(config())));
-    let mut worker = Worker::new(fastrand::Rng::with_seed(1));
-    let bytes = query("q.query.consul", "A", &QueryOptions::default(), 7).unwrap();
-    let incoming = Incoming { bytes: &bytes, transport: DnsTransport::Udp, source: source(5353) };
-    for (now, is_kept) in [(1_000, false), (1_999, true), (2_000, false), (2_001, true)] {
-        let (known, mut reply) = (Known { now: Now(now), ..known(&view, &config) }, Vec::new());
-        let outgoing = respond(&known, &incoming, &mut worker, &mut reply);
-        let Outgoing::Reply(said) = outgoing else { panic!("no reply") };
-        assert_eq!(said.is_cached, is_kept, "at {now}");
-        let shown = text::show(&reply);
-        let first = shown.lines().find(|line| line.starts_with("answer")).unwrap();
+    let (view, config) = (View::new(catalog), Arc::new(ResponderConfig::new(test_config())));
+    let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
+    let bytes = build_query("q.query.consul", "A", &QueryOptions::default(), 7).unwrap();
+    let incoming =
+        IncomingQuery { bytes: &bytes, transport: DnsTransport::Udp, source: client_address(5353) };
+    for (now, should_be_cached) in [(1_000, false), (1_999, true), (2_000, false), (2_001, true)] {
+        let (context, mut reply) =
+            (QueryContext { now: Now(now), ..query_context(&view, &config) }, Vec::new());
+        let disposition = respond(&context, &incoming, &mut worker, &mut reply);
+        let QueryDisposition::Reply(stats) = disposition else { panic!("no reply") };
+        assert_eq!(stats.is_cached, should_be_cached, "at {now}");
+        let text = text::format_message(&reply);
+        let first = text.lines().find(|line| line.starts_with("answer")).unwrap();
         assert!(first.ends_with(" A 10.0.0.3"), "{first}");
     }
 }

@@ -15,8 +15,8 @@ use lictor_base::model::zone_update::{
 use lictor_state::catalog::apply::is_newer_serial;
 use lictor_state::catalog::zones::DynamicZone;
 
-use crate::responder::primary::update::UNSUPPORTED;
-use crate::zone::{Set, StaticZone, fold_rdata, folded_name, type_word};
+use crate::responder::primary::update::UNSUPPORTED_TYPES;
+use crate::zone::{Rrset, StaticZone, fold_rdata, folded_name, type_mnemonic};
 
 /// The records of a zone file that fits into a dynamic zone.
 #[derive(Debug)]
@@ -28,8 +28,8 @@ pub struct ZoneImport {
 
 /// Why a zone file cannot seed a dynamic zone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ImportError {
-    #[error("`{owner}` has a record of type {}, which dynamic zones do not support", type_word(*kind))]
+pub enum ZoneImportError {
+    #[error("`{owner}` has a record of type {}, which dynamic zones do not support", type_mnemonic(*kind))]
     UnsupportedType { owner: String, kind: u16 },
     #[error(
         "`{0}` has more than {DYNAMIC_NAME_RECORDS_MAX} records or {DYNAMIC_NAME_BYTES_MAX} bytes"
@@ -43,24 +43,28 @@ impl ZoneImport {
     /// Converts the records of a zone file.
     ///
     /// # Errors
-    /// [`ImportError`] if a dynamic zone cannot hold all of them.
-    pub fn new(zone: &StaticZone) -> Result<Self, ImportError> {
+    /// [`ZoneImportError`] if a dynamic zone cannot hold all of them.
+    pub fn new(zone: &StaticZone) -> Result<Self, ZoneImportError> {
         let (mut records, mut bytes) = (Vec::new(), 0);
-        for (owner, set) in zone.sets().chain(zone.denials()) {
+        for (owner, set) in zone.rrsets().chain(zone.nsec_rrsets()) {
             for data in set.data() {
-                let (owner, record) = convert(&owner, set, data)?;
-                let spelling_bytes = record.spelling.as_deref().map_or(0, <[u8]>::len);
-                bytes +=
-                    owner.len() + record.data.len() + spelling_bytes + IMPORT_RECORD_OVERHEAD_BYTES;
+                let (owner, record) = to_zone_record(&owner, set, data)?;
+                let original_case_bytes = record.spelling.as_deref().map_or(0, <[u8]>::len);
+                bytes += owner.len()
+                    + record.data.len()
+                    + original_case_bytes
+                    + IMPORT_RECORD_OVERHEAD_BYTES;
                 if IMPORT_BYTES_MAX < bytes {
-                    return Err(ImportError::ZoneTooLarge);
+                    return Err(ZoneImportError::ZoneTooLarge);
                 }
                 records.push((owner, record));
             }
         }
         // The zone's iteration order is random, and the reported error should not be.
         records.sort_by(|(one, _), (other, _)| one.cmp(other));
-        records.chunk_by(|(one, _), (other, _)| one == other).try_for_each(check_name)?;
+        records
+            .chunk_by(|(one, _), (other, _)| one == other)
+            .try_for_each(validate_owner_records)?;
         Ok(Self { apex: zone.folded_apex(), records })
     }
 
@@ -69,13 +73,13 @@ impl ZoneImport {
     #[must_use]
     pub fn into_update(self, reset: Option<&DynamicZone>, receipt: UpdateReceipt) -> ZoneUpdate {
         match reset {
-            Some(zone) => self.refill(zone, receipt),
-            None => self.create(receipt),
+            Some(zone) => self.into_refill_update(zone, receipt),
+            None => self.into_create_update(receipt),
         }
     }
 
     /// Replaces the SOA and NS records that a reset zone retains, on condition that its serial is unchanged.
-    fn refill(self, reset: &DynamicZone, receipt: UpdateReceipt) -> ZoneUpdate {
+    fn into_refill_update(self, reset: &DynamicZone, receipt: UpdateReceipt) -> ZoneUpdate {
         let Self { apex, mut records } = self;
         let (mut prerequisites, mut deletions) = (Vec::new(), Vec::new());
         for old in reset.records_at(&apex) {
@@ -89,7 +93,7 @@ impl ZoneImport {
                 ));
                 // RFC 2136 §3.4.2.2: an SOA record with an older serial would be ignored.
                 for (_, new) in &mut records {
-                    if new.serial().is_some_and(|own| !is_newer_serial(own, serial)) {
+                    if new.serial().is_some_and(|new_serial| !is_newer_serial(new_serial, serial)) {
                         new.set_serial(serial.wrapping_add(1));
                     }
                 }
@@ -104,7 +108,7 @@ impl ZoneImport {
         ZoneUpdate { zone: apex, seed: Vec::new(), prerequisites, changes, receipt }
     }
 
-    fn create(self, receipt: UpdateReceipt) -> ZoneUpdate {
+    fn into_create_update(self, receipt: UpdateReceipt) -> ZoneUpdate {
         let Self { apex, records } = self;
         let (at_apex, below): (Vec<_>, Vec<_>) =
             records.into_iter().partition(|(owner, _)| *owner == apex);
@@ -123,26 +127,36 @@ impl ZoneImport {
     }
 }
 
-fn convert(owner: &Name, set: &Set, data: &RData) -> Result<(String, ZoneRecord), ImportError> {
-    let (owner, kind) = (folded_name(owner), u16::from(set.kind()));
+fn to_zone_record(
+    owner: &Name,
+    set: &Rrset,
+    data: &RData,
+) -> Result<(String, ZoneRecord), ZoneImportError> {
+    let (owner, record_type) = (folded_name(owner), u16::from(set.record_type()));
     let mut wire = Vec::new();
     let mut encoder = BinEncoder::new(&mut wire);
     encoder.set_name_encoding(NameEncoding::Uncompressed);
     // Encoding fails only beyond the size of a message.
-    data.emit(&mut encoder).map_err(|_| ImportError::NameTooLarge(owner.clone()))?;
-    Ok((owner, ZoneRecord::new(kind, set.ttl().0, fold_rdata(kind, &wire).into(), &wire)))
+    data.emit(&mut encoder).map_err(|_| ZoneImportError::NameTooLarge(owner.clone()))?;
+    Ok((
+        owner,
+        ZoneRecord::new(record_type, set.ttl().0, fold_rdata(record_type, &wire).into(), &wire),
+    ))
 }
 
 /// Checks the records of one owner.
-fn check_name(records: &[(String, ZoneRecord)]) -> Result<(), ImportError> {
+fn validate_owner_records(records: &[(String, ZoneRecord)]) -> Result<(), ZoneImportError> {
     let mut bytes = 0;
-    for (owner, ZoneRecord { kind, data, .. }) in records {
+    for (owner, ZoneRecord { kind: record_type, data, .. }) in records {
         bytes += data.len();
-        if UNSUPPORTED.contains(kind) {
-            return Err(ImportError::UnsupportedType { owner: owner.clone(), kind: *kind });
+        if UNSUPPORTED_TYPES.contains(record_type) {
+            return Err(ZoneImportError::UnsupportedType {
+                owner: owner.clone(),
+                kind: *record_type,
+            });
         }
         if DYNAMIC_NAME_RECORDS_MAX < records.len() || DYNAMIC_NAME_BYTES_MAX < bytes {
-            return Err(ImportError::NameTooLarge(owner.clone()));
+            return Err(ZoneImportError::NameTooLarge(owner.clone()));
         }
     }
     Ok(())

@@ -16,158 +16,177 @@ use lictor_base::model::number::Ttl;
 use lictor_state::catalog::Instance;
 use lictor_state::catalog::state::ServiceEntry;
 
-use crate::responder::answer::{Answer, Scene};
+use crate::responder::answer::{Answer, AnswerContext};
+use crate::responder::config::CatalogDomain;
 use crate::responder::qname::QName;
-use crate::responder::question::{Asked, CLASS_IN};
-use crate::responder::record::{Data, Owner, Rr, node_name};
-use crate::responder::setup::Domain;
-use crate::responder::target::{self, Meaning, Zone};
-use crate::responder::wire::WireName;
-use crate::responder::{Known, resolve};
-use crate::zone::read_data;
+use crate::responder::question::{CLASS_IN, QuestionSection};
+use crate::responder::record::{OwnerName, RecordData, ResourceRecord, node_name};
+use crate::responder::target::{self, MatchedZone, NameKind};
+use crate::responder::wire_name::WireName;
+use crate::responder::{QueryContext, resolve};
+use crate::zone::decode_rdata;
 
 pub(super) struct LiveZone<'k> {
-    pub(super) domain: &'k Domain,
-    pub(super) known: &'k Known<'k>,
+    pub(super) domain: &'k CatalogDomain,
+    pub(super) context: &'k QueryContext<'k>,
 }
 
 impl LiveZone<'_> {
-    pub(super) fn soa(&self) -> Vec<Rr> {
-        let answer = |scene: &Scene<'_>| Answer::positive(vec![scene.soa(Ttl(0))]);
-        self.answer(&self.domain.apex, RecordType::SOA, &Meaning::Apex, answer)
-            .map(records)
+    pub(super) fn soa_records(&self) -> Vec<ResourceRecord> {
+        let answer = |answer_context: &AnswerContext<'_>| {
+            Answer::authoritative(vec![answer_context.soa_record(Ttl(0))])
+        };
+        self.answer_for_name(&self.domain.apex, RecordType::SOA, &NameKind::Apex, answer)
+            .map(into_records)
             .unwrap_or_default()
     }
 
     /// Shows every set but the SOA; some are empty. Returns a service whose sets were cut, if there is one.
-    pub(super) fn each_set(&self, see: &mut impl FnMut(Vec<Rr>)) -> Option<&ServiceName> {
-        let Known { view, acl, config, .. } = self.known;
-        self.name_servers(see);
+    pub(super) fn for_each_rrset(
+        &self,
+        visit: &mut impl FnMut(Vec<ResourceRecord>),
+    ) -> Option<&ServiceName> {
+        let QueryContext { view, acl, config, .. } = self.context;
+        self.visit_name_servers(visit);
         // The other spellings of names would make the zone three times as large.
-        let here = config.datacenter.folded();
-        let aliases: [(&[&str], &[&str]); _] = [
-            (&["service", here], &["service"]),
-            (&[here, "dc"], &[here]),
-            (&["addr"], &["addr", here]),
+        let datacenter = config.datacenter.folded();
+        let dnames: [(&[&str], &[&str]); _] = [
+            (&["service", datacenter], &["service"]),
+            (&[datacenter, "dc"], &[datacenter]),
+            (&["addr"], &["addr", datacenter]),
             (&["_tcp"], &["_tcp", "service"]),
         ];
-        let is_usable = |(name, _): &(&[&str], _)| self.has_long_names() || !name.contains(&here);
-        for (name, target) in aliases.into_iter().filter(is_usable) {
+        let is_usable =
+            |(name, _): &(&[&str], _)| self.has_datacenter_names() || !name.contains(&datacenter);
+        for (name, target) in dnames.into_iter().filter(is_usable) {
             let data = self
-                .name(target)
-                .and_then(|target| read_data(RecordType::DNAME.into(), target.bytes()));
-            see(self
-                .name(name)
-                .zip(data)
-                .map(|(name, data)| self.record(name, data.into()))
-                .into_iter()
-                .collect());
+                .name_in_domain(target)
+                .and_then(|target| decode_rdata(RecordType::DNAME.into(), target.bytes()));
+            visit(
+                self.name_in_domain(name)
+                    .zip(data)
+                    .map(|(name, data)| self.build_record(name, data.into()))
+                    .into_iter()
+                    .collect(),
+            );
         }
         for entry in view.nodes().filter(|entry| acl.can_read_node(&entry.node.name)) {
-            self.node(&entry.node, see);
+            self.visit_node(&entry.node, visit);
         }
-        let (mut spelled, mut cut) = (HashSet::new(), None);
+        let (mut visited_addr_names, mut truncated) = (HashSet::new(), None);
         for service in view.services() {
-            if self.service(service, &mut spelled, see) {
-                cut = Some(&service.name);
+            if self.visit_service(service, &mut visited_addr_names, visit) {
+                truncated = Some(&service.name);
             }
         }
-        cut
+        truncated
     }
 
     /// Whether names can state the datacenter: not where it is called `service`, or like another word of their grammar.
-    fn has_long_names(&self) -> bool {
-        !target::is_keyword(self.known.config.datacenter.folded())
+    fn has_datacenter_names(&self) -> bool {
+        !target::is_keyword(self.context.config.datacenter.folded())
     }
 
-    fn name_servers(&self, see: &mut impl FnMut(Vec<Rr>)) {
-        let (domain, servers) = (self.domain, resolve::servers(self.known));
+    fn visit_name_servers(&self, visit: &mut impl FnMut(Vec<ResourceRecord>)) {
+        let (domain, servers) = (self.domain, resolve::name_server_nodes(self.context));
         let mut names: Vec<_> = servers
             .iter()
-            .filter(|_| self.has_long_names())
+            .filter(|_| self.has_datacenter_names())
             .filter_map(|node| Some(node_name(&node.name, domain)?.to_name()))
             .collect();
         names.extend(names.is_empty().then(|| domain.name_server.clone()));
-        see(names
-            .into_iter()
-            .map(|name| self.record(domain.apex.clone(), RData::NS(NS(name)).into()))
-            .collect());
+        visit(
+            names
+                .into_iter()
+                .map(|name| self.build_record(domain.apex.clone(), RData::NS(NS(name)).into()))
+                .collect(),
+        );
         let ips: BTreeSet<_> = servers.iter().filter_map(|node| node.address.ip()).collect();
-        see(ips
-            .into_iter()
-            .map(|ip| self.record((&domain.name_server).into(), Data::Address(ip)))
-            .collect());
+        visit(
+            ips.into_iter()
+                .map(|ip| self.build_record((&domain.name_server).into(), RecordData::Address(ip)))
+                .collect(),
+        );
     }
 
     /// Under both names, since SRV and NS records point at the long one, which must not be an alias.
-    fn node(&self, node: &Node, see: &mut impl FnMut(Vec<Rr>)) {
-        let meaning = Meaning::Node { name: node.name.folded().into() };
+    fn visit_node(&self, node: &Node, visit: &mut impl FnMut(Vec<ResourceRecord>)) {
+        let name_kind = NameKind::Node { name: node.name.folded().into() };
         let short: Vec<_> = node.name.folded().split('.').chain(["node"]).collect();
-        for name in [self.name(&short), node_name(&node.name, self.domain)].into_iter().flatten() {
-            see(self
-                .answer(&name, RecordType::ANY, &meaning, |scene| scene.node(node))
-                .map(records)
-                .unwrap_or_default());
+        for name in
+            [self.name_in_domain(&short), node_name(&node.name, self.domain)].into_iter().flatten()
+        {
+            visit(
+                self.answer_for_name(&name, RecordType::ANY, &name_kind, |answer_context| {
+                    answer_context.node_answer(node)
+                })
+                .map(into_records)
+                .unwrap_or_default(),
+            );
         }
     }
 
     /// `spelled` has the `addr` names that were shown already. Returns whether a set was cut.
-    fn service(
+    fn visit_service(
         &self,
         service: &ServiceEntry,
-        spelled: &mut HashSet<Vec<u8>>,
-        see: &mut impl FnMut(Vec<Rr>),
+        visited_addr_names: &mut HashSet<Vec<u8>>,
+        visit: &mut impl FnMut(Vec<ResourceRecord>),
     ) -> bool {
-        let (name, mut is_cut) = (service.name.folded(), false);
-        for (tag, instances) in self.by_tag(service) {
-            let meaning = Meaning::Service { name: name.into(), tag: tag.map(Into::into) };
-            let whole = |scene: &Scene<'_>| {
-                scene.answer_seen(
+        let (name, mut is_truncated) = (service.name.folded(), false);
+        for (tag, instances) in self.instances_by_tag(service) {
+            let name_kind = NameKind::Service { name: name.into(), tag: tag.map(Into::into) };
+            let build_full = |answer_context: &AnswerContext<'_>| {
+                answer_context.observed_instances_answer(
                     instances.iter().copied(),
-                    scene.terms(service),
+                    answer_context.service_settings(service),
                     TRANSFER_RRSET_BYTES_MAX,
                     &mut |_, _| {},
                 )
             };
             let plain: Vec<_> =
                 tag.iter().flat_map(|tag| tag.split('.')).chain([name, "service"]).collect();
-            let rfc2782 =
-                self.name(&[&format!("_{name}"), &format!("_{}", tag.unwrap_or("tcp")), "service"]);
+            let rfc2782 = self.name_in_domain(&[
+                &format!("_{name}"),
+                &format!("_{}", tag.unwrap_or("tcp")),
+                "service",
+            ]);
             let names: [(_, &[_]); _] = [
-                (self.name(&plain), &[RecordType::A, RecordType::AAAA, RecordType::SRV]),
+                (self.name_in_domain(&plain), &[RecordType::A, RecordType::AAAA, RecordType::SRV]),
                 (rfc2782, &[RecordType::SRV]),
             ];
-            for (name, kinds) in names {
-                for mut answer in kinds
-                    .iter()
-                    .filter_map(|kind| self.answer(name.as_ref()?, *kind, &meaning, whole))
-                {
-                    is_cut |= answer.is_drawn;
-                    self.spelled_addresses(&answer, spelled, see);
+            for (name, qtypes) in names {
+                for mut answer in qtypes.iter().filter_map(|qtype| {
+                    self.answer_for_name(name.as_ref()?, *qtype, &name_kind, build_full)
+                }) {
+                    is_truncated |= answer.is_sampled;
+                    self.visit_addr_names(&answer, visited_addr_names, visit);
                     // Instances at host names: a CNAME stands alone, and their SRV records have the other name.
                     if answer
                         .answers
                         .first()
-                        .is_some_and(|first| first.record.data.alias().is_some())
+                        .is_some_and(|first| first.record.data.cname_target().is_some())
                     {
                         answer.answers.truncate(1);
-                        see(records(answer));
+                        visit(into_records(answer));
                         break;
                     }
-                    see(records(answer));
+                    visit(into_records(answer));
                 }
             }
         }
-        is_cut
+        is_truncated
     }
 
     /// The instances that may be told: all of them, and those of each tag.
-    fn by_tag<'s>(
+    fn instances_by_tag<'s>(
         &self,
         service: &'s ServiceEntry,
     ) -> BTreeMap<Option<&'s str>, Vec<&'s Arc<Instance>>> {
         let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for instance in service.instances.values().filter(|it| resolve::is_told(it, self.known)) {
+        for instance in
+            service.instances.values().filter(|it| resolve::is_eligible(it, self.context))
+        {
             for tag in instance.service.tags.iter().map(|tag| Some(tag.folded())).chain([None]) {
                 groups.entry(tag).or_default().push(instance);
             }
@@ -175,59 +194,66 @@ impl LiveZone<'_> {
         groups
     }
 
-    fn spelled_addresses(
+    fn visit_addr_names(
         &self,
         answer: &Answer,
-        spelled: &mut HashSet<Vec<u8>>,
-        see: &mut impl FnMut(Vec<Rr>),
+        visited_addr_names: &mut HashSet<Vec<u8>>,
+        visit: &mut impl FnMut(Vec<ResourceRecord>),
     ) {
-        for set in &answer.sets {
-            if let Owner::Named(name) = &set.owner
+        for set in &answer.additional_sets {
+            if let OwnerName::Named(name) = &set.owner
                 && name.bytes().ends_with(self.domain.addresses.bytes())
-                && spelled.insert(name.bytes().to_vec())
+                && visited_addr_names.insert(name.bytes().to_vec())
             {
-                see(set
-                    .records
-                    .iter()
-                    .map(|(_, data)| self.record(name.clone(), data.clone()))
-                    .collect());
+                visit(
+                    set.records
+                        .iter()
+                        .map(|(_, data)| self.build_record(name.clone(), data.clone()))
+                        .collect(),
+                );
             }
         }
     }
 
     /// Has a name answered, unless a question for it would mean something else: the tag `tcp` does in `_web._tcp`.
-    fn answer(
+    fn answer_for_name(
         &self,
         name: &WireName,
-        kind: RecordType,
-        meaning: &Meaning<'_>,
-        make: impl Fn(&Scene<'_>) -> Answer,
+        qtype: RecordType,
+        name_kind: &NameKind<'_>,
+        build: impl Fn(&AnswerContext<'_>) -> Answer,
     ) -> Option<Answer> {
-        let asked = Asked { name: QName::read(name.bytes())?, kind, class: CLASS_IN };
-        let target = target::locate(&asked, self.known);
+        let question =
+            QuestionSection { name: QName::parse(name.bytes())?, qtype, class: CLASS_IN };
+        let target = target::classify_name(&question, self.context);
         // In a zone, a tag `*` would stand for all tags.
-        if !matches!(target.zone, Zone::Domain(_))
-            || target.meaning != *meaning
+        if !matches!(target.zone, MatchedZone::Domain(_))
+            || target.kind != *name_kind
             || name.labels().any(|label| label == b"*")
         {
             return None;
         }
-        let mut answer = make(&Scene { asked: &asked, target: &target, known: self.known });
-        for offer in &mut answer.answers {
-            offer.record.owner = Owner::Named(name.clone());
+        let mut answer =
+            build(&AnswerContext { question: &question, target: &target, context: self.context });
+        for record in &mut answer.answers {
+            record.record.owner = OwnerName::Named(name.clone());
         }
         Some(answer)
     }
 
-    fn name(&self, labels: &[&str]) -> Option<WireName> {
-        self.domain.apex.below(labels.iter().map(|label| label.as_bytes()))
+    fn name_in_domain(&self, labels: &[&str]) -> Option<WireName> {
+        self.domain.apex.prepend_labels(labels.iter().map(|label| label.as_bytes()))
     }
 
-    fn record(&self, owner: WireName, data: Data) -> Rr {
-        Rr { owner: Owner::Named(owner), ttl: self.known.config.settings.node_ttl, data }
+    fn build_record(&self, owner: WireName, data: RecordData) -> ResourceRecord {
+        ResourceRecord {
+            owner: OwnerName::Named(owner),
+            ttl: self.context.config.settings.node_ttl,
+            data,
+        }
     }
 }
 
-fn records(answer: Answer) -> Vec<Rr> {
-    answer.answers.into_iter().map(|offer| offer.record).collect()
+fn into_records(answer: Answer) -> Vec<ResourceRecord> {
+    answer.answers.into_iter().map(|record| record.record).collect()
 }

@@ -7,47 +7,47 @@ pub(super) fn is_match(pattern: &str, zone: &str, name: &str) -> bool {
     if pattern == "@" || pattern == "@." {
         return name == zone;
     }
-    let ((mut pattern, has_final_dot), (zone, _)) = (parse(pattern), parse(zone));
-    let (name, _) = parse(name);
+    let ((mut pattern, has_final_dot), (zone, _)) = (parse_labels(pattern), parse_labels(zone));
+    let (name, _) = parse_labels(name);
     let is_absolute = has_final_dot || pattern.ends_with(&zone);
     let labels = if is_absolute { Some(&*name) } else { name.strip_suffix(&*zone) };
     let Some(labels) = labels else { return false };
     // A final `*` may also match no label, so that `_acme-challenge.*` covers the challenge for the apex.
-    let is_open_ended = pattern.pop_if(|label| *label == [Symbol::Star]).is_some();
+    let is_open_ended = pattern.pop_if(|label| *label == [PatternSymbol::Star]).is_some();
     let mut steps = Vec::new();
     for label in &pattern {
         steps.push(Some(label));
-        if *label == [Symbol::Star] {
+        if *label == [PatternSymbol::Star] {
             steps.push(None);
         }
     }
     if is_open_ended {
         steps.push(None);
     }
-    glob(steps, labels, |pattern, label| is_label_match(pattern, label))
+    is_glob_match(steps, labels, |pattern, label| is_label_match(pattern, label))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Symbol {
+enum PatternSymbol {
     /// An unescaped `*`. It is a wildcard only in a pattern.
     Star,
     Byte(u8),
 }
 
 /// Splits a name into labels and resolves escapes (RFC 1035 §5.1). Also returns whether it ends with a dot.
-fn parse(text: &str) -> (Vec<Vec<Symbol>>, bool) {
+fn parse_labels(text: &str) -> (Vec<Vec<PatternSymbol>>, bool) {
     let (mut labels, mut label, mut rest) = (Vec::new(), Vec::new(), text.as_bytes());
     while let Some((&first, tail)) = rest.split_first() {
         rest = tail;
         match first {
             b'.' => labels.push(std::mem::take(&mut label)),
-            b'*' => label.push(Symbol::Star),
+            b'*' => label.push(PatternSymbol::Star),
             b'\\' => {
                 let (byte, length) = unescape(tail);
-                label.push(Symbol::Byte(byte.to_ascii_lowercase()));
+                label.push(PatternSymbol::Byte(byte.to_ascii_lowercase()));
                 rest = tail.get(length..).unwrap_or_default();
             }
-            byte => label.push(Symbol::Byte(byte)),
+            byte => label.push(PatternSymbol::Byte(byte)),
         }
     }
     let has_final_dot = label.is_empty();
@@ -64,19 +64,19 @@ fn unescape(text: &[u8]) -> (u8, usize) {
     }
 }
 
-fn is_label_match(pattern: &[Symbol], label: &[Symbol]) -> bool {
+fn is_label_match(pattern: &[PatternSymbol], label: &[PatternSymbol]) -> bool {
     let steps = pattern.iter().map(|symbol| match symbol {
-        Symbol::Star => None,
-        Symbol::Byte(byte) => Some(*byte),
+        PatternSymbol::Star => None,
+        PatternSymbol::Byte(byte) => Some(*byte),
     });
-    glob(steps, label, |byte, symbol| match symbol {
-        Symbol::Star => *byte == b'*',
-        Symbol::Byte(other) => byte == other,
+    is_glob_match(steps, label, |byte, symbol| match symbol {
+        PatternSymbol::Star => *byte == b'*',
+        PatternSymbol::Byte(other) => byte == other,
     })
 }
 
 /// Whether `steps` consume all `items`. `None` consumes any number of items, `Some` one that `accepts` approves.
-fn glob<S, T>(
+fn is_glob_match<S, T>(
     steps: impl IntoIterator<Item = Option<S>>,
     items: &[T],
     accepts: impl Fn(&S, &T) -> bool,

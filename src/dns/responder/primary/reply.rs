@@ -4,42 +4,49 @@ use hickory_proto::op::ResponseCode;
 use lictor_base::model::limits::EDNS_UDP_SIZE;
 use lictor_base::model::time::Now;
 
-use crate::responder::fit::{AnswerEnvelope, Budget, FLAG_AA, FLAG_QR, FLAG_RD, FLAG_TC};
-use crate::responder::primary::tsig::Signer;
-use crate::responder::question::{AnswerHead, Question};
-use crate::responder::{DnsTransport, Incoming, Known, opt};
+use crate::responder::message::{
+    FLAG_AA, FLAG_QR, FLAG_RD, FLAG_TC, MessageBudget, ResponseEnvelope,
+};
+use crate::responder::primary::tsig::TsigSigner;
+use crate::responder::question::{QueryHeader, Question};
+use crate::responder::{DnsTransport, IncomingQuery, QueryContext, opt};
 
 /// What the replies to one request need of it.
-pub struct Replier {
-    head: AnswerHead,
+pub struct ReplyBuilder {
+    header: QueryHeader,
     /// The question, or the zone of an update, as it was sent.
     question: Vec<u8>,
     has_edns: bool,
     wants_padding: bool,
     bytes_max: usize,
-    pub(super) signer: Option<Signer>,
+    pub(super) signer: Option<TsigSigner>,
 }
 
-impl Replier {
+impl ReplyBuilder {
     pub(super) fn new(
-        Question { head, asked, edns, .. }: &Question<'_>,
-        incoming: &Incoming<'_>,
-        known: &Known<'_>,
+        Question { header, section, edns, .. }: &Question<'_>,
+        incoming: &IncomingQuery<'_>,
+        context: &QueryContext<'_>,
     ) -> Self {
-        let envelope =
-            AnswerEnvelope { head: *head, asked: None, edns: edns.as_ref(), incoming, known };
+        let envelope = ResponseEnvelope {
+            header: *header,
+            question: None,
+            edns: edns.as_ref(),
+            incoming,
+            context,
+        };
         Self {
-            head: *head,
+            header: *header,
             question: [
-                asked.name.spelled(),
-                &u16::from(asked.kind).to_be_bytes(),
-                &asked.class.to_be_bytes(),
+                section.name.original(),
+                &u16::from(section.qtype).to_be_bytes(),
+                &section.class.to_be_bytes(),
             ]
             .concat(),
             has_edns: edns.is_some(),
             wants_padding: opt::wants_padding(&envelope),
             bytes_max: match incoming.transport {
-                DnsTransport::Udp => Budget::new(&envelope, None).bytes,
+                DnsTransport::Udp => MessageBudget::new(&envelope, None).bytes,
                 DnsTransport::Tcp
                 | DnsTransport::Tls
                 | DnsTransport::Https
@@ -50,23 +57,24 @@ impl Replier {
     }
 
     /// A reply that has nothing but a code.
-    pub fn code(&mut self, rcode: ResponseCode, now: Now) -> Vec<u8> {
-        self.sign(self.message(rcode.into(), 0, &[]), now)
+    pub fn rcode_reply(&mut self, rcode: ResponseCode, now: Now) -> Vec<u8> {
+        self.sign(self.build_message(rcode.into(), 0, &[]), now)
     }
 
     /// Signs an answer. Where the signature has no room, the client is sent to TCP (RFC 8945 §5.3).
-    pub fn answer(&mut self, answer: Vec<u8>, now: Now) -> Vec<u8> {
-        let fits = answer.len() + self.signer.as_ref().map_or(0, Signer::length) <= self.bytes_max;
-        self.sign(if fits { answer } else { self.message(FLAG_TC, 0, &[]) }, now)
+    pub fn sign_answer(&mut self, answer: Vec<u8>, now: Now) -> Vec<u8> {
+        let fits = answer.len() + self.signer.as_ref().map_or(0, TsigSigner::signature_bytes)
+            <= self.bytes_max;
+        self.sign(if fits { answer } else { self.build_message(FLAG_TC, 0, &[]) }, now)
     }
 
     /// One message of a transfer. Each repeats the question, which its names point at.
-    pub(super) fn records(&mut self, count: u16, records: &[u8], now: Now) -> Vec<u8> {
-        self.answer(self.message(FLAG_AA, count, records), now)
+    pub(super) fn transfer_message(&mut self, count: u16, records: &[u8], now: Now) -> Vec<u8> {
+        self.sign_answer(self.build_message(FLAG_AA, count, records), now)
     }
 
-    fn message(&self, flags: u16, count: u16, records: &[u8]) -> Vec<u8> {
-        let AnswerHead { id, opcode, recursion_desired, .. } = self.head;
+    fn build_message(&self, flags: u16, count: u16, records: &[u8]) -> Vec<u8> {
+        let QueryHeader { id, opcode, recursion_desired, .. } = self.header;
         let flags = flags
             | FLAG_QR
             | u16::from(u8::from(opcode)) << 11
@@ -76,7 +84,7 @@ impl Replier {
         let opt: &[u8] = if self.has_edns { &[0, 0, 41, high, low, 0, 0, 0, 0, 0, 0] } else { &[] };
         let mut message = [header.as_flattened(), &self.question, records, opt].concat();
         if self.wants_padding {
-            opt::pad(&mut message, opt.len());
+            opt::pad_message(&mut message, opt.len());
         }
         message
     }

@@ -16,9 +16,9 @@ use lictor_base::model::zone_update::ZoneRecord;
 use lictor_state::catalog::View;
 use lictor_state::catalog::zones::DynamicZone;
 
-use crate::responder::Setup;
-use crate::responder::primary::tsig::canonical;
-use crate::zone::{StaticZone, Zones, zone_name};
+use crate::responder::ResponderConfig;
+use crate::responder::primary::tsig::canonical_wire_name;
+use crate::zone::{StaticZone, ZoneSet, parse_zone_name};
 
 /// Merges zone files and the catalog's dynamic zones into the set that DNS answers from.
 #[derive(Default)]
@@ -27,48 +27,49 @@ pub struct ServedZones {
     files: BTreeMap<String, Arc<StaticZone>>,
     /// By apex: the copy that is served, and the idle one.
     copies: BTreeMap<String, [ZoneCopy; 2]>,
-    zones: Zones,
+    zones: ZoneSet,
     /// The inputs of `zones`; `None` forces a rebuild.
-    inputs: Option<Inputs>,
+    inputs: Option<ServedZonesInputs>,
 }
 
-/// The result of [`ServedZones::follow`].
+/// The result of [`ServedZones::sync_with`].
 #[derive(Debug, PartialEq, Eq)]
-pub enum ServedChange {
+pub enum ServedZonesChange {
     /// The configuration, the files or the catalog's readiness changed, so any zone may be new or removed.
     Rebuilt,
     /// The apexes of the zones whose records changed, if any.
     Updated(Vec<String>),
 }
 
-struct Inputs {
-    config: Arc<Setup>,
+struct ServedZonesInputs {
+    config: Arc<ResponderConfig>,
     is_ready: bool,
     stored: OrdMap<String, DynamicZone>,
 }
 
 struct ZoneCopy {
     zone: Arc<StaticZone>,
-    made_of: DynamicZone,
+    source: DynamicZone,
 }
 
 impl ServedZones {
-    /// Replaces the zone files. They take effect with the next call of [`Self::follow`].
-    pub fn set_files(&mut self, files: &Zones) {
+    /// Replaces the zone files. They take effect with the next call of [`Self::sync_with`].
+    pub fn set_files(&mut self, files: &ZoneSet) {
         self.files = files.iter().map(|zone| (zone.folded_apex(), Arc::clone(zone))).collect();
         self.inputs = None;
     }
 
     /// Brings the zones up to date with a View. Unless it rebuilds the set, it visits only the zones that changed.
-    pub fn follow(&mut self, view: &View, config: &Arc<Setup>) -> ServedChange {
+    pub fn sync_with(&mut self, view: &View, config: &Arc<ResponderConfig>) -> ServedZonesChange {
         let (is_ready, stored) = (view.is_ready(), view.dynamic_zones());
-        let inputs = Inputs { config: Arc::clone(config), is_ready, stored: stored.clone() };
+        let inputs =
+            ServedZonesInputs { config: Arc::clone(config), is_ready, stored: stored.clone() };
         let before = self.inputs.replace(inputs);
         let Some(before) =
             before.filter(|it| Arc::ptr_eq(&it.config, config) && it.is_ready == is_ready)
         else {
             self.rebuild(view, config);
-            return ServedChange::Rebuilt;
+            return ServedZonesChange::Rebuilt;
         };
         let mut updated = Vec::new();
         for difference in before.stored.diff(stored) {
@@ -76,95 +77,104 @@ impl ServedZones {
             | DiffItem::Update { new: (apex, _), .. }
             | DiffItem::Remove(apex, _)) = difference;
             if config.primary.zones.contains(apex)
-                && let Some(zone) = self.refresh(apex, view, config)
+                && let Some(zone) = self.refresh_zone(apex, view, config)
             {
                 self.zones.replace(zone);
                 updated.push(apex.clone());
             }
         }
-        ServedChange::Updated(updated)
+        ServedZonesChange::Updated(updated)
     }
 
     #[must_use]
-    pub fn zones(&self) -> &Zones {
+    pub fn zones(&self) -> &ZoneSet {
         &self.zones
     }
 
     /// The zone files that `dns_zones` also names, by lower-case apex.
     #[must_use]
-    pub fn seed_files(&self, config: &Setup) -> BTreeMap<String, Arc<StaticZone>> {
-        let files = self.files.iter().filter(|(apex, _)| is_dynamic(apex, config));
+    pub fn seed_files(&self, config: &ResponderConfig) -> BTreeMap<String, Arc<StaticZone>> {
+        let files = self.files.iter().filter(|(apex, _)| is_dynamic_zone(apex, config));
         files.map(|(apex, zone)| (apex.clone(), Arc::clone(zone))).collect()
     }
 
-    fn rebuild(&mut self, view: &View, config: &Setup) {
+    fn rebuild(&mut self, view: &View, config: &ResponderConfig) {
         self.copies.retain(|apex, _| config.primary.zones.contains(apex));
         let apexes = config.primary.zones.iter();
-        let dynamic: Vec<_> = apexes.filter_map(|apex| self.refresh(apex, view, config)).collect();
-        let files = self.files.iter().filter(|(apex, _)| !is_dynamic(apex, config));
-        self.zones = Zones::new(files.map(|(_, zone)| Arc::clone(zone)).chain(dynamic));
+        let dynamic: Vec<_> =
+            apexes.filter_map(|apex| self.refresh_zone(apex, view, config)).collect();
+        let files = self.files.iter().filter(|(apex, _)| !is_dynamic_zone(apex, config));
+        self.zones = ZoneSet::new(files.map(|(_, zone)| Arc::clone(zone)).chain(dynamic));
     }
 
     /// Returns the current version of a dynamic zone.
-    fn refresh(&mut self, apex: &str, view: &View, config: &Setup) -> Option<Arc<StaticZone>> {
+    fn refresh_zone(
+        &mut self,
+        apex: &str,
+        view: &View,
+        config: &ResponderConfig,
+    ) -> Option<Arc<StaticZone>> {
         // An empty zone or an outdated file would deny names that are only not known yet.
         if !view.is_ready() {
             return None;
         }
-        let wanted = match (view.dynamic_zone(apex), self.files.get(apex)) {
+        let current = match (view.dynamic_zone(apex), self.files.get(apex)) {
             (None | Some(DynamicZone { is_reset: true, .. }), Some(file)) => {
                 return Some(Arc::clone(file));
             }
             (Some(stored), _) => stored.clone(),
-            (None, None) => DynamicZone::new(apex, seed(config)),
+            (None, None) => DynamicZone::new(apex, seed_records(config)),
         };
         if !self.copies.contains_key(apex) {
-            let zone = Arc::new(StaticZone::of_apex(zone_name(apex)?, &seed(config))?);
-            let copy = |()| ZoneCopy { zone: Arc::clone(&zone), made_of: DynamicZone::default() };
+            let zone = Arc::new(StaticZone::from_apex_records(
+                parse_zone_name(apex)?,
+                &seed_records(config),
+            )?);
+            let copy = |()| ZoneCopy { zone: Arc::clone(&zone), source: DynamicZone::default() };
             self.copies.insert(apex.to_owned(), [(); 2].map(copy));
         }
         let [served, idle] = self.copies.get_mut(apex)?;
-        if served.made_of != wanted {
-            idle.catch_up(wanted);
+        if served.source != current {
+            idle.catch_up(current);
             std::mem::swap(served, idle);
         }
         Some(Arc::clone(&served.zone))
     }
 }
 
-fn is_dynamic(apex: &str, config: &Setup) -> bool {
+fn is_dynamic_zone(apex: &str, config: &ResponderConfig) -> bool {
     config.primary.zones.contains(apex) || config.server_zones.contains(apex)
 }
 
 impl ZoneCopy {
-    fn catch_up(&mut self, wanted: DynamicZone) {
+    fn catch_up(&mut self, current: DynamicZone) {
         let zone = Arc::make_mut(&mut self.zone);
-        for difference in self.made_of.names.diff(&wanted.names) {
+        for difference in self.source.names.diff(&current.names) {
             let (name, records): (_, &[_]) = match difference {
                 DiffItem::Add(name, records) | DiffItem::Update { new: (name, records), .. } => {
                     (name, records)
                 }
                 DiffItem::Remove(name, _) => (name, &[]),
             };
-            if let Some(name) = zone_name(name) {
-                zone.replace(&name, records);
+            if let Some(name) = parse_zone_name(name) {
+                zone.replace_records(&name, records);
             }
         }
-        self.made_of = wanted;
+        self.source = current;
     }
 }
 
 /// What a zone has before its first update: the name server and the SOA of the live domain.
-pub(super) fn seed(config: &Setup) -> Vec<ZoneRecord> {
+pub(super) fn seed_records(config: &ResponderConfig) -> Vec<ZoneRecord> {
     let (domain, SoaTimers { refresh, retry, expire, min_ttl }) =
         (config.main_domain(), config.settings.soa);
     let (server, numbers) = (
-        canonical(&domain.name_server),
+        canonical_wire_name(&domain.name_server),
         [1, refresh, retry, expire, min_ttl].map(u32::to_be_bytes),
     );
-    let soa = [&*server, &canonical(&domain.hostmaster), numbers.as_flattened()].concat();
-    let record = |(kind, data): (RecordType, Vec<u8>)| ZoneRecord {
-        kind: kind.into(),
+    let soa = [&*server, &canonical_wire_name(&domain.hostmaster), numbers.as_flattened()].concat();
+    let record = |(record_type, data): (RecordType, Vec<u8>)| ZoneRecord {
+        kind: record_type.into(),
         ttl: SEED_TTL,
         data: data.into(),
         spelling: None,

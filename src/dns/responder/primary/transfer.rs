@@ -6,24 +6,24 @@ use lictor_base::model::time::Now;
 use lictor_state::catalog::apply::is_newer_serial;
 
 use crate::responder::answer::AnswerOrder;
-use crate::responder::cursor::Cursor;
-use crate::responder::fit::FLAG_AA;
-use crate::responder::pen::{HEADER_BYTES, Pen};
+use crate::responder::cursor::MessageCursor;
+use crate::responder::encoder::{HEADER_BYTES, RecordEncoder};
+use crate::responder::message::FLAG_AA;
 use crate::responder::primary::live::LiveZone;
-use crate::responder::primary::tsig::{Signed, canonical, sign_request};
-use crate::responder::primary::{PrimaryTask, Refusal, Replier};
+use crate::responder::primary::tsig::{VerifiedMessage, canonical_wire_name, sign_request};
+use crate::responder::primary::{PrimaryError, PrimaryTask, ReplyBuilder};
 use crate::responder::qname::QName;
-use crate::responder::question::{self, Asked, CLASS_IN};
-use crate::responder::record::{Owner, Rr};
-use crate::responder::target::Zone;
-use crate::responder::{DnsTransport, Incoming, Known};
-use crate::zone::{Set, StaticZone, folded_name, spell_name, type_word, zone_name};
+use crate::responder::question::{self, CLASS_IN, QuestionSection};
+use crate::responder::record::{OwnerName, ResourceRecord};
+use crate::responder::target::MatchedZone;
+use crate::responder::{DnsTransport, IncomingQuery, QueryContext};
+use crate::zone::{Rrset, StaticZone, folded_name, format_name, parse_zone_name, type_mnemonic};
 
 /// A transfer that is ready to be sent.
-pub struct Transfer {
+pub struct ZoneTransfer {
     pub zone: String,
     pub messages: Vec<Vec<u8>>,
-    pub records: usize,
+    pub record_count: usize,
     /// Why some secondaries will refuse it, or what it lacks.
     pub warning: Option<String>,
 }
@@ -36,16 +36,19 @@ pub(super) enum ZoneSource<'k> {
 
 impl<'k> ZoneSource<'k> {
     /// The zone that has this apex.
-    pub(super) fn at(apex: &QName<'_>, known: &'k Known<'k>) -> Result<Self, Refusal> {
-        let zone = Zone::longest(apex, apex.label_count(), known);
+    pub(super) fn for_apex(
+        apex: &QName<'_>,
+        context: &'k QueryContext<'k>,
+    ) -> Result<Self, PrimaryError> {
+        let zone = MatchedZone::longest_match(apex, apex.label_count(), context);
         let no_catalog =
-            || Refusal::new(ResponseCode::ServFail, "this server has no current catalog");
+            || PrimaryError::new(ResponseCode::ServFail, "this server has no current catalog");
         match Some(zone).filter(|zone| zone.label_count() == apex.label_count()) {
-            Some(Zone::Static(zone)) => Ok(Self::Stored(zone)),
-            Some(Zone::Unloaded(_)) => Err(no_catalog()),
-            _ if !known.view.is_ready() || known.is_too_old() => Err(no_catalog()),
-            Some(Zone::Domain(domain)) => Ok(Self::Live(LiveZone { domain, known })),
-            _ => Err(Refusal::new(
+            Some(MatchedZone::Static(zone)) => Ok(Self::Stored(zone)),
+            Some(MatchedZone::Unloaded(_)) => Err(no_catalog()),
+            _ if !context.view.is_ready() || context.is_too_old() => Err(no_catalog()),
+            Some(MatchedZone::Domain(domain)) => Ok(Self::Live(LiveZone { domain, context })),
+            _ => Err(PrimaryError::new(
                 ResponseCode::NotAuth,
                 format!("`{}` is no zone of this server", folded_name(&apex.to_name())),
             )),
@@ -53,11 +56,11 @@ impl<'k> ZoneSource<'k> {
     }
 
     /// The same for a transfer. Secondaries would replace their copy by an empty zone where a token was lost.
-    fn to_transfer(apex: &QName<'_>, known: &'k Known<'k>) -> Result<Self, Refusal> {
-        let sees_a_node =
-            || known.view.nodes().any(|entry| known.acl.can_read_node(&entry.node.name));
-        match Self::at(apex, known)? {
-            Self::Live(_) if !sees_a_node() => Err(Refusal::new(
+    fn for_transfer(apex: &QName<'_>, context: &'k QueryContext<'k>) -> Result<Self, PrimaryError> {
+        let can_read_any_node =
+            || context.view.nodes().any(|entry| context.acl.can_read_node(&entry.node.name));
+        match Self::for_apex(apex, context)? {
+            Self::Live(_) if !can_read_any_node() => Err(PrimaryError::new(
                 ResponseCode::ServFail,
                 "this server's token for DNS sees no node, and the zone would be empty",
             )),
@@ -67,7 +70,7 @@ impl<'k> ZoneSource<'k> {
 
     fn serial(&self) -> Option<u32> {
         match self {
-            Self::Live(zone) => Some(zone.known.view.dns_serial()),
+            Self::Live(zone) => Some(zone.context.view.dns_serial()),
             Self::Stored(zone) => match zone.soa().data() {
                 [RData::SOA(soa)] => Some(soa.serial),
                 _ => None,
@@ -76,18 +79,19 @@ impl<'k> ZoneSource<'k> {
     }
 }
 
-pub(super) fn admit(
-    asked: &Asked<'_>,
-    signed: Option<&Signed<'_>>,
-    incoming: &Incoming<'_>,
-    known: &Known<'_>,
-) -> Result<PrimaryTask, Refusal> {
-    ZoneSource::at(&asked.name, known)?;
-    let (zone, client) = (folded_name(&asked.name.to_name()), incoming.source.ip().to_canonical());
-    let mut secondaries = known.config.primary.secondaries.iter();
-    let refused = |cause| Err(Refusal::new(ResponseCode::Refused, cause));
+pub(super) fn admit_transfer(
+    question: &QuestionSection<'_>,
+    signed: Option<&VerifiedMessage<'_>>,
+    incoming: &IncomingQuery<'_>,
+    context: &QueryContext<'_>,
+) -> Result<PrimaryTask, PrimaryError> {
+    ZoneSource::for_apex(&question.name, context)?;
+    let (zone, client) =
+        (folded_name(&question.name.to_name()), incoming.source.ip().to_canonical());
+    let mut secondaries = context.config.primary.secondaries.iter();
+    let refused = |cause| Err(PrimaryError::new(ResponseCode::Refused, cause));
     match signed {
-        Some(Signed { key, key_name, .. }) if !key.transfer.contains(&zone) => {
+        Some(VerifiedMessage { key, key_name, .. }) if !key.transfer.contains(&zone) => {
             refused(format!("key `{key_name}` may not transfer `{zone}`"))
         }
         None if !secondaries
@@ -96,8 +100,8 @@ pub(super) fn admit(
             refused(format!("a transfer of `{zone}` needs a key, or an entry in `dns_secondaries`"))
         }
         // RFC 5936 §4.2: AXFR over UDP is not defined.
-        _ if asked.kind == RecordType::AXFR && has_one_reply(incoming) => {
-            Err(Refusal::new(ResponseCode::NotImp, "AXFR needs TCP"))
+        _ if question.qtype == RecordType::AXFR && is_single_reply_transport(incoming) => {
+            Err(PrimaryError::new(ResponseCode::NotImp, "AXFR needs TCP"))
         }
         _ => Ok(PrimaryTask::Transfer),
     }
@@ -106,31 +110,33 @@ pub(super) fn admit(
 /// Writes all messages for a request that was admitted, so that no slow reader holds on to the View.
 ///
 /// # Errors
-/// [`Refusal`], where the zone is gone meanwhile, or has a record that fits into no message.
-pub fn transfer(
-    known: &Known<'_>,
-    incoming: &Incoming<'_>,
-    replier: &mut Replier,
-) -> Result<Transfer, Refusal> {
-    let failed = |cause| Refusal::new(ResponseCode::ServFail, cause);
-    let asked =
-        question::read(incoming, true).map_err(|_| failed("the request cannot be read"))?.asked;
-    let source = ZoneSource::to_transfer(&asked.name, known)?;
+/// [`PrimaryError`], where the zone is gone meanwhile, or has a record that fits into no message.
+pub fn build_transfer(
+    context: &QueryContext<'_>,
+    incoming: &IncomingQuery<'_>,
+    builder: &mut ReplyBuilder,
+) -> Result<ZoneTransfer, PrimaryError> {
+    let failed = |cause| PrimaryError::new(ResponseCode::ServFail, cause);
+    let question = question::parse_query(incoming, true)
+        .map_err(|_| failed("the request cannot be read"))?
+        .section;
+    let source = ZoneSource::for_transfer(&question.name, context)?;
     let soa = match &source {
-        ZoneSource::Live(zone) => zone.soa(),
-        ZoneSource::Stored(zone) => records(zone.apex(), zone.soa()),
+        ZoneSource::Live(zone) => zone.soa_records(),
+        ZoneSource::Stored(zone) => rrset_records(zone.apex(), zone.soa()),
     };
-    let mut writer = TransferWriter::new(&asked);
-    writer.add(&soa);
+    let mut writer = TransferWriter::new(&question);
+    writer.add_rrset(&soa);
     // RFC 1995 §2, §4: the SOA alone says "you are current" or "use TCP", and a whole zone is a legal answer otherwise.
     let serials = source
         .serial()
-        .zip(serial_of_client(incoming.bytes).filter(|_| asked.kind == RecordType::IXFR));
-    if !has_one_reply(incoming) && serials.is_none_or(|(own, theirs)| is_newer_serial(own, theirs))
+        .zip(ixfr_client_serial(incoming.bytes).filter(|_| question.qtype == RecordType::IXFR));
+    if !is_single_reply_transport(incoming)
+        && serials.is_none_or(|(local, client_serial)| is_newer_serial(local, client_serial))
     {
         match &source {
             ZoneSource::Live(zone) => {
-                if let Some(service) = zone.each_set(&mut |set| writer.add(&set)) {
+                if let Some(service) = zone.for_each_rrset(&mut |set| writer.add_rrset(&set)) {
                     writer.warning = Some(format!(
                         "the zone has only a part of the instances of `{service}`: BIND takes no set beyond 64 KiB"
                     ));
@@ -138,38 +144,39 @@ pub fn transfer(
             }
             ZoneSource::Stored(zone) => {
                 let sets = zone
-                    .sets()
-                    .chain(zone.denials())
-                    .filter(|(_, set)| set.kind() != RecordType::SOA);
-                sets.for_each(|(owner, set)| writer.add(&records(&owner, set)));
+                    .rrsets()
+                    .chain(zone.nsec_rrsets())
+                    .filter(|(_, set)| set.record_type() != RecordType::SOA);
+                sets.for_each(|(owner, set)| writer.add_rrset(&rrset_records(&owner, set)));
             }
         }
-        writer.add(&soa);
+        writer.add_rrset(&soa);
     }
-    let zone = folded_name(&asked.name.to_name());
+    let zone = folded_name(&question.name.to_name());
     writer
-        .finish(zone, replier, known.now)
+        .finish(zone, builder, context.now)
         .ok_or_else(|| failed("a record of the zone fits into no message"))
 }
 
-fn has_one_reply(incoming: &Incoming<'_>) -> bool {
+fn is_single_reply_transport(incoming: &IncomingQuery<'_>) -> bool {
     matches!(incoming.transport, DnsTransport::Udp | DnsTransport::Https)
 }
 
 /// The serial in the SOA record that follows the question of an IXFR.
-fn serial_of_client(bytes: &[u8]) -> Option<u32> {
-    let mut cursor = Cursor { bytes, at: HEADER_BYTES };
-    let _question = (cursor.name()?, cursor.u32()?);
-    let (_owner, kind, _class_ttl_and_length) = (cursor.name()?, cursor.u16()?, cursor.take(8)?);
-    let _names = (cursor.name()?, cursor.name()?);
-    cursor.u32().filter(|_| RecordType::from(kind) == RecordType::SOA)
+fn ixfr_client_serial(bytes: &[u8]) -> Option<u32> {
+    let mut cursor = MessageCursor { bytes, offset: HEADER_BYTES };
+    let _question = (cursor.read_name()?, cursor.read_u32()?);
+    let (_owner, record_type, _class_ttl_and_length) =
+        (cursor.read_name()?, cursor.read_u16()?, cursor.read_bytes(8)?);
+    let _names = (cursor.read_name()?, cursor.read_name()?);
+    cursor.read_u32().filter(|_| RecordType::from(record_type) == RecordType::SOA)
 }
 
-fn records(owner: &Name, set: &Set) -> Vec<Rr> {
+fn rrset_records(owner: &Name, set: &Rrset) -> Vec<ResourceRecord> {
     set.data()
         .iter()
-        .map(|data| Rr {
-            owner: Owner::Named(owner.into()),
+        .map(|data| ResourceRecord {
+            owner: OwnerName::Named(owner.into()),
             ttl: set.ttl(),
             data: data.clone().into(),
         })
@@ -177,59 +184,59 @@ fn records(owner: &Name, set: &Set) -> Vec<Rr> {
 }
 
 struct TransferWriter<'a> {
-    pen: Pen<'a>,
+    encoder: RecordEncoder<'a>,
     /// For each message, the number of its records and their bytes.
     bodies: Vec<(u16, Vec<u8>)>,
     warning: Option<String>,
-    is_broken: bool,
+    has_failed: bool,
 }
 
 impl<'a> TransferWriter<'a> {
-    fn new(asked: &'a Asked<'a>) -> Self {
+    fn new(question: &'a QuestionSection<'a>) -> Self {
         // In this order names point only at the question, so that a record may stand in any message.
-        let mut pen = Pen::new(Some(asked), true, AnswerOrder::Shuffled);
-        pen.is_case_preserved = true;
-        Self { pen, bodies: Vec::new(), warning: None, is_broken: false }
+        let mut encoder = RecordEncoder::new(Some(question), true, AnswerOrder::Shuffled);
+        encoder.is_case_preserved = true;
+        Self { encoder, bodies: Vec::new(), warning: None, has_failed: false }
     }
 
-    fn add(&mut self, set: &[Rr]) {
-        if let (None, Some(Rr { owner: Owner::Named(name), data, .. })) =
-            (&self.warning, set.get(BIND_SET_RECORDS_MAX))
+    fn add_rrset(&mut self, set: &[ResourceRecord]) {
+        if let (None, Some(ResourceRecord { owner: OwnerName::Named(name), data, .. })) =
+            (&self.warning, set.get(BIND_RRSET_RECORDS_MAX))
         {
-            let (name, count, kind) = (
-                spell_name(&name.to_name()),
+            let (name, count, record_type) = (
+                format_name(&name.to_name()),
                 set.len(),
-                type_word(data.to_rdata().record_type().into()),
+                type_mnemonic(data.to_rdata().record_type().into()),
             );
             self.warning = Some(format!(
-                "`{name}` has {count} {kind} records: BIND refuses the zone without `max-records-per-type 0;`"
+                "`{name}` has {count} {record_type} records: BIND refuses the zone without `max-records-per-type 0;`"
             ));
         }
         for record in set {
-            self.is_broken |=
-                self.pen.record(record).is_err() || RECORD_BYTES_MAX < self.pen.bytes.len();
+            self.has_failed |= self.encoder.write_record(record).is_err()
+                || RECORD_BYTES_MAX < self.encoder.bytes.len();
             match self
                 .bodies
                 .last_mut()
-                .filter(|(_, body)| body.len() + self.pen.bytes.len() <= BODY_BYTES)
+                .filter(|(_, body)| body.len() + self.encoder.bytes.len() <= BODY_BYTES)
             {
                 Some((count, body)) => {
                     *count += 1;
-                    body.append(&mut self.pen.bytes);
+                    body.append(&mut self.encoder.bytes);
                 }
-                None => self.bodies.push((1, std::mem::take(&mut self.pen.bytes))),
+                None => self.bodies.push((1, std::mem::take(&mut self.encoder.bytes))),
             }
         }
     }
 
-    fn finish(self, zone: String, replier: &mut Replier, now: Now) -> Option<Transfer> {
-        (!self.is_broken).then(|| Transfer {
+    fn finish(self, zone: String, builder: &mut ReplyBuilder, now: Now) -> Option<ZoneTransfer> {
+        (!self.has_failed).then(|| ZoneTransfer {
             zone,
-            records: self.bodies.iter().map(|(count, _)| usize::from(*count)).sum(),
+            record_count: self.bodies.iter().map(|(count, _)| usize::from(*count)).sum(),
             messages: self
                 .bodies
                 .into_iter()
-                .map(|(count, body)| replier.records(count, &body, now))
+                .map(|(count, body)| builder.transfer_message(count, &body, now))
                 .collect(),
             warning: self.warning,
         })
@@ -238,14 +245,16 @@ impl<'a> TransferWriter<'a> {
 
 /// The serial of a zone, by its name in the configuration; nothing while it is not served.
 #[must_use]
-pub fn serial_of(known: &Known<'_>, zone: &str) -> Option<u32> {
-    ZoneSource::at(&QName::read(&canonical(&zone_name(zone)?))?, known).ok()?.serial()
+pub fn zone_serial(context: &QueryContext<'_>, zone: &str) -> Option<u32> {
+    ZoneSource::for_apex(&QName::parse(&canonical_wire_name(&parse_zone_name(zone)?))?, context)
+        .ok()?
+        .serial()
 }
 
 /// A NOTIFY for a zone, signed if a key is named.
 #[must_use]
-pub fn notification(
-    known: &Known<'_>,
+pub fn build_notify(
+    context: &QueryContext<'_>,
     zone: &str,
     key_name: Option<&str>,
     id: u16,
@@ -254,9 +263,12 @@ pub fn notification(
         [id, u16::from(u8::from(OpCode::Notify)) << 11 | FLAG_AA, 1, 0, 0, 0].map(u16::to_be_bytes);
     let tail = [RecordType::SOA.into(), CLASS_IN].map(u16::to_be_bytes);
     let message =
-        [header.as_flattened(), &canonical(&zone_name(zone)?), tail.as_flattened()].concat();
+        [header.as_flattened(), &canonical_wire_name(&parse_zone_name(zone)?), tail.as_flattened()]
+            .concat();
     match key_name {
-        Some(name) => sign_request(message, name, known.config.primary.keys.get(name)?, known.now),
+        Some(name) => {
+            sign_request(message, name, context.config.primary.keys.get(name)?, context.now)
+        }
         None => Some(message),
     }
 }
@@ -268,4 +280,4 @@ const BODY_BYTES: usize = 16 * 1024;
 const RECORD_BYTES_MAX: usize = 64_800;
 
 /// BIND's default for `max-records-per-type`.
-const BIND_SET_RECORDS_MAX: usize = 100;
+const BIND_RRSET_RECORDS_MAX: usize = 100;

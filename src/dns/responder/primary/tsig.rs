@@ -9,15 +9,15 @@ use lictor_base::model::time::Now;
 use lictor_base::model::zone_update::UpdateReceipt;
 use ring::hmac;
 
-use crate::responder::Known;
-use crate::responder::cursor::Cursor;
-use crate::responder::primary::Refusal;
+use crate::responder::QueryContext;
+use crate::responder::cursor::MessageCursor;
+use crate::responder::primary::PrimaryError;
 use crate::responder::question::CLASS_ANY;
-use crate::responder::wire::WireName;
-use crate::zone::{folded_name, zone_name};
+use crate::responder::wire_name::WireName;
+use crate::zone::{folded_name, parse_zone_name};
 
 /// A message whose signature is good.
-pub(super) struct Signed<'k> {
+pub(super) struct VerifiedMessage<'k> {
     pub(super) key_name: String,
     pub(super) key: &'k TsigKeyConfig,
     /// The message without the signature.
@@ -26,7 +26,7 @@ pub(super) struct Signed<'k> {
 }
 
 /// Signs the messages of one exchange, each behind the one before.
-pub(super) struct Signer {
+pub(super) struct TsigSigner {
     /// Nothing where the client's signature was wrong: such a reply has a record without a MAC (§5.3.2).
     key: Option<hmac::Key>,
     /// The record of the message before, with the error that the next one reports.
@@ -52,22 +52,23 @@ struct TsigRecord {
 /// the reply is signed with, also where it is a refusal.
 pub(super) fn verify<'k>(
     bytes: &[u8],
-    at: usize,
-    known: &Known<'k>,
-    signer: &mut Option<Signer>,
-) -> Result<Signed<'k>, Refusal> {
-    let record = TsigRecord::read(Cursor { bytes, at })
-        .ok_or_else(|| Refusal::new(ResponseCode::FormErr, "the TSIG record cannot be read"))?;
+    offset: usize,
+    context: &QueryContext<'k>,
+    signer: &mut Option<TsigSigner>,
+) -> Result<VerifiedMessage<'k>, PrimaryError> {
+    let record = TsigRecord::parse(MessageCursor { bytes, offset }).ok_or_else(|| {
+        PrimaryError::new(ResponseCode::FormErr, "the TSIG record cannot be read")
+    })?;
     let (key_name, algorithm) = (folded_name(&record.key_name), folded_name(&record.algorithm));
     let mut reply_with = |key: Option<&TsigKeyConfig>, error: ResponseCode| {
         let last = TsigRecord { error: error.into(), other: Vec::new(), ..record.clone() };
-        *signer = Some(Signer { key: key.map(hmac_key), last, is_first: true });
+        *signer = Some(TsigSigner { key: key.map(hmac_key), last, is_first: true });
     };
     let mut refuse = |key, error, cause: &str| {
         reply_with(key, error);
-        Err(Refusal::new(ResponseCode::NotAuth, format!("key `{key_name}`: {cause}")))
+        Err(PrimaryError::new(ResponseCode::NotAuth, format!("key `{key_name}`: {cause}")))
     };
-    let Some(key) = known.config.primary.keys.get(&key_name) else {
+    let Some(key) = context.config.primary.keys.get(&key_name) else {
         return refuse(None, ResponseCode::BADKEY, "`dns_keys` has no such key");
     };
     if algorithm.strip_suffix('.') != Some(key.algorithm.0) {
@@ -77,15 +78,18 @@ pub(super) fn verify<'k>(
             &format!("it is for {}, and the client uses {algorithm}", key.algorithm.0),
         );
     }
-    let mut message = bytes.get(..at).unwrap_or_default().to_vec();
-    count_additionals(&mut message, -1);
+    let mut message = bytes.get(..offset).unwrap_or_default().to_vec();
+    adjust_additional_count(&mut message, -1);
     let secret = hmac_key(key);
-    let expected = hmac::sign(&secret, &record.digested(&message, &record.variables()));
-    let (sent, whole) = (record.mac.len(), expected.as_ref().len());
-    let cut = || format!("the MAC has {sent} bytes instead of {whole}");
-    let Some(expected) = expected.as_ref().get(..sent).filter(|_| whole / 2 <= sent) else {
+    let expected = hmac::sign(&secret, &record.digest_input(&message, &record.variables()));
+    let (sent, full) = (record.mac.len(), expected.as_ref().len());
+    let length_message = || format!("the MAC has {sent} bytes instead of {full}");
+    let Some(expected) = expected.as_ref().get(..sent).filter(|_| full / 2 <= sent) else {
         // §5.2.2.1: a MAC that is too long, or shorter than half, is a fault of form.
-        return Err(Refusal::new(ResponseCode::FormErr, format!("key `{key_name}`: {}", cut())));
+        return Err(PrimaryError::new(
+            ResponseCode::FormErr,
+            format!("key `{key_name}`: {}", length_message()),
+        ));
     };
     // ring compares only whole MACs in constant time, so it compares a MAC of each of the two.
     if hmac::verify(&secret, &record.mac, hmac::sign(&secret, expected).as_ref()).is_err() {
@@ -95,27 +99,32 @@ pub(super) fn verify<'k>(
             "the signature is wrong; the secrets may differ",
         );
     }
-    let (now, fudge) = (known.now.0 / 1_000, u64::from(record.fudge.min(TSIG_FUDGE_SECONDS)));
+    let (now, fudge) = (context.now.0 / 1_000, u64::from(record.fudge.min(TSIG_FUDGE_SECONDS)));
     if fudge < now.abs_diff(record.time) {
-        let (apart, side) =
+        let (skew, direction) =
             (now.abs_diff(record.time), if now < record.time { "ahead" } else { "behind" });
         return refuse(
             Some(key),
             ResponseCode::BADTIME,
-            &format!("the client's clock is {apart} s {side}, and {fudge} s are allowed"),
+            &format!("the client's clock is {skew} s {direction}, and {fudge} s are allowed"),
         );
     }
-    if sent < whole {
-        return refuse(Some(key), ResponseCode::BADTRUNC, &cut());
+    if sent < full {
+        return refuse(Some(key), ResponseCode::BADTRUNC, &length_message());
     }
     reply_with(Some(key), ResponseCode::NoError);
     let mac = expected.first_chunk().copied().map_or(0, u64::from_be_bytes);
-    Ok(Signed { key_name, key, message, receipt: UpdateReceipt::new(record.time, fudge, mac) })
+    Ok(VerifiedMessage {
+        key_name,
+        key,
+        message,
+        receipt: UpdateReceipt::new(record.time, fudge, mac),
+    })
 }
 
 /// The message id that the signature at offset `at` covers. Unlike the id in the header, it cannot be forged.
-pub(super) fn signed_id(bytes: &[u8], at: usize) -> Option<u16> {
-    TsigRecord::read(Cursor { bytes, at }).map(|record| record.original_id)
+pub(super) fn original_id_at(bytes: &[u8], offset: usize) -> Option<u16> {
+    TsigRecord::parse(MessageCursor { bytes, offset }).map(|record| record.original_id)
 }
 
 /// Signs a request of ours; nothing where it has no id, or the key's name is no name.
@@ -127,19 +136,19 @@ pub fn sign_request(
     now: Now,
 ) -> Option<Vec<u8>> {
     let last = TsigRecord {
-        key_name: zone_name(name)?,
-        algorithm: zone_name(key.algorithm.0)?,
+        key_name: parse_zone_name(name)?,
+        algorithm: parse_zone_name(key.algorithm.0)?,
         original_id: u16::from_be_bytes(*message.first_chunk()?),
         fudge: TSIG_FUDGE_SECONDS,
         ..TsigRecord::default()
     };
-    Signer { key: Some(hmac_key(key)), last, is_first: true }.sign(&mut message, now);
+    TsigSigner { key: Some(hmac_key(key)), last, is_first: true }.sign(&mut message, now);
     Some(message)
 }
 
-impl Signer {
+impl TsigSigner {
     /// How much longer a signature makes a reply.
-    pub(super) fn length(&self) -> usize {
+    pub(super) fn signature_bytes(&self) -> usize {
         self.last.to_bytes().len()
     }
 
@@ -147,81 +156,90 @@ impl Signer {
         let record = &mut self.last;
         if record.error == u16::from(ResponseCode::BADTIME) {
             // §5.2.3: the client's own time stays, so that it can verify the reply.
-            record.other = u48(now.0 / 1_000).into();
+            record.other = u48_to_be_bytes(now.0 / 1_000).into();
         } else {
             record.time = now.0 / 1_000;
         }
-        let before = std::mem::take(&mut record.mac);
+        let previous_mac = std::mem::take(&mut record.mac);
         if let Some(key) = &self.key {
             // §4.3.1: a request has no MAC before it. §5.3.1: later messages digest only the timers.
-            let before = if before.is_empty() { before } else { counted(&before) };
+            let previous_mac =
+                if previous_mac.is_empty() { previous_mac } else { length_prefixed(&previous_mac) };
             let tail = if std::mem::take(&mut self.is_first) {
                 record.variables()
             } else {
                 record.timers()
             };
-            record.mac = hmac::sign(key, &[before, record.digested(message, &tail)].concat())
-                .as_ref()
-                .into();
+            record.mac =
+                hmac::sign(key, &[previous_mac, record.digest_input(message, &tail)].concat())
+                    .as_ref()
+                    .into();
         }
         message.extend(record.to_bytes());
-        count_additionals(message, 1);
+        adjust_additional_count(message, 1);
     }
 }
 
 impl TsigRecord {
-    fn read(mut cursor: Cursor<'_>) -> Option<Self> {
-        let key_name = cursor.name()?;
+    fn parse(mut cursor: MessageCursor<'_>) -> Option<Self> {
+        let key_name = cursor.read_name()?;
         let (_kind, class, ttl, _length) =
-            (cursor.u16()?, cursor.u16()?, cursor.u32()?, cursor.u16()?);
+            (cursor.read_u16()?, cursor.read_u16()?, cursor.read_u32()?, cursor.read_u16()?);
         let record = Self {
             key_name,
-            algorithm: cursor.name()?,
-            time: u64::from(cursor.u16()?) << 32 | u64::from(cursor.u32()?),
-            fudge: cursor.u16()?,
-            mac: cursor.counted()?.into(),
-            original_id: cursor.u16()?,
-            error: cursor.u16()?,
-            other: cursor.counted()?.into(),
+            algorithm: cursor.read_name()?,
+            time: u64::from(cursor.read_u16()?) << 32 | u64::from(cursor.read_u32()?),
+            fudge: cursor.read_u16()?,
+            mac: cursor.read_length_prefixed()?.into(),
+            original_id: cursor.read_u16()?,
+            error: cursor.read_u16()?,
+            other: cursor.read_length_prefixed()?.into(),
         };
-        (class == CLASS_ANY && ttl == 0 && cursor.rest().is_empty()).then_some(record)
+        (class == CLASS_ANY && ttl == 0 && cursor.remaining().is_empty()).then_some(record)
     }
 
     fn to_bytes(&self) -> Vec<u8> {
         let (id, error) = (self.original_id.to_be_bytes(), self.error.to_be_bytes());
         let data = [
-            &*canonical(&self.algorithm),
+            &*canonical_wire_name(&self.algorithm),
             &self.timers(),
-            &counted(&self.mac),
+            &length_prefixed(&self.mac),
             &id,
             &error,
-            &counted(&self.other),
+            &length_prefixed(&self.other),
         ];
         let kind = u16::from(RecordType::TSIG).to_be_bytes();
-        [&*canonical(&self.key_name), &kind, &CLASS_AND_TTL, &counted(&data.concat())].concat()
+        [
+            &*canonical_wire_name(&self.key_name),
+            &kind,
+            &CLASS_AND_TTL,
+            &length_prefixed(&data.concat()),
+        ]
+        .concat()
     }
 
     /// §4.3.2: a forwarder may have given the message another id.
-    fn digested(&self, message: &[u8], tail: &[u8]) -> Vec<u8> {
+    fn digest_input(&self, message: &[u8], tail: &[u8]) -> Vec<u8> {
         [&self.original_id.to_be_bytes(), message.get(2..).unwrap_or_default(), tail].concat()
     }
 
     /// The fields of this record that the MAC covers (§4.3.3).
     fn variables(&self) -> Vec<u8> {
-        let (key, algorithm) = (canonical(&self.key_name), canonical(&self.algorithm));
+        let (key, algorithm) =
+            (canonical_wire_name(&self.key_name), canonical_wire_name(&self.algorithm));
         [
             &*key,
             &CLASS_AND_TTL,
             &algorithm,
             &self.timers(),
             &self.error.to_be_bytes(),
-            &counted(&self.other),
+            &length_prefixed(&self.other),
         ]
         .concat()
     }
 
     fn timers(&self) -> Vec<u8> {
-        u48(self.time).into_iter().chain(self.fudge.to_be_bytes()).collect()
+        u48_to_be_bytes(self.time).into_iter().chain(self.fudge.to_be_bytes()).collect()
     }
 }
 
@@ -230,22 +248,22 @@ fn hmac_key(key: &TsigKeyConfig) -> hmac::Key {
 }
 
 /// A name in wire form, uncompressed and in lower case.
-pub(super) fn canonical(name: &Name) -> Vec<u8> {
+pub(super) fn canonical_wire_name(name: &Name) -> Vec<u8> {
     WireName::from(name).folded().into_vec()
 }
 
-fn counted(bytes: &[u8]) -> Vec<u8> {
+fn length_prefixed(bytes: &[u8]) -> Vec<u8> {
     [&u16::try_from(bytes.len()).unwrap_or(u16::MAX).to_be_bytes(), bytes].concat()
 }
 
-fn u48(number: u64) -> [u8; 6] {
+fn u48_to_be_bytes(number: u64) -> [u8; 6] {
     let [_, _, low @ ..] = number.to_be_bytes();
     low
 }
 
-fn count_additionals(message: &mut [u8], more: i16) {
+fn adjust_additional_count(message: &mut [u8], delta: i16) {
     if let Some([high, low]) = message.get_mut(10..12) {
-        [*high, *low] = u16::from_be_bytes([*high, *low]).wrapping_add_signed(more).to_be_bytes();
+        [*high, *low] = u16::from_be_bytes([*high, *low]).wrapping_add_signed(delta).to_be_bytes();
     }
 }
 

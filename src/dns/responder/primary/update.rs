@@ -14,72 +14,84 @@ use lictor_base::model::zone_update::{
 };
 use lictor_state::catalog::zones::DynamicZone;
 
-use crate::responder::Known;
-use crate::responder::cursor::Cursor;
-use crate::responder::primary::served::seed;
+use crate::responder::QueryContext;
+use crate::responder::cursor::MessageCursor;
+use crate::responder::primary::served::seed_records;
 use crate::responder::primary::transfer::ZoneSource;
-use crate::responder::primary::tsig::Signed;
-use crate::responder::primary::{PrimaryTask, Refusal, pattern};
-use crate::responder::question::{Asked, CLASS_ANY, CLASS_IN};
-use crate::zone::{decompress_rdata, fold_rdata, folded_name, is_sound, read_data, type_word};
+use crate::responder::primary::tsig::VerifiedMessage;
+use crate::responder::primary::{PrimaryError, PrimaryTask, pattern};
+use crate::responder::question::{CLASS_ANY, CLASS_IN, QuestionSection};
+use crate::zone::{
+    decode_rdata, decompress_rdata, fold_rdata, folded_name, is_valid_rdata, type_mnemonic,
+};
 
 /// A record of the message, whose class says what it stands for.
-struct Stated {
+struct UpdateRecord {
     name: String,
     class: u16,
     record: ZoneRecord,
 }
 
 /// Rights are checked before prerequisites, unlike in §3.3: a client without them must not cost a write.
-pub(super) fn admit(
-    asked: &Asked<'_>,
-    signed: Option<Signed<'_>>,
-    known: &Known<'_>,
-) -> Result<PrimaryTask, Refusal> {
-    if asked.kind != RecordType::SOA || asked.class != CLASS_IN {
-        return Err(malformed("the zone of an update needs the type SOA and the class IN"));
+pub(super) fn admit_update(
+    question: &QuestionSection<'_>,
+    signed: Option<VerifiedMessage<'_>>,
+    context: &QueryContext<'_>,
+) -> Result<PrimaryTask, PrimaryError> {
+    if question.qtype != RecordType::SOA || question.class != CLASS_IN {
+        return Err(format_error("the zone of an update needs the type SOA and the class IN"));
     }
-    ZoneSource::at(&asked.name, known)?;
-    let (apex, zone) = (asked.name.to_name(), folded_name(&asked.name.to_name()));
-    if !known.config.primary.zones.contains(&zone) {
-        return Err(refused(format!(
+    ZoneSource::for_apex(&question.name, context)?;
+    let (apex, zone) = (question.name.to_name(), folded_name(&question.name.to_name()));
+    if !context.config.primary.zones.contains(&zone) {
+        return Err(refused_error(format!(
             "`{zone}` takes no updates; only the zones of `dns_zones` do"
         )));
     }
-    let Signed { key_name, key, message, receipt } =
-        signed.ok_or_else(|| refused(format!("an update of `{zone}` needs a key")))?;
-    let right = key
+    let VerifiedMessage { key_name, key, message, receipt } =
+        signed.ok_or_else(|| refused_error(format!("an update of `{zone}` needs a key")))?;
+    let permission = key
         .update
         .get(&zone)
-        .ok_or_else(|| refused(format!("key `{key_name}` may not update `{zone}`")))?;
-    let stored = known.view.dynamic_zone(&zone);
-    let [required, stated] =
-        sections(&message, &apex)?.map(|section| match_unfolded(section, stored));
-    let (prerequisites, mut changes) = (prerequisites(required)?, Vec::new());
-    for stated in stated {
-        let Stated { name, record, .. } = &stated;
-        let allowed = within(right, change(&stated)?).filter(|_| covers(right, &zone, name));
+        .ok_or_else(|| refused_error(format!("key `{key_name}` may not update `{zone}`")))?;
+    let stored = context.view.dynamic_zone(&zone);
+    let [required, updates] =
+        parse_sections(&message, &apex)?.map(|section| match_stored_case(section, stored));
+    let (prerequisites, mut changes) = (parse_prerequisites(required)?, Vec::new());
+    for updates in updates {
+        let UpdateRecord { name, record, .. } = &updates;
+        let allowed = restrict_to_allowed_types(permission, parse_change(&updates)?)
+            .filter(|_| can_update_name(permission, &zone, name));
         let allowed = allowed.ok_or_else(|| {
-            refused(format!(
+            refused_error(format!(
                 "key `{key_name}` may not change {} of `{name}`",
-                type_word(record.kind)
+                type_mnemonic(record.kind)
             ))
         })?;
         changes.extend(allowed.into_iter().map(|change| (name.clone(), change)));
     }
     Ok(PrimaryTask::Update(
         key_name,
-        Box::new(ZoneUpdate { zone, seed: seed(known.config), prerequisites, changes, receipt }),
+        Box::new(ZoneUpdate {
+            zone,
+            seed: seed_records(context.config),
+            prerequisites,
+            changes,
+            receipt,
+        }),
     ))
 }
 
 /// The code of a reply.
 ///
 /// # Errors
-/// [`Refusal`], where the log should say something too. Unmet prerequisites are the daily life of DHCP servers.
-pub fn judge_outcome(update: &ZoneUpdate, outcome: UpdateOutcome) -> Result<ResponseCode, Refusal> {
+/// [`PrimaryError`], where the log should say something too. Unmet prerequisites are the daily life of DHCP servers.
+pub fn outcome_to_rcode(
+    update: &ZoneUpdate,
+    outcome: UpdateOutcome,
+) -> Result<ResponseCode, PrimaryError> {
     let full = |what, records, bytes| {
-        Err(refused(format!(
+        Err(refused_error(format!(
             "{what} `{}` would have more than {records} records or {bytes} bytes",
             update.zone
         )))
@@ -93,7 +105,7 @@ pub fn judge_outcome(update: &ZoneUpdate, outcome: UpdateOutcome) -> Result<Resp
         // §3.4.2.2: ignored, without an error.
         UpdateOutcome::DoneWithout(number) => {
             let name = update.changes.get(number).map_or("", |(name, _)| name);
-            Err(Refusal::new(
+            Err(PrimaryError::new(
                 ResponseCode::NoError,
                 format!("a record of `{name}` is ignored: a CNAME cannot stand beside other types"),
             ))
@@ -108,33 +120,39 @@ pub fn judge_outcome(update: &ZoneUpdate, outcome: UpdateOutcome) -> Result<Resp
 }
 
 /// The records of the prerequisite section, and those of the update section.
-fn sections(bytes: &[u8], apex: &Name) -> Result<[Vec<Stated>; 2], Refusal> {
-    let unreadable = || malformed("a record of the update cannot be read");
-    let mut cursor = Cursor { bytes, at: 6 };
-    let mut head =
-        || Some((cursor.u16()?, cursor.u16()?, (cursor.u16()?, cursor.name()?, cursor.u32()?)));
-    let (required, stated, _additionals_and_zone) = head().ok_or_else(unreadable)?;
+fn parse_sections(bytes: &[u8], apex: &Name) -> Result<[Vec<UpdateRecord>; 2], PrimaryError> {
+    let unreadable = || format_error("a record of the update cannot be read");
+    let mut cursor = MessageCursor { bytes, offset: 6 };
+    let mut header = || {
+        Some((
+            cursor.read_u16()?,
+            cursor.read_u16()?,
+            (cursor.read_u16()?, cursor.read_name()?, cursor.read_u32()?),
+        ))
+    };
+    let (required, updates, _additionals_and_zone) = header().ok_or_else(unreadable)?;
     let mut next = |_| {
         let (owner, class, record) = read_record(&mut cursor).ok_or_else(unreadable)?;
         let name = folded_name(&owner);
         if !apex.zone_of(&owner) {
-            return Err(Refusal::new(
+            return Err(PrimaryError::new(
                 ResponseCode::NotZone,
                 format!("`{name}` is not in `{}`", folded_name(apex)),
             ));
         }
-        Ok(Stated { name, class, record })
+        Ok(UpdateRecord { name, class, record })
     };
     Ok([
         (0..required).map(&mut next).collect::<Result<_, _>>()?,
-        (0..stated).map(next).collect::<Result<_, _>>()?,
+        (0..updates).map(next).collect::<Result<_, _>>()?,
     ])
 }
 
-fn read_record(cursor: &mut Cursor<'_>) -> Option<(Name, u16, ZoneRecord)> {
-    let (owner, kind, class, ttl) = (cursor.name()?, cursor.u16()?, cursor.u16()?, cursor.u32()?);
-    let length = cursor.counted()?.len();
-    let wire = decompress_rdata(kind, cursor.bytes, cursor.at - length..cursor.at)?;
+fn read_record(cursor: &mut MessageCursor<'_>) -> Option<(Name, u16, ZoneRecord)> {
+    let (owner, kind, class, ttl) =
+        (cursor.read_name()?, cursor.read_u16()?, cursor.read_u16()?, cursor.read_u32()?);
+    let length = cursor.read_length_prefixed()?.len();
+    let wire = decompress_rdata(kind, cursor.bytes, cursor.offset - length..cursor.offset)?;
     Some((owner, class, ZoneRecord::new(kind, ttl, fold_rdata(kind, &wire).into(), &wire)))
 }
 
@@ -142,11 +160,11 @@ fn read_record(cursor: &mut Cursor<'_>) -> Option<(Name, u16, ZoneRecord)> {
 ///
 /// The catalog compares bytes, and so do older servers. Those fold names only in NS, CNAME, PTR, SOA, MX and SRV data,
 /// so they may have stored a NAPTR record, for example, with upper-case names, even in several spellings.
-fn match_unfolded(section: Vec<Stated>, zone: Option<&DynamicZone>) -> Vec<Stated> {
+fn match_stored_case(section: Vec<UpdateRecord>, zone: Option<&DynamicZone>) -> Vec<UpdateRecord> {
     let Some(zone) = zone else { return section };
     let mut unfolded_by_name = BTreeMap::new();
     let mut matched = Vec::with_capacity(section.len());
-    for Stated { name, class, record } in section {
+    for UpdateRecord { name, class, record } in section {
         let unfolded = unfolded_by_name.entry(name.clone()).or_insert_with(|| {
             let folded = zone
                 .records_at(&name)
@@ -165,22 +183,28 @@ fn match_unfolded(section: Vec<Stated>, zone: Option<&DynamicZone>) -> Vec<State
         }
         matched.extend(forms.into_iter().map(|data| {
             let record = ZoneRecord::new(record.kind, record.ttl, data, record.original_data());
-            Stated { name: name.clone(), class, record }
+            UpdateRecord { name: name.clone(), class, record }
         }));
     }
     matched
 }
 
 /// Reads what has to hold. Records with data are gathered, since they state whole sets (§3.2).
-fn prerequisites(section: Vec<Stated>) -> Result<Vec<(String, UpdatePrerequisite)>, Refusal> {
+fn parse_prerequisites(
+    section: Vec<UpdateRecord>,
+) -> Result<Vec<(String, UpdatePrerequisite)>, PrimaryError> {
     let (mut all, mut sets) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
-    for Stated { name, class, record: ZoneRecord { kind, ttl, data, .. } } in section {
+    for UpdateRecord { name, class, record: ZoneRecord { kind, ttl, data, .. } } in section {
         match (class, ttl, data.is_empty()) {
-            (CLASS_ANY, 0, true) => all.push((name, UpdatePrerequisite::Present(unless_any(kind)))),
-            (CLASS_NONE, 0, true) => all.push((name, UpdatePrerequisite::Absent(unless_any(kind)))),
+            (CLASS_ANY, 0, true) => {
+                all.push((name, UpdatePrerequisite::Present(type_unless_any(kind))))
+            }
+            (CLASS_NONE, 0, true) => {
+                all.push((name, UpdatePrerequisite::Absent(type_unless_any(kind))))
+            }
             (CLASS_IN, 0, _) => sets.entry((name, kind)).or_default().extend([data]),
             _ => {
-                return Err(malformed(format!(
+                return Err(format_error(format!(
                     "the prerequisite about `{name}` has a wrong class, a TTL or data"
                 )));
             }
@@ -193,48 +217,55 @@ fn prerequisites(section: Vec<Stated>) -> Result<Vec<(String, UpdatePrerequisite
 }
 
 /// Reads a record of the update section, whose class says whether it adds or deletes (§3.4.1).
-fn change(Stated { name, class, record }: &Stated) -> Result<ZoneChange, Refusal> {
+fn parse_change(
+    UpdateRecord { name, class, record }: &UpdateRecord,
+) -> Result<ZoneChange, PrimaryError> {
     let ZoneRecord { kind, ttl, data, spelling } = record.clone();
-    let is_data = read_data(kind, record.original_data()).is_some();
+    let is_parsable = decode_rdata(kind, record.original_data()).is_some();
     // RFC 4592 §4.2: a delegation at a wildcard has no defined meaning.
-    let is_wild_cut = RecordType::from(kind) == RecordType::NS && name.starts_with("*.");
+    let is_wildcard_delegation = RecordType::from(kind) == RecordType::NS && name.starts_with("*.");
     match (*class, ttl) {
-        (CLASS_IN, _) if UNSUPPORTED.contains(&kind) => {
-            Err(refused(format!("an update cannot add {} records", type_word(kind))))
+        (CLASS_IN, _) if UNSUPPORTED_TYPES.contains(&kind) => {
+            Err(refused_error(format!("an update cannot add {} records", type_mnemonic(kind))))
         }
-        (CLASS_IN, _) if is_data && (is_wild_cut || !is_sound(kind, &data)) => {
-            Err(refused(format!(
+        (CLASS_IN, _)
+            if is_parsable && (is_wildcard_delegation || !is_valid_rdata(kind, &data)) =>
+        {
+            Err(refused_error(format!(
                 "this {} record of `{name}` would have secondaries refuse the zone",
-                type_word(kind)
+                type_mnemonic(kind)
             )))
         }
         // RFC 2181 §8: a TTL with the top bit set counts as 0.
-        (CLASS_IN, _) if is_data => Ok(ZoneChange::Add(ZoneRecord {
+        (CLASS_IN, _) if is_parsable => Ok(ZoneChange::Add(ZoneRecord {
             kind,
             ttl: if ttl.cast_signed() < 0 { 0 } else { ttl },
             data,
             spelling,
         })),
         (CLASS_ANY, 0) if data.is_empty() && !(128..255).contains(&kind) => {
-            Ok(ZoneChange::DeleteSets(unless_any(kind)))
+            Ok(ZoneChange::DeleteSets(type_unless_any(kind)))
         }
-        (CLASS_NONE, 0) if is_data => Ok(ZoneChange::DeleteRecord(kind, data)),
-        _ => Err(malformed(format!(
+        (CLASS_NONE, 0) if is_parsable => Ok(ZoneChange::DeleteRecord(kind, data)),
+        _ => Err(format_error(format!(
             "{} of `{name}` has a wrong class, TTL or data",
-            type_word(kind)
+            type_mnemonic(kind)
         ))),
     }
 }
 
 /// Whether the key may change `name`.
-fn covers(right: &UpdatePermission, zone: &str, name: &str) -> bool {
-    let patterns = right.names.as_ref();
+fn can_update_name(permission: &UpdatePermission, zone: &str, name: &str) -> bool {
+    let patterns = permission.names.as_ref();
     patterns.is_none_or(|patterns| patterns.iter().any(|it| pattern::is_match(it, zone, name)))
 }
 
 /// A change as far as the key's types go. DHCP servers end a lease by deleting all sets, which then means all of theirs.
-fn within(right: &UpdatePermission, change: ZoneChange) -> Option<Vec<ZoneChange>> {
-    let Some(types) = &right.types else { return Some(vec![change]) };
+fn restrict_to_allowed_types(
+    permission: &UpdatePermission,
+    change: ZoneChange,
+) -> Option<Vec<ZoneChange>> {
+    let Some(types) = &permission.types else { return Some(vec![change]) };
     match change {
         ZoneChange::DeleteSets(None) => {
             Some(types.iter().map(|kind| ZoneChange::DeleteSets(Some(*kind))).collect())
@@ -245,20 +276,20 @@ fn within(right: &UpdatePermission, change: ZoneChange) -> Option<Vec<ZoneChange
     }
 }
 
-fn unless_any(kind: u16) -> Option<u16> {
+fn type_unless_any(kind: u16) -> Option<u16> {
     Some(kind).filter(|kind| RecordType::from(*kind) != RecordType::ANY)
 }
 
-fn refused(cause: String) -> Refusal {
-    Refusal::new(ResponseCode::Refused, cause)
+fn refused_error(cause: String) -> PrimaryError {
+    PrimaryError::new(ResponseCode::Refused, cause)
 }
 
-fn malformed(cause: impl Into<String>) -> Refusal {
-    Refusal::new(ResponseCode::FormErr, cause)
+fn format_error(cause: impl Into<String>) -> PrimaryError {
+    PrimaryError::new(ResponseCode::FormErr, cause)
 }
 
 const CLASS_NONE: u16 = 254;
 
 /// The mail types that RFC 1035 compresses and nobody uses; DNAME, below which secondaries take no names; and RRSIG, NSEC,
 /// NSEC3 and NSEC3PARAM, which the next update would make wrong.
-pub(super) const UNSUPPORTED: [u16; 11] = [3, 4, 7, 8, 9, 14, 39, 46, 47, 50, 51];
+pub(super) const UNSUPPORTED_TYPES: [u16; 11] = [3, 4, 7, 8, 9, 14, 39, 46, 47, 50, 51];

@@ -4,60 +4,67 @@ use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RecordType};
 use ipnet::IpNet;
 
-use crate::responder::outside::Fetched;
-use crate::responder::question::Asked;
-use crate::responder::reason::Why;
-use crate::responder::resolve::{Asker, Outcome, is_somebody_in, resolve_reverse};
-use crate::responder::{Known, held};
-use crate::zone::{End, StaticZone, ZoneAnswer};
+use crate::responder::question::QuestionSection;
+use crate::responder::reason::ExtendedErrorKind;
+use crate::responder::resolve::{
+    DnsClient, LookupOutcome, has_visible_address_in, resolve_reverse,
+};
+use crate::responder::upstream::UpstreamResult;
+use crate::responder::{QueryContext, remote};
+use crate::zone::{StaticZone, ZoneAnswer, ZoneOutcome};
 
 /// Completes the result of a lookup in any zone. The zone's own records take precedence over the catalog.
-pub(super) fn add_catalog<'k>(
+pub(super) fn fall_back_to_catalog<'k>(
     zone: &'k StaticZone,
     found: ZoneAnswer<'k>,
-    asked: &Asked<'_>,
-    asker: Asker,
-    known: &Known<'k>,
-) -> Outcome<'k> {
-    let wants_pointer = matches!(asked.kind, RecordType::PTR | RecordType::ANY);
-    let is_missing = match found.end {
-        End::NoName => true,
+    question: &QuestionSection<'_>,
+    client: DnsClient,
+    context: &QueryContext<'k>,
+) -> LookupOutcome<'k> {
+    let wants_ptr = matches!(question.qtype, RecordType::PTR | RecordType::ANY);
+    let is_missing = match found.outcome {
+        ZoneOutcome::NxDomain => true,
         // DHCP servers leave DHCID records behind.
-        End::NoData => wants_pointer,
+        ZoneOutcome::NoData => wants_ptr,
         _ => false,
     };
     // Validators would reject an unsigned record in a signed zone.
-    let may_add = is_missing && found.steps.is_empty() && !zone.is_signed();
-    let Some(network) = may_add.then(|| network_of(&found.name)).flatten() else {
-        return Outcome::InZone(zone, found);
+    let may_add = is_missing && found.cname_chain.is_empty() && !zone.is_signed();
+    let Some(network) = may_add.then(|| parse_reverse_name(&found.name)).flatten() else {
+        return LookupOutcome::InZone(zone, found);
     };
-    let wants_pointer = wants_pointer && network.prefix_len() == network.max_prefix_len();
-    if !known.view.is_ready() {
-        return Outcome::NotReady(Why::NotReady);
+    let wants_ptr = wants_ptr && network.prefix_len() == network.max_prefix_len();
+    if !context.view.is_ready() {
+        return LookupOutcome::NotReady(ExtendedErrorKind::NotReady);
     }
-    if known.is_too_old() {
-        return Outcome::NotReady(Why::TooOld(known.age));
+    if context.is_too_old() {
+        return LookupOutcome::NotReady(ExtendedErrorKind::TooOld(context.age));
     }
-    let exists = if known.view.is_complete() {
-        let exists = is_somebody_in(known, network);
-        if exists && wants_pointer {
-            return resolve_reverse(known, network.addr());
+    let exists = if context.view.is_complete() {
+        let exists = has_visible_address_in(context, network);
+        if exists && wants_ptr {
+            return resolve_reverse(context, network.addr());
         }
         exists
     } else {
-        match held::ask_server(asked, asker, known) {
-            Outcome::Served(Fetched::Told(reply)) if !wants_pointer || reply.answers.is_empty() => {
+        match remote::query_server(question, client, context) {
+            LookupOutcome::FromServer(UpstreamResult::Answered(reply))
+                if !wants_ptr || reply.answers.is_empty() =>
+            {
                 reply.rcode == ResponseCode::NoError
             }
             outcome => return outcome,
         }
     };
     // RFC 8020: NXDOMAIN for a network would deny the addresses in it as well.
-    Outcome::InZone(zone, if exists { ZoneAnswer::new(found.name, End::NoData) } else { found })
+    LookupOutcome::InZone(
+        zone,
+        if exists { ZoneAnswer::new(found.name, ZoneOutcome::NoData) } else { found },
+    )
 }
 
 /// The address or network that a reverse name stands for.
-fn network_of(name: &Name) -> Option<IpNet> {
+fn parse_reverse_name(name: &Name) -> Option<IpNet> {
     let network = name.parse_arpa_name().ok()?;
     // The parser also accepts `01` for `1`.
     Name::from(network.addr()).trim_to(name.iter().len()).eq(name).then_some(network)

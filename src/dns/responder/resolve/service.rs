@@ -7,68 +7,80 @@ use lictor_base::model::name::ServiceName;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::Instance;
 
-use crate::responder::reason::{Reason, Unhealthy};
-use crate::responder::resolve::{Outcome, is_hidden};
-use crate::responder::verdict::{Verdict, judge};
-use crate::responder::{Known, browse};
+use crate::responder::eligibility::{Eligibility, evaluate_instance};
+use crate::responder::reason::{NxDomainReason, UnhealthyCounts};
+use crate::responder::resolve::{LookupOutcome, is_hidden};
+use crate::responder::{QueryContext, dns_sd};
 
-pub(super) fn resolve_service<'k>(known: &Known<'k>, name: &str, tag: Option<&str>) -> Outcome<'k> {
-    let Known { view, config, acl, .. } = known;
+pub(super) fn resolve_service<'k>(
+    context: &QueryContext<'k>,
+    name: &str,
+    tag: Option<&str>,
+) -> LookupOutcome<'k> {
+    let QueryContext { view, config, acl, .. } = context;
     let Some(service) = view.service(name).filter(|service| acl.can_read_service(&service.name))
     else {
         // `_tcp.service.consul` has `_web._tcp.service.consul` below it (RFC 4592 §2.2.2).
         return if tag.is_none() && name.starts_with('_') {
-            Outcome::NoData
+            LookupOutcome::NoData
         } else if is_hidden(acl, || ServiceName::new(name), Authorizer::can_read_service) {
-            Outcome::NoName(Reason::Hidden)
+            LookupOutcome::NxDomain(NxDomainReason::Hidden)
         } else {
-            Outcome::NoName(Reason::UnknownService)
+            LookupOutcome::NxDomain(NxDomainReason::UnknownService)
         };
     };
     let mut hidden = 0;
     let mut critical = 0;
     let mut warning = 0;
     for instance in service.instances.values() {
-        match judge(instance, tag, config, acl) {
+        match evaluate_instance(instance, tag, config, acl) {
             // The others are judged as far as the answer has room for them.
-            Verdict::Kept => return Outcome::Instances(service),
-            Verdict::Hidden => hidden += 1,
-            Verdict::OtherTag => {}
-            Verdict::Critical => critical += 1,
-            Verdict::Warning => warning += 1,
+            Eligibility::Eligible => return LookupOutcome::Instances(service),
+            Eligibility::Hidden => hidden += 1,
+            Eligibility::OtherTag => {}
+            Eligibility::Critical => critical += 1,
+            Eligibility::Warning => warning += 1,
         }
     }
     if let Some(tag) = tag
         && service
             .instances
             .values()
-            .any(|instance| is_told(instance, known) && has_tag_below(instance, tag))
+            .any(|instance| is_eligible(instance, context) && has_tag_below(instance, tag))
     {
-        return Outcome::NoData;
+        return LookupOutcome::NoData;
     }
-    let seen = service.instances.len() - hidden;
-    if seen == 0 {
-        return Outcome::NoName(Reason::Hidden);
+    let visible = service.instances.len() - hidden;
+    if visible == 0 {
+        return LookupOutcome::NxDomain(NxDomainReason::Hidden);
     }
     if critical + warning == 0 {
-        return Outcome::NoName(Reason::UnknownTag { instances: seen });
+        return LookupOutcome::NxDomain(NxDomainReason::UnknownTag { instances: visible });
     }
-    Outcome::NoName(Reason::Unhealthy(Unhealthy { instances: critical + warning, warning }))
+    LookupOutcome::NxDomain(NxDomainReason::Unhealthy(UnhealthyCounts {
+        instances: critical + warning,
+        warning,
+    }))
 }
 
 /// One instance, by its label in DNS-SD.
-pub(super) fn resolve_instance<'k>(known: &Known<'k>, service: &str, label: &str) -> Outcome<'k> {
-    let is_meant = |it: &Arc<Instance>| browse::is_called(it, label) && is_told(it, known);
-    match resolve_service(known, service, None) {
-        Outcome::Instances(service) if !service.instances.values().any(is_meant) => {
-            Outcome::NoName(Reason::UnknownInstance)
+pub(super) fn resolve_instance<'k>(
+    context: &QueryContext<'k>,
+    service: &str,
+    label: &str,
+) -> LookupOutcome<'k> {
+    let is_match =
+        |it: &Arc<Instance>| dns_sd::has_instance_label(it, label) && is_eligible(it, context);
+    match resolve_service(context, service, None) {
+        LookupOutcome::Instances(service) if !service.instances.values().any(is_match) => {
+            LookupOutcome::NxDomain(NxDomainReason::UnknownInstance)
         }
         outcome => outcome,
     }
 }
 
-pub(in crate::responder) fn is_told(instance: &Instance, known: &Known<'_>) -> bool {
-    judge(instance, None, known.config, known.acl) == Verdict::Kept
+pub(in crate::responder) fn is_eligible(instance: &Instance, context: &QueryContext<'_>) -> bool {
+    evaluate_instance(instance, None, context.config, context.acl) == Eligibility::Eligible
 }
 
 /// Whether an instance has a tag such as `a.b`, whose name stands below that of the tag `b`. One that is too long

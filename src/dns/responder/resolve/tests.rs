@@ -1,19 +1,19 @@
 use super::*;
-use crate::responder::setup::Setup;
-use crate::responder::tests::{config, known, view};
+use crate::responder::config::ResponderConfig;
+use crate::responder::tests::{query_context, test_config, view_with_instances};
 
 /// Whether a network is ours for who may see all, and for who may see nothing.
 fn check(network: &str, expected: (bool, bool)) {
-    let (view, config) = (view(1), Arc::new(Setup::new(config())));
-    let (network, blind) = (network.parse().unwrap(), Authorizer::deny_all());
-    let seeing = known(&view, &config);
-    let for_all = is_somebody_in(&seeing, network);
-    let for_none = is_somebody_in(&Known { acl: &blind, ..seeing }, network);
+    let (view, config) = (view_with_instances(1), Arc::new(ResponderConfig::new(test_config())));
+    let (network, deny_all) = (network.parse().unwrap(), Authorizer::deny_all());
+    let context = query_context(&view, &config);
+    let for_all = has_visible_address_in(&context, network);
+    let for_none = has_visible_address_in(&QueryContext { acl: &deny_all, ..context }, network);
     assert_eq!((for_all, for_none), expected, "{network}");
 }
 
 #[test]
-fn a_network_is_ours_to_who_may_see_somebody_in_it() {
+fn network_is_local_only_if_an_address_in_it_is_visible() {
     // The only machine has 10.0.0.1.
     check("10.0.0.0/24", (true, false));
     check("9.255.255.0/24", (false, false));

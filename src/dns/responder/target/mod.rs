@@ -16,10 +16,10 @@ use hickory_proto::rr::RecordType;
 use ipnet::IpNet;
 use lictor_base::model::dns_config::DnsConfig;
 
-use crate::responder::Known;
-use crate::responder::addresses::Addresses;
+use crate::responder::QueryContext;
+use crate::responder::addresses::DualStackAddress;
 use crate::responder::qname::QName;
-use crate::responder::question::Asked;
+use crate::responder::question::QuestionSection;
 
 mod zone;
 
@@ -27,22 +27,22 @@ mod reverse;
 
 mod subzone;
 
-pub(super) use self::zone::{Zone, is_above_zone};
+pub(super) use self::zone::{MatchedZone, is_above_zone};
 
 /// A name's place and meaning.
 #[derive(Clone, Debug)]
 pub(super) struct Target<'a> {
     /// The suffix that it stands below.
-    pub(super) zone: Zone<'a>,
+    pub(super) zone: MatchedZone<'a>,
     /// What it means there.
-    pub(super) meaning: Meaning<'a>,
+    pub(super) kind: NameKind<'a>,
     /// How many labels the name has that owns the SOA.
     pub(super) soa_labels: usize,
 }
 
 /// What a name means. Names are folded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Meaning<'a> {
+pub(super) enum NameKind<'a> {
     Apex,
     /// `ns` below it: the servers.
     NameServer,
@@ -75,17 +75,17 @@ pub(super) enum Meaning<'a> {
         name: Cow<'a, str>,
     },
     /// The addresses that the name spells.
-    Addresses(Addresses),
+    Addresses(DualStackAddress),
     /// Who has an address.
     Reverse(IpAddr),
     /// A name of another datacenter.
     InDatacenter {
         name: Cow<'a, str>,
         /// Why the name cannot exist, if there is no such datacenter.
-        otherwise: Absence,
+        otherwise: InvalidNameReason,
     },
     /// A name that cannot exist.
-    Absent(Absence),
+    Absent(InvalidNameReason),
     /// `resolver.arpa`, where clients ask which encrypted servers to use instead of this one.
     Resolver,
     /// A name of a zone, or of somebody else.
@@ -94,7 +94,7 @@ pub(super) enum Meaning<'a> {
 
 /// Why a name cannot exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Absence {
+pub(super) enum InvalidNameReason {
     /// It has none of the forms above.
     Form,
     /// It names a datacenter that nobody knows.
@@ -106,95 +106,103 @@ pub(super) enum Absence {
 }
 
 /// Finds out what a name means.
-pub(super) fn locate<'a>(asked: &'a Asked<'_>, known: &Known<'a>) -> Target<'a> {
-    let (name, config) = (&asked.name, known.config);
-    let zone = Zone::of(asked, known);
+pub(super) fn classify_name<'a>(
+    question: &'a QuestionSection<'_>,
+    context: &QueryContext<'a>,
+) -> Target<'a> {
+    let (name, config) = (&question.name, context.config);
+    let zone = MatchedZone::for_question(question, context);
     // RFC 9462 §6.1: a recursor would name its own server, which does not know our names.
-    if matches!(zone, Zone::Outside) && name.ends_with(b"\x08resolver\x04arpa\0") {
-        return Target { zone, meaning: Meaning::Resolver, soa_labels: 2 };
+    if matches!(zone, MatchedZone::Outside) && name.ends_with(b"\x08resolver\x04arpa\0") {
+        return Target { zone, kind: NameKind::Resolver, soa_labels: 2 };
     }
     let inside = name.label_count().saturating_sub(zone.label_count());
     let mut labels = Some(Vec::with_capacity(inside));
     for label in name.labels().take(inside) {
-        labels = labels.zip(fold(label)).map(|(mut labels, label)| {
+        labels = labels.zip(fold_label(label)).map(|(mut labels, label)| {
             labels.push(label);
             labels
         });
     }
-    let soa_labels = zone.label_count() + subzone_labels(asked, labels.as_deref(), zone, known);
-    let meaning = match (labels, zone) {
-        (_, Zone::Outside | Zone::Static(_) | Zone::Unloaded(_)) => Meaning::Elsewhere,
+    let soa_labels =
+        zone.label_count() + subzone_label_count(question, labels.as_deref(), zone, context);
+    let kind = match (labels, zone) {
+        (_, MatchedZone::Outside | MatchedZone::Static(_) | MatchedZone::Unloaded(_)) => {
+            NameKind::Elsewhere
+        }
         // Names of the catalog are UTF-8: no other can be registered.
-        (None, Zone::Domain(_) | Zone::Reverse4 | Zone::Reverse6) => Meaning::Absent(Absence::Form),
-        (Some(labels), Zone::Domain(_)) => meaning_in_domain(&labels, config),
-        (Some(labels), Zone::Reverse4) => reverse::meaning4(&labels),
-        (Some(labels), Zone::Reverse6) => reverse::meaning6(&labels),
+        (None, MatchedZone::Domain(_) | MatchedZone::Reverse4 | MatchedZone::Reverse6) => {
+            NameKind::Absent(InvalidNameReason::Form)
+        }
+        (Some(labels), MatchedZone::Domain(_)) => classify_in_domain(&labels, config),
+        (Some(labels), MatchedZone::Reverse4) => reverse::classify_v4(&labels),
+        (Some(labels), MatchedZone::Reverse6) => reverse::classify_v6(&labels),
     };
-    Target { zone, meaning, soa_labels }
+    Target { zone, kind, soa_labels }
 }
 
 /// Counts the labels between the zone and the owner of the SOA record.
-fn subzone_labels(
-    asked: &Asked<'_>,
+fn subzone_label_count(
+    question: &QuestionSection<'_>,
     labels: Option<&[Cow<'_, str>]>,
-    zone: Zone<'_>,
-    known: &Known<'_>,
+    zone: MatchedZone<'_>,
+    context: &QueryContext<'_>,
 ) -> usize {
     let labels = labels.unwrap_or_default();
     match (zone, labels) {
         // RFC 4035 §3.1.4.1: the parent zone answers for DS records.
-        (Zone::Domain(_), [_, parent @ ..]) if asked.kind == RecordType::DS => {
-            subzone::label_count(parent, known)
+        (MatchedZone::Domain(_), [_, parent @ ..]) if question.qtype == RecordType::DS => {
+            subzone::label_count(parent, context)
         }
-        (Zone::Domain(_), _) => subzone::label_count(labels, known),
-        _ => reverse::networks(labels, zone),
+        (MatchedZone::Domain(_), _) => subzone::label_count(labels, context),
+        _ => reverse::network_label_count(labels, zone),
     }
 }
 
 /// A label as names of the catalog are folded, which goes beyond ASCII.
-fn fold(label: &[u8]) -> Option<Cow<'_, str>> {
+fn fold_label(label: &[u8]) -> Option<Cow<'_, str>> {
     let text = std::str::from_utf8(label).ok()?;
     Some(if text.is_ascii() { Cow::Borrowed(text) } else { Cow::Owned(text.to_lowercase()) })
 }
 
 /// What the labels left of our domain mean.
-fn meaning_in_domain<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> Meaning<'a> {
+fn classify_in_domain<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> NameKind<'a> {
     match labels {
-        [] => return Meaning::Apex,
-        [word] if word == "ns" => return Meaning::NameServer,
+        [] => return NameKind::Apex,
+        [word] if word == "ns" => return NameKind::NameServer,
         // `dc` has the datacenters below it, and a datacenter the keywords.
-        [word] if word == "dc" => return Meaning::Empty,
+        [word] if word == "dc" => return NameKind::Empty,
         _ => {}
     }
     let keyword = labels
         .iter()
         .enumerate()
         .rev()
-        .find_map(|(at, word)| Keyword::from_word(word).map(|keyword| (at, keyword)));
-    let Some((at, keyword)) = keyword else { return meaning_without_keyword(labels, config) };
+        .find_map(|(at, word)| NameKeyword::from_label(word).map(|keyword| (at, keyword)));
+    let Some((at, keyword)) = keyword else { return classify_without_keyword(labels, config) };
     let (before, after) = labels.split_at(at);
     let after = after.get(1..).unwrap_or_default();
-    match read_datacenter(after, config) {
-        Suffix::None | Suffix::Here => {}
+    match parse_datacenter_suffix(after, config) {
+        DatacenterSuffix::None | DatacenterSuffix::Local => {}
         // An address is the same everywhere.
-        Suffix::Elsewhere(_) if keyword == Keyword::Addr => {}
-        Suffix::Elsewhere(name) => {
-            return Meaning::InDatacenter { name, otherwise: Absence::Datacenter };
+        DatacenterSuffix::Remote(_) if keyword == NameKeyword::Addr => {}
+        DatacenterSuffix::Remote(name) => {
+            return NameKind::InDatacenter { name, otherwise: InvalidNameReason::Datacenter };
         }
-        Suffix::Unreadable => return Meaning::Absent(Absence::Form),
+        DatacenterSuffix::Invalid => return NameKind::Absent(InvalidNameReason::Form),
     }
     match keyword {
-        Keyword::Service => meaning_of_service(before, config),
-        Keyword::Node if before.is_empty() => Meaning::Empty,
-        Keyword::Node => Meaning::Node { name: join(before) },
-        Keyword::Addr => meaning_of_addr(before),
-        Keyword::Query => meaning_of_query(before),
-        Keyword::Mesh => Meaning::Absent(Absence::Mesh),
+        NameKeyword::Service => classify_service(before, config),
+        NameKeyword::Node if before.is_empty() => NameKind::Empty,
+        NameKeyword::Node => NameKind::Node { name: join_labels(before) },
+        NameKeyword::Addr => classify_addr(before),
+        NameKeyword::Query => classify_prepared_query(before),
+        NameKeyword::Mesh => NameKind::Absent(InvalidNameReason::Mesh),
     }
 }
 
 /// Labels as one text, dots between them.
-fn join<'a>(labels: &[Cow<'a, str>]) -> Cow<'a, str> {
+fn join_labels<'a>(labels: &[Cow<'a, str>]) -> Cow<'a, str> {
     match labels {
         [label] => label.clone(),
         labels => Cow::Owned(labels.join(".")),
@@ -208,12 +216,12 @@ pub(super) fn is_srv_name(name: &QName<'_>) -> bool {
 }
 
 pub(super) fn is_keyword(word: &str) -> bool {
-    Keyword::from_word(word).is_some()
+    NameKeyword::from_label(word).is_some()
 }
 
 /// The words that say what kind of thing is asked for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Keyword {
+enum NameKeyword {
     Service,
     Node,
     Addr,
@@ -222,8 +230,8 @@ enum Keyword {
     Mesh,
 }
 
-impl Keyword {
-    fn from_word(word: &str) -> Option<Self> {
+impl NameKeyword {
+    fn from_label(word: &str) -> Option<Self> {
         match word {
             "service" => Some(Self::Service),
             "node" => Some(Self::Node),
@@ -236,94 +244,102 @@ impl Keyword {
 }
 
 /// What stands right of the keyword.
-enum Suffix<'a> {
+enum DatacenterSuffix<'a> {
     None,
-    Here,
-    Elsewhere(Cow<'a, str>),
-    Unreadable,
+    Local,
+    Remote(Cow<'a, str>),
+    Invalid,
 }
 
-fn read_datacenter<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> Suffix<'a> {
+fn parse_datacenter_suffix<'a>(
+    labels: &[Cow<'a, str>],
+    config: &DnsConfig,
+) -> DatacenterSuffix<'a> {
     let datacenter = match labels {
-        [] => return Suffix::None,
+        [] => return DatacenterSuffix::None,
         [datacenter] => datacenter,
         [datacenter, word] if word == "dc" => datacenter,
-        _ => return Suffix::Unreadable,
+        _ => return DatacenterSuffix::Invalid,
     };
     if datacenter == config.datacenter.folded() {
-        Suffix::Here
+        DatacenterSuffix::Local
     } else {
-        Suffix::Elsewhere(datacenter.clone())
+        DatacenterSuffix::Remote(datacenter.clone())
     }
 }
 
 /// A datacenter alone, `_web._tcp` without `service`, or nothing that we know.
-fn meaning_without_keyword<'a>(words: &[Cow<'a, str>], config: &DnsConfig) -> Meaning<'a> {
-    if let Some(at) = words.iter().rposition(|word| word.starts_with('_')) {
-        let (before, after) = words.split_at(at + 1);
-        return match read_datacenter(after, config) {
-            Suffix::None | Suffix::Here => meaning_of_service(before, config),
-            Suffix::Elsewhere(name) => {
-                Meaning::InDatacenter { name, otherwise: Absence::Datacenter }
+fn classify_without_keyword<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> NameKind<'a> {
+    if let Some(at) = labels.iter().rposition(|word| word.starts_with('_')) {
+        let (before, after) = labels.split_at(at + 1);
+        return match parse_datacenter_suffix(after, config) {
+            DatacenterSuffix::None | DatacenterSuffix::Local => classify_service(before, config),
+            DatacenterSuffix::Remote(name) => {
+                NameKind::InDatacenter { name, otherwise: InvalidNameReason::Datacenter }
             }
-            Suffix::Unreadable => Meaning::Absent(Absence::Form),
+            DatacenterSuffix::Invalid => NameKind::Absent(InvalidNameReason::Form),
         };
     }
-    match read_datacenter(words, config) {
-        Suffix::None | Suffix::Here => Meaning::Empty,
-        Suffix::Elsewhere(name) => Meaning::InDatacenter { name, otherwise: Absence::Form },
-        Suffix::Unreadable => Meaning::Absent(Absence::Form),
+    match parse_datacenter_suffix(labels, config) {
+        DatacenterSuffix::None | DatacenterSuffix::Local => NameKind::Empty,
+        DatacenterSuffix::Remote(name) => {
+            NameKind::InDatacenter { name, otherwise: InvalidNameReason::Form }
+        }
+        DatacenterSuffix::Invalid => NameKind::Absent(InvalidNameReason::Form),
     }
 }
 
-fn meaning_of_service<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> Meaning<'a> {
+fn classify_service<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> NameKind<'a> {
     if config.settings.enable_browsing
-        && let Some(meaning) = meaning_in_browsing(labels)
+        && let Some(kind) = classify_dns_sd(labels)
     {
-        return meaning;
+        return kind;
     }
-    let Some((last, before)) = labels.split_last() else { return Meaning::Empty };
-    if let ([first], Some(tag)) = (before, without_underscore(last))
-        && let Some(name) = without_underscore(first)
+    let Some((last, before)) = labels.split_last() else { return NameKind::Empty };
+    if let ([first], Some(tag)) = (before, strip_underscore(last))
+        && let Some(name) = strip_underscore(first)
     {
         // `tcp` is the transport of nearly everything and says nothing; any other word is a tag.
-        return Meaning::Service { name, tag: Some(tag).filter(|tag| tag != "tcp") };
+        return NameKind::Service { name, tag: Some(tag).filter(|tag| tag != "tcp") };
     }
-    let tag = (!before.is_empty()).then(|| join(before));
-    Meaning::Service { name: last.clone(), tag }
+    let tag = (!before.is_empty()).then(|| join_labels(before));
+    NameKind::Service { name: last.clone(), tag }
 }
 
 /// The names that DNS-SD has beside those of RFC 2782 (RFC 6763 §4.1, §7.1, §9, §11).
-fn meaning_in_browsing<'a>(labels: &[Cow<'a, str>]) -> Option<Meaning<'a>> {
-    let [before @ .., kind, transport] = labels else { return None };
-    let name = without_underscore(kind).filter(|_| transport == "_tcp" || transport == "_udp")?;
+fn classify_dns_sd<'a>(labels: &[Cow<'a, str>]) -> Option<NameKind<'a>> {
+    let [before @ .., service_type, transport] = labels else { return None };
+    let name =
+        strip_underscore(service_type).filter(|_| transport == "_tcp" || transport == "_udp")?;
     let is_meta = name == "dns-sd" && transport == "_udp";
     Some(match before {
-        [] if is_meta => Meaning::Empty,
-        [word] if is_meta && word == "_services" => Meaning::ServiceTypes,
-        [word] if is_meta && matches!(&**word, "b" | "db" | "lb") => Meaning::BrowseDomain,
-        [word] if word == "_sub" => Meaning::Empty,
+        [] if is_meta => NameKind::Empty,
+        [word] if is_meta && word == "_services" => NameKind::ServiceTypes,
+        [word] if is_meta && matches!(&**word, "b" | "db" | "lb") => NameKind::BrowseDomain,
+        [word] if word == "_sub" => NameKind::Empty,
         [tag, word] if word == "_sub" => {
-            Meaning::Service { name, tag: without_underscore(tag).or_else(|| Some(tag.clone())) }
+            NameKind::Service { name, tag: strip_underscore(tag).or_else(|| Some(tag.clone())) }
         }
-        [label] if label.contains('@') => Meaning::Instance { service: name, label: label.clone() },
+        [label] if label.contains('@') => {
+            NameKind::Instance { service: name, label: label.clone() }
+        }
         _ => return None,
     })
 }
 
 /// A name, or one with its transport in the form of RFC 2782, which says nothing.
-fn meaning_of_query<'a>(labels: &[Cow<'a, str>]) -> Meaning<'a> {
+fn classify_prepared_query<'a>(labels: &[Cow<'a, str>]) -> NameKind<'a> {
     match labels {
-        [] => Meaning::Empty,
+        [] => NameKind::Empty,
         [name, transport] if transport.starts_with('_') => {
-            Meaning::Query { name: without_underscore(name).unwrap_or_else(|| join(labels)) }
+            NameKind::Query { name: strip_underscore(name).unwrap_or_else(|| join_labels(labels)) }
         }
-        labels => Meaning::Query { name: join(labels) },
+        labels => NameKind::Query { name: join_labels(labels) },
     }
 }
 
 /// What stands behind an underscore (RFC 2782), if anything does.
-fn without_underscore<'a>(label: &Cow<'a, str>) -> Option<Cow<'a, str>> {
+fn strip_underscore<'a>(label: &Cow<'a, str>) -> Option<Cow<'a, str>> {
     let word = match label {
         Cow::Borrowed(label) => Cow::Borrowed(label.strip_prefix('_')?),
         Cow::Owned(label) => Cow::Owned(label.strip_prefix('_')?.to_owned()),
@@ -331,13 +347,13 @@ fn without_underscore<'a>(label: &Cow<'a, str>) -> Option<Cow<'a, str>> {
     Some(word).filter(|word| !word.is_empty())
 }
 
-fn meaning_of_addr<'a>(labels: &[Cow<'a, str>]) -> Meaning<'a> {
-    let spelled = match labels {
-        [] => return Meaning::Empty,
-        [label] => Addresses::read(label),
+fn classify_addr<'a>(labels: &[Cow<'a, str>]) -> NameKind<'a> {
+    let parsed = match labels {
+        [] => return NameKind::Empty,
+        [label] => DualStackAddress::from_label(label),
         _ => None,
     };
-    spelled.map_or(Meaning::Absent(Absence::Address), Meaning::Addresses)
+    parsed.map_or(NameKind::Absent(InvalidNameReason::Address), NameKind::Addresses)
 }
 
 #[cfg(test)]

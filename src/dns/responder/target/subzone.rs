@@ -9,37 +9,40 @@
 
 use std::borrow::Cow;
 
-use crate::responder::Known;
-use crate::responder::target::{Keyword, Suffix, read_datacenter};
+use crate::responder::QueryContext;
+use crate::responder::target::{DatacenterSuffix, NameKeyword, parse_datacenter_suffix};
 
 /// Counts the labels that the subzone adds to the domain. `labels` are those left of the domain.
-pub(super) fn label_count(labels: &[Cow<'_, str>], known: &Known<'_>) -> usize {
+pub(super) fn label_count(labels: &[Cow<'_, str>], context: &QueryContext<'_>) -> usize {
     let mut suffixes = (1..=LABELS_MAX).rev().filter_map(|count| {
         let start = labels.len().checked_sub(count)?;
         labels.get(start..)
     });
-    suffixes.find(|suffix| is_subzone(suffix, known)).map_or(0, <[_]>::len)
+    suffixes.find(|suffix| is_subzone(suffix, context)).map_or(0, <[_]>::len)
 }
 
-fn is_subzone(labels: &[Cow<'_, str>], known: &Known<'_>) -> bool {
+fn is_subzone(labels: &[Cow<'_, str>], context: &QueryContext<'_>) -> bool {
     let Some((first, rest)) = labels.split_first() else { return false };
     // The rightmost keyword decides what a name means.
-    if rest.iter().any(|label| Keyword::from_word(label).is_some()) {
+    if rest.iter().any(|label| NameKeyword::from_label(label).is_some()) {
         return false;
     }
-    match (Keyword::from_word(first), read_datacenter(rest, known.config)) {
+    match (NameKeyword::from_label(first), parse_datacenter_suffix(rest, context.config)) {
         (None, _) => {
-            labels == ["dc"] || matches!(read_datacenter(labels, known.config), Suffix::Here)
+            labels == ["dc"]
+                || matches!(
+                    parse_datacenter_suffix(labels, context.config),
+                    DatacenterSuffix::Local
+                )
         }
-        (Some(Keyword::Mesh), _) | (Some(_), Suffix::Unreadable) => false,
+        (Some(NameKeyword::Mesh), _) | (Some(_), DatacenterSuffix::Invalid) => false,
         // Every datacenter answers for the `addr` names of all others.
-        (Some(_), Suffix::None | Suffix::Here) | (Some(Keyword::Addr), Suffix::Elsewhere(_)) => {
-            true
-        }
+        (Some(_), DatacenterSuffix::None | DatacenterSuffix::Local)
+        | (Some(NameKeyword::Addr), DatacenterSuffix::Remote(_)) => true,
         // A prepared query that fails over to this datacenter keeps its name. Any other name is either answered by its
         // own datacenter, or does not exist.
-        (Some(_), Suffix::Elsewhere(_)) => {
-            known.outside.visitor().is_some_and(|visitor| visitor.query.is_some())
+        (Some(_), DatacenterSuffix::Remote(_)) => {
+            context.upstream.remote_caller().is_some_and(|caller| caller.query.is_some())
         }
     }
 }

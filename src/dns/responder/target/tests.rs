@@ -9,20 +9,22 @@ use lictor_state::acl::{AclsDisabled, Authorizer};
 use lictor_state::catalog::View;
 
 use super::*;
-use crate::responder::outside::Nothing;
 use crate::responder::qname::QName;
-use crate::responder::{CookieSecret, Setup};
+use crate::responder::upstream::NoUpstream;
+use crate::responder::{CookieSecret, ResponderConfig};
 
 fn check(name: &str, expected: &str) {
     let mut config =
         DnsConfig::new(Datacenter::new("dc1").unwrap(), NodeName::new("agent").unwrap());
     config.alt_domain = Some("alt.consul".to_owned());
     let query =
-        crate::responder::query(name, "A", &crate::responder::QueryOptions::default(), 7).unwrap();
-    let name_read = QName::read(&query[12..]).unwrap();
-    let asked = Asked { name: name_read, kind: RecordType::A, class: 1 };
-    let (view, config, zones) = (View::unready(), Arc::new(Setup::new(config)), Arc::default());
-    let known = Known {
+        crate::responder::build_query(name, "A", &crate::responder::QueryOptions::default(), 7)
+            .unwrap();
+    let qname = QName::parse(&query[12..]).unwrap();
+    let question = QuestionSection { name: qname, qtype: RecordType::A, class: 1 };
+    let (view, config, zones) =
+        (View::unready(), Arc::new(ResponderConfig::new(config)), Arc::default());
+    let context = QueryContext {
         view: &view,
         acl: &Authorizer::allow_all(),
         tokens: &AclsDisabled,
@@ -31,14 +33,14 @@ fn check(name: &str, expected: &str) {
         age: Duration::ZERO,
         cookie_secret: CookieSecret([0; 16]),
         zones: &zones,
-        outside: &Nothing,
+        upstream: &NoUpstream,
     };
-    let target = locate(&asked, &known);
-    assert_eq!(format!("{:?} {:?}", target.zone, target.meaning), expected, "{name}");
+    let target = classify_name(&question, &context);
+    assert_eq!(format!("{:?} {:?}", target.zone, target.kind), expected, "{name}");
 }
 
 #[test]
-fn the_first_keyword_from_the_right_decides() {
+fn rightmost_keyword_decides() {
     check("web.service.consul", r#"Domain("consul") Service { name: "web", tag: None }"#);
     check("node.service.consul", r#"Domain("consul") Service { name: "node", tag: None }"#);
     check("service.node.consul", r#"Domain("consul") Node { name: "service" }"#);
@@ -46,7 +48,7 @@ fn the_first_keyword_from_the_right_decides() {
 }
 
 #[test]
-fn what_stands_left_of_a_service_is_one_tag() {
+fn labels_left_of_service_form_one_tag() {
     check(
         "a.b.web.service.consul",
         r#"Domain("consul") Service { name: "web", tag: Some("a.b") }"#,
@@ -62,7 +64,7 @@ fn what_stands_left_of_a_service_is_one_tag() {
 }
 
 #[test]
-fn underscores_name_service_and_tag() {
+fn rfc_2782_labels_give_service_and_tag() {
     check("_web._tcp.service.consul", r#"Domain("consul") Service { name: "web", tag: None }"#);
     check(
         "_WEB._V1.Service.Consul",
@@ -73,7 +75,7 @@ fn underscores_name_service_and_tag() {
 }
 
 #[test]
-fn the_longest_domain_wins() {
+fn longest_domain_wins() {
     check("web.service.alt.consul", r#"Domain("alt.consul") Service { name: "web", tag: None }"#);
     check("alt.consul", r#"Domain("alt.consul") Apex"#);
     check("consul", r#"Domain("consul") Apex"#);
@@ -82,7 +84,7 @@ fn the_longest_domain_wins() {
 }
 
 #[test]
-fn datacenters_stand_right_of_the_keyword() {
+fn datacenter_follows_the_keyword() {
     check("n.node.DC1.consul", r#"Domain("consul") Node { name: "n" }"#);
     check("n.node.dc1.dc.consul", r#"Domain("consul") Node { name: "n" }"#);
     let other = |otherwise| {
@@ -96,7 +98,7 @@ fn datacenters_stand_right_of_the_keyword() {
 }
 
 #[test]
-fn reverse_names_spell_addresses() {
+fn reverse_names_parse_to_addresses() {
     check("4.3.2.1.in-addr.arpa", "Reverse4 Reverse(1.2.3.4)");
     check("0.0.0.0.in-addr.arpa", "Reverse4 Reverse(0.0.0.0)");
     check("3.2.1.in-addr.arpa", "Reverse4 Network(1.2.3.0/24)");

@@ -5,24 +5,25 @@ use std::sync::Arc;
 
 use expect_test::{Expect, expect};
 
-use super::{ask, name, zone};
-use crate::zone::word::spell_name;
-use crate::zone::{NoFiles, Zones, parse};
+use super::{name, parse_zone, query_zone};
+use crate::zone::token::format_name;
+use crate::zone::{NoIncludes, ZoneSet, parse};
 
 /// Asks questions, one a line, of a zone that has an SOA and an NS.
 fn check(records: &str, questions: &str, expect: &Expect) {
-    let zone =
-        zone(&format!("@ SOA ns1 host 1 1h 10m 1w 5m\n@ NS ns1\nns1 A 192.0.2.53\n{records}"));
+    let zone = parse_zone(&format!(
+        "@ SOA ns1 host 1 1h 10m 1w 5m\n@ NS ns1\nns1 A 192.0.2.53\n{records}"
+    ));
     let mut text = String::new();
     for question in questions.lines().map(str::trim) {
         writeln!(text, "? {question}").unwrap();
-        text += &ask(&zone, question);
+        text += &query_zone(&zone, question);
     }
     expect.assert_eq(&text);
 }
 
 #[test]
-fn plain_names_have_data_no_data_or_no_name() {
+fn exact_names_return_data_nodata_or_nxdomain() {
     check(
         "a A 192.0.2.1\na A 192.0.2.2\nx.ent A 192.0.2.3",
         "a.example.test A
@@ -69,7 +70,7 @@ fn plain_names_have_data_no_data_or_no_name() {
 }
 
 #[test]
-fn wildcards_stand_for_names_that_are_not_there() {
+fn wildcards_match_only_nonexistent_names() {
     check(
         "*.w A 192.0.2.1\nhost.w TXT x\nx.ent.w A 192.0.2.2\n*.c CNAME a.w\nx.*.s A 192.0.2.3\n\
          sub.*.t A 192.0.2.4\n*.t TXT t",
@@ -131,7 +132,7 @@ fn wildcards_stand_for_names_that_are_not_there() {
 }
 
 #[test]
-fn aliases_are_followed_inside_the_zone() {
+fn cnames_are_followed_within_the_zone() {
     check(
         "a CNAME B\nb 60 CNAME c\nc A 192.0.2.1\nout CNAME web.service.consul.\nnowhere CNAME none\n\
          self CNAME self\nx CNAME y\ny CNAME x\nin CNAME x\ntosub CNAME h.sub\nsub NS ns1",
@@ -188,7 +189,7 @@ fn aliases_are_followed_inside_the_zone() {
 }
 
 #[test]
-fn a_chain_of_too_many_aliases_ends() {
+fn cname_chain_length_is_limited() {
     check(
         "$GENERATE 1-16 a$ CNAME a${1}\na17 A 192.0.2.1\n$GENERATE 1-15 b$ CNAME b${1}\nb16 A 192.0.2.1",
         "a1.example.test A\nb1.example.test A",
@@ -233,7 +234,7 @@ fn a_chain_of_too_many_aliases_ends() {
 }
 
 #[test]
-fn names_below_a_dname_are_made_from_it() {
+fn dname_synthesizes_cnames() {
     let label = "x".repeat(63);
     check(
         &format!(
@@ -325,7 +326,7 @@ fn names_below_a_dname_are_made_from_it() {
 }
 
 #[test]
-fn names_below_a_cut_are_referred() {
+fn delegated_names_get_a_referral() {
     check(
         "sub NS ns.sub\nsub NS ns.other\nsub NS ns.example.net.\nns.sub A 192.0.2.1\nns.sub AAAA ::1\n\
          ns.other A 192.0.2.2\nsub DS 1 8 2 00ff\nbare NS ns.example.net.\n*.w A 192.0.2.9\nc.w NS ns1",
@@ -405,7 +406,7 @@ fn names_below_a_cut_are_referred() {
 }
 
 #[test]
-fn any_is_one_set() {
+fn any_query_returns_one_rrset() {
     check(
         "a TXT x\na AAAA ::1\na MX 1 a\n*.w TXT w\nent.x A 192.0.2.1",
         "a.example.test ANY
@@ -429,28 +430,28 @@ fn any_is_one_set() {
 }
 
 #[test]
-fn negative_answers_live_as_long_as_the_lesser_time() {
+fn negative_ttl_is_lesser_of_soa_ttl_and_minimum() {
     for (soa, negative) in [("60 SOA a b 1 1 1 1 300", 60), ("600 SOA a b 1 1 1 1 300", 300)] {
-        let zone = zone(&format!("@ {soa}\n@ NS a\na A 192.0.2.1"));
+        let zone = parse_zone(&format!("@ {soa}\n@ NS a\na A 192.0.2.1"));
         assert_eq!(zone.negative_ttl().0, negative);
         assert_eq!(zone.name_count(), 2);
     }
 }
 
 #[test]
-fn the_longest_apex_that_covers_a_name_is_found() {
-    let of = |apex: &str| {
+fn longest_matching_apex_wins() {
+    let zone_at = |apex: &str| {
         let text = format!("$ORIGIN {apex}\n$TTL 1\n@ SOA a b 1 1 1 1 1\n@ NS a\na A 192.0.2.1\n");
-        Arc::new(parse("zone", text.as_bytes(), None, &mut NoFiles).unwrap().zone)
+        Arc::new(parse("zone", text.as_bytes(), None, &mut NoIncludes).unwrap().zone)
     };
     let apexes = ["test.", "a.test.", "x.b.a.test.", "service.consul.", "A.Test."];
-    let zones = Zones::new(apexes.map(of));
+    let zones = ZoneSet::new(apexes.map(zone_at));
     assert_eq!(zones.iter().count(), 4);
     let within = |name_text: &str, labels| {
-        let zone = zones.within(&name(name_text), labels);
-        zone.map_or("none".to_owned(), |zone| spell_name(zone.apex()))
+        let zone = zones.find_within_labels(&name(name_text), labels);
+        zone.map_or("none".to_owned(), |zone| format_name(zone.apex()))
     };
-    for (asked, expected) in [
+    for (qname, expected) in [
         ("test", "test."),
         ("z.test", "test."),
         ("A.TEST", "a.test."),
@@ -462,18 +463,18 @@ fn the_longest_apex_that_covers_a_name_is_found() {
         ("web.consul", "none"),
         (".", "none"),
     ] {
-        assert_eq!(within(asked, usize::MAX), expected, "{asked}");
-        assert_eq!(zones.find(&name(asked)).is_none(), expected == "none", "{asked}");
+        assert_eq!(within(qname, usize::MAX), expected, "{qname}");
+        assert_eq!(zones.find(&name(qname)).is_none(), expected == "none", "{qname}");
     }
     assert_eq!(within("a.test", 1), "test.");
     assert_eq!(within("test", 0), "none");
     assert_eq!(within("q.a.test", 2), "a.test.");
-    for (asked, expected) in
+    for (qname, expected) in
         [("a.test", true), ("B.a.test", true), ("b.test", false), ("consul", true), (".", true)]
     {
-        assert_eq!(zones.has_at_or_below(&name(asked)), expected, "{asked}");
+        assert_eq!(zones.has_at_or_below(&name(qname)), expected, "{qname}");
     }
-    assert!(!Zones::default().has_at_or_below(&name(".")));
-    assert!(Zones::default().is_empty() && Zones::default().find(&name("a")).is_none());
-    assert_eq!(Zones::new([of(".")]).find(&name("a.b")).unwrap().apex(), &name("."));
+    assert!(!ZoneSet::default().has_at_or_below(&name(".")));
+    assert!(ZoneSet::default().is_empty() && ZoneSet::default().find(&name("a")).is_none());
+    assert_eq!(ZoneSet::new([zone_at(".")]).find(&name("a.b")).unwrap().apex(), &name("."));
 }

@@ -6,10 +6,10 @@ use std::fmt::Write;
 
 use hickory_proto::rr::{Name, RData, RecordType};
 
-use crate::zone::fixture::{listing, show_data, show_refused, show_set};
-use crate::zone::lookup::{End, StaticZone, ZoneAnswer};
-use crate::zone::word::spell_name;
-use crate::zone::{NoFiles, layout, parse, zone_name};
+use crate::zone::fixture::{format_parse_error, format_rrset, format_test_rdata, format_zone};
+use crate::zone::lookup::{StaticZone, ZoneAnswer, ZoneOutcome};
+use crate::zone::token::format_name;
+use crate::zone::{NoIncludes, layout, parse, parse_zone_name};
 
 mod lookups;
 
@@ -18,44 +18,46 @@ mod read;
 mod size;
 
 /// The zone of a text; its origin is `example.test.`, and its TTL an hour.
-fn zone(text: &str) -> StaticZone {
+fn parse_zone(text: &str) -> StaticZone {
     let text = format!("$TTL 1h\n{text}");
-    match parse("zone", text.as_bytes(), zone_name("example.test").as_ref(), &mut NoFiles) {
+    match parse("zone", text.as_bytes(), parse_zone_name("example.test").as_ref(), &mut NoIncludes)
+    {
         Ok(parsed) => parsed.zone,
-        Err(refused) => panic!("{}", show_refused(&refused)),
+        Err(error) => panic!("{}", format_parse_error(&error)),
     }
 }
 
 fn name(text: &str) -> Name {
-    zone_name(text).expect("a name")
+    parse_zone_name(text).expect("a name")
 }
 
-fn show_found(found: &ZoneAnswer<'_>) -> String {
+fn format_answer(answer: &ZoneAnswer<'_>) -> String {
     let mut text = String::new();
-    for step in &found.steps {
-        let word = layout::word_of(step.data.record_type().into());
+    for step in &answer.cname_chain {
+        let mnemonic = layout::format_type_code(step.data.record_type().into());
         let data = match &*step.data {
             RData::Unknown { .. } => {
-                spell_name(&crate::zone::field::sole_name(&step.data).unwrap())
+                format_name(&crate::zone::field::target_name(&step.data).unwrap())
             }
-            data => show_data(data),
+            data => format_test_rdata(data),
         };
-        writeln!(text, "step {} {} {word} {data}", spell_name(&step.owner), step.ttl.0).unwrap();
+        writeln!(text, "step {} {} {mnemonic} {data}", format_name(&step.owner), step.ttl.0)
+            .unwrap();
     }
-    let name = spell_name(&found.name);
-    match &found.end {
-        End::Data(set) => text += &show_set("data ", &name, set),
-        End::NoData => writeln!(text, "no data at {name}").unwrap(),
-        End::NoName => writeln!(text, "no name {name}").unwrap(),
-        End::Leaves => writeln!(text, "leaves for {name}").unwrap(),
-        End::TooLong => writeln!(text, "too long below {name}").unwrap(),
-        End::Steps => writeln!(text, "that is all, at {name}").unwrap(),
-        End::Referral(referral) => {
-            let cut = spell_name(&referral.cut);
-            text += &show_set("refer ", &cut, referral.ns);
-            text += &referral.ds.map(|ds| show_set("proof ", &cut, ds)).unwrap_or_default();
+    let name = format_name(&answer.name);
+    match &answer.outcome {
+        ZoneOutcome::Data(set) => text += &format_rrset("data ", &name, set),
+        ZoneOutcome::NoData => writeln!(text, "no data at {name}").unwrap(),
+        ZoneOutcome::NxDomain => writeln!(text, "no name {name}").unwrap(),
+        ZoneOutcome::OutOfZone => writeln!(text, "leaves for {name}").unwrap(),
+        ZoneOutcome::NameTooLong => writeln!(text, "too long below {name}").unwrap(),
+        ZoneOutcome::ChainOnly => writeln!(text, "that is all, at {name}").unwrap(),
+        ZoneOutcome::Referral(referral) => {
+            let cut = format_name(&referral.cut);
+            text += &format_rrset("refer ", &cut, referral.ns);
+            text += &referral.ds.map(|ds| format_rrset("proof ", &cut, ds)).unwrap_or_default();
             for glue in &referral.glue {
-                text += &show_set("glue ", &spell_name(glue.owner), glue.set);
+                text += &format_rrset("glue ", &format_name(glue.owner), glue.set);
             }
         }
     }
@@ -63,11 +65,11 @@ fn show_found(found: &ZoneAnswer<'_>) -> String {
 }
 
 /// A question as `NAME TYPE`.
-fn ask(zone: &StaticZone, question: &str) -> String {
-    let (name_text, kind) = question.split_once(' ').expect("a name and a type");
-    let kind = match kind {
+fn query_zone(zone: &StaticZone, question: &str) -> String {
+    let (name_text, qtype) = question.split_once(' ').expect("a name and a type");
+    let qtype = match qtype {
         "ANY" => RecordType::ANY,
-        kind => RecordType::from(layout::code_of(kind).expect("a type")),
+        qtype => RecordType::from(layout::parse_type_code(qtype).expect("a type")),
     };
-    show_found(&zone.lookup(&name(name_text), kind))
+    format_answer(&zone.lookup(&name(name_text), qtype))
 }

@@ -1,10 +1,10 @@
 //! What large zones cost, counted and not timed.
 
-use super::{ask, zone};
+use super::{parse_zone, query_zone};
 use crate::zone::tree::probes;
 
 #[test]
-fn a_lookup_costs_the_same_with_ten_names_and_a_million() {
+fn lookup_cost_is_independent_of_zone_size() {
     let head = "@ SOA ns1 host 1 1h 10m 1w 5m\n@ NS ns1\nns1 A 192.0.2.53\n*.wild A 192.0.2.1\n";
     let deep = "a.".repeat(115);
     let questions = [
@@ -17,12 +17,12 @@ fn a_lookup_costs_the_same_with_ten_names_and_a_million() {
     ];
     let costs = |names: u32| {
         // A lookup in the middle of the map's growth would hide what growth costs.
-        let zone = zone(&format!("{head}$GENERATE 1-{names} host-$ A 192.0.2.1\n"));
+        let zone = parse_zone(&format!("{head}$GENERATE 1-{names} host-$ A 192.0.2.1\n"));
         assert_eq!(zone.name_count(), usize::try_from(names).unwrap() + 3);
         questions.map(|question| {
             probes::take();
-            let found = ask(&zone, question);
-            (found, probes::take())
+            let answer = query_zone(&zone, question);
+            (answer, probes::take())
         })
     };
     let (few, many) = (costs(10), costs(1_000_000));
@@ -32,11 +32,12 @@ fn a_lookup_costs_the_same_with_ten_names_and_a_million() {
 }
 
 #[test]
-fn a_deep_zone_costs_its_depth() {
+fn lookup_costs_one_probe_per_label() {
     let deep = "a.".repeat(110);
-    let zone =
-        zone(&format!("@ SOA ns1 host 1 1h 10m 1w 5m\n@ NS ns1\nns1 AAAA ::1\n{deep}b AAAA ::1\n"));
+    let zone = parse_zone(&format!(
+        "@ SOA ns1 host 1 1h 10m 1w 5m\n@ NS ns1\nns1 AAAA ::1\n{deep}b AAAA ::1\n"
+    ));
     probes::take();
-    let _ = ask(&zone, &format!("{deep}b.example.test A"));
+    let _ = query_zone(&zone, &format!("{deep}b.example.test A"));
     assert_eq!(probes::take(), 111);
 }

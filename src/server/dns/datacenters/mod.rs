@@ -8,7 +8,7 @@ use lictor_base::model::name::Datacenter;
 use lictor_base::model::prepared_query::PreparedQuery;
 use lictor_cluster::remote::{FollowFault, Visit};
 use lictor_dns::forward::ServerQuery;
-use lictor_dns::responder::outside::{Ask, Failure, Fetched};
+use lictor_dns::responder::upstream::{UpstreamError, UpstreamQuery, UpstreamResult};
 
 use crate::server::cluster::datacenters::KnownDatacenters;
 use crate::server::dns::caller::ForwardedCaller;
@@ -17,14 +17,14 @@ use crate::server::dns::caller::ForwardedCaller;
 pub(super) async fn ask(
     datacenters: &KnownDatacenters,
     folded: &str,
-    question: &Ask,
+    question: &UpstreamQuery,
     caller: &ForwardedCaller,
-) -> Fetched {
+) -> UpstreamResult {
     let visit = Visit { wants_wan: caller.wants_wan, query: None };
     let said = resolve(datacenters, (folded, OTHERS_TIMEOUT), question, caller, visit);
     said.await.unwrap_or_else(|fault| {
         tracing::debug!(name = %question.name, error = %fault, "another datacenter does not answer a DNS question");
-        Fetched::Failed(Failure::Unreachable)
+        UpstreamResult::Failed(UpstreamError::Unreachable)
     })
 }
 
@@ -33,10 +33,10 @@ pub(super) async fn fail_over(
     datacenters: &KnownDatacenters,
     query: &PreparedQuery,
     candidates: &[Datacenter],
-    question: &Ask,
+    question: &UpstreamQuery,
     caller: &ForwardedCaller,
-) -> Fetched {
-    let mut last = Fetched::Failed(Failure::Unreachable);
+) -> UpstreamResult {
+    let mut last = UpstreamResult::Failed(UpstreamError::Unreachable);
     // One that is silent must not use up the time of the next.
     let patience = OTHERS_TIMEOUT / u32::try_from(candidates.len()).unwrap_or(u32::MAX).max(1);
     for datacenter in candidates {
@@ -45,8 +45,8 @@ pub(super) async fn fail_over(
         let said = said.await;
         match said {
             // It has instances, if perhaps none of the type that was asked for.
-            Ok(Fetched::Told(told)) if told.rcode == ResponseCode::NoError => {
-                return Fetched::Told(told);
+            Ok(UpstreamResult::Answered(told)) if told.rcode == ResponseCode::NoError => {
+                return UpstreamResult::Answered(told);
             }
             Ok(fetched) => last = fetched,
             Err(fault) => {
@@ -60,17 +60,19 @@ pub(super) async fn fail_over(
 async fn resolve(
     datacenters: &KnownDatacenters,
     (folded, patience): (&str, Duration),
-    question: &Ask,
+    question: &UpstreamQuery,
     caller: &ForwardedCaller,
     visit: Visit,
-) -> Result<Fetched, FollowFault> {
+) -> Result<UpstreamResult, FollowFault> {
     let Ok(query) = ServerQuery::new(question) else {
-        return Ok(Fetched::Failed(Failure::Useless));
+        return Ok(UpstreamResult::Failed(UpstreamError::Useless));
     };
     let request = caller.request(query.bytes(), Some(visit));
     let reply = datacenters.resolve(folded, &request, patience).await?;
-    let told = query.told(&reply);
-    Ok(told.map_or(Fetched::Failed(Failure::Useless), |told| Fetched::Told(Arc::new(told))))
+    let told = query.parse_reply(&reply);
+    Ok(told.map_or(UpstreamResult::Failed(UpstreamError::Useless), |told| {
+        UpstreamResult::Answered(Arc::new(told))
+    }))
 }
 
 /// How long other datacenters may take for an answer. Agents that asked a server for it wait a little longer.

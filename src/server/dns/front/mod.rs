@@ -15,11 +15,12 @@ use lictor_base::model::time::Now;
 use lictor_base::supervise::{CaughtPanic, catch_panic, catch_panic_async};
 use lictor_cluster::remote::ResolveRequest;
 use lictor_dns::forward::Forwarder;
-use lictor_dns::responder::outside::{Lack, Outside};
+use lictor_dns::responder::upstream::{PendingLookup, UpstreamSource};
 use lictor_dns::responder::{
-    self, CookieSecret, DnsTransport, Incoming, Known, Outgoing, Said, Setup, Worker,
+    self, AnswerStats, CookieSecret, DnsTransport, DnsWorker, IncomingQuery, QueryContext,
+    QueryDisposition, ResponderConfig,
 };
-use lictor_dns::zone::Zones;
+use lictor_dns::zone::ZoneSet;
 use lictor_state::acl::{Authorizer, TokenResolver};
 use lictor_state::catalog::View;
 use lictor_state::cluster::RpcError;
@@ -44,7 +45,7 @@ pub(in crate::server) struct Front {
     /// Says what clients may see.
     pub(in crate::server) token: DnsToken,
     /// The settings; a reload swaps them.
-    pub(in crate::server) config: ArcSwap<Setup>,
+    pub(in crate::server) config: ArcSwap<ResponderConfig>,
     pub(in crate::server::dns) zones: AllZones,
     pub(in crate::server::dns) primary: Primary,
     /// At a server: how long ago the catalog was last known to be current.
@@ -65,8 +66,8 @@ pub(in crate::server) struct Moment {
     acl: Authorizer,
     /// Whether a server has to say that first.
     lacks_token: bool,
-    config: Guard<Arc<Setup>>,
-    zones: Guard<Arc<Zones>>,
+    config: Guard<Arc<ResponderConfig>>,
+    zones: Guard<Arc<ZoneSet>>,
     now: Now,
     /// How long ago the catalog was last known to be current.
     age: Duration,
@@ -78,7 +79,7 @@ impl Front {
         catalog: DnsCatalog,
         tokens: Arc<dyn TokenResolver>,
         config: DnsConfig,
-        zones: Zones,
+        zones: ZoneSet,
         forwarder: Arc<Forwarder>,
         rng: &mut fastrand::Rng,
     ) -> Self {
@@ -135,28 +136,28 @@ impl Front {
     pub(in crate::server) fn respond(
         &self,
         moment: &Moment,
-        incoming: &Incoming<'_>,
-        worker: &mut Worker,
+        incoming: &IncomingQuery<'_>,
+        worker: &mut DnsWorker,
         out: &mut Vec<u8>,
-    ) -> Outgoing {
+    ) -> QueryDisposition {
         if moment.lacks_token && !responder::primary::is_signed_update(incoming) {
-            return Outgoing::Fetch(Vec::new());
+            return QueryDisposition::Fetch(Vec::new());
         }
         let outside = self.fetcher.heard(FetchedFacts::NONE, None);
         match self.respond_with(moment, &outside, incoming, worker, out) {
-            Outgoing::Reply(Said { rcode: ResponseCode::ServFail, .. })
+            QueryDisposition::Reply(AnswerStats { rcode: ResponseCode::ServFail, .. })
                 if self.is_loading_stored_catalog() =>
             {
-                Outgoing::Fetch(Vec::new())
+                QueryDisposition::Fetch(Vec::new())
             }
             outgoing => outgoing,
         }
     }
 
-    /// Makes the answer to a query that [`Outgoing::Fetch`] came of. Takes a time.
+    /// Makes the answer to a query that [`QueryDisposition::Fetch`] came of. Takes a time.
     pub(in crate::server) async fn complete(
         self: Arc<Self>,
-        lacks: Vec<Lack>,
+        lacks: Vec<PendingLookup>,
         bytes: Vec<u8>,
         transport: DnsTransport,
         source: SocketAddr,
@@ -165,7 +166,7 @@ impl Front {
         let waiting = WaitingQuery { lacks, bytes: bytes.clone(), transport, source, caller };
         catch_panic_async(self.fetcher.complete(&self, waiting)).await.unwrap_or_else(|panic| {
             let mut reply = Vec::new();
-            let is_due = matches!(tell_bug(&panic, &bytes, &mut reply), Outgoing::Reply(_));
+            let is_due = matches!(tell_bug(&panic, &bytes, &mut reply), QueryDisposition::Reply(_));
             is_due.then_some(reply)
         })
     }
@@ -185,7 +186,7 @@ impl Front {
         let caller = Caller::of_request(request, self.token.tokens()).await;
         let (source, transport) = (SocketAddr::new(caller.client, UNKNOWN_PORT), DnsTransport::Tcp);
         let outside = self.fetcher.heard(FetchedFacts::NONE, Some(&caller));
-        let incoming = Incoming { bytes: &query, transport, source };
+        let incoming = IncomingQuery { bytes: &query, transport, source };
         // No transfer comes this way: the agent could name any client.
         if responder::primary::is_signed_update(&incoming) {
             let mut replies = self.begin_with_nonce(&incoming, nonce).ok_or_else(refused)?.await;
@@ -196,7 +197,9 @@ impl Front {
         let reply = match self.fetcher.answer(self, &outside, &incoming) {
             Ok(reply) => reply,
             // Agents ask their own recursors.
-            Err(lacks) if lacks.iter().any(|lack| matches!(lack, Lack::Ask(_))) => None,
+            Err(lacks) if lacks.iter().any(|lack| matches!(lack, PendingLookup::Recursor(_))) => {
+                None
+            }
             Err(lacks) => {
                 let bytes = query.to_vec();
                 let waiting = WaitingQuery { lacks, bytes, transport, source, caller };
@@ -214,16 +217,16 @@ impl Front {
     pub(in crate::server) fn respond_with(
         &self,
         moment: &Moment,
-        outside: &dyn Outside,
-        incoming: &Incoming<'_>,
-        worker: &mut Worker,
+        outside: &dyn UpstreamSource,
+        incoming: &IncomingQuery<'_>,
+        worker: &mut DnsWorker,
         out: &mut Vec<u8>,
-    ) -> Outgoing {
+    ) -> QueryDisposition {
         let known = self.known(moment, outside);
         // A bug that one query finds must not take the thread that others are answered by.
         match catch_panic(|| responder::respond(&known, incoming, worker, out)) {
             Ok(outgoing) => {
-                if let Outgoing::Reply(said) = &outgoing
+                if let QueryDisposition::Reply(said) = &outgoing
                     && found_nothing(said, out)
                     && tracing::enabled!(Level::DEBUG)
                 {
@@ -241,9 +244,9 @@ impl Front {
     pub(in crate::server::dns) fn known<'a>(
         &'a self,
         moment: &'a Moment,
-        outside: &'a dyn Outside,
-    ) -> Known<'a> {
-        Known {
+        outside: &'a dyn UpstreamSource,
+    ) -> QueryContext<'a> {
+        QueryContext {
             view: &moment.view,
             acl: &moment.acl,
             tokens: self.token.tokens(),
@@ -252,14 +255,14 @@ impl Front {
             age: moment.age,
             cookie_secret: self.cookie_secret,
             zones: &moment.zones,
-            outside,
+            upstream: outside,
         }
     }
 
     /// A worker for one listener.
-    pub(in crate::server) fn worker(&self) -> Worker {
+    pub(in crate::server) fn worker(&self) -> DnsWorker {
         // Listeners may share a sequence: shuffles need to be even, not secret.
-        Worker::new(fastrand::Rng::with_seed(self.seed))
+        DnsWorker::new(fastrand::Rng::with_seed(self.seed))
     }
 
     /// Counts what a listener answers.
@@ -268,7 +271,7 @@ impl Front {
     }
 
     /// Answers by these settings and from these zones from now on.
-    pub(in crate::server) fn configure(&self, config: DnsConfig, zones: Zones) {
+    pub(in crate::server) fn configure(&self, config: DnsConfig, zones: ZoneSet) {
         let config = effective(config, self.fetcher.forwarder());
         self.config.store(Arc::new(config));
         self.show_zones(Some(zones));
@@ -277,7 +280,7 @@ impl Front {
 }
 
 /// Whether an answer holds no record that was asked for.
-fn found_nothing(said: &Said, reply: &[u8]) -> bool {
+fn found_nothing(said: &AnswerStats, reply: &[u8]) -> bool {
     // RFC 1035 §4.1.1: the number of answers stands in the seventh and eighth octet.
     !said.is_truncated && (said.rcode != ResponseCode::NoError || reply.get(6..8) == Some(&[0, 0]))
 }
@@ -288,15 +291,15 @@ fn is_servfail(reply: &[u8]) -> bool {
 }
 
 /// The settings as they take effect: whether others are asked depends on whether there are any.
-fn effective(config: DnsConfig, forwarder: &Forwarder) -> Setup {
-    Setup::new(DnsConfig { is_recursive: forwarder.has_recursors(), ..config })
+fn effective(config: DnsConfig, forwarder: &Forwarder) -> ResponderConfig {
+    ResponderConfig::new(DnsConfig { is_recursive: forwarder.has_recursors(), ..config })
 }
 
 /// The port of clients whose own one is not known: any but 0 would do.
 pub(in crate::server::dns) const UNKNOWN_PORT: u16 = 53;
 
 /// Counts and tells of a query that met a bug, and answers it.
-fn tell_bug(panic: &CaughtPanic, query: &[u8], out: &mut Vec<u8>) -> Outgoing {
+fn tell_bug(panic: &CaughtPanic, query: &[u8], out: &mut Vec<u8>) -> QueryDisposition {
     metrics::counter!("lictor.dns.panics").increment(1);
     let CaughtPanic { reason, location: place } = panic;
     tracing::error!(
@@ -309,13 +312,15 @@ fn tell_bug(panic: &CaughtPanic, query: &[u8], out: &mut Vec<u8>) -> Outgoing {
 }
 
 /// The shortest way to say that we failed: the query's head with QR and SERVFAIL.
-pub(super) fn servfail(query: &[u8], out: &mut Vec<u8>) -> Outgoing {
-    let Some([id_high, id_low, flags, ..]) = query.get(..12) else { return Outgoing::Ignore };
+pub(super) fn servfail(query: &[u8], out: &mut Vec<u8>) -> QueryDisposition {
+    let Some([id_high, id_low, flags, ..]) = query.get(..12) else {
+        return QueryDisposition::Ignore;
+    };
     let (response, opcode_and_rd, code) = (0x80, flags & 0x79, 2);
     out.clear();
     out.extend([*id_high, *id_low, response | opcode_and_rd, code, 0, 0, 0, 0, 0, 0, 0, 0]);
-    Outgoing::Reply(Said {
-        kind: None,
+    QueryDisposition::Reply(AnswerStats {
+        qtype: None,
         rcode: ResponseCode::ServFail,
         is_truncated: false,
         is_cached: false,

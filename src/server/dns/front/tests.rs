@@ -3,7 +3,7 @@ use std::net::UdpSocket;
 use lictor_base::model::forward_config::{ForwardConfig, Recursor};
 use lictor_base::model::name::Datacenter;
 use lictor_dns::responder::QueryOptions;
-use lictor_dns::responder::outside::{Ask, Fetched};
+use lictor_dns::responder::upstream::{UpstreamQuery, UpstreamResult};
 use lictor_state::acl::AclsDisabled;
 use lictor_state::catalog::{Catalog, View};
 use lictor_state::publish::view_channel;
@@ -13,8 +13,8 @@ use super::*;
 /// What others said, with a bug in it.
 struct Broken;
 
-impl Outside for Broken {
-    fn look(&self, _: &Ask) -> Option<Fetched> {
+impl UpstreamSource for Broken {
+    fn recursor_result(&self, _: &UpstreamQuery) -> Option<UpstreamResult> {
         panic!("a bug of the cache")
     }
 }
@@ -32,14 +32,14 @@ async fn a_query_that_meets_a_bug_is_answered_with_servfail() {
     let (config, mut rng) = (DnsConfig::new(datacenter, node), fastrand::Rng::with_seed(1));
     let tokens = Arc::new(AclsDisabled);
     let catalog = DnsCatalog::from(&reader);
-    let front = Front::new(catalog, tokens, config, Zones::default(), forwarder, &mut rng);
+    let front = Front::new(catalog, tokens, config, ZoneSet::default(), forwarder, &mut rng);
 
-    let bytes = responder::query("example.com", "A", &QueryOptions::default(), 7).unwrap();
+    let bytes = responder::build_query("example.com", "A", &QueryOptions::default(), 7).unwrap();
     let source = SocketAddr::from(([127, 0, 0, 1], 53));
-    let incoming = Incoming { bytes: &bytes, transport: DnsTransport::Udp, source };
+    let incoming = IncomingQuery { bytes: &bytes, transport: DnsTransport::Udp, source };
     let (mut worker, mut reply) = (front.worker(), Vec::new());
     let outgoing = front.respond_with(&front.moment(), &Broken, &incoming, &mut worker, &mut reply);
-    assert!(matches!(outgoing, Outgoing::Reply(_)));
+    assert!(matches!(outgoing, QueryDisposition::Reply(_)));
     // The id; QR, RD; SERVFAIL; nothing in any section.
     assert_eq!(reply, [0, 7, 0x81, 2, 0, 0, 0, 0, 0, 0, 0, 0]);
 }

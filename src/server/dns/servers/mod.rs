@@ -14,7 +14,9 @@ use lictor_base::model::limits::{FIRST_EXCERPT_TIMEOUT, SERVER_ANSWER_CACHE_BYTE
 use lictor_base::model::number::Revision;
 use lictor_cluster::remote::{Followed, HeldCatalog, ResolveRequest, encode};
 use lictor_dns::forward::ServerQuery;
-use lictor_dns::responder::outside::{Ask, Failure, Fetched, NoExcerpt, Told};
+use lictor_dns::responder::upstream::{
+    ExcerptMiss, UpstreamAnswer, UpstreamError, UpstreamQuery, UpstreamResult,
+};
 use lictor_state::catalog::ExcerptKey;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
@@ -26,7 +28,7 @@ use crate::server::dns::caller::ForwardedCaller;
 pub(in crate::server::dns) struct DnsServers {
     pub(in crate::server::dns) held: HeldCatalog,
     /// The last reply to each question that a server answered, for times without servers.
-    kept: Cache<Ask, KeptReply, ReplyWeight>,
+    kept: Cache<UpstreamQuery, KeptReply, ReplyWeight>,
 }
 
 #[derive(Clone)]
@@ -53,14 +55,14 @@ impl DnsServers {
     }
 
     /// Has a part of the catalog held; says why, where it is not.
-    pub(in crate::server::dns) async fn follow(&self, key: &ExcerptKey) -> Option<NoExcerpt> {
+    pub(in crate::server::dns) async fn follow(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
         match self.held.follow(key).await {
             Ok(Followed::Held) => None,
-            Ok(Followed::Absent) => Some(NoExcerpt::Absent),
-            Ok(Followed::TooLarge) => Some(NoExcerpt::TooLarge),
+            Ok(Followed::Absent) => Some(ExcerptMiss::NotFound),
+            Ok(Followed::TooLarge) => Some(ExcerptMiss::TooLarge),
             Err(fault) => {
                 tracing::debug!(?key, error = %fault, "a DNS question cannot be answered");
-                Some(NoExcerpt::Failed)
+                Some(ExcerptMiss::Failed)
             }
         }
     }
@@ -91,8 +93,14 @@ impl DnsServers {
     }
 
     /// Has a server answer a question; where none does, repeats what one said before.
-    pub(in crate::server::dns) async fn ask(&self, ask: &Ask, caller: &ForwardedCaller) -> Fetched {
-        let Ok(query) = ServerQuery::new(ask) else { return Fetched::Failed(Failure::Useless) };
+    pub(in crate::server::dns) async fn ask(
+        &self,
+        ask: &UpstreamQuery,
+        caller: &ForwardedCaller,
+    ) -> UpstreamResult {
+        let Ok(query) = ServerQuery::new(ask) else {
+            return UpstreamResult::Failed(UpstreamError::Useless);
+        };
         let request = caller.request(query.bytes(), None);
         let rights_hash = FixedState::default().hash_one(encode(&caller.rights));
         let kept = || self.kept.get(ask).filter(|kept| kept.rights_hash == rights_hash);
@@ -101,8 +109,8 @@ impl DnsServers {
         let patience = if is_lost { LOST_TIMEOUT } else { FIRST_EXCERPT_TIMEOUT };
         match self.held.resolve(&request, patience).await {
             Ok(bytes) => {
-                let Some(told) = query.told(&bytes) else {
-                    return Fetched::Failed(Failure::Useless);
+                let Some(told) = query.parse_reply(&bytes) else {
+                    return UpstreamResult::Failed(UpstreamError::Useless);
                 };
                 // Made-up names would push out real ones, and a name may exist by then. "No such type" is kept,
                 // since resolvers wait for AAAA before they use A.
@@ -112,13 +120,13 @@ impl DnsServers {
                     self.kept
                         .insert(ask.clone(), KeptReply { bytes, at: Instant::now(), rights_hash });
                 }
-                Fetched::Told(Arc::new(told))
+                UpstreamResult::Answered(Arc::new(told))
             }
             Err(fault) => {
                 tracing::debug!(name = %ask.name, error = %fault, "no server answers a DNS question");
-                let told = kept().and_then(|kept| Some((query.told(&kept.bytes)?, kept.at)));
-                told.map_or(Fetched::Failed(Failure::Unreachable), |(told, at)| {
-                    Fetched::Told(Arc::new(stale(told, at)))
+                let told = kept().and_then(|kept| Some((query.parse_reply(&kept.bytes)?, kept.at)));
+                told.map_or(UpstreamResult::Failed(UpstreamError::Unreachable), |(told, at)| {
+                    UpstreamResult::Answered(Arc::new(stale(told, at)))
                 })
             }
         }
@@ -126,15 +134,15 @@ impl DnsServers {
 }
 
 /// An answer of before, which nobody should keep.
-fn stale(mut told: Told, at: Instant) -> Told {
+fn stale(mut told: UpstreamAnswer, at: Instant) -> UpstreamAnswer {
     let sections = [&mut told.answers, &mut told.authorities, &mut told.additionals];
     let records = sections.into_iter().flatten();
     records.for_each(|record: &mut Record| record.ttl = 0);
-    Told { stale: Some(at.elapsed()), ..told }
+    UpstreamAnswer { stale_for: Some(at.elapsed()), ..told }
 }
 
-impl Weighter<Ask, KeptReply> for ReplyWeight {
-    fn weight(&self, _: &Ask, kept: &KeptReply) -> u64 {
+impl Weighter<UpstreamQuery, KeptReply> for ReplyWeight {
+    fn weight(&self, _: &UpstreamQuery, kept: &KeptReply) -> u64 {
         u64::try_from(kept.bytes.len() + REPLY_BYTES_USUAL).unwrap_or(u64::MAX)
     }
 }

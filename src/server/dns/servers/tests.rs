@@ -16,8 +16,10 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_cluster::remote::{Audience, HeldCatalog, HeldOptions, ServerRoute, answer_follower};
 use lictor_dns::forward::Forwarder;
-use lictor_dns::responder::{self, DnsTransport, Incoming, Outgoing, QueryOptions, text};
-use lictor_dns::zone::Zones;
+use lictor_dns::responder::{
+    self, DnsTransport, IncomingQuery, QueryDisposition, QueryOptions, text,
+};
+use lictor_dns::zone::ZoneSet;
 use lictor_state::acl::AclsDisabled;
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::{Catalog, Command, ExcerptKey, Reply, View};
@@ -52,7 +54,7 @@ pub(in crate::server::dns) fn front(catalog: DnsCatalog, config: DnsConfig) -> A
     let forwarder = forwarder.unwrap().unwrap();
     let (tokens, forwarder) = (Arc::new(AclsDisabled), Arc::new(forwarder));
     let mut rng = fastrand::Rng::with_seed(1);
-    Arc::new(Front::new(catalog, tokens, config, Zones::default(), forwarder, &mut rng))
+    Arc::new(Front::new(catalog, tokens, config, ZoneSet::default(), forwarder, &mut rng))
 }
 
 impl Server {
@@ -156,7 +158,7 @@ impl Agent {
             let (name, kind) = question.split_once(' ').unwrap();
             let (asks, reply) = self.ask(name, kind).await;
             writeln!(shown, "{question}{asks}").unwrap();
-            let reply = text::normalise(&text::show(&reply));
+            let reply = text::normalize(&text::format_message(&reply));
             let is_told =
                 |line: &&str| ["status", "ede", "answer"].iter().any(|word| line.starts_with(word));
             for line in reply.lines().filter(is_told) {
@@ -167,15 +169,15 @@ impl Agent {
     }
 
     async fn ask(&self, name: &str, kind: &str) -> (&'static str, Vec<u8>) {
-        let bytes = responder::query(name, kind, &QueryOptions::default(), 7).unwrap();
+        let bytes = responder::build_query(name, kind, &QueryOptions::default(), 7).unwrap();
         let (transport, source) = (DnsTransport::Udp, SocketAddr::from(([127, 0, 0, 1], 5353)));
-        let incoming = Incoming { bytes: &bytes, transport, source };
+        let incoming = IncomingQuery { bytes: &bytes, transport, source };
         let (mut worker, mut reply) = (self.front.worker(), Vec::new());
         let outgoing = self.front.respond(&self.front.moment(), &incoming, &mut worker, &mut reply);
         match outgoing {
-            Outgoing::Ignore | Outgoing::ForPrimary => panic!("{name} is ignored"),
-            Outgoing::Reply(_) => ("", reply),
-            Outgoing::Fetch(lacks) => {
+            QueryDisposition::Ignore | QueryDisposition::ForPrimary => panic!("{name} is ignored"),
+            QueryDisposition::Reply(_) => ("", reply),
+            QueryDisposition::Fetch(lacks) => {
                 let front = Arc::clone(&self.front);
                 let reply = front.complete(lacks, bytes.clone(), transport, source).await;
                 (" asks a server", reply.unwrap())

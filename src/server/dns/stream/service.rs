@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either};
 use lictor_base::model::limits::TLS_HANDSHAKE_TIMEOUT;
 use lictor_base::model::lock::lock;
-use lictor_dns::responder::{DnsTransport, Incoming, Outgoing, Worker};
+use lictor_dns::responder::{DnsTransport, DnsWorker, IncomingQuery, QueryDisposition};
 use tokio_util::sync::CancellationToken;
 
 use crate::server::dns::front::Front;
@@ -31,7 +31,7 @@ pub(in crate::server) struct StreamService {
 /// What is kept between two queries. Held for the few microseconds of one answer: connections share it, so
 /// that what one of them asked is remembered for the others.
 struct Desk {
-    worker: Worker,
+    worker: DnsWorker,
     /// An encrypted transport has numbers from its first query on.
     meters: BTreeMap<DnsTransport, Meter>,
 }
@@ -76,28 +76,28 @@ impl StreamService {
         transport: DnsTransport,
         source: SocketAddr,
     ) -> PendingReply {
-        let incoming = Incoming { bytes, transport, source };
+        let incoming = IncomingQuery { bytes, transport, source };
         let moment = self.front.moment();
         let mut reply = Vec::new();
         let Desk { worker, meters } = &mut *lock(&self.desk);
         let meter = meters.entry(transport).or_insert_with(|| self.front.meter(transport));
         let begun = meter.begin();
         match self.front.respond(&moment, &incoming, worker, &mut reply) {
-            Outgoing::Reply(said) => {
+            QueryDisposition::Reply(said) => {
                 meter.count(&said);
                 meter.end(begun);
                 Either::Left(ready(Some(reply).into()))
             }
-            Outgoing::Fetch(lacks) => {
+            QueryDisposition::Fetch(lacks) => {
                 let reply =
                     Arc::clone(&self.front).complete(lacks, bytes.to_vec(), transport, source);
                 Either::Right(reply.map(Replies::from).boxed())
             }
-            Outgoing::ForPrimary => match self.front.begin_as_primary(&incoming) {
+            QueryDisposition::ForPrimary => match self.front.begin_as_primary(&incoming) {
                 Some(replies) => Either::Right(replies),
                 None => Either::Left(ready(Replies::failure(bytes))),
             },
-            Outgoing::Ignore => {
+            QueryDisposition::Ignore => {
                 meter.count_ignored();
                 Either::Left(ready(Replies::default()))
             }

@@ -9,7 +9,7 @@ use lictor_base::model::limits::{
     DNS_TCP_BUFFERED_BYTES_MAX, DNS_TCP_IDLE_TIMEOUT, DNS_TCP_MESSAGE_TIMEOUT,
     DNS_TCP_WRITE_TIMEOUT, TLS_HANDSHAKE_TIMEOUT,
 };
-use lictor_dns::responder::{QueryOptions, query};
+use lictor_dns::responder::{QueryOptions, build_query};
 use lictor_state::publish::view_channel;
 use tokio::io::{DuplexStream, duplex};
 use tokio::time::{Instant, sleep};
@@ -52,7 +52,7 @@ fn post(
 }
 
 fn question() -> Vec<u8> {
-    query("consul", "SOA", &QueryOptions::default(), 0).unwrap()
+    build_query("consul", "SOA", &QueryOptions::default(), 0).unwrap()
 }
 
 #[tokio::test(start_paused = true)]

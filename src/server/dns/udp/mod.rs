@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use lictor_base::supervise::TaskSupervisor;
-use lictor_dns::responder::{DnsTransport, Incoming, Outgoing};
+use lictor_dns::responder::{DnsTransport, IncomingQuery, QueryDisposition};
 use socket2::Socket;
 use tokio_util::sync::CancellationToken;
 
@@ -96,24 +96,24 @@ fn serve(socket: &Socket, front: &Arc<Front>, later: &Later, is_stopping: &Atomi
                     continue;
                 }
                 let (bytes, source) = (datagram.bytes, datagram.source);
-                let incoming = Incoming { bytes, transport: DnsTransport::Udp, source };
+                let incoming = IncomingQuery { bytes, transport: DnsTransport::Udp, source };
                 match front.respond(&moment, &incoming, &mut worker, outbox.draft()) {
-                    Outgoing::Reply(said) => {
+                    QueryDisposition::Reply(said) => {
                         meter.count(&said);
                         outbox.address(datagram.source, datagram.local, socket);
                     }
-                    Outgoing::Fetch(lacks) => {
+                    QueryDisposition::Fetch(lacks) => {
                         let front = Arc::clone(front);
                         later.take(
                             &datagram,
                             front.complete(lacks, bytes.to_vec(), DnsTransport::Udp, source),
                         );
                     }
-                    Outgoing::ForPrimary => match front.begin_as_primary(&incoming) {
+                    QueryDisposition::ForPrimary => match front.begin_as_primary(&incoming) {
                         Some(replies) => later.take(&datagram, async { replies.await.next() }),
                         None => meter.count_ignored(),
                     },
-                    Outgoing::Ignore => meter.count_ignored(),
+                    QueryDisposition::Ignore => meter.count_ignored(),
                 }
             }
             meter.end(begun);

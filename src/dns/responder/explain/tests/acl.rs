@@ -10,13 +10,13 @@ use lictor_state::acl::{
 use super::*;
 
 /// Two nodes that serve `web`, and one that serves `db` at an address of its own.
-const LINES: &[&str] =
+const REGISTRATIONS: &[&str] =
     &["n1 10.0.0.1", "n2 10.0.0.2 service=critical", "n3 10.0.0.3 id=db name=db own=10.0.9.9"];
 
 /// Knows the secret `master`, which opens everything.
-struct OneToken;
+struct MasterTokenOnly;
 
-impl TokenResolver for OneToken {
+impl TokenResolver for MasterTokenOnly {
     fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenError> {
         match principal.secret() {
             Some("master") => Ok(Authorizer::allow_all()),
@@ -38,71 +38,71 @@ const QUESTIONS: &[&str] = &[
 
 /// What the agent's token sees: to each question the code, the answers, the extended error, and what is said of
 /// instances to a viewer.
-struct World {
+struct AclFixture {
     view: View,
-    config: Arc<Setup>,
-    zones: Arc<Zones>,
+    config: Arc<ResponderConfig>,
+    zones: Arc<ZoneSet>,
     /// One for all policies: what it remembers from one must not be told under the next.
-    worker: Worker,
+    worker: DnsWorker,
 }
 
-impl World {
+impl AclFixture {
     fn new() -> Self {
         let mut catalog = Catalog::default();
-        for line in LINES {
+        for line in REGISTRATIONS {
             register(&mut catalog, line);
         }
         let node = NodeName::new("agent").unwrap();
         let config = DnsConfig::new(Datacenter::new("dc1").unwrap(), node);
         Self {
             view: View::new(catalog),
-            config: Arc::new(Setup::new(config)),
+            config: Arc::new(ResponderConfig::new(config)),
             zones: Arc::default(),
-            worker: Worker::new(fastrand::Rng::with_seed(1)),
+            worker: DnsWorker::new(fastrand::Rng::with_seed(1)),
         }
     }
 
     fn check(&mut self, acl: &Authorizer, viewer: &Authorizer, expected: &Expect) {
-        let mut shown = String::new();
+        let mut text = String::new();
         for question in QUESTIONS {
-            shown += &self.ask(question, acl, viewer);
+            text += &self.explain_query(question, acl, viewer);
         }
-        expected.assert_eq(&shown);
+        expected.assert_eq(&text);
     }
 
-    fn ask(&mut self, question: &str, acl: &Authorizer, viewer: &Authorizer) -> String {
-        let known = Known {
+    fn explain_query(&mut self, question: &str, acl: &Authorizer, viewer: &Authorizer) -> String {
+        let context = QueryContext {
             view: &self.view,
             acl,
-            tokens: &OneToken,
+            tokens: &MasterTokenOnly,
             config: &self.config,
             now: Now(1_000),
             age: Duration::ZERO,
             cookie_secret: CookieSecret([7; 16]),
             zones: &self.zones,
-            outside: &Nothing,
+            upstream: &NoUpstream,
         };
         let (name, kind) = question.split_once(' ').unwrap();
         let edns = Some(EdnsOptions::default());
         let bytes =
-            query(name, kind, &QueryOptions { edns, ..QueryOptions::default() }, 7).unwrap();
+            build_query(name, kind, &QueryOptions { edns, ..QueryOptions::default() }, 7).unwrap();
         let source = SocketAddr::new(IpAddr::from(Ipv4Addr::LOCALHOST), 5353);
-        let incoming = Incoming { bytes: &bytes, transport: DnsTransport::Udp, source };
-        let mut without = Worker::without_cache(fastrand::Rng::with_seed(1));
-        let mut wanted = Vec::new();
-        let _ = respond(&known, &incoming, &mut without, &mut wanted);
+        let incoming = IncomingQuery { bytes: &bytes, transport: DnsTransport::Udp, source };
+        let mut uncached = DnsWorker::without_cache(fastrand::Rng::with_seed(1));
+        let mut expected = Vec::new();
+        let _ = respond(&context, &incoming, &mut uncached, &mut expected);
         for _ in 0..2 {
             self.worker.rng = fastrand::Rng::with_seed(1);
-            let mut again = Vec::new();
-            let _ = respond(&known, &incoming, &mut self.worker, &mut again);
-            assert_eq!(again, wanted, "with the cache: {question}");
+            let mut actual = Vec::new();
+            let _ = respond(&context, &incoming, &mut self.worker, &mut actual);
+            assert_eq!(actual, expected, "with the cache: {question}");
         }
         let mut rng = fastrand::Rng::with_seed(1);
-        summarise(question, &explain(&known, &incoming, &mut rng, viewer).unwrap())
+        summarize(question, &explain(&context, &incoming, &mut rng, viewer).unwrap())
     }
 }
 
-fn summarise(question: &str, explanation: &DnsExplanation) -> String {
+fn summarize(question: &str, explanation: &DnsExplanation) -> String {
     let answer = explanation.answer.as_ref().unwrap();
     let answers: Vec<&str> = answer.answers.iter().filter_map(|a| a.rsplit(' ').next()).collect();
     let mut text = format!("{question}: {} {}", answer.rcode, answers.join(" "));
@@ -116,10 +116,10 @@ fn summarise(question: &str, explanation: &DnsExplanation) -> String {
 }
 
 #[test]
-fn what_the_token_may_not_see_is_not_there() {
-    let mut world = World::new();
+fn names_hidden_by_acl_return_nxdomain() {
+    let mut fixture = AclFixture::new();
     let all = Authorizer::allow_all();
-    world.check(
+    fixture.check(
         &all,
         &all,
         &expect![[r#"
@@ -137,7 +137,7 @@ fn what_the_token_may_not_see_is_not_there() {
         .with_prefix_rule(NamedResource::Service, "", AccessLevel::Read)
         .with_exact_rule(NamedResource::Node, "n2", AccessLevel::Read)
         .with_exact_rule(NamedResource::Node, "n3", AccessLevel::Read);
-    world.check(
+    fixture.check(
         &Authorizer::from_rules(rules),
         &all,
         &expect![[r#"
@@ -154,7 +154,7 @@ fn what_the_token_may_not_see_is_not_there() {
     let rules = RuleSet::new(DefaultPolicy::Deny)
         .with_exact_rule(NamedResource::Service, "web", AccessLevel::Read)
         .with_prefix_rule(NamedResource::Node, "", AccessLevel::Read);
-    world.check(
+    fixture.check(
         &Authorizer::from_rules(rules),
         &all,
         &expect![[r#"
@@ -168,7 +168,7 @@ fn what_the_token_may_not_see_is_not_there() {
         0a000001.addr.consul A: NOERROR 10.0.0.1
     "#]],
     );
-    world.check(&Authorizer::deny_all(), &all, &expect![[r#"
+    fixture.check(&Authorizer::deny_all(), &all, &expect![[r#"
         web.service.consul A: NXDOMAIN [17 the token of this agent may not see this] n1=hidden n2=hidden
         db.service.consul A: NXDOMAIN [17 the token of this agent may not see this] n3=hidden
         nope.service.consul A: NXDOMAIN [17 the token of this agent may not see this]
@@ -179,7 +179,7 @@ fn what_the_token_may_not_see_is_not_there() {
         0a000001.addr.consul A: NOERROR 10.0.0.1
     "#]]);
     // What was kept under the others is not told to this one, and the other way round.
-    world.check(
+    fixture.check(
         &all,
         &all,
         &expect![[r#"
@@ -197,11 +197,11 @@ fn what_the_token_may_not_see_is_not_there() {
 
 #[test]
 fn explanation_omits_instances_hidden_from_the_caller() {
-    let mut world = World::new();
+    let mut fixture = AclFixture::new();
     let viewer = RuleSet::new(DefaultPolicy::Deny)
         .with_exact_rule(NamedResource::Service, "web", AccessLevel::Read)
         .with_exact_rule(NamedResource::Node, "n1", AccessLevel::Read);
-    world.check(
+    fixture.check(
         &Authorizer::deny_all(),
         &Authorizer::from_rules(viewer),
         &expect![[r#"
@@ -215,7 +215,7 @@ fn explanation_omits_instances_hidden_from_the_caller() {
         0a000001.addr.consul A: NOERROR 10.0.0.1
     "#]],
     );
-    world.check(
+    fixture.check(
         &Authorizer::allow_all(),
         &Authorizer::deny_all(),
         &expect![[r#"
@@ -232,12 +232,12 @@ fn explanation_omits_instances_hidden_from_the_caller() {
 }
 
 #[test]
-fn name_servers_are_told_as_far_as_the_token_sees_them() {
-    let mut world = World::new();
+fn ns_records_are_filtered_by_acl() {
+    let mut fixture = AclFixture::new();
     let mut catalog = Catalog::default();
     register(&mut catalog, "s1 10.0.0.1 id=consul name=consul");
     register(&mut catalog, "agent 10.0.0.9");
-    world.view = View::new(catalog);
+    fixture.view = View::new(catalog);
     let all = Authorizer::allow_all();
     let rules = |node: &str| {
         let rules = RuleSet::new(DefaultPolicy::Deny).with_prefix_rule(
@@ -247,22 +247,23 @@ fn name_servers_are_told_as_far_as_the_token_sees_them() {
         );
         Authorizer::from_rules(rules.with_exact_rule(NamedResource::Node, node, AccessLevel::Read))
     };
-    let told = [&all, &rules("s1"), &rules("agent"), &Authorizer::deny_all()];
-    let told: String = told.into_iter().map(|acl| world.ask("consul NS", acl, &all)).collect();
+    let results = [&all, &rules("s1"), &rules("agent"), &Authorizer::deny_all()];
+    let results: String =
+        results.into_iter().map(|acl| fixture.explain_query("consul NS", acl, &all)).collect();
     expect![[r#"
         consul NS: NOERROR s1.node.dc1.consul.
         consul NS: NOERROR s1.node.dc1.consul.
         consul NS: NOERROR agent.node.dc1.consul.
         consul NS: NOERROR ns.consul.
     "#]]
-    .assert_eq(&told);
+    .assert_eq(&results);
 }
 
 #[test]
-fn a_prepared_query_sees_by_its_own_token() {
-    let mut world = World::new();
+fn prepared_query_uses_its_own_token() {
+    let mut fixture = AclFixture::new();
     let mut catalog = Catalog::default();
-    for line in LINES.iter().chain(&[
+    for line in REGISTRATIONS.iter().chain(&[
         "query plain web",
         "query own web token=master",
         "query lost web token=gone",
@@ -270,11 +271,13 @@ fn a_prepared_query_sees_by_its_own_token() {
     ]) {
         register(&mut catalog, line);
     }
-    world.view = View::new(catalog);
+    fixture.view = View::new(catalog);
     let names = ["plain", "own", "lost", "none", "nobodys"];
-    let mut ask = |acl: &Authorizer| -> String {
+    let mut explain_all = |acl: &Authorizer| -> String {
         let question = |name| format!("{name}.query.consul A");
-        names.map(|name| world.ask(&question(name), acl, &Authorizer::allow_all())).concat()
+        names
+            .map(|name| fixture.explain_query(&question(name), acl, &Authorizer::allow_all()))
+            .concat()
     };
     expect![[r#"
         plain.query.consul A: NOERROR 10.0.0.1 n1=told n2=critical
@@ -283,12 +286,12 @@ fn a_prepared_query_sees_by_its_own_token() {
         none.query.consul A: NXDOMAIN [0 no such service]
         nobodys.query.consul A: NXDOMAIN [0 no such prepared query]
     "#]]
-    .assert_eq(&ask(&Authorizer::allow_all()));
+    .assert_eq(&explain_all(&Authorizer::allow_all()));
     expect![[r#"
         plain.query.consul A: NXDOMAIN [17 the token of this agent may not see this] n1=hidden n2=hidden
         own.query.consul A: NOERROR 10.0.0.1 n1=told n2=critical
         lost.query.consul A: SERVFAIL [0 the prepared query's own token opens nothing]
         none.query.consul A: NXDOMAIN [17 the token of this agent may not see this]
         nobodys.query.consul A: NXDOMAIN [0 no such prepared query]
-    "#]].assert_eq(&ask(&Authorizer::deny_all()));
+    "#]].assert_eq(&explain_all(&Authorizer::deny_all()));
 }

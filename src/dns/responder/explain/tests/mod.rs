@@ -19,15 +19,16 @@ use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::command::{CheckRegistration, NodeAttributes, Registration};
 use lictor_state::catalog::{Catalog, Command, View};
 
-use crate::responder::explain::instances::show_check_of;
-use crate::responder::explain::{explain, show};
-use crate::responder::outside::Nothing;
+use crate::responder::explain::instances::describe_check;
+use crate::responder::explain::{explain, render};
 use crate::responder::query::{EdnsOptions, QueryOptions};
 use crate::responder::tests;
+use crate::responder::upstream::NoUpstream;
 use crate::responder::{
-    CookieSecret, DnsTransport, Incoming, Known, Setup, Worker, query, respond,
+    CookieSecret, DnsTransport, DnsWorker, IncomingQuery, QueryContext, ResponderConfig,
+    build_query, respond,
 };
-use crate::zone::Zones;
+use crate::zone::ZoneSet;
 
 mod acl;
 
@@ -38,11 +39,11 @@ mod prepared;
 fn register(catalog: &mut Catalog, line: &str) {
     let words: Vec<&str> = line.split(' ').collect();
     if words[0] == "query" {
-        return prepared::store(catalog, &words);
+        return prepared::store_query(catalog, &words);
     }
-    let value = |key: &str| words.iter().find_map(|word| word.strip_prefix(key));
+    let value = |key: &str| words.iter().find_map(|rendered| rendered.strip_prefix(key));
     let node = NodeName::new(words[0]).unwrap();
-    let machine = NodeAttributes {
+    let node_input = NodeAttributes {
         id: String::new(),
         address: Address::new(words[1]).unwrap(),
         tagged_addresses: BTreeMap::new(),
@@ -82,12 +83,12 @@ fn register(catalog: &mut Catalog, line: &str) {
         name,
         tags,
         address: value("own=").map(|own| Address::new(own).unwrap()),
-        ..tests::service("web")
+        ..tests::test_service("web")
     };
     let checks = checks.into_iter().flatten().collect();
     let registration = Registration {
         node: node.clone(),
-        node_info: Some(machine),
+        node_info: Some(node_input),
         service: Some(service),
         checks,
     };
@@ -96,20 +97,20 @@ fn register(catalog: &mut Catalog, line: &str) {
 }
 
 /// What is asked, and by which settings it is answered.
-struct Case<'c> {
+struct ExplainCase<'c> {
     lines: &'c [&'c str],
-    ask: &'c str,
+    question: &'c str,
     transport: DnsTransport,
     edns: Option<EdnsOptions>,
     configure: fn(&mut DnsConfig),
 }
 
-impl Default for Case<'_> {
+impl Default for ExplainCase<'_> {
     fn default() -> Self {
         let edns = Some(EdnsOptions::default());
         Self {
             lines: WEB,
-            ask: "web.service.consul A",
+            question: "web.service.consul A",
             transport: DnsTransport::Udp,
             edns,
             configure: |_| {},
@@ -118,7 +119,7 @@ impl Default for Case<'_> {
 }
 
 /// Explains a query, and holds the explanation against what is sent.
-fn check(case: Case<'_>, expected: &Expect) {
+fn check(case: ExplainCase<'_>, expected: &Expect) {
     let mut catalog = Catalog::default();
     for line in case.lines {
         register(&mut catalog, line);
@@ -127,8 +128,8 @@ fn check(case: Case<'_>, expected: &Expect) {
     let node = NodeName::new("agent").unwrap();
     let mut config = DnsConfig::new(Datacenter::new("dc1").unwrap(), node);
     (case.configure)(&mut config);
-    let (config, zones) = (Arc::new(Setup::new(config)), Arc::<Zones>::default());
-    let known = Known {
+    let (config, zones) = (Arc::new(ResponderConfig::new(config)), Arc::<ZoneSet>::default());
+    let context = QueryContext {
         view: &view,
         acl: &Authorizer::allow_all(),
         tokens: &AclsDisabled,
@@ -137,34 +138,37 @@ fn check(case: Case<'_>, expected: &Expect) {
         age: Duration::ZERO,
         cookie_secret: CookieSecret([7; 16]),
         zones: &zones,
-        outside: &Nothing,
+        upstream: &NoUpstream,
     };
-    let (name, kind) = case.ask.split_once(' ').unwrap();
+    let (name, kind) = case.question.split_once(' ').unwrap();
     let options = QueryOptions { edns: case.edns, ..QueryOptions::default() };
-    let bytes = query(name, kind, &options, 7).unwrap();
+    let bytes = build_query(name, kind, &options, 7).unwrap();
     let source = SocketAddr::new(IpAddr::from(Ipv4Addr::LOCALHOST), 5353);
-    let incoming = Incoming { bytes: &bytes, transport: case.transport, source };
+    let incoming = IncomingQuery { bytes: &bytes, transport: case.transport, source };
     let explanation =
-        explain(&known, &incoming, &mut fastrand::Rng::with_seed(1), &Authorizer::allow_all());
+        explain(&context, &incoming, &mut fastrand::Rng::with_seed(1), &Authorizer::allow_all());
     let explanation = explanation.unwrap();
-    expected.assert_eq(&show(&explanation));
+    expected.assert_eq(&render(&explanation));
     let json = serde_json::to_string(&explanation).unwrap();
     assert_eq!(serde_json::from_str::<super::DnsExplanation>(&json).unwrap(), explanation);
     let mut out = Vec::new();
-    let mut worker = Worker::without_cache(fastrand::Rng::with_seed(1));
-    let _ = respond(&known, &incoming, &mut worker, &mut out);
+    let mut worker = DnsWorker::without_cache(fastrand::Rng::with_seed(1));
+    let _ = respond(&context, &incoming, &mut worker, &mut out);
     if let Some(message) = explanation.message {
         assert_eq!(message.bytes, out.len());
-        let word = crate::responder::text::show(&out);
+        let rendered = crate::responder::text::format_message(&out);
         let rcode = explanation.answer.unwrap().rcode;
-        assert!(word.starts_with(&format!("status {rcode},")), "{word}");
+        assert!(rendered.starts_with(&format!("status {rcode},")), "{rendered}");
     }
 }
 
 #[test]
-fn a_restored_node_waits_for_its_agent() {
+fn restored_node_is_reported_as_awaiting_agent() {
     check(
-        Case { lines: &["n1 192.0.2.1 node=passing awaited=3600000"], ..Case::default() },
+        ExplainCase {
+            lines: &["n1 192.0.2.1 node=passing awaited=3600000"],
+            ..ExplainCase::default()
+        },
         &expect![[r#"
         question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
                   edns udp 1232
@@ -187,9 +191,9 @@ const WEB: &[&str] = &[
 ];
 
 #[test]
-fn each_instance_has_the_rule_that_decided() {
+fn each_instance_reports_the_deciding_rule() {
     check(
-        Case::default(),
+        ExplainCase::default(),
         &expect![[r#"
         question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
                   edns udp 1232
@@ -208,9 +212,9 @@ fn each_instance_has_the_rule_that_decided() {
 }
 
 #[test]
-fn srv_has_its_additional_records() {
+fn srv_answer_lists_additional_records() {
     check(
-        Case { ask: "v2.web.service.consul SRV", ..Case::default() },
+        ExplainCase { question: "v2.web.service.consul SRV", ..ExplainCase::default() },
         &expect![[r#"
         question  v2.web.service.consul. IN SRV, udp from 127.0.0.1, flags rd
                   edns udp 1232
@@ -231,11 +235,11 @@ fn srv_has_its_additional_records() {
 }
 
 #[test]
-fn only_passing_drops_what_warns() {
+fn only_passing_excludes_warning_instances() {
     let configure: fn(&mut DnsConfig) = |config| config.settings.only_passing = true;
     let lines = &WEB[..2];
     check(
-        Case { lines, configure, ..Case::default() },
+        ExplainCase { lines, configure, ..ExplainCase::default() },
         &expect![[r#"
         question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
                   edns udp 1232
@@ -252,9 +256,9 @@ fn only_passing_drops_what_warns() {
 }
 
 #[test]
-fn a_tag_that_nobody_has() {
+fn unknown_tag_is_explained() {
     check(
-        Case { ask: "v9.web.service.consul A", ..Case::default() },
+        ExplainCase { question: "v9.web.service.consul A", ..ExplainCase::default() },
         &expect![[r#"
         question  v9.web.service.consul. IN A, udp from 127.0.0.1, flags rd
                   edns udp 1232
@@ -273,9 +277,9 @@ fn a_tag_that_nobody_has() {
 }
 
 #[test]
-fn a_service_that_nobody_knows() {
+fn unknown_service_is_explained() {
     check(
-        Case { ask: "nope.service.consul A", ..Case::default() },
+        ExplainCase { question: "nope.service.consul A", ..ExplainCase::default() },
         &expect![[r#"
         question  nope.service.consul. IN A, udp from 127.0.0.1, flags rd
                   edns udp 1232
@@ -290,10 +294,10 @@ fn a_service_that_nobody_knows() {
 }
 
 #[test]
-fn another_family_than_the_instances_have() {
+fn address_family_mismatch_is_explained() {
     let lines = &["n1 192.0.2.1", "n2 2001:db8::2", "n3 192.0.2.3 own=db.example.com"];
     check(
-        Case { lines, ask: "web.service.consul AAAA", ..Case::default() },
+        ExplainCase { lines, question: "web.service.consul AAAA", ..ExplainCase::default() },
         &expect![[r#"
         question  web.service.consul. IN AAAA, udp from 127.0.0.1, flags rd
                   edns udp 1232
@@ -310,12 +314,12 @@ fn another_family_than_the_instances_have() {
 }
 
 #[test]
-fn limits_leave_instances_out() {
+fn instances_over_the_limit_are_reported() {
     let edns = None;
     let lines: Vec<String> = (1..=5).map(|at| format!("n{at} 192.0.2.{at}")).collect();
     let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
     check(
-        Case { lines: &lines, edns: edns.clone(), ..Case::default() },
+        ExplainCase { lines: &lines, edns: edns.clone(), ..ExplainCase::default() },
         &expect![[r#"
             question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
                       no edns
@@ -338,7 +342,7 @@ fn limits_leave_instances_out() {
     );
     let configure: fn(&mut DnsConfig) = |config| config.settings.a_record_limit = 2;
     check(
-        Case { lines: &lines, configure, ..Case::default() },
+        ExplainCase { lines: &lines, configure, ..ExplainCase::default() },
         &expect![[r#"
         question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
                   edns udp 1232
@@ -362,10 +366,10 @@ fn limits_leave_instances_out() {
 }
 
 #[test]
-fn an_alias_is_followed_in_our_domain() {
+fn cname_is_followed_within_the_domain() {
     let lines = &["n1 192.0.2.1 own=n2.node.consul", "n2 192.0.2.2 name=other"];
     check(
-        Case { lines, ..Case::default() },
+        ExplainCase { lines, ..ExplainCase::default() },
         &expect![[r#"
         question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
                   edns udp 1232
@@ -384,10 +388,10 @@ fn an_alias_is_followed_in_our_domain() {
 }
 
 #[test]
-fn recursors_are_not_asked_for_an_explanation() {
+fn explain_does_not_query_recursors() {
     let configure: fn(&mut DnsConfig) = |config| config.is_recursive = true;
     check(
-        Case { ask: "example.com A", configure, ..Case::default() },
+        ExplainCase { question: "example.com A", configure, ..ExplainCase::default() },
         &expect![[r#"
         question  example.com. IN A, udp from 127.0.0.1, flags rd
                   edns udp 1232
@@ -396,7 +400,7 @@ fn recursors_are_not_asked_for_an_explanation() {
         asks      recursors for example.com. A"#]],
     );
     check(
-        Case { ask: "example.com A", ..Case::default() },
+        ExplainCase { question: "example.com A", ..ExplainCase::default() },
         &expect![[r#"
         question  example.com. IN A, udp from 127.0.0.1, flags rd
                   edns udp 1232
@@ -410,9 +414,9 @@ fn recursors_are_not_asked_for_an_explanation() {
 }
 
 #[test]
-fn nodes_and_addresses_rest_on_themselves() {
+fn node_and_ptr_answers_report_cache_dependency() {
     check(
-        Case { ask: "n3.node.consul A", ..Case::default() },
+        ExplainCase { question: "n3.node.consul A", ..ExplainCase::default() },
         &expect![[r#"
         question  n3.node.consul. IN A, udp from 127.0.0.1, flags rd
                   edns udp 1232
@@ -424,7 +428,7 @@ fn nodes_and_addresses_rest_on_themselves() {
         message   59 bytes of 1232 at most; records: 1 answer, 0 authority, 0 additional"#]],
     );
     check(
-        Case { ask: "3.2.0.192.in-addr.arpa PTR", ..Case::default() },
+        ExplainCase { question: "3.2.0.192.in-addr.arpa PTR", ..ExplainCase::default() },
         &expect![[r#"
         question  3.2.0.192.in-addr.arpa. IN PTR, udp from 127.0.0.1, flags rd
                   edns udp 1232
@@ -438,9 +442,9 @@ fn nodes_and_addresses_rest_on_themselves() {
 }
 
 #[test]
-fn an_unready_catalog_is_said_to_be_one() {
+fn unready_catalog_is_reported() {
     check(
-        Case { lines: &[], ..Case::default() },
+        ExplainCase { lines: &[], ..ExplainCase::default() },
         &expect![[r#"
             question  web.service.consul. IN A, udp from 127.0.0.1, flags rd
                       edns udp 1232
@@ -454,9 +458,9 @@ fn an_unready_catalog_is_said_to_be_one() {
 }
 
 #[test]
-fn questions_that_are_not_looked_up() {
+fn rejected_queries_have_no_lookup() {
     check(
-        Case { ask: "consul AXFR", ..Case::default() },
+        ExplainCase { question: "consul AXFR", ..ExplainCase::default() },
         &expect![[r#"
         question  consul. IN AXFR, udp from 127.0.0.1, flags rd
                   edns udp 1232
@@ -467,7 +471,7 @@ fn questions_that_are_not_looked_up() {
     let configure: fn(&mut DnsConfig) =
         |config| config.access.denied = vec!["127.0.0.0/8".parse().unwrap()];
     check(
-        Case { configure, transport: DnsTransport::Tcp, ..Case::default() },
+        ExplainCase { configure, transport: DnsTransport::Tcp, ..ExplainCase::default() },
         &expect![[r#"
         question  web.service.consul. IN A, tcp from 127.0.0.1, flags rd
                   edns udp 1232
@@ -479,16 +483,16 @@ fn questions_that_are_not_looked_up() {
 }
 
 #[test]
-fn a_check_is_shown_with_its_time_and_the_first_line_that_it_said() {
+fn check_description_has_time_and_first_output_line() {
     let show = |check: serde_json::Value, expected: &str| {
         let mut all = serde_json::json!({ "node": "n1", "id": "c", "status": "critical" });
         all.as_object_mut().unwrap().extend(check.as_object().unwrap().clone());
         let check = serde_json::from_value(all).unwrap();
-        assert_eq!(show_check_of(Some(&Arc::new(check))), expected);
+        assert_eq!(describe_check(Some(&Arc::new(check))), expected);
     };
-    let (said, since) = ("\n \u{1b}[2Jdisk \u{202e}full\nmore", 1_795_450_370_000_u64);
+    let (output, since) = ("\n \u{1b}[2Jdisk \u{202e}full\nmore", 1_795_450_370_000_u64);
     show(
-        serde_json::json!({ "output": said, "status_since": since }),
+        serde_json::json!({ "output": output, "status_since": since }),
         "node check `c` is critical since 2026-11-23T16:12:50Z: \" [2Jdisk  full\"",
     );
     show(

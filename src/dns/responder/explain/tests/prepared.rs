@@ -6,7 +6,7 @@ use lictor_base::model::prepared_query::{
 use super::*;
 
 /// Stores a prepared query: `query NAME SERVICE`, then `template`, `near=`, `tags=`, `ignore=`, `rack=`, `token=`.
-pub(super) fn store(catalog: &mut Catalog, words: &[&str]) {
+pub(super) fn store_query(catalog: &mut Catalog, words: &[&str]) {
     let value = |key: &str| words.iter().find_map(|word| word.strip_prefix(key));
     let list = |key: &str| value(key).into_iter().map(str::to_owned).collect();
     let is_template = words.contains(&"template");
@@ -36,13 +36,13 @@ pub(super) fn store(catalog: &mut Catalog, words: &[&str]) {
 }
 
 /// The instances of [`WEB`], and a query about them.
-fn check_query(query: &str, ask: &str, expected: &Expect) {
+fn check_query(query: &str, question: &str, expected: &Expect) {
     let lines: Vec<&str> = WEB.iter().copied().chain([query]).collect();
-    check(Case { lines: &lines, ask, ..Case::default() }, expected);
+    check(ExplainCase { lines: &lines, question, ..ExplainCase::default() }, expected);
 }
 
 #[test]
-fn a_prepared_query_says_which_of_its_rules_decided() {
+fn prepared_query_reports_the_deciding_filter() {
     check_query(
         "query q1 web tags=!v1 ignore=service-check",
         "q1.query.consul A",
@@ -81,7 +81,7 @@ fn a_prepared_query_says_which_of_its_rules_decided() {
 }
 
 #[test]
-fn a_template_says_what_it_means_and_is_not_kept() {
+fn template_is_explained_and_not_cached() {
     check_query(
         "query te web template near=n3",
         "test.query.consul SRV",

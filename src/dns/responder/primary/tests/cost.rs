@@ -4,12 +4,12 @@ use lictor_base::model::dns_config::DnsConfig;
 use lictor_base::model::zone_update::{UpdateReceipt, ZoneChange, ZoneRecord};
 
 use super::*;
-use crate::responder::primary::served::seed;
-use crate::responder::{QueryOptions, Worker, query, respond};
+use crate::responder::primary::served::seed_records;
+use crate::responder::{DnsWorker, QueryOptions, build_query, respond};
 use crate::zone::probes;
 
 /// A primary that has stored `count` other zones beside `z.`.
-fn with_zones(count: u64) -> TestPrimary {
+fn primary_with_zones(count: u64) -> TestPrimary {
     let mut primary = TestPrimary::new();
     let mut config = DnsConfig::clone(&primary.config);
     for number in 0..count {
@@ -17,28 +17,28 @@ fn with_zones(count: u64) -> TestPrimary {
         let record = ZoneRecord::new(16, 60, vec![0].into(), &[0]);
         primary.apply(ZoneUpdate {
             zone: zone.clone(),
-            seed: seed(&primary.config),
+            seed: seed_records(&primary.config),
             prerequisites: Vec::new(),
             changes: vec![(zone.clone(), ZoneChange::Add(record))],
             receipt: UpdateReceipt::new(1, 300, number),
         });
         config.primary.zones.insert(zone);
     }
-    primary.config = Arc::new(Setup::new(config));
+    primary.config = Arc::new(ResponderConfig::new(config));
     primary
 }
 
 #[test]
-fn an_update_costs_about_the_same_with_100_zones_and_5000() {
+fn update_cost_is_independent_of_zone_count() {
     let [few, many] = [100, 5_000].map(|count| {
-        let mut primary = with_zones(count);
+        let mut primary = primary_with_zones(count);
         let mut update = |number| {
-            primary.update(vec![], vec![addition(&format!("A 192.0.2.{number}"))]);
+            primary.send_update(vec![], vec![addition_record(&format!("A 192.0.2.{number}"))]);
             // Like a server, hold the published set while the next one is built.
             let _published = primary.served.zones().clone();
             let change =
-                primary.served.follow(&View::new(primary.catalog.clone()), &primary.config);
-            assert_eq!(change, ServedChange::Updated(vec!["z.".to_owned()]));
+                primary.served.sync_with(&View::new(primary.catalog.clone()), &primary.config);
+            assert_eq!(change, ServedZonesChange::Updated(vec!["z.".to_owned()]));
         };
         (1..4).for_each(&mut update);
         allocation_counter::measure(|| update(4))
@@ -49,22 +49,25 @@ fn an_update_costs_about_the_same_with_100_zones_and_5000() {
 }
 
 #[test]
-fn a_query_costs_the_same_with_10_zones_and_1000() {
+fn query_cost_is_independent_of_zone_count() {
     let [few, many] = [10, 1_000].map(|count| {
-        let mut primary = with_zones(count);
+        let mut primary = primary_with_zones(count);
         let view = View::new(primary.catalog.clone());
-        primary.served.follow(&view, &primary.config);
+        primary.served.sync_with(&view, &primary.config);
         let zones = Arc::new(primary.served.zones().clone());
         // Without loaded zones, as at a client agent, only the index of the configuration is probed.
-        let unloaded = known(&view, &primary.config);
-        [Known { zones: &zones, ..unloaded }, unloaded].map(|known| {
+        let unloaded = query_context(&view, &primary.config);
+        [QueryContext { zones: &zones, ..unloaded }, unloaded].map(|context| {
             ["z1.test", "none.z1.test", "web.service.consul"].map(|name| {
-                let bytes = query(name, "TXT", &QueryOptions::default(), 1).unwrap();
-                let incoming =
-                    Incoming { bytes: &bytes, transport: DnsTransport::Udp, source: source(53) };
-                let mut worker = Worker::without_cache(fastrand::Rng::with_seed(1));
+                let bytes = build_query(name, "TXT", &QueryOptions::default(), 1).unwrap();
+                let incoming = IncomingQuery {
+                    bytes: &bytes,
+                    transport: DnsTransport::Udp,
+                    source: client_address(53),
+                };
+                let mut worker = DnsWorker::without_cache(fastrand::Rng::with_seed(1));
                 probes::take();
-                let _ = respond(&known, &incoming, &mut worker, &mut Vec::new());
+                let _ = respond(&context, &incoming, &mut worker, &mut Vec::new());
                 probes::take()
             })
         })

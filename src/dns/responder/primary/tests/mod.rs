@@ -15,15 +15,15 @@ use lictor_state::catalog::reply::Reply;
 use lictor_state::catalog::{Catalog, Command, View};
 
 use super::*;
-use crate::responder::tests::{config, known, source};
-use crate::responder::{DnsTransport, Setup};
-use crate::zone::{NoFiles, StaticZone, fixture, parse, zone_name};
+use crate::responder::tests::{client_address, query_context, test_config};
+use crate::responder::{DnsTransport, ResponderConfig};
+use crate::zone::{NoIncludes, StaticZone, fixture, parse, parse_zone_name};
 
 mod cost;
 
 mod import;
 
-mod spelling;
+mod name_case;
 
 /// Zone `z`: if `x.z` is not in use, add an MX record to `a.b.z`, and delete all of `c.z`.
 const UPDATE: &[u8] = b"\0\x07\x28\0\0\x01\0\x01\0\x02\0\0\x01z\0\0\x06\0\x01\
@@ -32,7 +32,7 @@ const UPDATE: &[u8] = b"\0\x07\x28\0\0\x01\0\x01\0\x02\0\0\x01z\0\0\x06\0\x01\
     \x01c\xc0\x0c\0\xff\0\xff\0\0\0\0\0\0";
 
 struct TestPrimary {
-    config: Arc<Setup>,
+    config: Arc<ResponderConfig>,
     catalog: Catalog,
     served: ServedZones,
     last_id: u16,
@@ -40,7 +40,7 @@ struct TestPrimary {
 
 impl TestPrimary {
     fn new() -> Self {
-        let mut config = config();
+        let mut config = test_config();
         let update = [("z.".to_owned(), UpdatePermission { names: None, types: None })].into();
         let key = TsigKeyConfig {
             algorithm: TSIG_ALGORITHMS[1],
@@ -52,7 +52,7 @@ impl TestPrimary {
         config.primary.keys.insert("k.".to_owned(), key);
         config.primary.zones.insert("z.".to_owned());
         Self {
-            config: Arc::new(Setup::new(config)),
+            config: Arc::new(ResponderConfig::new(config)),
             catalog: Catalog::default(),
             served: ServedZones::default(),
             last_id: 0,
@@ -65,22 +65,28 @@ impl TestPrimary {
     }
 
     /// Applies the update, if the message is admitted as one.
-    fn take(&mut self, bytes: &[u8]) -> Option<Box<ZoneUpdate>> {
+    fn handle_message(&mut self, bytes: &[u8]) -> Option<Box<ZoneUpdate>> {
         let view = View::new(self.catalog.clone());
-        self.served.follow(&view, &self.config);
+        self.served.sync_with(&view, &self.config);
         let zones = Arc::new(self.served.zones().clone());
-        let known = Known { zones: &zones, ..known(&view, &self.config) };
-        let (mut replier, task) =
-            admit(&known, &Incoming { bytes, transport: DnsTransport::Udp, source: source(53) })?;
-        assert_eq!(replier.code(ResponseCode::NoError, known.now)[..2], bytes[..2]);
+        let context = QueryContext { zones: &zones, ..query_context(&view, &self.config) };
+        let (mut builder, task) = admit_request(
+            &context,
+            &IncomingQuery { bytes, transport: DnsTransport::Udp, source: client_address(53) },
+        )?;
+        assert_eq!(builder.rcode_reply(ResponseCode::NoError, context.now)[..2], bytes[..2]);
         let Ok(PrimaryTask::Update(_, update)) = task else { return None };
-        let _ =
-            apply(&mut self.catalog, Revision(1), known.now, &Command::ZoneUpdate(update.clone()));
+        let _ = apply(
+            &mut self.catalog,
+            Revision(1),
+            context.now,
+            &Command::ZoneUpdate(update.clone()),
+        );
         Some(update)
     }
 
     /// Sends an update of `z.`, and returns its command and outcome.
-    fn update(
+    fn send_update(
         &mut self,
         prerequisites: Vec<Record>,
         changes: Vec<Record>,
@@ -89,10 +95,11 @@ impl TestPrimary {
         self.last_id += 1;
         let mut message = Message::query();
         (message.metadata.id, message.metadata.op_code) = (self.last_id, OpCode::Update);
-        message.add_query(Query::query(zone_name("z").unwrap(), RecordType::SOA));
+        message.add_query(Query::query(parse_zone_name("z").unwrap(), RecordType::SOA));
         (message.answers, message.authorities) = (prerequisites, changes);
-        let update =
-            self.take(&self.sign(message.to_vec().unwrap())).expect("the update is admitted");
+        let update = self
+            .handle_message(&self.sign(message.to_vec().unwrap()))
+            .expect("the update is admitted");
         let outcome = self.catalog.update_outcome(update.receipt).unwrap();
         (*update, outcome)
     }
@@ -104,37 +111,37 @@ impl TestPrimary {
 
     /// The records that are served for `z.`.
     fn listing(&mut self) -> String {
-        self.served.follow(&View::new(self.catalog.clone()), &self.config);
-        fixture::listing(self.served.zones().find(&zone_name("z").unwrap()).unwrap())
+        self.served.sync_with(&View::new(self.catalog.clone()), &self.config);
+        fixture::format_zone(self.served.zones().find(&parse_zone_name("z").unwrap()).unwrap())
     }
 }
 
 /// Parses a zone file of `z.` with these lines.
 fn zone_file(lines: &str) -> StaticZone {
     let text = format!("$TTL 60\n@ SOA Ns Host 7 1 1 1 1\n@ NS Ns\n{lines}\n");
-    parse("z.zone", text.as_bytes(), zone_name("z").as_ref(), &mut NoFiles).unwrap().zone
+    parse("z.zone", text.as_bytes(), parse_zone_name("z").as_ref(), &mut NoIncludes).unwrap().zone
 }
 
 /// A record of `x.z.` from its type and data, for the update section.
-fn addition(text: &str) -> Record {
+fn addition_record(text: &str) -> Record {
     let zone = zone_file(&format!("x {text}"));
-    let (owner, set) = zone.sets().find(|(owner, _)| owner != zone.apex()).unwrap();
+    let (owner, set) = zone.rrsets().find(|(owner, _)| owner != zone.apex()).unwrap();
     Record::from_rdata(owner, 60, set.data()[0].clone())
 }
 
-fn prerequisite(text: &str) -> Record {
-    let mut record = addition(text);
+fn prerequisite_record(text: &str) -> Record {
+    let mut record = addition_record(text);
     record.ttl = 0;
     record
 }
 
-fn deletion(text: &str) -> Record {
-    let mut record = prerequisite(text);
+fn deletion_record(text: &str) -> Record {
+    let mut record = prerequisite_record(text);
     record.dns_class = DNSClass::NONE;
     record
 }
 
-fn damaged(
+fn corrupted_copies(
     bytes: &[u8],
     values: impl Iterator<Item = u8> + Clone,
 ) -> impl Iterator<Item = Vec<u8>> {
@@ -147,29 +154,32 @@ fn damaged(
 }
 
 #[test]
-fn no_change_of_a_signed_message_makes_another_update() {
+fn tampered_message_never_yields_a_different_update() {
     let mut primary = TestPrimary::new();
     let signed = primary.sign(UPDATE.to_vec());
-    let original = primary.take(&signed).unwrap();
-    for bytes in damaged(&signed, (0..8).map(|bit| 1 << bit)) {
-        assert!(primary.take(&bytes).is_none_or(|update| update == original), "{bytes:02x?}");
+    let original = primary.handle_message(&signed).unwrap();
+    for bytes in corrupted_copies(&signed, (0..8).map(|bit| 1 << bit)) {
+        assert!(
+            primary.handle_message(&bytes).is_none_or(|update| update == original),
+            "{bytes:02x?}"
+        );
     }
 }
 
 #[test]
-fn whatever_a_key_signs_the_served_zone_is_that_of_the_catalog() {
+fn served_zone_matches_catalog_after_any_signed_update() {
     let mut primary = TestPrimary::new();
-    for bytes in damaged(UPDATE, 1..=u8::MAX) {
-        primary.take(&primary.sign(bytes));
+    for bytes in corrupted_copies(UPDATE, 1..=u8::MAX) {
+        primary.handle_message(&primary.sign(bytes));
     }
     let stored = primary.catalog.dynamic_zone("z.").unwrap().names.iter();
     let stored: Vec<_> = stored
         .flat_map(|(name, records)| records.iter().map(|it| (name.clone(), it.kind)))
         .collect();
-    let sets = primary.served.zones().iter().flat_map(|zone| zone.sets());
+    let sets = primary.served.zones().iter().flat_map(|zone| zone.rrsets());
     let mut served: Vec<_> = sets
         .flat_map(|(name, set)| {
-            vec![(crate::zone::folded_name(&name), u16::from(set.kind())); set.data().len()]
+            vec![(crate::zone::folded_name(&name), u16::from(set.record_type())); set.data().len()]
         })
         .collect();
     served.sort();

@@ -1,0 +1,132 @@
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use lictor_base::model::forward_config::RecursorStrategy;
+use lictor_base::model::time::Now;
+
+use super::{ForwardingPath, RecursorSelector, RecursorStatus};
+use crate::forward::wire::{EdnsMode, QnameCase};
+
+fn address(number: u16) -> SocketAddr {
+    SocketAddr::from(([192, 0, 2, 1], number))
+}
+
+fn three_recursors(strategy: RecursorStrategy) -> RecursorSelector {
+    RecursorSelector::new(&[address(1), address(2), address(3)], strategy)
+}
+
+fn ports_in_order(selector: &RecursorSelector, seconds: u64) -> Vec<u16> {
+    let mut rng = fastrand::Rng::with_seed(seconds);
+    let order = selector.candidates(Now(seconds * 1_000), &mut rng);
+    order.iter().map(|candidate| candidate.address.port()).collect()
+}
+
+#[test]
+fn failed_recursor_backs_off_exponentially() {
+    let mut selector = three_recursors(RecursorStrategy::Sequential);
+    assert_eq!(ports_in_order(&selector, 0), [1, 2, 3]);
+    selector.record_failure(address(1), Now(0));
+    selector.record_failure(address(2), Now(1_000));
+    let orders = [(1, vec![3, 1, 2]), (2, vec![1, 3, 2]), (3, vec![1, 2, 3])];
+    for (seconds, expected) in orders {
+        assert_eq!(ports_in_order(&selector, seconds), expected, "at {seconds}");
+    }
+    // The second time is twice as long, and an answer ends it.
+    selector.record_failure(address(1), Now(20_000));
+    assert_eq!(ports_in_order(&selector, 23), [2, 3, 1]);
+    assert_eq!(ports_in_order(&selector, 24), [1, 2, 3]);
+    selector.record_failure(address(1), Now(40_000));
+    selector.record_success(address(1));
+    assert_eq!(ports_in_order(&selector, 41), [1, 2, 3]);
+    for _ in 0..100 {
+        selector.record_failure(address(1), Now(50_000));
+    }
+    assert_eq!(ports_in_order(&selector, 50 + 15), [2, 3, 1]);
+    assert_eq!(ports_in_order(&selector, 50 + 16), [1, 2, 3], "others may not know its names");
+}
+
+#[test]
+fn random_strategy_puts_failed_recursor_last() {
+    let mut selector = three_recursors(RecursorStrategy::Random);
+    selector.record_failure(address(2), Now(0));
+    let mut first = [0; 4];
+    for seed in 0..300 {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let order = selector.candidates(Now(1), &mut rng);
+        assert_eq!((order.len(), order[2].address), (3, address(2)));
+        first[usize::from(order[0].address.port())] += 1;
+    }
+    assert!(first[2] == 0 && 100 < first[1] && 100 < first[3], "{first:?}");
+}
+
+#[test]
+fn looping_recursor_is_excluded_until_loop_ends() {
+    let mut selector = three_recursors(RecursorStrategy::Sequential);
+    assert!(!selector.is_all_looping());
+    assert!(selector.set_path(address(2), ForwardingPath::Loop), "this is news");
+    assert!(!selector.set_path(address(2), ForwardingPath::Loop), "this is not");
+    assert_eq!(ports_in_order(&selector, 0), [1, 3]);
+    selector.set_path(address(1), ForwardingPath::Loop);
+    selector.set_path(address(3), ForwardingPath::Loop);
+    assert!(selector.is_all_looping());
+    assert_eq!(ports_in_order(&selector, 0), [0_u16; 0]);
+    assert!(selector.set_path(address(3), ForwardingPath::Onward));
+    assert_eq!(ports_in_order(&selector, 0), [3]);
+    assert!(
+        !selector.set_path(address(9), ForwardingPath::Loop),
+        "who is not there forwards nothing"
+    );
+    assert!(!RecursorSelector::new(&[], RecursorStrategy::Random).is_all_looping());
+    assert_eq!(
+        ports_in_order(&RecursorSelector::new(&[], RecursorStrategy::Random), 0),
+        [0_u16; 0]
+    );
+}
+
+#[test]
+fn recursor_capabilities_are_remembered() {
+    let mut selector = three_recursors(RecursorStrategy::Sequential);
+    selector.disable_case_randomization(address(1));
+    selector.disable_edns(address(2));
+    let order = selector.candidates(Now(0), &mut fastrand::Rng::with_seed(0));
+    let formats: Vec<_> =
+        order.iter().map(|candidate| (candidate.format.case, candidate.format.edns)).collect();
+    let expected = [
+        (QnameCase::Lowercase, EdnsMode::Edns),
+        (QnameCase::Randomized, EdnsMode::None),
+        (QnameCase::Randomized, EdnsMode::Edns),
+    ];
+    assert_eq!(formats, expected);
+}
+
+#[test]
+fn probe_detects_recovery() {
+    let mut selector = three_recursors(RecursorStrategy::Sequential);
+    for _ in 0..10 {
+        selector.record_failure(address(1), Now(0));
+    }
+    selector.disable_edns(address(1));
+    assert!(selector.is_any_unhealthy());
+    selector.record_missed_probe(address(1));
+    assert_eq!(ports_in_order(&selector, 16), [1, 2, 3], "some never answer a probe");
+    assert!(!selector.record_probe_response(address(1), false), "it fails at questions");
+    assert_eq!(ports_in_order(&selector, 1), [2, 3, 1]);
+    selector.record_missed_probe(address(1));
+    assert_eq!(ports_in_order(&selector, 1_000), [2, 3, 1], "it is away");
+    assert!(selector.record_probe_response(address(1), true), "it was away");
+    assert_eq!(ports_in_order(&selector, 1), [1, 2, 3]);
+    assert!(!selector.is_any_unhealthy());
+    let candidate = selector.candidates(Now(0), &mut fastrand::Rng::with_seed(0))[0];
+    assert_eq!(candidate.format.edns, EdnsMode::Edns);
+}
+
+#[test]
+fn statuses_report_each_recursor() {
+    let mut selector = three_recursors(RecursorStrategy::Sequential);
+    selector.record_failure(address(1), Now(0));
+    selector.set_path(address(2), ForwardingPath::Loop);
+    let status = |now| selector.statuses(now).into_iter().map(|(_, s)| s).collect::<Vec<_>>();
+    assert_eq!(status(Now(0)), [RecursorStatus::Lame, RecursorStatus::Loops, RecursorStatus::Good]);
+    let later = Now(0).after(Duration::from_secs(2));
+    assert_eq!(status(later), [RecursorStatus::Good, RecursorStatus::Loops, RecursorStatus::Good]);
+}

@@ -1,0 +1,69 @@
+//! What the room counts, by name.
+
+use std::time::Duration;
+
+use hickory_proto::op::ResponseCode;
+
+use crate::forward::wire::QueryTransport;
+use crate::responder::upstream::{UpstreamError, UpstreamResult};
+
+/// A question that was answered from what is kept.
+pub(in crate::forward) fn count_cache_hit(fetched: &UpstreamResult) {
+    let outcome = match fetched {
+        UpstreamResult::Answered(answer) if answer.stale_for.is_some() => "stale",
+        UpstreamResult::Answered(_) => "cached",
+        UpstreamResult::Failed(failure) => failure_label(*failure),
+    };
+    count_outcome(outcome);
+}
+
+/// A question that was answered after asking.
+pub(in crate::forward) fn count_fetch(fetched: &UpstreamResult) {
+    let outcome = match fetched {
+        UpstreamResult::Answered(answer) if answer.stale_for.is_some() => "stale",
+        UpstreamResult::Answered(answer) if answer.rcode == ResponseCode::NXDomain => "nxdomain",
+        UpstreamResult::Answered(_) => "told",
+        UpstreamResult::Failed(failure) => failure_label(*failure),
+    };
+    count_outcome(outcome);
+}
+
+/// A query that goes to a recursor.
+pub(in crate::forward) fn count_sent_query(transport: QueryTransport) {
+    let label = match transport {
+        QueryTransport::Udp => "udp",
+        QueryTransport::Tcp => "tcp",
+    };
+    metrics::counter!("lictor.forward.asked", "transport" => label).increment(1);
+}
+
+/// An answer whose letters are in another case than those of the question.
+pub(in crate::forward) fn count_case_mismatch() {
+    metrics::counter!("lictor.forward.case_mismatch").increment(1);
+}
+
+/// A message that is no answer to the question.
+pub(in crate::forward) fn count_wrong_reply() {
+    metrics::counter!("lictor.forward.wrong_replies").increment(1);
+}
+
+/// How long a fetch took, in milliseconds.
+pub(in crate::forward) fn record_fetch_time(elapsed: Duration) {
+    metrics::histogram!("lictor.forward.time").record(elapsed.as_secs_f64() * 1_000.0);
+}
+
+fn count_outcome(outcome: &'static str) {
+    metrics::counter!("lictor.forward.queries", "outcome" => outcome).increment(1);
+}
+
+fn failure_label(failure: UpstreamError) -> &'static str {
+    match failure {
+        UpstreamError::Unreachable => "unreachable",
+        UpstreamError::Useless => "useless",
+        UpstreamError::Loop => "loop",
+        UpstreamError::Overloaded => "overloaded",
+    }
+}
+
+#[cfg(test)]
+mod tests;

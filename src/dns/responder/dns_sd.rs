@@ -1,0 +1,180 @@
+//! Services and their instances → the records by which DNS-SD lists them (RFC 6763).
+//!
+//! ```text
+//! _services._dns-sd._udp ─PTR─► _web._tcp ─PTR─► ID@NODE._web._tcp ─► SRV, TXT
+//! ```
+//! Every name that is pointed at ends as the question does, so browsing works below each spelling of the domain.
+
+use std::collections::HashMap;
+use std::hash::Hasher as _;
+use std::sync::Arc;
+
+use hickory_proto::rr::rdata::{PTR, TXT};
+use hickory_proto::rr::{RData, RecordType};
+use lictor_base::model::dns_config::DnsConfig;
+use lictor_base::model::limits::TCP_ANSWER_RECORDS_MAX;
+use lictor_base::model::number::Ttl;
+use lictor_state::catalog::Instance;
+use siphasher::sip::SipHasher13;
+
+use crate::responder::QueryContext;
+use crate::responder::answer::{Answer, AnswerContext, AnswerOrder};
+use crate::responder::eligibility::{Eligibility, evaluate_instance};
+use crate::responder::instances::InstanceOutcome;
+use crate::responder::qname::{LABEL_BYTES_MAX, QName};
+use crate::responder::record::{
+    AdditionalSet, AnswerRecord, Glue, OwnerName, TXT_STRING_BYTES_MAX,
+};
+use crate::responder::target::NameKind;
+use crate::responder::wire_name::WireName;
+
+/// The domain of `b._dns-sd._udp.DOMAIN` and its like (§11).
+pub(super) fn browse_domain(name: &QName<'_>) -> Option<WireName> {
+    WireName::root().prepend_labels(name.labels().skip(3))
+}
+
+/// The types of all services that have an instance to tell (§9).
+pub(super) fn service_types(name: &QName<'_>, context: &QueryContext<'_>) -> Vec<WireName> {
+    let Some(domain) = browse_domain(name) else { return Vec::new() };
+    // §7.2: Apple's programs refuse longer ones.
+    let services =
+        context.view.services().filter(|it| it.name.folded().len() <= SERVICE_TYPE_BYTES_MAX);
+    let types =
+        services.flat_map(|service| [(service, "_tcp", None), (service, "_udp", Some("udp"))]);
+    let is_included = |it: &Instance, tag| {
+        evaluate_instance(it, tag, context.config, context.acl) == Eligibility::Eligible
+    };
+    types
+        .filter(|(service, _, tag)| service.instances.values().any(|it| is_included(it, *tag)))
+        .filter_map(|(service, transport, _)| {
+            domain.prepend_labels(
+                [format!("_{}", service.name.folded()).as_bytes(), transport.as_bytes()]
+                    .into_iter(),
+            )
+        })
+        .take(TCP_ANSWER_RECORDS_MAX)
+        .collect()
+}
+
+/// Whether this is the label of an instance.
+pub(super) fn has_instance_label(instance: &Instance, folded_label: &str) -> bool {
+    // Spares most instances the allocation: a label that was not cut ends with the node.
+    let may_match = folded_label.ends_with(instance.node.name.folded())
+        || LABEL_PREFIX_BYTES < folded_label.len();
+    may_match && instance_label(instance) == folded_label
+}
+
+/// `ID@NODE`, since an id is unique only on its node. Where that is too long, a hash stands for its end.
+fn instance_label(instance: &Instance) -> String {
+    let full =
+        format!("{}@{}", instance.service.id.as_str().to_lowercase(), instance.node.name.folded());
+    if full.len() <= LABEL_BYTES_MAX {
+        return full;
+    }
+    let mut hasher = SipHasher13::new();
+    hasher.write(full.as_bytes());
+    let start = full
+        .char_indices()
+        .take_while(|(at, character)| at + character.len_utf8() <= LABEL_PREFIX_BYTES);
+    format!(
+        "{}@{:016x}",
+        start.map(|(_, character)| character).collect::<String>(),
+        hasher.finish()
+    )
+}
+
+impl AnswerContext<'_> {
+    /// Whether the name that was asked for is not that of another instance.
+    pub(super) fn matches_instance_label(&self, instance: &Instance) -> bool {
+        !matches!(&self.target.kind, NameKind::Instance { label, .. } if !has_instance_label(instance, label))
+    }
+
+    /// The type that a question for PTR browses: its name, without a subtype.
+    pub(super) fn browsed_service_type(&self) -> Option<WireName> {
+        let is_service = matches!(self.target.kind, NameKind::Service { .. });
+        if self.qtype() != RecordType::PTR || !is_service || !self.config().settings.enable_browsing
+        {
+            return None;
+        }
+        let labels: Vec<_> = self.question.name.labels().collect();
+        let ([_, b"_sub", service_type @ ..] | service_type) = labels.as_slice();
+        let is_type = matches!(service_type, [[b'_', ..], b"_tcp" | b"_udp", ..]);
+        WireName::root().prepend_labels(service_type.iter().copied()).filter(|_| is_type)
+    }
+
+    /// A PTR record for each instance, with its SRV and TXT records as help (§4.1, §12.1).
+    pub(super) fn instance_ptr_answer<'i>(
+        &self,
+        service_type: &WireName,
+        instances: impl Iterator<Item = &'i Arc<Instance>>,
+        ttl: Ttl,
+        observe: &mut impl FnMut(&Arc<Instance>, InstanceOutcome),
+    ) -> Answer {
+        let mut answer =
+            Answer { order: AnswerOrder::Shuffled, ..Answer::authoritative(Vec::new()) };
+        let mut index_by_label = HashMap::new();
+        for instance in instances {
+            answer.is_sampled = answer.answers.len() == TCP_ANSWER_RECORDS_MAX;
+            if answer.is_sampled {
+                break;
+            }
+            let (label, index) = (instance_label(instance), answer.answers.len());
+            let Some(name) = service_type.prepend_labels([label.as_bytes()].into_iter()) else {
+                observe(instance, InstanceOutcome::Unrepresentable);
+                continue;
+            };
+            // Ids may differ in nothing but the case of letters.
+            let first = *index_by_label.entry(label).or_insert(index);
+            if first != index {
+                observe(instance, InstanceOutcome::Duplicate(first));
+                continue;
+            }
+            observe(instance, InstanceOutcome::Included(index));
+            let txt = Some(Glue { set_index: index, is_for_target: true });
+            answer.answers.push(AnswerRecord { txt_glue: txt, ..ptr_record(&name, ttl) });
+            let srv = self.srv_answer([instance].into_iter(), ttl, usize::MAX, &mut |_, _| {});
+            let srv = srv.answers.into_iter().map(|record| record.record.data);
+            let records =
+                srv.chain([instance_txt(instance, self.config()).into()]).map(|data| (ttl, data));
+            answer
+                .additional_sets
+                .push(AdditionalSet { owner: OwnerName::Named(name), records: records.collect() });
+        }
+        answer
+    }
+}
+
+pub(super) fn ptr_record(name: &WireName, ttl: Ttl) -> AnswerRecord {
+    AnswerRecord::new(OwnerName::Question, ttl, RData::PTR(PTR(name.to_name())))
+}
+
+/// An instance's one TXT record: a string `KEY=VALUE` for each entry that may be shown and has room (§6).
+pub(super) fn instance_txt(instance: &Instance, config: &DnsConfig) -> RData {
+    let is_published = |key: &str| {
+        config.settings.browsing_meta.iter().any(|it| it == "*" || it.eq_ignore_ascii_case(key))
+    };
+    let (mut strings, mut bytes) = (Vec::new(), 0);
+    for (key, value) in instance.service.meta.iter().filter(|(key, _)| is_published(key)) {
+        let string = format!("{key}={value}");
+        let is_key =
+            !key.is_empty() && key.bytes().all(|it| it != b'=' && (b' '..=b'~').contains(&it));
+        if is_key && string.len() <= TXT_STRING_BYTES_MAX && bytes + string.len() < TXT_BYTES_MAX {
+            bytes += 1 + string.len();
+            strings.push(string);
+        }
+    }
+    // §6.1: it is there even where it says nothing.
+    strings.extend(strings.is_empty().then(String::new));
+    match TXT::try_new(strings.into_iter().map(String::into_bytes)) {
+        Ok(text) => RData::TXT(text),
+        Err(error) => unreachable!("the strings were limited above: {error}"),
+    }
+}
+
+const SERVICE_TYPE_BYTES_MAX: usize = 15;
+
+/// What stays of a label that is too long; `@` and 16 digits follow.
+const LABEL_PREFIX_BYTES: usize = LABEL_BYTES_MAX - 17;
+
+/// The longest TXT record that fits into one Ethernet frame (§6.2).
+const TXT_BYTES_MAX: usize = 1_300;

@@ -1,0 +1,188 @@
+//! Targets, outcomes and what they rest on → words.
+
+use lictor_base::model::explanation::{InstanceVerdict, ZoneKind, ZoneReport};
+use lictor_base::model::limits::DNS_SAMPLE_AGE_MAX;
+use lictor_base::model::name::Datacenter;
+use lictor_state::acl::Authorizer;
+
+use crate::responder::cache::CacheDependency;
+use crate::responder::explain::instances::InstanceReportDraft;
+use crate::responder::explain::prepared;
+use crate::responder::reason::{ExtendedErrorKind, NxDomainReason};
+use crate::responder::resolve::LookupOutcome;
+use crate::responder::target::{MatchedZone, NameKind, Target};
+use crate::responder::text;
+use crate::responder::upstream::{PendingLookup, UpstreamResult};
+use crate::zone::{self, ZoneAnswer, ZoneOutcome};
+
+/// The suffix that a name stands below.
+pub(super) fn zone_report(zone: MatchedZone<'_>) -> ZoneReport {
+    let (kind, apex) = match zone {
+        MatchedZone::Static(zone) => (ZoneKind::StaticZone, zone::format_name(zone.apex())),
+        MatchedZone::Unloaded(apex) => (ZoneKind::StaticZone, zone::format_name(&apex.to_name())),
+        MatchedZone::Domain(domain) => (ZoneKind::Domain, format!("{domain}.")),
+        MatchedZone::Reverse4 => (ZoneKind::Reverse, "in-addr.arpa.".to_owned()),
+        MatchedZone::Reverse6 => (ZoneKind::Reverse, "ip6.arpa.".to_owned()),
+        MatchedZone::Outside => (ZoneKind::Outside, ".".to_owned()),
+    };
+    ZoneReport { kind, apex }
+}
+
+/// What a name means.
+pub(super) fn describe_target(target: &Target<'_>) -> String {
+    match &target.kind {
+        NameKind::Apex => "the suffix itself".to_owned(),
+        NameKind::NameServer => "the servers of the suffix".to_owned(),
+        NameKind::Network(network) => format!("the network {network}"),
+        NameKind::Supernet => "what networks are part of".to_owned(),
+        NameKind::Resolver => "a question about this resolver itself, never forwarded".to_owned(),
+        NameKind::Empty => "a name that only has names below it".to_owned(),
+        NameKind::Service { name, tag: None } => format!("service `{name}`"),
+        NameKind::Service { name, tag: Some(tag) } => format!("service `{name}`, tag `{tag}`"),
+        NameKind::Instance { service, label } => format!("service `{service}`, instance `{label}`"),
+        NameKind::ServiceTypes => "the list of services".to_owned(),
+        NameKind::BrowseDomain => "the domain to browse".to_owned(),
+        NameKind::Node { name } => format!("node `{name}`"),
+        NameKind::Query { name } => format!("prepared query `{name}`"),
+        NameKind::Addresses(ips) => format!("the address {ips}"),
+        NameKind::Reverse(ip) => format!("who has the address {ip}"),
+        NameKind::InDatacenter { name, .. } => format!("a name of datacenter `{name}`"),
+        NameKind::Absent(reason) => NxDomainReason::InvalidName(*reason).to_string(),
+        NameKind::Elsewhere => match target.zone {
+            MatchedZone::Static(_) => "a name of a zone file".to_owned(),
+            MatchedZone::Unloaded(_) => "a name of a zone that the servers keep".to_owned(),
+            MatchedZone::Domain(_)
+            | MatchedZone::Reverse4
+            | MatchedZone::Reverse6
+            | MatchedZone::Outside => "a name of somebody else's".to_owned(),
+        },
+    }
+}
+
+/// What is known of a name, as far as the viewer may see it.
+pub(super) fn describe_outcome(
+    outcome: &LookupOutcome<'_>,
+    drafts: &[InstanceReportDraft],
+    viewer: &Authorizer,
+) -> String {
+    match outcome {
+        LookupOutcome::NotReady(cause) | LookupOutcome::Refused(cause) => cause.to_string(),
+        LookupOutcome::NxDomain(reason) => format!("no such name: {reason}"),
+        LookupOutcome::NoData => "no data, but names below it".to_owned(),
+        LookupOutcome::Network => "a zone of its own, with an SOA and no more".to_owned(),
+        LookupOutcome::Apex(servers) | LookupOutcome::NameServers(servers) => {
+            format!("{} to choose name servers from", pluralize(servers.len(), "node"))
+        }
+        LookupOutcome::Instances(_) => describe_instances(drafts),
+        LookupOutcome::Prepared(executed) => {
+            format!(
+                "{}: {}",
+                prepared::describe_query(executed, viewer),
+                describe_instances(drafts)
+            )
+        }
+        LookupOutcome::Node(node) => format!("node `{}` at {}", node.name.as_str(), node.address),
+        LookupOutcome::Addresses(ips) => format!("{ips}, as the name spells it"),
+        LookupOutcome::NodeAt(node) => format!("node `{}`", node.name.as_str()),
+        LookupOutcome::ServiceAt(name) => format!("service `{}`", name.as_str()),
+        LookupOutcome::DnsSdNames(_) => "names for DNS-SD".to_owned(),
+        LookupOutcome::InZone(_, found) => describe_zone_answer(found),
+        LookupOutcome::FromRecursor(result) => describe_upstream_result(result, "a recursor"),
+        LookupOutcome::FromServer(UpstreamResult::Failed(_)) => {
+            ExtendedErrorKind::NoServer.to_string()
+        }
+        LookupOutcome::FromServer(result) => describe_upstream_result(result, "a server"),
+        LookupOutcome::Pending(PendingLookup::Recursor(_)) => "asks recursors".to_owned(),
+        LookupOutcome::Pending(PendingLookup::Excerpt(_) | PendingLookup::Server(_)) => {
+            "asks a server".to_owned()
+        }
+        LookupOutcome::Pending(PendingLookup::Datacenter(name, _)) => {
+            format!("asks datacenter `{name}`")
+        }
+        LookupOutcome::Pending(PendingLookup::Failover(_, datacenters, _)) => {
+            let names: Vec<&str> = datacenters.iter().map(Datacenter::as_str).collect();
+            format!("no instance here; asks other datacenters: {}", names.join(", "))
+        }
+    }
+}
+
+fn describe_instances(drafts: &[InstanceReportDraft]) -> String {
+    let count =
+        |verdict: InstanceVerdict| drafts.iter().filter(|d| d.report.verdict == verdict).count();
+    let dropped = [
+        (count(InstanceVerdict::Hidden), "hidden"),
+        (count(InstanceVerdict::OtherTag), "with another tag"),
+        (count(InstanceVerdict::OtherMeta), "with other metadata"),
+        (count(InstanceVerdict::Critical), "critical"),
+        (count(InstanceVerdict::Warning), "warning"),
+    ];
+    let eligible = drafts.len() - dropped.iter().map(|(count, _)| count).sum::<usize>();
+    let text = format!("{eligible} of {} may be told", pluralize(drafts.len(), "instance"));
+    let dropped = dropped.into_iter().filter(|(count, _)| 0 < *count);
+    dropped.fold(text, |text, (count, cause)| format!("{text}, {count} {cause}"))
+}
+
+fn describe_zone_answer(found: &ZoneAnswer<'_>) -> String {
+    let name = zone::format_name(&found.name);
+    let end = match &found.outcome {
+        ZoneOutcome::Data(set) => {
+            let records = pluralize(set.data().len(), "record");
+            format!("{records} of type {} at {name}", text::type_mnemonic(set.record_type()))
+        }
+        ZoneOutcome::NoData => format!("no data of the type at {name}"),
+        ZoneOutcome::NxDomain => format!("no such name: {name}"),
+        ZoneOutcome::Referral(referral) => {
+            format!("delegated to others at {}", zone::format_name(&referral.cut))
+        }
+        ZoneOutcome::OutOfZone => format!("an alias of {name}, which is not in this zone"),
+        ZoneOutcome::NameTooLong => "a DNAME makes a name of more than 255 bytes".to_owned(),
+        ZoneOutcome::ChainOnly => "aliases and no end of them".to_owned(),
+    };
+    match found.cname_chain.len() {
+        0 => end,
+        1 => format!("after 1 alias {end}"),
+        count => format!("after {count} aliases {end}"),
+    }
+}
+
+fn describe_upstream_result(result: &UpstreamResult, source: &str) -> String {
+    match result {
+        UpstreamResult::Answered(answer) => {
+            let stale = answer
+                .stale_for
+                .map(|age| format!(", which should not be told since {} s", age.as_secs()));
+            let (rcode, answers) =
+                (text::rcode_mnemonic(answer.rcode.into()), answer.answers.len());
+            let answers = pluralize(answers, "answer");
+            format!("{source} said {rcode}, {answers}{}", stale.unwrap_or_default())
+        }
+        UpstreamResult::Failed(failure) => failure.to_string(),
+    }
+}
+
+/// Until when an answer is kept.
+pub(super) fn describe_caching(dependency: Option<&CacheDependency>, is_sampled: bool) -> String {
+    let time_max = is_sampled.then(|| format!(", for {} s at most", DNS_SAMPLE_AGE_MAX.as_secs()));
+    let time_max = time_max.unwrap_or_default();
+    match dependency {
+        Some(CacheDependency::Service(name, revision)) => {
+            let name = name.as_str();
+            format!("kept while service `{name}` stays at revision {revision}{time_max}")
+        }
+        Some(CacheDependency::Prepared(queries, name, revision)) => format!(
+            "kept while prepared queries stay at revision {queries} and service `{}` at revision {revision}{time_max}",
+            name.as_str()
+        ),
+        Some(CacheDependency::Node(name, revision)) => {
+            format!("kept while node `{}` stays at revision {revision}", name.as_str())
+        }
+        Some(CacheDependency::View(revision)) => {
+            format!("kept while the catalog stays at revision {revision}")
+        }
+        None => "not kept: made anew for each query".to_owned(),
+    }
+}
+
+fn pluralize(count: usize, noun: &str) -> String {
+    if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
+}

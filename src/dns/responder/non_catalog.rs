@@ -1,0 +1,185 @@
+//! What zones and recursors say → Answer.
+
+use hickory_proto::op::ResponseCode;
+use hickory_proto::rr::{Name, RData, Record, RecordType};
+use lictor_base::model::limits::DNS_CNAME_CHAIN_MAX;
+use lictor_base::model::number::Ttl;
+
+use crate::responder::answer::{Answer, AnswerContext, AnswerOrder};
+use crate::responder::qname::QName;
+use crate::responder::reason::ExtendedErrorKind;
+use crate::responder::record::{AdditionalSet, AnswerRecord, OwnerName, ResourceRecord};
+use crate::responder::target::MatchedZone;
+use crate::responder::upstream::{UpstreamAnswer, UpstreamResult};
+use crate::responder::wire_name::WireName;
+use crate::zone::{self, DnssecProof, ProofRecord, Referral, StaticZone, ZoneAnswer, ZoneOutcome};
+
+impl AnswerContext<'_> {
+    /// The Answer of a zone.
+    pub(super) fn zone_answer(&self, zone: &StaticZone, found: &ZoneAnswer<'_>) -> Answer {
+        let steps = found.cname_chain.iter().map(|step| {
+            let data = step.data.clone().into_owned();
+            AnswerRecord::new(self.owner_name(&step.owner), step.ttl, data)
+        });
+        let mut answer = Answer::authoritative(steps.collect());
+        match &found.outcome {
+            ZoneOutcome::Data(set) => {
+                let is_alone = answer.answers.is_empty();
+                answer.answers.extend(self.rrset_records(&found.name, set));
+                if is_alone && matches!(set.record_type(), RecordType::A | RecordType::AAAA) {
+                    answer.order = AnswerOrder::Shuffled;
+                }
+            }
+            ZoneOutcome::NoData => answer.authorities = self.zone_soa(zone),
+            ZoneOutcome::NxDomain => {
+                answer.rcode = ResponseCode::NXDomain;
+                answer.authorities = self.zone_soa(zone);
+            }
+            ZoneOutcome::Referral(referral) => self.add_referral(&mut answer, referral),
+            ZoneOutcome::OutOfZone => answer.cname_target = Some(found.name.clone()),
+            ZoneOutcome::NameTooLong => answer.rcode = ResponseCode::YXDomain,
+            ZoneOutcome::ChainOnly => {}
+        }
+        let DnssecProof { answers, authorities } = &found.proof;
+        let to_record = |record: &ProofRecord<'_>| {
+            AnswerRecord::new(self.owner_name(&record.owner), record.ttl, record.data.clone())
+        };
+        answer.answers.extend(answers.iter().map(to_record));
+        answer.authorities.extend(authorities.iter().map(to_record));
+        answer.requires_all_sections |= !authorities.is_empty();
+        answer
+    }
+
+    /// RFC 2308 §3: the SOA of a "no" has the TTL for which that may be kept.
+    fn zone_soa(&self, zone: &StaticZone) -> Vec<AnswerRecord> {
+        let (set, ttl) = (zone.soa(), zone.negative_ttl());
+        set.data()
+            .iter()
+            .map(|data| AnswerRecord::new(self.owner_name(zone.apex()), ttl, data.clone()))
+            .collect()
+    }
+
+    /// Others know more: their names, and how they are reached.
+    fn add_referral(&self, answer: &mut Answer, referral: &Referral<'_>) {
+        // RFC 1034 §4.3.2 step 3b: what is delegated is not ours to vouch for.
+        answer.is_authoritative = !answer.answers.is_empty();
+        // RFC 4035 §3.1.4: DS is for who asks for proofs.
+        answer.authorities.extend(self.rrset_records(&referral.cut, referral.ns));
+        for glue in &referral.glue {
+            let records = glue.set.data().iter().map(|data| (glue.set.ttl(), data.clone().into()));
+            answer.additionals.push(answer.additional_sets.len());
+            answer.additional_sets.push(AdditionalSet {
+                owner: self.owner_name(glue.owner),
+                records: records.collect(),
+            });
+        }
+        answer.requires_all_sections = true;
+    }
+
+    fn rrset_records(&self, owner: &Name, set: &zone::Rrset) -> Vec<AnswerRecord> {
+        let entry =
+            |data: &RData| AnswerRecord::new(self.owner_name(owner), set.ttl(), data.clone());
+        set.data().iter().map(entry).collect()
+    }
+
+    /// A name as an owner: the question's is told as it was spelled.
+    fn owner_name(&self, name: &Name) -> OwnerName {
+        if *name == self.question.name.to_name() {
+            return OwnerName::Question;
+        }
+        OwnerName::Named(name.into())
+    }
+
+    /// The Answer of a recursor.
+    pub(super) fn recursor_answer(&self, result: &UpstreamResult) -> Answer {
+        let upstream = match result {
+            UpstreamResult::Answered(upstream) => upstream,
+            UpstreamResult::Failed(failure) => {
+                let ede = Some(ExtendedErrorKind::UpstreamFailed(*failure));
+                return Answer { ede, ..Answer::empty(ResponseCode::ServFail) };
+            }
+        };
+        let UpstreamAnswer { rcode, answers, authorities, additionals, stale_for: stale } =
+            &**upstream;
+        let sets =
+            additionals.iter().map(|record| AdditionalSet::from(self.to_resource_record(record)));
+        Answer {
+            answers: answers.iter().map(|record| self.to_answer_record(record)).collect(),
+            authorities: authorities.iter().map(|record| self.to_answer_record(record)).collect(),
+            additional_sets: sets.collect(),
+            additionals: (0..additionals.len()).collect(),
+            ede: stale.map(|age| ExtendedErrorKind::stale(age, *rcode)),
+            ..Answer::empty(*rcode)
+        }
+    }
+
+    /// The Answer of a server, which is ours: it has the whole catalog, and this agent only parts of it.
+    pub(super) fn server_answer(&self, result: &UpstreamResult) -> Answer {
+        let UpstreamResult::Answered(upstream) = result else {
+            return Answer {
+                ede: Some(ExtendedErrorKind::NoServer),
+                ..Answer::empty(ResponseCode::ServFail)
+            };
+        };
+        let cname_target = self.unresolved_cname(upstream);
+        let answer =
+            Answer { is_authoritative: true, cname_target, ..self.recursor_answer(result) };
+        if matches!(self.target.zone, MatchedZone::Unloaded(_)) {
+            return self.dynamic_zone_answer(answer);
+        }
+        // One from before says its own age.
+        Answer { is_from_catalog: upstream.stale_for.is_none(), ..answer }
+    }
+
+    /// What a server says of a dynamic zone. This agent follows an alias into the catalog by itself, so that the service
+    /// is answered by this agent's rights, and from what it holds while no server is there.
+    fn dynamic_zone_answer(&self, mut upstream: Answer) -> Answer {
+        let catalog_cname = upstream.answers.iter().enumerate().find_map(|(at, entry)| {
+            let name = entry.record.data.cname_target().filter(|name| self.is_in_catalog(name))?;
+            Some((at, name.clone()))
+        });
+        if let Some((at, name)) = catalog_cname.filter(|_| self.question.should_follow_cnames()) {
+            upstream.answers.truncate(at + 1);
+            return Answer {
+                cname_target: Some(name),
+                ede: upstream.ede,
+                ..Answer::authoritative(upstream.answers)
+            };
+        }
+        let is_ns = |entry: &AnswerRecord| matches!(entry.record.data.to_rdata(), RData::NS(_));
+        let is_referral = upstream.authorities.iter().any(is_ns);
+        let is_authoritative = !is_referral || !upstream.answers.is_empty();
+        Answer { is_authoritative, requires_all_sections: is_referral, ..upstream }
+    }
+
+    fn is_in_catalog(&self, name: &Name) -> bool {
+        QName::parse(WireName::from(name).bytes()).is_some_and(|name| {
+            matches!(
+                MatchedZone::longest_match(&name, name.label_count(), self.context),
+                MatchedZone::Domain(_)
+            )
+        })
+    }
+
+    /// Where a server's aliases lead that it has not followed: it asks no recursor on behalf of others.
+    fn unresolved_cname(
+        &self,
+        UpstreamAnswer { rcode, answers, authorities, .. }: &UpstreamAnswer,
+    ) -> Option<Name> {
+        let RData::CNAME(target) = &answers.last()?.data else { return None };
+        let is_unresolved = *rcode == ResponseCode::NoError
+            && authorities.is_empty()
+            && answers.len() < DNS_CNAME_CHAIN_MAX
+            && answers.iter().all(|record| record.name != target.0);
+        (is_unresolved && self.question.should_follow_cnames()).then(|| target.0.clone())
+    }
+
+    fn to_answer_record(&self, record: &Record) -> AnswerRecord {
+        AnswerRecord { record: self.to_resource_record(record), address_glue: None, txt_glue: None }
+    }
+
+    fn to_resource_record(&self, record: &Record) -> ResourceRecord {
+        let (owner, ttl) = (self.owner_name(&record.name), Ttl(record.ttl));
+        ResourceRecord { owner, ttl, data: record.data.clone().into() }
+    }
+}

@@ -1,0 +1,174 @@
+//! Target × a View that does not have it → what somebody else is asked, and what they say: servers, at an agent that is
+//! none, and the servers of other datacenters.
+//!
+//! An agent that is no server holds the services and nodes that it was asked for (`remote`). It never denies a name because it does
+//! not hold it.
+
+use hickory_proto::op::ResponseCode;
+use lictor_base::model::dns_config::STALE_AGE_MIN;
+use lictor_base::model::name::{NodeName, ServiceName};
+use lictor_base::model::service::CONSUL_SERVICE;
+use lictor_state::catalog::ExcerptKey;
+
+use crate::responder::QueryContext;
+use crate::responder::question::QuestionSection;
+use crate::responder::reason::{ExtendedErrorKind, NxDomainReason};
+use crate::responder::resolve::{self, DnsClient, LookupOutcome};
+use crate::responder::target::{InvalidNameReason, NameKind, Target};
+use crate::responder::upstream::{ExcerptMiss, PendingLookup, UpstreamResult};
+
+/// What stands against an answer from the View; nothing where the View has all that it takes.
+pub(super) fn resolve_uncached<'k>(
+    question: &QuestionSection<'_>,
+    target: &Target<'k>,
+    client: DnsClient,
+    context: &QueryContext<'k>,
+) -> Option<LookupOutcome<'k>> {
+    let view = context.view;
+    let is_covered = match &target.kind {
+        NameKind::Apex | NameKind::NameServer => view.covers_service(CONSUL_SERVICE),
+        NameKind::Service { name, .. } | NameKind::Instance { service: name, .. } => {
+            view.covers_service(name)
+        }
+        NameKind::Node { name } => view.covers_node(name),
+        NameKind::Query { .. } | NameKind::ServiceTypes => {
+            return Some(query_server(question, client, context));
+        }
+        NameKind::Network(_)
+        | NameKind::Supernet
+        | NameKind::Empty
+        | NameKind::BrowseDomain
+        | NameKind::Resolver
+        | NameKind::Addresses(_)
+        | NameKind::Reverse(_)
+        | NameKind::InDatacenter { .. }
+        | NameKind::Absent(_)
+        | NameKind::Elsewhere => true,
+    };
+    if is_covered {
+        return None;
+    }
+    // Nobody can register another name, so that the View's "no" is right.
+    let key = excerpt_key(target)?;
+    match context.upstream.excerpt_miss(&key) {
+        None => Some(LookupOutcome::Pending(PendingLookup::Excerpt(key))),
+        Some(ExcerptMiss::NotFound) => None,
+        Some(ExcerptMiss::TooLarge) => Some(query_server(question, client, context)),
+        Some(ExcerptMiss::Failed) => Some(LookupOutcome::NotReady(ExtendedErrorKind::NoServer)),
+    }
+}
+
+/// The part of the catalog that a name is about.
+fn excerpt_key(target: &Target<'_>) -> Option<ExcerptKey> {
+    match &target.kind {
+        NameKind::Node { name } => NodeName::new(name).ok().map(ExcerptKey::Node),
+        NameKind::Service { name, .. } | NameKind::Instance { service: name, .. } => {
+            ServiceName::new(name).ok().map(ExcerptKey::Service)
+        }
+        _ => ServiceName::new(CONSUL_SERVICE).ok().map(ExcerptKey::Service),
+    }
+}
+
+/// Looks up who has an address: a server says it, or else recursors, since most addresses are somebody else's.
+pub(super) fn resolve_reverse<'k>(
+    question: &QuestionSection<'_>,
+    client: DnsClient,
+    context: &QueryContext<'k>,
+) -> LookupOutcome<'k> {
+    let from_server = query_server(question, client, context);
+    let (is_found, is_failed) = match &from_server {
+        LookupOutcome::FromServer(UpstreamResult::Answered(answer)) => {
+            (!answer.answers.is_empty(), answer.stale_for.is_some())
+        }
+        LookupOutcome::FromServer(UpstreamResult::Failed(_)) => (false, true),
+        _ => (true, false),
+    };
+    if is_found || !context.config.is_recursive || !client.recursion_desired {
+        return from_server;
+    }
+    match resolve::resolve_via_recursors(question, client, context) {
+        // The address may be one of ours, which others do not know.
+        LookupOutcome::FromRecursor(UpstreamResult::Answered(answer))
+            if is_failed && answer.answers.is_empty() =>
+        {
+            from_server
+        }
+        outcome => outcome,
+    }
+}
+
+/// Looks up a name of a dynamic zone. Where no server says it, recursors may have it from a secondary; their "no" does
+/// not count.
+pub(super) fn resolve_in_dynamic_zone<'k>(
+    question: &QuestionSection<'_>,
+    client: DnsClient,
+    context: &QueryContext<'k>,
+) -> LookupOutcome<'k> {
+    let from_server = query_server(question, client, context);
+    if !matches!(from_server, LookupOutcome::FromServer(UpstreamResult::Failed(_))) {
+        return from_server;
+    }
+    let from_recursor = resolve::resolve_via_recursors(question, client, context);
+    match &from_recursor {
+        LookupOutcome::FromRecursor(UpstreamResult::Answered(answer))
+            if answer.rcode == ResponseCode::NoError =>
+        {
+            from_recursor
+        }
+        LookupOutcome::Pending(_) => from_recursor,
+        _ => from_server,
+    }
+}
+
+/// Whether another datacenter is to be asked about a name of its own.
+pub(super) fn is_in_remote_datacenter(target: &Target<'_>, context: &QueryContext<'_>) -> bool {
+    match &target.kind {
+        NameKind::InDatacenter { name, otherwise: fallback } => {
+            is_datacenter_reachable(name, *fallback, context)
+        }
+        _ => false,
+    }
+}
+
+fn is_datacenter_reachable(
+    datacenter: &str,
+    fallback: InvalidNameReason,
+    context: &QueryContext<'_>,
+) -> bool {
+    // `host.consul` is hardly ever a datacenter, but what resolvers make of `host`. While no server can be asked, they
+    // must not wait for that.
+    let is_cut_off = !context.view.is_complete() && STALE_AGE_MIN <= context.age;
+    context.upstream.can_reach_datacenter(datacenter)
+        && !(fallback == InvalidNameReason::Form && is_cut_off)
+}
+
+/// What a datacenter says of its own name. If there is no such datacenter, the name cannot exist.
+pub(super) fn resolve_in_datacenter<'k>(
+    question: &QuestionSection<'_>,
+    (datacenter, fallback): (&str, InvalidNameReason),
+    client: DnsClient,
+    context: &QueryContext<'k>,
+) -> LookupOutcome<'k> {
+    if !is_datacenter_reachable(datacenter, fallback, context) {
+        return LookupOutcome::NxDomain(NxDomainReason::InvalidName(fallback));
+    }
+    let upstream_query = client.to_upstream_query(question);
+    match context.upstream.server_result(&upstream_query) {
+        Some(result) => LookupOutcome::FromServer(result),
+        None => {
+            LookupOutcome::Pending(PendingLookup::Datacenter(datacenter.to_owned(), upstream_query))
+        }
+    }
+}
+
+pub(super) fn query_server<'k>(
+    question: &QuestionSection<'_>,
+    client: DnsClient,
+    context: &QueryContext<'k>,
+) -> LookupOutcome<'k> {
+    let upstream_query = client.to_upstream_query(question);
+    match context.upstream.server_result(&upstream_query) {
+        Some(result) => LookupOutcome::FromServer(result),
+        None => LookupOutcome::Pending(PendingLookup::Server(upstream_query)),
+    }
+}

@@ -1,0 +1,171 @@
+//! Words ⇄ bytes of fields that DNSSEC's signatures and denials brought (RFC 4034 §3.2, RFC 5155 §3.3).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use data_encoding::BASE32_DNSSEC;
+use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time};
+
+use crate::zone::field::TokenCursor;
+use crate::zone::lexer::{ZoneSyntaxError, ZoneToken};
+use crate::zone::{layout, presentation, rare_fields, token};
+
+/// Adds the number of a type that is written as a word.
+pub(super) fn put_type(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+    let invalid = || {
+        ZoneSyntaxError::new(token.offset, format!("`{}` is no type", token::abbreviate(token.raw)))
+    };
+    wire.extend(layout::parse_type_code(token.raw).ok_or_else(invalid)?.to_be_bytes());
+    Ok(())
+}
+
+/// Adds types as bits, in windows of 256 (RFC 4034 §4.1.2).
+pub(super) fn put_type_bitmap(
+    tokens: &mut TokenCursor<'_, '_>,
+    wire: &mut Vec<u8>,
+) -> Result<(), ZoneSyntaxError> {
+    let mut windows: BTreeMap<u8, BTreeSet<u16>> = BTreeMap::new();
+    while let Some(token) = tokens.next() {
+        let type_code = layout::parse_type_code(token.raw).ok_or_else(|| {
+            ZoneSyntaxError::new(
+                token.offset,
+                format!("`{}` is no type", token::abbreviate(token.raw)),
+            )
+        })?;
+        let [window, low] = type_code.to_be_bytes();
+        windows.entry(window).or_default().insert(low.into());
+    }
+    for (window, types) in windows {
+        let mut bits = Vec::new();
+        rare_fields::put_bitmap(&types, &mut bits);
+        wire.push(window);
+        put_length_prefixed(&bits, wire);
+    }
+    Ok(())
+}
+
+/// Adds a moment: `YYYYMMDDHHmmSS`, or seconds since 1970.
+pub(super) fn put_timestamp(
+    token: ZoneToken<'_>,
+    wire: &mut Vec<u8>,
+) -> Result<(), ZoneSyntaxError> {
+    let seconds = match token.raw.len() {
+        14 => parse_timestamp(token.raw),
+        _ => token.raw.parse::<u32>().ok().filter(|_| !token.raw.starts_with('+')),
+    };
+    let seconds = seconds.ok_or_else(|| {
+        let text = format!("`{}` is no moment", token::abbreviate(token.raw));
+        ZoneSyntaxError::new(token.offset, text).hint("write `YYYYMMDDHHmmSS`")
+    })?;
+    wire.extend(seconds.to_be_bytes());
+    Ok(())
+}
+
+fn parse_timestamp(text: &str) -> Option<u32> {
+    let part = |from: usize, to: usize| {
+        let digits = text.get(from..to)?;
+        digits.parse::<u16>().ok().filter(|_| digits.bytes().all(|digit| digit.is_ascii_digit()))
+    };
+    let two_digits = |from: usize| part(from, from + 2).and_then(|part| u8::try_from(part).ok());
+    let month = Month::try_from(two_digits(4)?).ok()?;
+    let date = Date::from_calendar_date(part(0, 4)?.into(), month, two_digits(6)?).ok()?;
+    let time = Time::from_hms(two_digits(8)?, two_digits(10)?, two_digits(12)?).ok()?;
+    let seconds = PrimitiveDateTime::new(date, time).assume_utc().unix_timestamp();
+    // RFC 4034 §3.1.5: beyond 2106 the numbers begin anew.
+    u32::try_from(seconds.rem_euclid(1 << 32)).ok()
+}
+
+/// What [`put_timestamp`] wrote, as `YYYYMMDDHHmmSS`.
+pub(super) fn format_timestamp(seconds: u32) -> String {
+    let Ok(at) = OffsetDateTime::from_unix_timestamp(seconds.into()) else {
+        return seconds.to_string();
+    };
+    let (year, month, day) = (at.year(), u8::from(at.month()), at.day());
+    let (hour, minute, second) = at.to_hms();
+    format!("{year:04}{month:02}{day:02}{hour:02}{minute:02}{second:02}")
+}
+
+/// Adds a salt in hexadecimal digits with its length before it; `-` is none.
+pub(super) fn put_salt(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+    let salt = match token.raw {
+        "-" => Some(Vec::new()),
+        digits => presentation::decode_hex(digits.as_bytes()),
+    };
+    let invalid = || {
+        ZoneSyntaxError::new(token.offset, format!("`{}` is no salt", token::abbreviate(token.raw)))
+    };
+    put_length_prefixed(
+        &salt.filter(|salt| !token.raw.is_empty() && salt.len() < 256).ok_or_else(invalid)?,
+        wire,
+    );
+    Ok(())
+}
+
+/// What [`put_salt`] wrote.
+pub(super) fn format_salt(wire: &[u8]) -> Option<String> {
+    let (_, salt) = wire.split_first()?;
+    Some(if salt.is_empty() { "-".to_owned() } else { presentation::encode_hex(salt) })
+}
+
+/// Adds a hash in base 32 with its length before it.
+pub(super) fn put_hash(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
+    let hash = BASE32_DNSSEC.decode(token.raw.to_ascii_lowercase().as_bytes()).ok();
+    let invalid = || {
+        ZoneSyntaxError::new(token.offset, format!("`{}` is no hash", token::abbreviate(token.raw)))
+    };
+    put_length_prefixed(
+        &hash.filter(|hash| (1..256).contains(&hash.len())).ok_or_else(invalid)?,
+        wire,
+    );
+    Ok(())
+}
+
+/// What [`put_hash`] wrote.
+pub(super) fn format_hash(wire: &[u8]) -> Option<String> {
+    wire.split_first().map(|(_, hash)| BASE32_DNSSEC.encode(hash))
+}
+
+fn put_length_prefixed(bytes: &[u8], wire: &mut Vec<u8>) {
+    wire.push(u8::try_from(bytes.len()).unwrap_or(u8::MAX));
+    wire.extend(bytes);
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::zone::presentation;
+
+    const RRSIG: u16 = 46;
+
+    const NSEC: u16 = 47;
+
+    const NSEC3: u16 = 50;
+
+    const NSEC3PARAM: u16 = 51;
+
+    #[track_caller]
+    fn check(type_code: u16, hex: &str, expected: &str) {
+        let digits: Vec<u8> = hex.bytes().filter(|byte| *byte != b' ').collect();
+        let byte = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap();
+        let wire: Vec<u8> = digits.chunks(2).map(byte).collect();
+        assert_eq!(presentation::format_rdata(type_code, &wire), expected);
+    }
+
+    #[test]
+    fn dnssec_rdata_is_formatted_like_other_tools() {
+        check(
+            RRSIG,
+            "0001 0d 02 00000e10 662c0b00 66000000 3039 076578616d706c6500 aabb",
+            "A 13 2 3600 20240426201352 20240324102712 12345 example. qrs=",
+        );
+        check(NSEC, "0161076578616d706c6500 0006400000000003", "a.example. A RRSIG NSEC");
+        check(NSEC, "00", ".");
+        check(NSEC, "00 0000", r"\# 3 000000");
+        check(
+            NSEC3,
+            "01 01 000c 04 aabbccdd 14 174eb2409fe28bcb4887a1836f957f0a8425e27b 000140",
+            "1 1 12 AABBCCDD 2t7b4g4vsa5smi47k61mv5bv1a22bojr A",
+        );
+        check(NSEC3PARAM, "01 00 0000 00", "1 0 0 -");
+        check(NSEC3PARAM, "01 00 0000 00 00", r"\# 6 010000000000");
+        check(RRSIG, "0001", r"\# 2 0001");
+    }
+}

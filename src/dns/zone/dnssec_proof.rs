@@ -1,0 +1,219 @@
+//! Found → what proves it to who asks for that (DO): signatures, and denials of names and types (RFC 4035 §3.1,
+//! RFC 5155 §7.2). The zone was signed by another program; nothing is signed here.
+
+use std::borrow::Cow;
+
+use hickory_proto::rr::{Name, RData, RecordType};
+use lictor_base::model::number::Ttl;
+
+use crate::zone::field;
+use crate::zone::lookup::{NameMatch, StaticZone, ZoneAnswer, ZoneOutcome, name_suffix};
+use crate::zone::nsec_chain::{NsecChain, NsecLink};
+use crate::zone::rrset::{NodeRrsets, Rrset};
+use crate::zone::tree::labels_from_root;
+
+/// Records that prove what a zone says; none where the zone is not signed.
+#[derive(Clone, Debug, Default)]
+pub struct DnssecProof<'z> {
+    /// For the answer section.
+    pub answers: Vec<ProofRecord<'z>>,
+    /// For the authority section.
+    pub authorities: Vec<ProofRecord<'z>>,
+}
+
+#[derive(Clone, Debug)]
+pub struct ProofRecord<'z> {
+    pub owner: Name,
+    /// The record's TTL.
+    pub ttl: Ttl,
+    /// RRSIG, NSEC, NSEC3 or DS.
+    pub data: &'z RData,
+}
+
+impl StaticZone {
+    /// Whether the zone has an NSEC or NSEC3 chain.
+    #[must_use]
+    pub fn is_signed(&self) -> bool {
+        self.nsec_chain().is_some()
+    }
+
+    /// What proves that a lookup found the truth.
+    #[must_use]
+    pub fn dnssec_proof<'z>(&'z self, answer: &ZoneAnswer<'z>) -> DnssecProof<'z> {
+        let mut proof = DnssecProof::default();
+        let Some(chain) = self.nsec_chain() else { return proof };
+        let mut builder = ProofBuilder { zone: self, chain, proof: &mut proof };
+        for step in &answer.cname_chain {
+            // RFC 6672 §5.3.1: a CNAME that a DNAME made is proved by that one's signature.
+            if let Cow::Borrowed(data) = step.data {
+                builder.prove_rrset(&step.owner, data.record_type());
+            }
+        }
+        let name = &answer.name;
+        match &answer.outcome {
+            ZoneOutcome::Data(set) => builder.prove_rrset(name, set.record_type()),
+            ZoneOutcome::NoData => {
+                builder.add_soa_signatures();
+                match self.locate(name) {
+                    NameMatch::Wildcard(_) => builder.prove_nxdomain(name),
+                    NameMatch::Exact(_)
+                    | NameMatch::Delegated(_)
+                    | NameMatch::Dname { .. }
+                    | NameMatch::NotFound => {
+                        builder.prove_nodata(name);
+                    }
+                }
+            }
+            ZoneOutcome::NxDomain => {
+                builder.add_soa_signatures();
+                builder.prove_nxdomain(name);
+            }
+            ZoneOutcome::Referral(referral) => match referral.ds {
+                Some(ds) => builder.prove_delegation(&referral.cut, ds),
+                None => builder.prove_nodata(&referral.cut),
+            },
+            ZoneOutcome::OutOfZone | ZoneOutcome::NameTooLong | ZoneOutcome::ChainOnly => {}
+        }
+        proof
+    }
+}
+
+struct ProofBuilder<'z, 'p> {
+    zone: &'z StaticZone,
+    chain: &'z NsecChain,
+    proof: &'p mut DnssecProof<'z>,
+}
+
+impl<'z> ProofBuilder<'z, '_> {
+    /// A set is as the zone's owner signed it.
+    fn prove_rrset(&mut self, owner: &Name, record_type: RecordType) {
+        if record_type == RecordType::NSEC {
+            if let Some((link, true)) = self.chain.find_covering(owner) {
+                self.proof.answers.extend(signatures(
+                    &link.rrsets,
+                    record_type,
+                    owner,
+                    link.ttl(record_type),
+                ));
+            }
+            return;
+        }
+        let (sets, is_expanded) = match self.zone.locate(owner) {
+            NameMatch::Exact(node) => (&node.value, false),
+            NameMatch::Wildcard(node) => (&node.value, true),
+            NameMatch::Delegated(cut) => (&cut.node.value, false),
+            NameMatch::Dname { .. } | NameMatch::NotFound => return,
+        };
+        let ttl = sets.get(record_type).map_or(Ttl(0), Rrset::ttl);
+        self.proof.answers.extend(signatures(sets, record_type, owner, ttl));
+        // RFC 4035 §3.1.3.3, RFC 5155 §7.2.6: the wildcard stands for it only where it is not there itself.
+        if is_expanded && self.chain.is_nsec3() {
+            self.add_covering_nsec(&name_suffix(owner, self.closest_encloser_labels(owner) + 1));
+        } else if is_expanded {
+            self.add_covering_nsec(owner);
+        }
+    }
+
+    /// The SOA of a "no".
+    fn add_soa_signatures(&mut self) {
+        let (apex, ttl) = (self.zone.apex(), self.zone.negative_ttl());
+        let signatures = signatures(&self.zone.tree().value, RecordType::SOA, apex, ttl);
+        self.proof.authorities.extend(signatures);
+    }
+
+    /// A delegated zone is signed, and by whom.
+    fn prove_delegation(&mut self, cut: &Name, ds: &'z Rrset) {
+        let record = |data| ProofRecord { owner: cut.clone(), ttl: ds.ttl(), data };
+        self.proof.authorities.extend(ds.data().iter().map(record));
+        if let NameMatch::Delegated(at) = self.zone.locate(cut) {
+            let signatures = signatures(&at.node.value, RecordType::DS, cut, ds.ttl());
+            self.proof.authorities.extend(signatures);
+        }
+    }
+
+    /// Neither the name is there, nor a wildcard that has what was asked for (RFC 4035 §3.1.3.2 and §3.1.3.4).
+    fn prove_nxdomain(&mut self, name: &Name) {
+        let encloser = name_suffix(name, self.closest_encloser_labels(name));
+        if self.chain.is_nsec3() {
+            self.prove_closest_encloser(name);
+        } else {
+            self.add_covering_nsec(name);
+        }
+        let wildcard = Name::from_labels(std::iter::once(&b"*"[..]).chain(encloser.iter()));
+        if let Ok(wildcard) = wildcard {
+            self.add_covering_nsec(&wildcard);
+        }
+    }
+
+    /// The name is there, and has no such type (RFC 4035 §3.1.3.1).
+    fn prove_nodata(&mut self, name: &Name) {
+        match self.chain.find_covering(name) {
+            // RFC 5155 §7.2.4: unsigned delegations may have been left out.
+            Some((_, false)) if self.chain.is_nsec3() => self.prove_closest_encloser(name),
+            // The one before a name without records says that only names below it follow.
+            Some((link, _)) => self.add_nsec(link),
+            None => {}
+        }
+    }
+
+    /// Which name above is there, and that the next one towards the name is not (RFC 5155 §7.2.1).
+    fn prove_closest_encloser(&mut self, name: &Name) {
+        let apex = self.zone.apex().iter().len();
+        let deepest = self.closest_encloser_labels(name).min(name.iter().len().saturating_sub(1));
+        for labels in (apex..=deepest).rev() {
+            if let Some((link, true)) = self.chain.find_covering(&name_suffix(name, labels)) {
+                self.add_nsec(link);
+                self.add_covering_nsec(&name_suffix(name, labels + 1));
+                return;
+            }
+        }
+    }
+
+    /// Adds what says of a name whether it is there.
+    fn add_covering_nsec(&mut self, name: &Name) {
+        if let Some((link, _)) = self.chain.find_covering(name) {
+            self.add_nsec(link);
+        }
+    }
+
+    fn add_nsec(&mut self, link: &'z NsecLink) {
+        let record_type = if self.chain.is_nsec3() { RecordType::NSEC3 } else { RecordType::NSEC };
+        let Some(set) = link.rrsets.get(record_type) else { return };
+        let (owner, ttl) = (&link.owner, set.ttl());
+        let authorities = &mut self.proof.authorities;
+        if authorities.iter().any(|it| it.owner == *owner && it.data.record_type() == record_type) {
+            return;
+        }
+        authorities.extend(set.data().iter().map(|data| ProofRecord {
+            owner: owner.clone(),
+            ttl,
+            data,
+        }));
+        authorities.extend(signatures(&link.rrsets, record_type, owner, ttl));
+    }
+
+    /// Labels of the longest part of a name that is there.
+    fn closest_encloser_labels(&self, name: &Name) -> usize {
+        let apex = self.zone.apex().iter().len();
+        let mut node = self.zone.tree();
+        let below = labels_from_root(name).skip(apex).take_while(|label| {
+            let next = node.child(label);
+            node = next.unwrap_or(node);
+            next.is_some()
+        });
+        apex + below.count()
+    }
+}
+
+/// The signatures of a set, under the owner and with the TTL that the set is told with (RFC 4034 §3).
+fn signatures<'z>(
+    sets: &'z NodeRrsets,
+    record_type: RecordType,
+    owner: &Name,
+    ttl: Ttl,
+) -> impl Iterator<Item = ProofRecord<'z>> {
+    let all = sets.get(RecordType::RRSIG).map(Rrset::data).unwrap_or_default();
+    let covering =
+        all.iter().filter(move |data| field::type_covered(data) == Some(record_type.into()));
+    covering.map(move |data| ProofRecord { owner: owner.clone(), ttl, data })
+}

@@ -1,0 +1,122 @@
+//! NSEC or NSEC3 records of a signed zone → the one that speaks of a name (RFC 4034 §4, RFC 5155 §7).
+
+use data_encoding::BASE32_DNSSEC;
+use hickory_proto::rr::{Name, RData, RecordType};
+use lictor_base::model::limits::NSEC3_ITERATIONS_MAX;
+use lictor_base::model::number::Ttl;
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+
+use crate::zone::field;
+use crate::zone::rrset::{NodeRrsets, Rrset};
+
+/// The denials of a zone. They are no part of its tree: names of NSEC3 records are not there (RFC 5155 §7.2.8).
+#[derive(Clone, Debug)]
+pub(super) struct NsecChain {
+    /// In the order of their owners (RFC 4034 §6.1); at least one.
+    pub(super) links: Box<[NsecLink]>,
+    /// How names become owners, where those are hashes.
+    nsec3: Option<Nsec3Params>,
+}
+
+/// A denial with its signatures.
+#[derive(Clone, Debug)]
+pub(super) struct NsecLink {
+    /// A name, or its hash below the apex.
+    pub(super) owner: Name,
+    /// The NSEC or NSEC3 set, and the RRSIG set.
+    pub(super) rrsets: NodeRrsets,
+}
+
+/// What names are hashed with, beside SHA-1 (RFC 5155 §5).
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Nsec3Params {
+    /// How often a hash is hashed again.
+    iterations: u16,
+    /// What is added each time.
+    salt: Box<[u8]>,
+}
+
+impl NsecChain {
+    /// The chain that a zone's answers are proved by, of links in the order of their owners; nothing where it has
+    /// none, or none that this can follow.
+    pub(super) fn new(
+        links: impl IntoIterator<Item = NsecLink>,
+        apex: &Name,
+        parameters: Option<&Rrset>,
+    ) -> Option<Self> {
+        let mut links: Vec<NsecLink> =
+            links.into_iter().filter(|it| apex.zone_of(&it.owner)).collect();
+        let is_nsec =
+            links.iter().any(|link| link.owner == *apex && link.has_type(RecordType::NSEC));
+        // RFC 5155 §4.1.2: only parameters without flags are in use.
+        let in_use = |data| Nsec3Params::from_rdata(data).filter(|(flags, _)| *flags == 0);
+        let parameters = || Some(parameters?.data().iter().find_map(in_use)?.1);
+        let nsec3 = if is_nsec { None } else { Some(parameters()?) };
+        links.retain(|link| match &nsec3 {
+            None => link.has_type(RecordType::NSEC),
+            Some(nsec3) => link.rrsets.get(RecordType::NSEC3).is_some_and(|set| {
+                set.data()
+                    .iter()
+                    .any(|data| Nsec3Params::from_rdata(data).is_some_and(|it| it.1 == *nsec3))
+            }),
+        });
+        (!links.is_empty()).then(|| Self { links: links.into_boxed_slice(), nsec3 })
+    }
+
+    /// Whether owners are hashes.
+    pub(super) fn is_nsec3(&self) -> bool {
+        self.nsec3.is_some()
+    }
+
+    /// The link at a name, or the one before it, which says that nothing is in between; and whether it is the former.
+    pub(super) fn find_covering(&self, name: &Name) -> Option<(&NsecLink, bool)> {
+        let hashed = match &self.nsec3 {
+            Some(nsec3) => Some(nsec3.hashed_owner(name, &self.links.first()?.owner.base_name())?),
+            None => None,
+        };
+        let key = hashed.as_ref().unwrap_or(name);
+        let after = self.links.partition_point(|link| link.owner <= *key);
+        // The last link leads around to the first.
+        let link = self.links.get(after.checked_sub(1).unwrap_or(self.links.len() - 1))?;
+        Some((link, link.owner == *key))
+    }
+}
+
+impl NsecLink {
+    /// The TTL of one of its sets.
+    pub(super) fn ttl(&self, record_type: RecordType) -> Ttl {
+        self.rrsets.get(record_type).map_or(Ttl(0), Rrset::ttl)
+    }
+
+    fn has_type(&self, record_type: RecordType) -> bool {
+        self.rrsets.get(record_type).is_some()
+    }
+}
+
+impl Nsec3Params {
+    /// The flags of NSEC3 or NSEC3PARAM data, and what it says of hashes, if they are SHA-1.
+    fn from_rdata(data: &RData) -> Option<(u8, Self)> {
+        let ([algorithm, flags, high, low, length], rest) =
+            field::opaque_rdata(data)?.split_first_chunk::<5>()?;
+        let iterations = u16::from_be_bytes([*high, *low]);
+        let is_supported = *algorithm == 1 && iterations <= NSEC3_ITERATIONS_MAX;
+        let salt = rest.get(..usize::from(*length))?;
+        is_supported.then(|| (*flags, Self { iterations, salt: salt.into() }))
+    }
+
+    /// The owner of a name's NSEC3 record (RFC 5155 §5).
+    fn hashed_owner(&self, name: &Name, apex: &Name) -> Option<Name> {
+        let mut bytes = Vec::new();
+        for label in name {
+            bytes.push(u8::try_from(label.len()).ok()?);
+            bytes.extend(label.iter().map(u8::to_ascii_lowercase));
+        }
+        bytes.push(0);
+        for _ in 0..=self.iterations {
+            bytes.extend(&*self.salt);
+            bytes = digest(&SHA1_FOR_LEGACY_USE_ONLY, &bytes).as_ref().to_vec();
+        }
+        let label = BASE32_DNSSEC.encode(&bytes);
+        Name::from_labels(std::iter::once(label.as_bytes()).chain(apex.iter())).ok()
+    }
+}

@@ -1,0 +1,193 @@
+//! A record's data → whether secondaries take it. BIND and Knot read more of a record than its form, and refuse a whole
+//! zone for one record that breaks a rule of its type, so an update must not add such a record.
+
+use crate::zone::layout::RdataField as F;
+use crate::zone::naptr_regexp::is_valid_naptr_regexp;
+use crate::zone::{loc, svc_params, wire};
+
+/// Whether data that [`decode_rdata`](crate::zone::decode_rdata) takes keeps the other rules of its type.
+#[must_use]
+pub fn is_valid_rdata(type_code: u16, wire: &[u8]) -> bool {
+    let is_digits = |text: &[u8]| text.iter().all(u8::is_ascii_digit);
+    match (type_code, wire) {
+        (CAA, [_, length, rest @ ..]) => {
+            rest.iter().take(usize::from(*length)).all(u8::is_ascii_alphanumeric)
+        }
+        (SVCB | HTTPS, [_, _, rest @ ..]) => {
+            wire::split_name(rest).is_some_and(|(_, rest)| svc_params::are_valid(rest))
+        }
+        (NAPTR, [_, _, _, _, strings @ ..]) => {
+            third_string(strings).is_some_and(is_valid_naptr_regexp)
+        }
+        (SSHFP, [_, hash, digest @ ..]) => has_digest_length(*hash, digest, &[(1, 20), (2, 32)]),
+        (DS | CDS | TA | DLV, [_, _, _, hash, digest @ ..]) => {
+            has_digest_length(*hash, digest, &[(1, 20), (2, 32), (4, 48)])
+        }
+        (ZONEMD, [_, _, _, _, _, hash, digest @ ..]) => {
+            12 <= digest.len() && has_digest_length(*hash, digest, &[(1, 48), (2, 64)])
+        }
+        // RFC 2535 §3.1.2: these flags say that there is no key. RFC 2931 §3: such a SIG signs the message.
+        (KEY, [0xC0..=0xFF, ..]) | (SIG, [0, 0, ..]) => false,
+        // RFC 4034 §A.1.1: the key of a private algorithm begins with its name.
+        (KEY | DNSKEY | CDNSKEY, [_, _, _, algorithm, key @ ..])
+        | (RKEY, [0, 0, _, algorithm, key @ ..]) => {
+            !key.is_empty() && (*algorithm != 253 || wire::split_name(key).is_some())
+        }
+        // A size of 0 has no exponent.
+        (LOC, [0, rest @ ..]) => {
+            loc::format_loc(wire).is_some() && !rest.iter().take(3).any(|it| (1..16).contains(it))
+        }
+        (APL, _) => is_valid_apl(wire),
+        (IPSECKEY, [_, gateway_type, 1..=255, rest @ ..]) => {
+            skip_gateway(*gateway_type, rest).is_some_and(|key| !key.is_empty())
+        }
+        (AMTRELAY, [_, gateway_type, rest @ ..]) => {
+            3 < gateway_type & 0x7F
+                || skip_gateway(gateway_type & 0x7F, rest).is_some_and(<[u8]>::is_empty)
+        }
+        (HIP, [tag @ 1..=255, _, high, low, rest @ ..]) => {
+            let key = usize::from(u16::from_be_bytes([*high, *low]));
+            let servers = rest.get(usize::from(*tag) + key..);
+            0 < key && servers.is_some_and(|names| wire::is_list_of(F::Name, names))
+        }
+        (A6, [prefix @ 0..=128, rest @ ..]) => is_valid_a6(*prefix, rest),
+        // A list of bits does not end with an empty byte.
+        (WKS, [_, _, _, _, _, bits @ ..]) => bits.len() <= 8_192 && bits.last() != Some(&0),
+        (CSYNC, [_, _, _, _, _, _, windows @ ..]) => is_bitmap_trimmed(windows),
+        (NXT, _) => wire::split_name(wire).is_some_and(|(_, bits)| {
+            bits.len() <= 16 && bits.last() != Some(&0) && bits.first() < Some(&0x80)
+        }),
+        (X25, [4..=255, address @ ..]) | (ATMA, [1, address @ ..]) => {
+            !address.is_empty() && is_digits(address)
+        }
+        (ISDN, _) => third_string(wire).is_none(),
+        // The data of these types has no other form than that above.
+        (A6 | AMTRELAY | HIP | IPSECKEY | LOC | RKEY | TA | X25, _) => false,
+        _ => opaque_type_fields(type_code).is_none_or(|fields| wire::matches_layout(fields, wire)),
+    }
+}
+
+/// Locates the names in data whose type has no fixed layout in the type table: the offset of a run of fields that
+/// contains all of them, and those fields.
+pub(super) fn embedded_names(type_code: u16, wire: &[u8]) -> Option<(usize, Vec<F>)> {
+    match (type_code, wire) {
+        (IPSECKEY, [_, 3, ..]) => Some((3, vec![F::Name])),
+        (AMTRELAY, [_, 3 | 0x83, ..]) => Some((2, vec![F::Name])),
+        (A6, [prefix @ 1..=128, ..]) => Some((1 + usize::from(16 - prefix / 8), vec![F::Name])),
+        (HIP, [tag, _, high, low, ..]) => {
+            let offset = 4 + usize::from(*tag) + usize::from(u16::from_be_bytes([*high, *low]));
+            // Names fill the rest, and each takes at least one byte.
+            Some((offset, vec![F::Name; wire.len().saturating_sub(offset)]))
+        }
+        _ => opaque_type_fields(type_code).map(|fields| (0, fields.to_vec())),
+    }
+}
+
+/// The fields of types that BIND knows, and that lictor reads and shows only as bytes.
+fn opaque_type_fields(type_code: u16) -> Option<&'static [F]> {
+    Some(match type_code {
+        NSAP_PTR => &[F::Name],
+        GPOS => &[F::String, F::String, F::String],
+        NULL | EID | NIMLOC | HHIT | BRID => &[F::Hex],
+        ATMA => &[F::U8("format"), F::Hex],
+        SINK => &[F::U8("meaning"), F::U8("coding"), F::U8("subcoding"), F::Text],
+        NINFO | RESINFO | WALLET => &[F::Strings],
+        TALINK => &[F::Name, F::Name],
+        DSYNC => &[F::Type, F::U8("scheme"), F::U16("port"), F::Name],
+        DOA => &[F::U32("enterprise"), F::U32("type"), F::U8("location"), F::String, F::Text],
+        _ => return None,
+    })
+}
+
+/// `lengths` are those of the hashes that are known.
+fn has_digest_length(hash: u8, digest: &[u8], lengths: &[(u8, usize)]) -> bool {
+    !digest.is_empty() && lengths.iter().all(|it| it.0 != hash || it.1 == digest.len())
+}
+
+fn third_string(wire: &[u8]) -> Option<&[u8]> {
+    let (length, rest) =
+        wire::skip_field(F::String, wire::skip_field(F::String, wire)?)?.split_first()?;
+    rest.get(..usize::from(*length))
+}
+
+/// RFC 3123 §4: a prefix is no longer than its address, whose zeros at the end are left out.
+fn is_valid_apl(mut wire: &[u8]) -> bool {
+    while let [_, family, bits, count, rest @ ..] = wire {
+        let Some((address, rest)) = rest.split_at_checked(usize::from(count & 0x7F)) else { break };
+        if address.last() == Some(&0) || *bits > if *family == 1 { 32 } else { 128 } {
+            break;
+        }
+        wire = rest;
+    }
+    wire.is_empty()
+}
+
+/// RFC 4025 §2.3, RFC 8777 §4.2.3.
+fn skip_gateway(gateway_type: u8, wire: &[u8]) -> Option<&[u8]> {
+    match gateway_type {
+        0 => Some(wire),
+        1 => wire::skip_field(F::Ipv4, wire),
+        2 => wire::skip_field(F::Ipv6, wire),
+        _ => wire::skip_field(F::Name, wire),
+    }
+}
+
+/// RFC 2874 §3.1.1: the bits of an address behind its prefix, and the name that has the prefix, if there is one.
+fn is_valid_a6(prefix: u8, wire: &[u8]) -> bool {
+    wire.split_at_checked(usize::from(16 - prefix / 8)).is_some_and(|(suffix, name)| {
+        suffix.first().is_none_or(|first| u32::from(prefix % 8) <= first.leading_zeros())
+            && wire::matches_layout(if prefix == 0 { &[] } else { &[F::Name] }, name)
+    })
+}
+
+/// Whether no window of type bits ends with an empty byte (RFC 4034 §4.1.2).
+fn is_bitmap_trimmed(mut windows: &[u8]) -> bool {
+    while let [_, length, rest @ ..] = windows
+        && let Some(([.., 1..=255], rest)) = rest.split_at_checked(usize::from(*length))
+    {
+        windows = rest;
+    }
+    windows.is_empty()
+}
+
+const NULL: u16 = 10;
+const WKS: u16 = 11;
+const X25: u16 = 19;
+const ISDN: u16 = 20;
+const NSAP_PTR: u16 = 23;
+const SIG: u16 = 24;
+const KEY: u16 = 25;
+const GPOS: u16 = 27;
+const LOC: u16 = 29;
+const NXT: u16 = 30;
+const EID: u16 = 31;
+const NIMLOC: u16 = 32;
+const ATMA: u16 = 34;
+const NAPTR: u16 = 35;
+const A6: u16 = 38;
+const SINK: u16 = 40;
+const APL: u16 = 42;
+const DS: u16 = 43;
+const SSHFP: u16 = 44;
+const IPSECKEY: u16 = 45;
+const DNSKEY: u16 = 48;
+const HIP: u16 = 55;
+const NINFO: u16 = 56;
+const RKEY: u16 = 57;
+const TALINK: u16 = 58;
+const CDS: u16 = 59;
+const CDNSKEY: u16 = 60;
+const CSYNC: u16 = 62;
+const ZONEMD: u16 = 63;
+const SVCB: u16 = 64;
+const HTTPS: u16 = 65;
+const DSYNC: u16 = 66;
+const HHIT: u16 = 67;
+const BRID: u16 = 68;
+const CAA: u16 = 257;
+const DOA: u16 = 259;
+const AMTRELAY: u16 = 260;
+const RESINFO: u16 = 261;
+const WALLET: u16 = 262;
+const TA: u16 = 32_768;
+const DLV: u16 = 32_769;

@@ -1,0 +1,89 @@
+//! Records that point at names → warnings of aliases, and of servers without an address.
+
+use hickory_proto::rr::{Name, RData, RecordType};
+
+use crate::zone::draft::DraftRrset;
+use crate::zone::source::{Diagnostic, DiagnosticList, SourceMark};
+use crate::zone::token::format_name;
+use crate::zone::tree::NameTree;
+use crate::zone::{StaticZone, ZoneOutcome, layout};
+
+/// The records of a zone that point at names which should have addresses.
+pub(super) struct RecordTargets(Vec<RecordTarget>);
+
+impl RecordTargets {
+    /// Those of a tree.
+    pub(super) fn from_tree(tree: &NameTree<Vec<DraftRrset>>) -> Self {
+        let mut found = Vec::new();
+        collect_targets(tree, &mut found);
+        Self(found)
+    }
+
+    /// Looks each target up in the zone that was made of the tree.
+    pub(super) fn check(&self, zone: &StaticZone, warnings: &mut DiagnosticList) {
+        for record in &self.0 {
+            check_target(zone, record, warnings);
+        }
+    }
+}
+
+/// A record that points at a name which should have an address.
+struct RecordTarget {
+    type_code: u16,
+    /// Whom it points at.
+    name: Name,
+    mark: SourceMark,
+}
+
+fn collect_targets(node: &NameTree<Vec<DraftRrset>>, found: &mut Vec<RecordTarget>) {
+    for set in &node.value {
+        for (data, mark) in &set.data {
+            let target = match data {
+                RData::NS(name) => &name.0,
+                RData::MX(mx) => &mx.exchange,
+                RData::SRV(srv) => &srv.target,
+                _ => continue,
+            };
+            found.push(RecordTarget {
+                type_code: set.type_code,
+                name: target.clone(),
+                mark: *mark,
+            });
+        }
+    }
+    for (_, child) in node.children() {
+        collect_targets(child, found);
+    }
+}
+
+/// Warns of a pointer that leads to an alias, or of a server without an address.
+fn check_target(zone: &StaticZone, record: &RecordTarget, warnings: &mut DiagnosticList) {
+    // `.` says that there is no such service (RFC 7505, RFC 2782).
+    if record.name.is_root() || !zone.covers(&record.name) {
+        return;
+    }
+    let (mnemonic, target) =
+        (layout::format_type_code(record.type_code), format_name(&record.name));
+    let found = zone.lookup(&record.name, RecordType::A);
+    // RFC 2181 §10.3, RFC 2782.
+    if !found.cname_chain.is_empty() {
+        let diagnostic =
+            Diagnostic::new(record.mark, format!("{mnemonic} points at the alias `{target}`"));
+        warnings.add(diagnostic.hint("name the host itself"));
+    } else if record.type_code == NS {
+        let has_address = match found.outcome {
+            ZoneOutcome::Referral(_) => zone.addresses(&record.name).next().is_some(),
+            ZoneOutcome::Data(_) => true,
+            _ => {
+                matches!(zone.lookup(&record.name, RecordType::AAAA).outcome, ZoneOutcome::Data(_))
+            }
+        };
+        if !has_address {
+            let diagnostic =
+                Diagnostic::new(record.mark, format!("the server `{target}` has no address here"));
+            warnings.add(diagnostic.hint("add its A or AAAA record"));
+        }
+    }
+}
+
+const NS: u16 = 2;

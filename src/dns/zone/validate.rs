@@ -1,0 +1,293 @@
+//! A draft → a zone, or what the records must not say of each other.
+
+use std::collections::HashSet;
+
+use hickory_proto::rr::{Name, RData, RecordType};
+use lictor_base::model::limits::NSEC3_ITERATIONS_MAX;
+use lictor_base::model::number::Ttl;
+
+use crate::zone::diagnostics::{RecordAnomaly, ZoneDiagnostics};
+use crate::zone::draft::{DraftRrset, SOA, ZoneDraft};
+use crate::zone::nsec_chain::{NsecChain, NsecLink};
+use crate::zone::rrset::NodeRrsets;
+use crate::zone::source::{Diagnostic, DiagnosticList, SourceMark};
+use crate::zone::targets::RecordTargets;
+use crate::zone::token::{format_labels, format_name};
+use crate::zone::tree::{NameTree, labels_from_root};
+use crate::zone::{StaticZone, layout};
+
+/// Checks a draft and makes the zone of it; none where something is wrong with it. Nothing is missed in a
+/// draft of which a part could not be read.
+pub(super) fn build_zone(
+    draft: ZoneDraft,
+    diagnostics: &mut ZoneDiagnostics,
+) -> Option<StaticZone> {
+    let is_complete = diagnostics.errors.is_empty();
+    let ZoneDraft { mut root, nsec_records: denials, apex, .. } = draft;
+    let Some((apex, soa)) = apex else {
+        if is_complete {
+            let diagnostic =
+                Diagnostic::new(SourceMark { source: 0, offset: 0 }, "the zone has no SOA");
+            diagnostics.errors.add(diagnostic.hint("begin it with the SOA record of its apex"));
+        }
+        return None;
+    };
+    let mut node = root.detach(labels_from_root(&apex));
+    let mut path: Vec<Vec<u8>> = Vec::new();
+    report_out_of_zone(&root, &mut path, diagnostics);
+    let has_ns = node.value.iter().any(|set| set.type_code == NS);
+    if is_complete && !has_ns {
+        let diagnostic =
+            Diagnostic::new(soa, format!("`{}` has an SOA but no NS", format_name(&apex)));
+        diagnostics.errors.add(diagnostic.hint("name the zone's servers at its apex: `@ NS ns1`"));
+    }
+    path.extend(labels_from_root(&apex).map(<[u8]>::to_vec));
+    let mut context = ValidationContext { apex_labels: path.len(), name_servers: HashSet::new() };
+    collect_name_servers(&node, true, &mut context.name_servers);
+    validate_subtree(&mut node, &mut path, Occlusion::None, &context, diagnostics);
+    if !diagnostics.errors.is_empty() {
+        return None;
+    }
+    let targets = RecordTargets::from_tree(&node);
+    // RFC 1035 §3.3.13: what a record without a TTL has.
+    let minimum = node.value.iter().flat_map(|set| &set.data).find_map(|(data, _)| match data {
+        RData::SOA(soa) => Some(Ttl(soa.minimum)),
+        _ => None,
+    });
+    let minimum = minimum.unwrap_or(Ttl(0));
+    let mut name_count = 0;
+    let tree = node.map(&mut |sets: Vec<DraftRrset>| {
+        name_count += usize::from(!sets.is_empty());
+        NodeRrsets::from_drafts(sets, minimum)
+    });
+    let has_denials = !denials.is_empty();
+    let links = denials
+        .into_iter()
+        .map(|(owner, sets)| NsecLink { owner, rrsets: NodeRrsets::from_drafts(sets, minimum) });
+    let chain = NsecChain::new(links, &apex, tree.value.get(RecordType::NSEC3PARAM));
+    if has_denials && chain.is_none() {
+        let message = "the zone's signatures are not told, since its denials are not whole";
+        let hint =
+            format!("sign it with NSEC, or NSEC3 of at most {NSEC3_ITERATIONS_MAX} iterations");
+        diagnostics.warnings.add(Diagnostic::new(soa, message).hint(hint));
+    }
+    let zone = StaticZone::new(apex, tree, chain, name_count)?;
+    targets.check(&zone, &mut diagnostics.warnings);
+    Some(zone)
+}
+
+/// Counts every record that is not below the apex.
+fn report_out_of_zone(
+    node: &NameTree<Vec<DraftRrset>>,
+    path: &mut Vec<Vec<u8>>,
+    diagnostics: &mut ZoneDiagnostics,
+) {
+    for set in &node.value {
+        report_anomaly(set, path, RecordAnomaly::OutOfZone, diagnostics);
+    }
+    for (label, child) in node.children() {
+        path.push(label.to_vec());
+        report_out_of_zone(child, path, diagnostics);
+        path.pop();
+    }
+}
+
+/// What holds for all names of a zone.
+struct ValidationContext {
+    /// Labels of the apex.
+    apex_labels: usize,
+    /// The names of its servers and of those that it delegates to.
+    name_servers: HashSet<Name>,
+}
+
+/// Collects the servers that the apex and its delegations name; those below a delegation are never named to anybody.
+fn collect_name_servers(
+    node: &NameTree<Vec<DraftRrset>>,
+    is_apex: bool,
+    servers: &mut HashSet<Name>,
+) {
+    let ns = node.value.iter().find(|set| set.type_code == NS);
+    for (data, _) in ns.iter().flat_map(|set| &set.data) {
+        if let RData::NS(server) = data {
+            servers.insert(server.0.clone());
+        }
+    }
+    if is_apex || ns.is_none() {
+        for (_, child) in node.children() {
+            collect_name_servers(child, false, servers);
+        }
+    }
+}
+
+/// What hides names from the zone.
+#[derive(Clone, Copy)]
+enum Occlusion {
+    None,
+    /// A cut: names below belong to another zone.
+    Cut,
+    /// A DNAME: names below are made from it.
+    Dname(SourceMark),
+}
+
+/// Checks a name and all below it. It recurses as deep as a name has labels.
+fn validate_subtree(
+    node: &mut NameTree<Vec<DraftRrset>>,
+    path: &mut Vec<Vec<u8>>,
+    occlusion: Occlusion,
+    context: &ValidationContext,
+    diagnostics: &mut ZoneDiagnostics,
+) {
+    let is_apex = path.len() == context.apex_labels;
+    let is_cut = !is_apex && node.value.iter().any(|set| set.type_code == NS);
+    // RFC 4592 §4.2 leaves open what NS at a wildcard means. Its other records are answered, as NSD does.
+    let is_wildcard = path.last().is_some_and(|label| label == b"*");
+    match occlusion {
+        Occlusion::Cut => drop_occluded(&mut node.value, path, &[], context, diagnostics),
+        // A CNAME there is a fault.
+        Occlusion::None if is_cut && !is_wildcard => {
+            drop_occluded(&mut node.value, path, &[NS, DS, CNAME, RRSIG], context, diagnostics);
+        }
+        Occlusion::None | Occlusion::Dname(_) => {}
+    }
+    for set in &mut node.value {
+        drop_duplicates(set, path, &mut diagnostics.warnings);
+        if matches!(set.type_code, CNAME | DNAME | SOA) && 1 < set.data.len() {
+            let mnemonic = layout::format_type_code(set.type_code);
+            let first = set.mark();
+            for (_, mark) in set.data.iter().skip(1) {
+                let message =
+                    format!("`{}` has a second {mnemonic}, the first is at", format_path(path));
+                diagnostics
+                    .errors
+                    .add(Diagnostic::new(*mark, message).related(first).hint("keep one of them"));
+            }
+        }
+        let is_ascii = || path.iter().all(|label| label.is_ascii());
+        if matches!(set.type_code, A | AAAA) && !is_ascii() {
+            report_anomaly(set, path, RecordAnomaly::NonAsciiOwner, diagnostics);
+        }
+    }
+    let sets = &node.value;
+    let mark_of =
+        |type_code| sets.iter().find(|set| set.type_code == type_code).map(DraftRrset::mark);
+    for set in sets {
+        if let Some((message, related, hint)) =
+            find_conflict(set.type_code, path, occlusion, mark_of(CNAME))
+        {
+            diagnostics
+                .errors
+                .add(Diagnostic::new(set.mark(), message).related(related).hint(hint));
+        }
+    }
+    let next = match (occlusion, mark_of(DNAME)) {
+        (Occlusion::None, _) if is_cut => Occlusion::Cut,
+        (Occlusion::None, Some(dname)) => Occlusion::Dname(dname),
+        _ => occlusion,
+    };
+    for (label, child) in node.children_mut() {
+        path.push(label.to_vec());
+        validate_subtree(child, path, next, context, diagnostics);
+        path.pop();
+    }
+}
+
+/// Leaves out what a delegation hides at a name, all but some types and the addresses of servers (glue): another
+/// zone answers for it, and who asks here is referred there (RFC 1034 §4.3.2).
+fn drop_occluded(
+    sets: &mut Vec<DraftRrset>,
+    path: &[Vec<u8>],
+    retained_types: &[u16],
+    context: &ValidationContext,
+    diagnostics: &mut ZoneDiagnostics,
+) {
+    let is_server = || {
+        let name = Name::from_labels(path.iter().rev().map(Vec::as_slice));
+        name.is_ok_and(|name| context.name_servers.contains(&name))
+    };
+    sets.retain(|set| {
+        let is_retained = retained_types.contains(&set.type_code)
+            || matches!(set.type_code, A | AAAA) && is_server();
+        if !is_retained {
+            report_anomaly(set, path, RecordAnomaly::Occluded, diagnostics);
+        }
+        is_retained
+    });
+}
+
+/// Counts the records of a set as odd.
+fn report_anomaly(
+    set: &DraftRrset,
+    path: &[Vec<u8>],
+    anomaly: RecordAnomaly,
+    diagnostics: &mut ZoneDiagnostics,
+) {
+    for (_, mark) in &set.data {
+        let name =
+            || format!("{} of `{}`", layout::format_type_code(set.type_code), format_path(path));
+        diagnostics.record_anomaly(anomaly, *mark, name);
+    }
+}
+
+/// Why a set may not stand where it does: a text, the place that it speaks of, and advice.
+fn find_conflict(
+    type_code: u16,
+    path: &[Vec<u8>],
+    occlusion: Occlusion,
+    cname: Option<SourceMark>,
+) -> Option<(String, SourceMark, &'static str)> {
+    let mnemonic = layout::format_type_code(type_code);
+    // RFC 6672 §2.4. NSD and Knot refuse these too.
+    if let Occlusion::Dname(dname) = occlusion {
+        let message = format!("{mnemonic} of `{}` stands below the DNAME at", format_path(path));
+        return Some((message, dname, "names below a DNAME are made from it"));
+    }
+    // RFC 1034 §3.6.2; RFC 4035 §2.5 excepts its signatures.
+    let cname = cname.filter(|_| !matches!(type_code, CNAME | RRSIG))?;
+    let message = format!("`{}` has {mnemonic} and also the CNAME at", format_path(path));
+    Some((message, cname, "a name with a CNAME has nothing else"))
+}
+
+/// Drops what was said before. The time is linear in the set.
+fn drop_duplicates(set: &mut DraftRrset, path: &[Vec<u8>], warnings: &mut DiagnosticList) {
+    if set.data.len() < 2 {
+        return;
+    }
+    let mut seen: HashSet<&RData> = HashSet::new();
+    let is_new: Vec<bool> = set.data.iter().map(|(data, _)| seen.insert(data)).collect();
+    if is_new.iter().all(|is_new| *is_new) {
+        return;
+    }
+    let mut at = is_new.iter();
+    let type_code = set.type_code;
+    set.data.retain(|(_, mark)| {
+        let is_new = at.next().copied().unwrap_or(true);
+        if !is_new {
+            let mnemonic = layout::format_type_code(type_code);
+            let message = format!(
+                "{mnemonic} of `{}` is stated twice; the second is dropped",
+                format_path(path)
+            );
+            warnings.add(Diagnostic::new(*mark, message));
+        }
+        is_new
+    });
+}
+
+/// The name that labels from the top down make.
+fn format_path(path: &[Vec<u8>]) -> String {
+    format_labels(path.iter().rev().map(Vec::as_slice))
+}
+
+const A: u16 = 1;
+
+const NS: u16 = 2;
+
+const CNAME: u16 = 5;
+
+const AAAA: u16 = 28;
+
+const DNAME: u16 = 39;
+
+const DS: u16 = 43;
+
+const RRSIG: u16 = 46;

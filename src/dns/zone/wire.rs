@@ -1,0 +1,103 @@
+//! Bytes of a record's data → whether they are what the type's fields say, for data written as bytes.
+
+use hickory_proto::rr::Name;
+
+use crate::zone::layout::RdataField;
+use crate::zone::{rare_fields, svc_params};
+
+/// Whether the fields make up all of the bytes, names without compression (RFC 3597 §4).
+pub(super) fn matches_layout(fields: &[RdataField], wire: &[u8]) -> bool {
+    let mut rest = wire;
+    for field in fields {
+        match skip_field(*field, rest) {
+            Some(after) => rest = after,
+            None => return false,
+        }
+    }
+    rest.is_empty()
+}
+
+/// Whether the bytes are one field again and again, or none. Such a field must have a length of its own.
+pub(super) fn is_list_of(field: RdataField, mut wire: &[u8]) -> bool {
+    while let Some(rest) = skip_field(field, wire) {
+        wire = rest;
+    }
+    wire.is_empty()
+}
+
+/// The name that bytes begin with, and what follows.
+pub(super) fn split_name(wire: &[u8]) -> Option<(Name, &[u8])> {
+    let mut labels = Vec::new();
+    let mut rest = wire;
+    loop {
+        let (&length, after) = rest.split_first()?;
+        if length == 0 {
+            return Some((Name::from_labels(labels).ok()?, after));
+        }
+        if LABEL_BYTES_MAX < length {
+            return None;
+        }
+        let (label, after) = after.split_at_checked(usize::from(length))?;
+        labels.push(label);
+        rest = after;
+    }
+}
+
+/// What follows a field.
+pub(super) fn skip_field(field: RdataField, wire: &[u8]) -> Option<&[u8]> {
+    match field {
+        RdataField::Name => split_name(wire).map(|(_, rest)| rest),
+        RdataField::Ipv4 | RdataField::U32(_) | RdataField::Seconds(_) | RdataField::Timestamp => {
+            wire.get(4..)
+        }
+        RdataField::Ipv6 | RdataField::Location => wire.get(16..),
+        RdataField::U8(_) | RdataField::Algorithm => wire.get(1..),
+        RdataField::U16(_) | RdataField::CertType | RdataField::Type => wire.get(2..),
+        RdataField::String | RdataField::Salt => skip_string(wire),
+        RdataField::Strings => is_list_of(RdataField::String, skip_string(wire)?).then_some(&[]),
+        RdataField::CaaTag | RdataField::Hash => {
+            skip_string(wire).filter(|_| wire.first() != Some(&0))
+        }
+        RdataField::Text => Some(&[]),
+        RdataField::Hex
+        | RdataField::Base64
+        | RdataField::Nsap
+        | RdataField::WksServices
+        | RdataField::NxtBitmap => (!wire.is_empty()).then_some(&[]),
+        RdataField::Eui(bytes) => wire.get(bytes..),
+        RdataField::TypeBitmap => skip_type_bitmap(wire),
+        RdataField::SvcParams => skip_svc_params(wire),
+        RdataField::AplPrefixes => rare_fields::format_apl_prefixes(wire).and(Some(&[])),
+        RdataField::IpsecGateway => rare_fields::format_ipsec_gateway(wire).and(Some(&[])),
+        RdataField::Locator => wire.get(8..),
+    }
+}
+
+fn skip_string(wire: &[u8]) -> Option<&[u8]> {
+    let (&length, rest) = wire.split_first()?;
+    rest.get(usize::from(length)..)
+}
+
+/// Windows of type bits in rising order, each of 1 to 32 bytes (RFC 4034 §4.1.2).
+fn skip_type_bitmap(wire: &[u8]) -> Option<&[u8]> {
+    let mut rest = wire;
+    let mut previous: Option<u8> = None;
+    while let Some((&number, after)) = rest.split_first() {
+        let (&length, _) = after.split_first()?;
+        let is_ascending = previous.is_none_or(|previous| previous < number);
+        if !is_ascending || !(1..=32).contains(&length) {
+            return None;
+        }
+        previous = Some(number);
+        rest = skip_string(after)?;
+    }
+    Some(rest)
+}
+
+/// Parameters in rising order of their keys (RFC 9460 §2.2).
+fn skip_svc_params(wire: &[u8]) -> Option<&[u8]> {
+    svc_params::split_params(wire)?.is_sorted_by(|(key, _), (next, _)| key < next).then_some(&[])
+}
+
+/// Longest label (RFC 1035 §2.3.4); a greater length is a pointer.
+const LABEL_BYTES_MAX: u8 = 63;
