@@ -32,11 +32,11 @@
 //! | a blocking query waits for a change | `api/read/blocking.rs`, `state/publish/wait` |
 //! | a health check runs | `agent/schedule`, `agent/probe` |
 //! | the result of a check reaches the catalog | `agent/sync` finds what differs, `agent/sync/task.rs` sends it |
-//! | a write at a follower reaches the leader | `cluster/raft/node/write.rs`, `cluster/raft/node/order.rs`; `state/cluster/attempt.rs` decides whether it is repeated |
+//! | a write at a follower reaches the leader | `cluster/raft/node/propose.rs`, `cluster/raft/node/leader_request.rs`; `state/cluster/attempt.rs` decides whether it is repeated |
 //! | a server comes to count as dead | `cluster/gossip/membership/failure.rs` finds it failed, `cluster/leader/reconcile` takes it out of DNS, `cluster/leader/servers` out of Raft; if it led, `cluster/raft/node/failover.rs` begins an election |
-//! | a client agent learns of a service | `dns/responder/remote.rs`, `cluster/remote/held.rs`, `cluster/remote/follow.rs`; for outages, `cluster/remote/prefetch` |
+//! | a client agent learns of a service | `dns/responder/remote.rs`, `cluster/remote/cache.rs`, `cluster/remote/subscription.rs`; for outages, `cluster/remote/prefetch` |
 //! | an agent that was cut off counts as alive again | `cluster/gossip/membership/reconnect.rs` |
-//! | empty servers wait for a cluster that may return | `cluster/leader/servers/identity.rs` has the rule, `server/cluster/bootstrap.rs` applies it, `cluster/remote/switch.rs` moves a client agent |
+//! | empty servers wait for a cluster that may return | `cluster/leader/servers/identity.rs` has the rule, `server/cluster/bootstrap.rs` applies it, `cluster/remote/cluster_switch.rs` moves a client agent |
 //! | servers of two versions stay identical | `state/catalog/level.rs`, `cluster/raft/node/levels.rs` |
 //! | a program runs on many nodes | `base/model/remote_job`, `cli/exec`, `agent/remote_job` |
 //! | data comes from Consul | `state/catalog/archive/records` reads snapshots, `server/takeover.rs` the data dir of an agent, `cli/moving` a running cluster |
@@ -103,7 +103,7 @@
 //! | `Relay` | has a server answer the HTTP requests of an agent that is none | `forward`: DNS queries for recursors |
 //! | `Recursor` | a DNS server that answers for all other names | a server of the cluster |
 //! | `UserEvent` | an event that `consul event` fires for all agents | an event of `tracing`, which is a line of the log |
-//! | `ChangeLog`, `CatalogLog` | what the program's log says of this agent's definitions, and of the rest of the catalog | `LogContent`: Raft's log |
+//! | `ChangeLog`, `CatalogLog` | what the program's log says of this agent's definitions, and of the rest of the catalog | `SharedLogState`: Raft's log |
 //! | `RemoteJob` | a program that `exec` has agents run | `Probe`: may run a program too, for a check |
 //! | `Mesh` | what a service states for Consul's service mesh: stored and shown, without effect | |
 

@@ -19,15 +19,15 @@ use tokio::time::timeout;
 pub(crate) async fn connect(bound: Option<IpAddr>, to: SocketAddr) -> io::Result<TcpStream> {
     let bound = bound.filter(|ip| !ip.is_unspecified() && ip.is_ipv4() == to.is_ipv4());
     match bound {
-        Some(source) if default_source(to).await.ok() != Some(source) => {
-            prefer(connect_from(source, to), TcpStream::connect(to)).await
+        Some(source) if default_source_ip(to).await.ok() != Some(source) => {
+            race_with_fallback(connect_from(source, to), TcpStream::connect(to)).await
         }
         Some(_) | None => TcpStream::connect(to).await,
     }
 }
 
 /// The source address that the routing table has for a peer. Connecting a UDP socket sends nothing.
-async fn default_source(to: SocketAddr) -> io::Result<IpAddr> {
+async fn default_source_ip(to: SocketAddr) -> io::Result<IpAddr> {
     let socket = UdpSocket::bind(wildcard_bind_address(to)).await?;
     socket.connect(to).await?;
     Ok(socket.local_addr()?.ip())
@@ -40,7 +40,7 @@ async fn connect_from(source: IpAddr, to: SocketAddr) -> io::Result<TcpStream> {
 }
 
 /// Returns the first success. `fallback` starts when `preferred` fails, or after [`HEAD_START`] (as in RFC 8305 §5).
-async fn prefer<T>(
+async fn race_with_fallback<T>(
     preferred: impl Future<Output = io::Result<T>>,
     fallback: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
@@ -52,8 +52,8 @@ async fn prefer<T>(
             Either::Left((Ok(connected), _)) | Either::Right((Ok(connected), _)) => Ok(connected),
             Either::Left((Err(_), fallback)) => fallback.await,
             // The peer is down: waiting for a reply that may never come would hide that.
-            Either::Right((Err(fault), _)) if fault.kind() == io::ErrorKind::ConnectionRefused => {
-                Err(fault)
+            Either::Right((Err(error), _)) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                Err(error)
             }
             Either::Right((Err(_), preferred)) => preferred.await,
         },
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_connection_comes_from_the_bound_address_where_possible() {
+    async fn connects_from_bound_address_if_possible() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         for (bound, source) in [
             ("127.0.0.7", "127.0.0.7"),
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_fallback_is_used_only_if_the_preferred_attempt_fails_or_is_silent() {
+    async fn fallback_starts_only_after_failure_or_head_start() {
         let attempt = |(ms, result): (u64, Result<&'static str, io::ErrorKind>)| async move {
             sleep(Duration::from_millis(ms)).await;
             result.map_err(io::Error::from)
@@ -105,10 +105,10 @@ mod tests {
             ((never, bound), (10, other), (110, other)),
             ((never, bound), (10, Err(ConnectionRefused)), (110, Err(ConnectionRefused))),
         ] {
-            let begun = Instant::now();
-            let result = prefer(attempt(preferred), attempt(fallback)).await;
-            let ms = u64::try_from(begun.elapsed().as_millis()).unwrap();
-            assert_eq!((ms, result.map_err(|fault| fault.kind())), expected);
+            let started = Instant::now();
+            let result = race_with_fallback(attempt(preferred), attempt(fallback)).await;
+            let ms = u64::try_from(started.elapsed().as_millis()).unwrap();
+            assert_eq!((ms, result.map_err(|error| error.kind())), expected);
         }
     }
 }

@@ -12,8 +12,8 @@ use lictor_base::model::name::NodeName;
 use lictor_base::tls::AgentTls;
 use lictor_cluster::leader::{ClusterBinding, ClusterTag};
 use lictor_cluster::raft::{self, DataDir, RaftNode};
-use lictor_cluster::remote::{HeldCatalog, HeldOptions, RemoteServers, ServerRoute};
-use lictor_cluster::rpc::Tcp;
+use lictor_cluster::remote::{CatalogCache, CatalogCacheOptions, RemoteProposer, ServerRoute};
+use lictor_cluster::rpc::TcpDialer;
 use lictor_config::Config;
 use lictor_state::acl::{AclsDisabled, TokenResolver};
 use lictor_state::catalog::ExcerptKey;
@@ -43,7 +43,7 @@ pub(in crate::server) struct CatalogAccess {
     /// The datacenters, as a server knows them.
     pub(in crate::server) datacenters: Option<KnownDatacenters>,
     /// Tokens of the primary datacenter, if that is another one.
-    pub(in crate::server) primary: Option<HeldCatalog>,
+    pub(in crate::server) primary: Option<CatalogCache>,
     /// The tokens that this agent uses itself.
     pub(in crate::server) tokens: OwnTokens,
     pub(in crate::server) recall: Arc<Recall>,
@@ -63,7 +63,7 @@ pub(in crate::server) enum CatalogKeeper {
 /// What an agent that is no server knows of the servers.
 #[derive(Clone)]
 pub(crate) struct RemoteCatalog {
-    pub(in crate::server) held: HeldCatalog,
+    pub(in crate::server) held: CatalogCache,
     pub(in crate::server) route: ServerRoute,
     /// The servers that pass on what is for the primary datacenter.
     to_primary: ServerRoute,
@@ -126,25 +126,25 @@ impl CatalogAccess {
     ) -> Self {
         let (tokens, tls) = (OwnTokens::open(config), calls.tls.clone());
         let (route, peers) = (ServerRoute::new(seed), Arc::<ArcSwap<Vec<RaftPeer>>>::default());
-        let options = HeldOptions {
-            always: vec![ExcerptKey::Node(identity.node.clone())],
+        let options = CatalogCacheOptions {
+            pinned: vec![ExcerptKey::Node(identity.node.clone())],
             file,
             method: RpcMethod::Subscribe,
             now: clock::now(),
         };
-        let held = HeldCatalog::new(Arc::clone(&calls.transport), route.clone(), options);
+        let held = CatalogCache::new(Arc::clone(&calls.transport), route.clone(), options);
         // What fails there says nothing about the server that passes it on.
         let to_primary = ServerRoute::new(seed);
         let primary = hold_primary(config, calls, to_primary.clone(), RpcMethod::SubscribePrimary);
         let known = Arc::clone(&peers);
-        let servers = RemoteServers::new(
+        let servers = RemoteProposer::new(
             held.clone(),
             identity.node.clone(),
             move || known.load().to_vec(),
             config.settings.leader_hold,
         );
         let writer = tokens.clone();
-        let servers = servers.writing_as(move |principal| writer.writer(principal));
+        let servers = servers.with_principal_mapper(move |principal| writer.writer(principal));
         let reader = held.reader();
         let keeper = CatalogKeeper::Servers(RemoteCatalog {
             held,
@@ -204,7 +204,7 @@ impl CatalogAccess {
         let CatalogKeeper::Servers(remote) = &self.keeper else { return None };
         let route = remote.route.clone();
         Some(Arc::new(ServerRelay::new(
-            Tcp { tls: self.tls.clone(), bound: Some(config.bind_addr) },
+            TcpDialer { tls: self.tls.clone(), bind_addr: Some(config.bind_addr) },
             route,
             config.settings.leader_hold,
             stop.clone(),
@@ -232,7 +232,7 @@ impl CatalogKeeper {
     /// Waits until the catalog cannot be used any more, and only a restart helps; says why.
     pub(in crate::server) async fn ended(&self) -> String {
         match self {
-            Self::Consensus(raft) => raft.ended().await,
+            Self::Consensus(raft) => raft.wait_for_fatal_error().await,
             // Servers come back.
             Self::Servers(_) => std::future::pending().await,
         }
@@ -266,7 +266,7 @@ impl RemoteCatalog {
 
     /// A connection to a server broke: calls go to another one.
     pub(in crate::server) fn lost(&self, server: SocketAddr) -> Option<RaftPeer> {
-        self.route.fail(server);
+        self.route.fail_over(server);
         self.peers.load().iter().find(|peer| peer.address == server).cloned()
     }
 
@@ -329,12 +329,12 @@ fn hold_primary(
     calls: &ServerCalls,
     route: ServerRoute,
     method: RpcMethod,
-) -> Option<HeldCatalog> {
+) -> Option<CatalogCache> {
     let name = config.primary_datacenter()?;
     let folder = config.data_dir.as_ref();
     let file = folder.map(|folder| folder.join(format!("tokens-of-{}", name.folded())));
-    let options = HeldOptions { always: Vec::new(), file, method, now: clock::now() };
-    Some(HeldCatalog::new(Arc::clone(&calls.transport), route, options))
+    let options = CatalogCacheOptions { pinned: Vec::new(), file, method, now: clock::now() };
+    Some(CatalogCache::new(Arc::clone(&calls.transport), route, options))
 }
 
 /// How often an agent chooses its server anew, so that one that was restarted gets its share again.

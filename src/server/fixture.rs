@@ -9,8 +9,8 @@ use lictor_base::model::member::Member;
 use lictor_base::supervise::in_current_process;
 use lictor_base::tls::AgentTls;
 use lictor_cluster::raft::RaftNode;
-use lictor_cluster::raft::fixture::{SimDisk, start_on};
-use lictor_cluster::remote::{HeldCatalog, ServerRoute};
+use lictor_cluster::raft::fixture::{SimDisk, start_on_sim_disk};
+use lictor_cluster::remote::{CatalogCache, ServerRoute};
 use lictor_cluster::rpc::serve_streams;
 use lictor_config::Config;
 pub(crate) use lictor_dns::responder::primary::sign_request;
@@ -84,7 +84,7 @@ pub(crate) async fn start(machine: FixtureMachine) -> Result<RunningAgent, Serve
         Some(disk) => {
             let (publisher, reader) = publish::view_channel();
             let options = settings::raft_options(&config, &identity, None, &calls);
-            let raft = start_on(disk, options, publisher).await?;
+            let raft = start_on_sim_disk(disk, options, publisher).await?;
             CatalogAccess::of_server(&config, &calls, (raft, reader), &stop)
         }
         None => {
@@ -142,7 +142,7 @@ impl RunningAgent {
     }
 
     /// What it holds of the catalog, and the server that its calls go to; nothing at a server.
-    pub(crate) fn remote(&self) -> Option<(&HeldCatalog, &ServerRoute)> {
+    pub(crate) fn remote(&self) -> Option<(&CatalogCache, &ServerRoute)> {
         match &self.shared.catalog.keeper {
             CatalogKeeper::Consensus(_) => None,
             CatalogKeeper::Servers(RemoteCatalog { held, route, .. }) => Some((held, route)),

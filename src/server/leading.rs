@@ -13,7 +13,7 @@ use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_cluster::leader::{self, SessionTimers, StagingClock, TombstoneClock};
+use lictor_cluster::leader::{self, SessionTimers, StagedRestoreReaper, TombstoneReaper};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
 use lictor_state::cluster::{Proposer, SessionRenewals};
@@ -55,10 +55,10 @@ impl Leading {
         let mut changed = self.watch_nodes();
         let mut clock = tokio::time::interval(leader::SAMPLE_INTERVAL);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut tombstones = TombstoneClock::default();
+        let mut tombstones = TombstoneReaper::default();
         let mut ended = self.reader.register_waiter(vec![Topic::Sessions]);
         let mut timers = LeaderTimers::default();
-        let mut staging = StagingClock::default();
+        let mut staging = StagedRestoreReaper::default();
         loop {
             self.reconcile().await;
             self.end_sessions(&mut timers).await;
@@ -73,8 +73,8 @@ impl Leading {
                 () = timers.due() => {}
                 _ = clock.tick() => {
                     let now = clock::now();
-                    let old = tombstones.sample(now, &self.reader.load());
-                    let left = staging.sample(now, &self.reader.load());
+                    let old = tombstones.poll(now, &self.reader.load());
+                    let left = staging.poll(now, &self.reader.load());
                     let is_leader = self.propose.cluster_status().is_leader;
                     for command in [old, left].into_iter().flatten().filter(|_| is_leader) {
                         self.send(command).await;
@@ -103,7 +103,7 @@ impl Leading {
         let members = self.members.load();
         let commands = leader::reconcile(&view, &members, &self.datacenter);
         let known_for = self.members.known_for();
-        let forgotten = leader::remove_forgotten(&view, &members, known_for, clock::now());
+        let forgotten = leader::reap_orphaned_nodes(&view, &members, known_for, clock::now());
         let tokens = self.tokens(&view);
         let copies = date_copies(&view);
         drop(view);
@@ -127,9 +127,10 @@ impl Leading {
         let now = clock::now();
         let accessor = UuidText::new(&Uuid::new_v4().to_string()).ok();
         let initial = self.initial_management.as_ref().zip(accessor);
-        let initial =
-            initial.and_then(|(secret, id)| leader::initial_management(view, secret, id, now));
-        leader::expired_tokens(view, now).into_iter().chain(initial).collect()
+        let initial = initial.and_then(|(secret, id)| {
+            leader::create_initial_management_token(view, secret, id, now)
+        });
+        leader::delete_expired_tokens(view, now).into_iter().chain(initial).collect()
     }
 
     /// Ends the sessions whose TTL is over.
@@ -165,7 +166,7 @@ impl Leading {
 /// Has copies that nobody updates any more say so, and says it in the log.
 fn date_copies(view: &View) -> Vec<Command> {
     let now = clock::now();
-    let Some((updated, commands)) = leader::date_copies(view, now) else { return Vec::new() };
+    let Some((updated, commands)) = leader::mark_stale_copies(view, now) else { return Vec::new() };
     let (nodes, age) = (commands.len(), GoDuration(now.since(updated)));
     tracing::warn!(nodes, %age, "`lictor import -follow` no longer updates its copies; they stay as they are");
     commands
@@ -205,7 +206,7 @@ impl LeaderTimers {
 
     /// Waits until the next session expires; forever where there is none.
     async fn due(&self) {
-        match self.sessions.next() {
+        match self.sessions.next_deadline() {
             Some(next) => tokio::time::sleep(next.since(self.now()) + TICK).await,
             None => std::future::pending().await,
         }

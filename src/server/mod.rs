@@ -89,8 +89,8 @@ use std::process::ExitCode;
 
 use lictor_agent::AgentFault;
 use lictor_base::tls::TlsError;
-use lictor_cluster::gossip::GossipFault;
-use lictor_cluster::raft::RaftFault;
+use lictor_cluster::gossip::GossipError;
+use lictor_cluster::raft::RaftNodeError;
 pub(crate) use lictor_cluster::raft::{LostEntry, StoppedServer};
 use lictor_config::{LoadFault, Sources};
 use lictor_dns::forward;
@@ -188,10 +188,10 @@ pub enum ServerFault {
     Join(String),
     /// The pool of agents cannot start.
     #[error(transparent)]
-    Gossip(#[from] GossipFault),
+    Gossip(#[from] GossipError),
     /// The state cannot be opened.
     #[error(transparent)]
-    Raft(#[from] RaftFault),
+    Raft(#[from] RaftNodeError),
     /// Certificates that cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),

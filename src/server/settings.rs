@@ -62,8 +62,8 @@ pub(in crate::server) fn raft_options(
         transport: Arc::clone(&calls.transport),
         address: calls.own,
         bootstrap: config.bootstrap || config.bootstrap_expect == 1,
-        leader_hold: config.settings.leader_hold,
-        pace_min: config.raft_multiplier,
+        leader_timeout: config.settings.leader_hold,
+        multiplier_min: config.raft_multiplier,
         clock: clock::now,
     }
 }

@@ -8,7 +8,7 @@ use fastrand::Rng;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::NodeName;
 use lictor_base::supervise::process::SimProcess;
-use lictor_cluster::remote::{HeldCatalog, ServerRoute};
+use lictor_cluster::remote::{CatalogCache, ServerRoute};
 use lictor_state::cluster::Proposer;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
@@ -49,7 +49,7 @@ struct StartedAgent {
 #[derive(Clone)]
 pub(super) struct Agent {
     pub(super) running: RunningAgent,
-    pub(super) held: HeldCatalog,
+    pub(super) held: CatalogCache,
     /// The server that its calls go to.
     pub(super) route: ServerRoute,
     pub(super) servers: Arc<dyn Proposer>,

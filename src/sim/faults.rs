@@ -50,11 +50,11 @@ impl World {
             }
             (Change::Wipe, ..) => self.servers.wipe(number),
             (Change::Fail, Some(_), Some(disk)) => {
-                disk.fail();
+                disk.fail_writes();
                 self.broken.insert(number);
             }
-            (Change::Slow(time), _, Some(disk)) => disk.slow(time),
-            (Change::Hang(time), _, Some(disk)) => disk.hang(time),
+            (Change::Slow(time), _, Some(disk)) => disk.set_sync_latency(time),
+            (Change::Hang(time), _, Some(disk)) => disk.hang_for(time),
             (Change::Pause(time), Some(server), _) => {
                 server.process.suspend();
                 self.tasks.spawn(async move {

@@ -11,7 +11,7 @@ use lictor_base::model::health::HealthStatus;
 use lictor_base::model::lock::lock;
 use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
 use lictor_base::model::principal::Principal;
-use lictor_cluster::remote::Followed;
+use lictor_cluster::remote::SubscribeOutcome;
 use lictor_state::catalog::state::Instance;
 use lictor_state::catalog::{Command, ExcerptKey, Reply};
 use lictor_state::cluster::{ProposeError, Proposer as _};
@@ -184,11 +184,11 @@ impl Registrar {
             let begun = self.recorder.now();
             let asked = agent.call(async {
                 let key = ExcerptKey::Service(ServiceName::new(service).unwrap());
-                let followed = agent.held.follow(&key).await;
+                let followed = agent.held.subscribe(&key).await;
                 let view = agent.held.reader().load_full();
                 match followed {
-                    Ok(Followed::Absent) => Some(0),
-                    Ok(Followed::Held) if view.covers_service(service) => {
+                    Ok(SubscribeOutcome::Absent) => Some(0),
+                    Ok(SubscribeOutcome::Cached) if view.covers_service(service) => {
                         let instances = view.service(service).map(|entry| entry.instances.values());
                         let healthy = instances.into_iter().flatten();
                         let is_well = |one: &&Arc<Instance>| {
@@ -198,7 +198,7 @@ impl Registrar {
                         };
                         Some(healthy.filter(is_well).count())
                     }
-                    Ok(Followed::Held | Followed::TooLarge) | Err(_) => None,
+                    Ok(SubscribeOutcome::Cached | SubscribeOutcome::TooLarge) | Err(_) => None,
                 }
             });
             if let Some(healthy) = asked.await.flatten() {

@@ -148,7 +148,7 @@ impl Servers {
         let peers: Vec<_> = numbers.iter().filter_map(|number| self.peer(*number)).collect();
         for number in numbers {
             let Server { node, process, .. } = self.server(*number).unwrap();
-            process.run(node.found(peers.clone())).await.unwrap();
+            process.run(node.bootstrap_cluster(peers.clone())).await.unwrap();
         }
     }
 

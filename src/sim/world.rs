@@ -242,7 +242,7 @@ impl World {
             loop {
                 servers.start(number).await;
                 let Some(server) = servers.server(number) else { return };
-                if server.call(server.node.ended()).await.is_none() {
+                if server.call(server.node.wait_for_fatal_error()).await.is_none() {
                     return;
                 }
                 servers.kill(number);
@@ -259,7 +259,7 @@ impl World {
         }
         for number in self.known.clone() {
             if let Some(disk) = self.servers.disk(number) {
-                disk.slow(Duration::ZERO);
+                disk.set_sync_latency(Duration::ZERO);
             }
             match self.servers.server(number) {
                 Some(server) => server.process.resume(),

@@ -66,16 +66,16 @@ pub(in crate::cli) struct Stated {
     /// `local` or `global`
     #[arg(long, value_name = "WHERE")]
     token_locality: Option<String>,
-    /// Its settings as JSON, `@FILE`, or `-` for standard input
+    /// Its settings as JSON, `@CLUSTER_ID_FILE`, or `-` for standard input
     #[arg(long, value_name = "JSON")]
     config: Option<String>,
     /// Where the API of Kubernetes is
     #[arg(long, value_name = "URL")]
     kubernetes_host: Option<String>,
-    /// The authority of its certificate, or `@FILE`
+    /// The authority of its certificate, or `@CLUSTER_ID_FILE`
     #[arg(long, value_name = "PEM")]
     kubernetes_ca_cert: Option<String>,
-    /// The token that proves to it who asks, or `@FILE`
+    /// The token that proves to it who asks, or `@CLUSTER_ID_FILE`
     #[arg(long, value_name = "JWT")]
     kubernetes_service_account_jwt: Option<String>,
     /// Replaces the whole auth method

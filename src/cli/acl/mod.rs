@@ -94,7 +94,7 @@ pub(super) struct AgentTokenFlags {
 
 #[derive(Args)]
 pub(super) struct TranslateFlags {
-    /// The rules, `@FILE`, or `-` for standard input
+    /// The rules, `@CLUSTER_ID_FILE`, or `-` for standard input
     #[arg(value_name = "RULES")]
     rules: Vec<String>,
     #[command(flatten)]
@@ -299,7 +299,7 @@ fn delete(client: &AgentClient, kind: &str, id: &str, output: &mut Output) -> Re
     output.line(&format!("{kind} {id:?} deleted successfully"))
 }
 
-/// A text as it is, or that of `@FILE` or standard input.
+/// A text as it is, or that of `@CLUSTER_ID_FILE` or standard input.
 fn stated(text: &str) -> Result<String, Fault> {
     match text.strip_prefix('@') {
         Some(path) => file::text(OsStr::new(path)),

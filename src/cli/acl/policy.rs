@@ -43,7 +43,7 @@ pub(in crate::cli) struct Stated {
     /// For people
     #[arg(long)]
     description: Option<String>,
-    /// The rules, `@FILE`, or `-` for standard input
+    /// The rules, `@CLUSTER_ID_FILE`, or `-` for standard input
     #[arg(long)]
     rules: Option<String>,
     /// Where it applies, if not everywhere; may be repeated

@@ -7,12 +7,12 @@ use tokio::time::{Instant, sleep_until};
 
 /// Moments since a start.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::gossip) struct Clock {
+pub(in crate::gossip) struct GossipClock {
     /// What counts as [`Now`] zero.
     started: Instant,
 }
 
-impl Clock {
+impl GossipClock {
     pub(in crate::gossip) fn start() -> Self {
         Self { started: Instant::now() }
     }
@@ -27,12 +27,12 @@ impl Clock {
     }
 
     /// Waits until a moment; for ever without one.
-    pub(in crate::gossip) async fn reached(self, moment: Option<Now>) {
-        match moment {
+    pub(in crate::gossip) async fn wait_until(self, deadline: Option<Now>) {
+        match deadline {
             // A millisecond more, since `now` rounds down and must not find itself too early.
-            Some(moment) => {
-                let distance = moment.since(Now::default()) + Duration::from_millis(1);
-                sleep_until(self.started + distance).await;
+            Some(deadline) => {
+                let offset = deadline.since(Now::default()) + Duration::from_millis(1);
+                sleep_until(self.started + offset).await;
             }
             None => std::future::pending().await,
         }

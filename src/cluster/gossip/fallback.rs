@@ -11,17 +11,17 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::gossip::driver::PoolDriver;
+use crate::gossip::keyring::Keyring;
 use crate::gossip::membership::FallbackReply;
-use crate::gossip::run::Task;
-use crate::gossip::seal::Seal;
 use crate::gossip::sockets::StreamDialer;
-use crate::gossip::wire::{self, StatePart, Wanted};
+use crate::gossip::wire::{self, MemberFilter, StreamFrame};
 
 /// Members that reply to probes over TCP but not over UDP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockedUdp {
     /// This agent's gossip port. A missing reply does not show which direction is blocked.
-    pub own_port: u16,
+    pub local_port: u16,
     /// The gossip addresses of the members; never empty.
     pub members: Vec<SocketAddr>,
 }
@@ -42,14 +42,14 @@ impl FallbackStreams {
     }
 }
 
-impl Task {
+impl PoolDriver {
     pub(in crate::gossip) fn send_over_tcp(&mut self, to: SocketAddr, datagram: Vec<u8>) {
         // A version without the fallback reads this as a query for one member, which is cheap to answer.
-        let wanted = Wanted::One(self.membership.identity().name.clone());
-        let request = StatePart { wanted, ..self.wrap_datagrams(vec![datagram]) };
-        let (dialer, seal) = (Arc::clone(&self.fallback.dialer), self.seal.clone());
+        let filter = MemberFilter::One(self.membership.identity().name.clone());
+        let request = StreamFrame { filter, ..self.wrap_datagrams(vec![datagram]) };
+        let (dialer, keyring) = (Arc::clone(&self.fallback.dialer), self.keyring.clone());
         self.fallback.running.spawn(in_current_process(async move {
-            let reply = call(to, &request, &*dialer, &seal);
+            let reply = send_fallback_request(to, &request, &*dialer, &keyring);
             (to, supervise::catch_panic_async(reply).await.unwrap_or(FallbackReply::Failed))
         }));
     }
@@ -60,11 +60,11 @@ impl Task {
         sender: SocketAddr,
         datagrams: &[Bytes],
         source: IpAddr,
-    ) -> StatePart {
+    ) -> StreamFrame {
         let now = self.clock.now();
         let replies = datagrams.first().map(|datagram| {
             self.membership.receive_over_tcp(sender, datagram, now).unwrap_or_else(|error| {
-                self.log.complain(source, &error, now);
+                self.log.log_rejected(source, &error, now);
                 Vec::new()
             })
         });
@@ -73,57 +73,57 @@ impl Task {
 
     /// Publishes and logs the members to which UDP is blocked.
     pub(in crate::gossip) fn report_blocked_udp(&mut self, members: Vec<SocketAddr>) {
-        let own_port = self.membership.identity().address.port();
-        let blocked = (!members.is_empty()).then_some(BlockedUdp { own_port, members });
+        let local_port = self.membership.identity().address.port();
+        let blocked = (!members.is_empty()).then_some(BlockedUdp { local_port, members });
         let before = self.fallback.blocked.send_replace(blocked.clone());
         match (before, blocked) {
             (None, Some(blocked)) => tracing::warn!("{blocked}"),
             (Some(_), None) => tracing::info!(
-                "gossip on port {own_port} no longer needs TCP: no live member has UDP blocked"
+                "gossip on port {local_port} no longer needs TCP: no live member has UDP blocked"
             ),
             (None, None) | (Some(_), Some(_)) => {}
         }
     }
 
-    fn wrap_datagrams(&self, datagrams: Vec<Vec<u8>>) -> StatePart {
+    fn wrap_datagrams(&self, datagrams: Vec<Vec<u8>>) -> StreamFrame {
         let datagrams = Some(datagrams.into_iter().map(Bytes::from).collect());
-        let own = self.membership.identity().clone();
-        StatePart { datagrams, ..StatePart::of(own, self.datacenter.clone()) }
+        let local = self.membership.identity().clone();
+        StreamFrame { datagrams, ..StreamFrame::new(local, self.datacenter.clone()) }
     }
 }
 
 impl fmt::Display for BlockedUdp {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = self.members.iter().take(MEMBERS_SHOWN_MAX).map(ToString::to_string);
-        let shown = shown.collect::<Vec<_>>().join(", ");
-        write!(out, "UDP is blocked between port {} of this agent and {shown}", self.own_port)?;
-        if MEMBERS_SHOWN_MAX < self.members.len() {
-            write!(out, " and {} more", self.members.len() - MEMBERS_SHOWN_MAX)?;
+        let listed = self.members.iter().take(MEMBERS_LISTED_MAX).map(ToString::to_string);
+        let listed = listed.collect::<Vec<_>>().join(", ");
+        write!(out, "UDP is blocked between port {} of this agent and {listed}", self.local_port)?;
+        if MEMBERS_LISTED_MAX < self.members.len() {
+            write!(out, " and {} more", self.members.len() - MEMBERS_LISTED_MAX)?;
         }
         out.write_str("; gossip uses TCP until UDP is allowed in both directions")
     }
 }
 
 /// Sends one frame on a new connection, and reads the response.
-async fn call(
+async fn send_fallback_request(
     to: SocketAddr,
-    request: &StatePart,
+    request: &StreamFrame,
     dialer: &dyn StreamDialer,
-    seal: &Seal,
+    keyring: &Keyring,
 ) -> FallbackReply {
     let response = timeout(GOSSIP_FALLBACK_TIMEOUT, async {
         let mut stream = dialer.dial(to).await?;
-        wire::write(&mut stream, request, seal).await?;
-        wire::read(&mut stream, seal).await
+        wire::write_frame(&mut stream, request, keyring).await?;
+        wire::read_frame(&mut stream, keyring).await
     });
     match response.await {
-        Ok(Ok(StatePart { datagrams: Some(datagrams), .. })) => {
+        Ok(Ok(StreamFrame { datagrams: Some(datagrams), .. })) => {
             FallbackReply::Datagrams(datagrams.into_iter().map(Vec::from).collect())
         }
-        Ok(Ok(StatePart { refusal: None, .. })) => FallbackReply::Unsupported,
+        Ok(Ok(StreamFrame { refusal: None, .. })) => FallbackReply::Unsupported,
         Ok(Ok(_) | Err(_)) | Err(_) => FallbackReply::Failed,
     }
 }
 
 /// Addresses that a message lists.
-const MEMBERS_SHOWN_MAX: usize = 3;
+const MEMBERS_LISTED_MAX: usize = 3;

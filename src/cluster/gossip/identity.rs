@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// One run of an agent. SWIM never takes back that an identity is down, so an agent that restarts, moves to another
 /// address, or was declared dead by mistake gets a new one, of a higher generation.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(from = "IdentityFields", into = "IdentityFields")]
+#[serde(from = "WireIdentity", into = "WireIdentity")]
 pub(in crate::gossip) struct MemberIdentity {
     pub(in crate::gossip) name: NodeName,
     /// Where its gossip is reached.
@@ -22,10 +22,10 @@ pub(in crate::gossip) struct MemberIdentity {
 
 /// The form that travels: short keys, since each datagram carries many.
 #[derive(Serialize, Deserialize)]
-struct IdentityFields {
+struct WireIdentity {
     #[serde(rename = "n")]
     name: NodeName,
-    #[serde(rename = "a", with = "address_text")]
+    #[serde(rename = "a", with = "address_string")]
     address: SocketAddr,
     #[serde(rename = "g")]
     generation: u64,
@@ -39,7 +39,7 @@ impl MemberIdentity {
     }
 
     /// The same agent, after it had to give up the identity that it had.
-    pub(in crate::gossip) fn renewed(&self, generation: u64) -> Self {
+    pub(in crate::gossip) fn with_generation(&self, generation: u64) -> Self {
         Self { generation, ..self.clone() }
     }
 }
@@ -71,13 +71,13 @@ impl foca::Identity for MemberIdentity {
     }
 }
 
-impl From<IdentityFields> for MemberIdentity {
-    fn from(fields: IdentityFields) -> Self {
+impl From<WireIdentity> for MemberIdentity {
+    fn from(fields: WireIdentity) -> Self {
         Self::new(fields.name, fields.address, fields.generation)
     }
 }
 
-impl From<MemberIdentity> for IdentityFields {
+impl From<MemberIdentity> for WireIdentity {
     fn from(identity: MemberIdentity) -> Self {
         let MemberIdentity { name, address, generation, .. } = identity;
         Self { name, address, generation }
@@ -85,7 +85,7 @@ impl From<MemberIdentity> for IdentityFields {
 }
 
 /// Addresses as text, which is shorter than what serde makes of them in MessagePack.
-mod address_text {
+mod address_string {
     use std::net::SocketAddr;
 
     use serde::{Deserialize, Deserializer, Serializer, de};

@@ -2,31 +2,36 @@
 
 use std::net::SocketAddr;
 
-use crate::gossip::GossipFault;
-use crate::gossip::membership::Party;
-use crate::gossip::run::{Goal, JoinAnswer, Task};
-use crate::gossip::wire::Wanted;
+use crate::gossip::GossipError;
+use crate::gossip::driver::{ExchangeOrigin, JoinReplySender, PoolDriver};
+use crate::gossip::membership::Claimant;
+use crate::gossip::wire::MemberFilter;
 
-impl Task {
+impl PoolDriver {
     /// Tells an agent of this one, and hears what it knows. The first agent that this one meets hears nothing yet.
-    pub(in crate::gossip) fn join(&mut self, to: SocketAddr, answer: JoinAnswer, is_again: bool) {
-        let records = self.membership.introduction();
-        let is_last = is_again || !records.is_empty();
-        let statement = self.statement(Wanted::All, records);
-        self.exchanges.start(to, statement, Goal::Join { answer, is_last }, &self.seal);
+    pub(in crate::gossip) fn join(
+        &mut self,
+        to: SocketAddr,
+        reply: JoinReplySender,
+        is_resumed: bool,
+    ) {
+        let records = self.membership.join_records();
+        let is_last = is_resumed || !records.is_empty();
+        let message = self.build_state_message(MemberFilter::All, records);
+        self.exchanges.start(to, message, ExchangeOrigin::Join { reply, is_last }, &self.keyring);
     }
 
     /// Tells those that this agent joins of it, as soon as it may take part.
-    pub(in crate::gossip) fn go_on_joining(&mut self) {
-        if self.exchanges.joins.is_empty() || self.membership.is_undecided() {
+    pub(in crate::gossip) fn resume_joins(&mut self) {
+        if self.exchanges.deferred_joins.is_empty() || self.membership.is_conflict_pending() {
             return;
         }
-        for (to, answer) in std::mem::take(&mut self.exchanges.joins) {
+        for (to, reply) in std::mem::take(&mut self.exchanges.deferred_joins) {
             match self.membership.rival() {
-                Some(Party { name, address }) => {
-                    let _ = answer.send(Err(GossipFault::Taken { name, address }));
+                Some(Claimant { name, address }) => {
+                    let _ = reply.send(Err(GossipError::IdentityConflict { name, address }));
                 }
-                None => self.join(to, answer, true),
+                None => self.join(to, reply, true),
             }
         }
     }

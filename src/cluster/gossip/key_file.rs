@@ -8,24 +8,24 @@ use lictor_base::durable;
 use lictor_base::model::gossip_key::GossipKey;
 
 /// The keys of a file, the first one first; none where there is no file.
-pub(super) fn read(path: &Path) -> Vec<GossipKey> {
-    let text = match fs::read(path) {
-        Ok(text) => text,
-        Err(fault) if fault.kind() == io::ErrorKind::NotFound => return Vec::new(),
-        Err(fault) => {
-            tracing::warn!("the keys of the gossip cannot be read: {fault}");
+pub(super) fn load_keys(path: &Path) -> Vec<GossipKey> {
+    let bytes = match fs::read(path) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Vec::new(),
+        Err(error) => {
+            tracing::warn!("the keys of the gossip cannot be read: {error}");
             return Vec::new();
         }
     };
-    serde_json::from_slice(&text).unwrap_or_else(|fault| {
-        tracing::warn!("{} does not count, it holds no keys: {fault}", path.display());
+    serde_json::from_slice(&bytes).unwrap_or_else(|error| {
+        tracing::warn!("{} does not count, it holds no keys: {error}", path.display());
         Vec::new()
     })
 }
 
-pub(super) fn write(path: &Path, keys: &[GossipKey]) -> io::Result<()> {
-    if let Some(folder) = path.parent() {
-        fs::create_dir_all(folder)?;
+pub(super) fn save_keys(path: &Path, keys: &[GossipKey]) -> io::Result<()> {
+    if let Some(dir) = path.parent() {
+        fs::create_dir_all(dir)?;
     }
     durable::write_atomically(path, &serde_json::to_vec_pretty(keys)?)
 }

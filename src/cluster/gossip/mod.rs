@@ -7,13 +7,13 @@
 //!
 //! The servers of all datacenters form a pool of their own in the same way, Consul's WAN pool.
 //!
-//! Messages are encrypted if the agents have a key ([`seal`]). Limits stand in `model/limits/gossip.rs`.
+//! Messages are encrypted if the agents have a key ([`keyring`]). Limits stand in `model/limits/gossip.rs`.
 
 mod pool;
 
 mod timing;
 
-mod fault;
+mod error;
 
 mod membership;
 
@@ -23,7 +23,7 @@ mod identity;
 
 mod wire;
 
-mod run;
+mod driver;
 
 mod sockets;
 
@@ -33,9 +33,9 @@ mod stream;
 
 mod fallback;
 
-mod visitors;
+mod inbound;
 
-mod seal;
+mod keyring;
 
 mod key_file;
 
@@ -45,17 +45,17 @@ mod member_file;
 
 mod clock;
 
+pub use self::error::GossipError;
 pub use self::fallback::BlockedUdp;
-pub use self::fault::GossipFault;
+pub use self::keyring::Keyring;
 pub use self::member_file::MemberFile;
-pub use self::pool::{Joined, Pool, PoolOptions};
-pub use self::seal::Seal;
+pub use self::pool::{GossipPool, JoinOutcome, PoolOptions};
 pub use self::sockets::{
-    DatagramSocket, Opening, PoolSockets, Stream, StreamDialer, StreamListener,
+    DatagramSocket, GossipStream, IoFuture, PoolSockets, StreamDialer, StreamListener,
 };
-pub use self::timing::Timing;
+pub use self::timing::GossipTiming;
 #[doc(hidden)]
-pub use self::wire::{read_datagram, rewrite_frame};
+pub use self::wire::{is_valid_datagram, reencode_frame};
 
 #[cfg(test)]
 mod tests;

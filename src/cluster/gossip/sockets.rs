@@ -20,7 +20,7 @@ pub struct PoolSockets {
     /// For probes and news.
     pub(in crate::gossip) datagrams: Box<dyn DatagramSocket>,
     /// For states that others send.
-    pub(in crate::gossip) incoming: Incoming,
+    pub(in crate::gossip) incoming: IncomingStreams,
     /// For states that are sent to others.
     pub(in crate::gossip) dialer: Arc<dyn StreamDialer>,
     port: Option<u16>,
@@ -42,26 +42,27 @@ pub trait DatagramSocket: Send + Sync {
 }
 
 /// A connection on which two agents exchange states.
-pub type Stream = Box<dyn ByteStream>;
+pub type GossipStream = Box<dyn ByteStream>;
 
 /// What other machines are asked for: a stream that is about to open, or why it does not.
-pub type Opening<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
+pub type IoFuture<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
 
 /// Where other agents open streams to this one.
 pub trait StreamListener: Send + Sync {
     /// Waits for the next one, and says who opened it.
-    fn accept(&self) -> Opening<'_, (Stream, SocketAddr)>;
+    fn accept(&self) -> IoFuture<'_, (GossipStream, SocketAddr)>;
 }
 
 pub trait StreamDialer: Send + Sync {
     /// Where a machine of this name is now, or of this address.
-    fn look_up<'a>(&'a self, host: &'a str, port: u16) -> Opening<'a, Vec<SocketAddr>>;
+    fn resolve_host<'a>(&'a self, host: &'a str, port: u16) -> IoFuture<'a, Vec<SocketAddr>>;
 
     /// Opens a stream, and waits for as long as the system does.
-    fn dial(&self, to: SocketAddr) -> Opening<'_, Stream>;
+    fn dial(&self, to: SocketAddr) -> IoFuture<'_, GossipStream>;
 
     /// Whether a machine says that nothing takes datagrams on a port of it.
-    fn is_closed(&self, to: SocketAddr) -> Pin<Box<dyn Future<Output = bool> + Send + '_>>;
+    fn is_udp_port_closed(&self, to: SocketAddr)
+    -> Pin<Box<dyn Future<Output = bool> + Send + '_>>;
 }
 
 impl PoolSockets {
@@ -76,20 +77,21 @@ impl PoolSockets {
     pub fn per_family(udp: Vec<UdpSocket>, tcp: TcpListeners) -> Self {
         let is_ipv4 = |socket: &UdpSocket| socket.local_addr().is_ok_and(|it| it.is_ipv4());
         let sockets = udp.into_iter().map(|socket| (is_ipv4(&socket), socket)).collect();
-        let (udp, port) = (FamilySockets { sockets, turn: AtomicUsize::new(0) }, tcp.port());
-        let dialer = SystemSockets { bound: tcp.addresses().next().map(|address| address.ip()) };
-        Self::with(Box::new(udp), Box::new(tcp), Arc::new(dialer), port)
+        let (udp, port) =
+            (DualStackSocket { sockets, next_index: AtomicUsize::new(0) }, tcp.port());
+        let dialer = SystemDialer { bound: tcp.addresses().next().map(|address| address.ip()) };
+        Self::from_parts(Box::new(udp), Box::new(tcp), Arc::new(dialer), port)
     }
 
     /// Any that do the same.
     #[must_use]
-    pub fn with(
+    pub fn from_parts(
         datagrams: Box<dyn DatagramSocket>,
         listener: Box<dyn StreamListener>,
         dialer: Arc<dyn StreamDialer>,
         port: Option<u16>,
     ) -> Self {
-        Self { datagrams, incoming: Incoming(listener), dialer, port }
+        Self { datagrams, incoming: IncomingStreams(listener), dialer, port }
     }
 
     /// The port that others reach.
@@ -115,14 +117,14 @@ impl DatagramSocket for UdpSocket {
 }
 
 /// One UDP socket per address family.
-struct FamilySockets {
+struct DualStackSocket {
     /// Each socket with a flag that is set for IPv4.
     sockets: Vec<(bool, UdpSocket)>,
     /// Rotates the socket that is read first, so that a flood on one cannot starve the other.
-    turn: AtomicUsize,
+    next_index: AtomicUsize,
 }
 
-impl DatagramSocket for FamilySockets {
+impl DatagramSocket for DualStackSocket {
     fn poll_readable(&self, context: &mut Context<'_>) -> Poll<()> {
         let mut polls = self.sockets.iter().map(|(_, socket)| socket.poll_readable(context));
         polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
@@ -130,7 +132,7 @@ impl DatagramSocket for FamilySockets {
 
     fn try_receive(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         let count = self.sockets.len();
-        let first = self.turn.fetch_add(1, Ordering::Relaxed) % count.max(1);
+        let first = self.next_index.fetch_add(1, Ordering::Relaxed) % count.max(1);
         let mut sockets = self.sockets.iter().cycle().skip(first).take(count);
         let received = sockets.find_map(|(_, socket)| socket.try_receive(buffer).ok());
         received.ok_or_else(|| io::ErrorKind::WouldBlock.into())
@@ -145,42 +147,47 @@ impl DatagramSocket for FamilySockets {
 }
 
 impl StreamListener for TcpListeners {
-    fn accept(&self) -> Opening<'_, (Stream, SocketAddr)> {
+    fn accept(&self) -> IoFuture<'_, (GossipStream, SocketAddr)> {
         Box::pin(async {
             let (stream, source) = Accept::accept(self).await?;
-            Ok((Box::new(stream) as Stream, source))
+            Ok((Box::new(stream) as GossipStream, source))
         })
     }
 }
 
 /// Streams that others open, as all servers of streams take them.
-pub(in crate::gossip) struct Incoming(Box<dyn StreamListener>);
+pub(in crate::gossip) struct IncomingStreams(Box<dyn StreamListener>);
 
-impl Accept for Incoming {
-    type Stream = Stream;
+impl Accept for IncomingStreams {
+    type Stream = GossipStream;
     type Peer = SocketAddr;
 
-    fn accept(&self) -> impl Future<Output = io::Result<(Stream, SocketAddr)>> + Send {
+    fn accept(&self) -> impl Future<Output = io::Result<(GossipStream, SocketAddr)>> + Send {
         self.0.accept()
     }
 }
 
 /// The sockets of the system.
-struct SystemSockets {
+struct SystemDialer {
     /// The address that the pool listens on. It has several only if they are wildcards.
     bound: Option<IpAddr>,
 }
 
-impl StreamDialer for SystemSockets {
-    fn look_up<'a>(&'a self, host: &'a str, port: u16) -> Opening<'a, Vec<SocketAddr>> {
+impl StreamDialer for SystemDialer {
+    fn resolve_host<'a>(&'a self, host: &'a str, port: u16) -> IoFuture<'a, Vec<SocketAddr>> {
         Box::pin(async move { Ok(lookup_host((host, port)).await?.collect()) })
     }
 
-    fn dial(&self, to: SocketAddr) -> Opening<'_, Stream> {
-        Box::pin(async move { Ok(Box::new(outbound::connect(self.bound, to).await?) as Stream) })
+    fn dial(&self, to: SocketAddr) -> IoFuture<'_, GossipStream> {
+        Box::pin(
+            async move { Ok(Box::new(outbound::connect(self.bound, to).await?) as GossipStream) },
+        )
     }
 
-    fn is_closed(&self, to: SocketAddr) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
+    fn is_udp_port_closed(
+        &self,
+        to: SocketAddr,
+    ) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
         Box::pin(async move { is_udp_closed(to).await.unwrap_or(false) })
     }
 }
@@ -192,7 +199,7 @@ async fn is_udp_closed(to: SocketAddr) -> io::Result<bool> {
     // Agents ignore an empty datagram.
     socket.send(&[]).await?;
     let received = timeout(UNREACHABLE_WAIT, socket.recv(&mut [0])).await;
-    let is_refused = |fault: io::Error| fault.kind() == io::ErrorKind::ConnectionRefused;
+    let is_refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
     Ok(received.is_ok_and(|result| result.is_err_and(is_refused)))
 }
 
@@ -204,7 +211,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn streams_come_from_the_address_of_the_pool() {
+    async fn outgoing_streams_use_bind_address() {
         let udp = UdpSocket::bind("127.0.0.7:0").await.unwrap();
         let sockets = PoolSockets::new(udp, TcpListener::bind("127.0.0.7:0").await.unwrap());
         let peer = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -10,22 +10,22 @@ use lictor_base::model::name::Datacenter;
 use tokio::time::timeout;
 
 use crate::gossip::identity::MemberIdentity;
-use crate::gossip::seal::Seal;
-use crate::gossip::sockets::{Stream, StreamDialer};
-use crate::gossip::wire::{self, FrameFault, Record, StatePart, Wanted};
+use crate::gossip::keyring::Keyring;
+use crate::gossip::sockets::{GossipStream, StreamDialer};
+use crate::gossip::wire::{self, FrameError, MemberFilter, MemberRecord, StreamFrame};
 
 /// What one agent tells another, before it is divided into frames.
 #[derive(Clone, Debug)]
-pub(in crate::gossip) struct Statement {
+pub(in crate::gossip) struct StateMessage {
     pub(in crate::gossip) sender: MemberIdentity,
     pub(in crate::gossip) datacenter: Datacenter,
-    pub(in crate::gossip) wanted: Wanted,
-    pub(in crate::gossip) records: Vec<Record>,
+    pub(in crate::gossip) filter: MemberFilter,
+    pub(in crate::gossip) records: Vec<MemberRecord>,
 }
 
 /// Why an agent did not answer.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::gossip) enum StreamFault {
+pub(in crate::gossip) enum ExchangeError {
     #[error("no agent listens there")]
     Closed,
     #[error("it takes no connections")]
@@ -35,36 +35,36 @@ pub(in crate::gossip) enum StreamFault {
     #[error("it does not answer in time")]
     TimedOut,
     #[error(transparent)]
-    Frame(#[from] FrameFault),
+    Frame(#[from] FrameError),
     #[error("it sent more members than an agent can know")]
-    TooMany,
+    TooManyMembers,
     /// The words of the other agent.
     #[error("{0}")]
     Refused(String),
 }
 
 /// Tells an agent what is known here; who it is, and what it knows.
-pub(in crate::gossip) async fn exchange(
+pub(in crate::gossip) async fn exchange_state(
     to: SocketAddr,
-    statement: Statement,
-    patience: Duration,
+    message: StateMessage,
+    time_limit: Duration,
     dialer: &dyn StreamDialer,
-    seal: &Seal,
-) -> Result<(MemberIdentity, Vec<Record>), StreamFault> {
-    let result = timeout(patience, async {
+    keyring: &Keyring,
+) -> Result<(MemberIdentity, Vec<MemberRecord>), ExchangeError> {
+    let result = timeout(time_limit, async {
         let dialing = timeout(DIAL_TIMEOUT, dialer.dial(to)).await;
-        let dialed = dialing.map_err(|_elapsed| StreamFault::TimedOut)?;
-        let mut stream = dialed.map_err(StreamFault::Connect)?;
-        tell(&mut stream, statement, seal).await?;
-        listen(&mut stream, seal).await
+        let dialed = dialing.map_err(|_elapsed| ExchangeError::TimedOut)?;
+        let mut stream = dialed.map_err(ExchangeError::Connect)?;
+        write_state(&mut stream, message, keyring).await?;
+        read_state(&mut stream, keyring).await
     });
-    match result.await.unwrap_or(Err(StreamFault::TimedOut)) {
-        Err(StreamFault::Connect(fault)) if fault.kind() == io::ErrorKind::ConnectionRefused => {
+    match result.await.unwrap_or(Err(ExchangeError::TimedOut)) {
+        Err(ExchangeError::Connect(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
             // A firewall may refuse streams to an agent that is well: both ports have to be closed.
-            Err(if dialer.is_closed(to).await {
-                StreamFault::Closed
+            Err(if dialer.is_udp_port_closed(to).await {
+                ExchangeError::Closed
             } else {
-                StreamFault::HalfClosed
+                ExchangeError::HalfClosed
             })
         }
         result => result,
@@ -72,58 +72,60 @@ pub(in crate::gossip) async fn exchange(
 }
 
 /// Has an agent list or change its keys.
-pub(in crate::gossip) async fn order_keys(
+pub(in crate::gossip) async fn send_keyring_request(
     to: SocketAddr,
-    part: StatePart,
+    frame: StreamFrame,
     dialer: &dyn StreamDialer,
-    seal: &Seal,
-) -> Result<KeyringReport, StreamFault> {
+    keyring: &Keyring,
+) -> Result<KeyringReport, ExchangeError> {
     let result = timeout(GOSSIP_STREAM_TIMEOUT, async {
-        let mut stream = dialer.dial(to).await.map_err(StreamFault::Connect)?;
-        wire::write(&mut stream, &part, seal).await?;
-        let StatePart { key_report, refusal, .. } = wire::read(&mut stream, seal).await?;
-        let unknown = || refusal.unwrap_or_else(|| "it cannot change keys: update it".to_owned());
-        key_report.ok_or_else(|| StreamFault::Refused(unknown()))
+        let mut stream = dialer.dial(to).await.map_err(ExchangeError::Connect)?;
+        wire::write_frame(&mut stream, &frame, keyring).await?;
+        let StreamFrame { key_report, refusal, .. } =
+            wire::read_frame(&mut stream, keyring).await?;
+        let reason = || refusal.unwrap_or_else(|| "it cannot change keys: update it".to_owned());
+        key_report.ok_or_else(|| ExchangeError::Refused(reason()))
     });
-    result.await.unwrap_or(Err(StreamFault::TimedOut))
+    result.await.unwrap_or(Err(ExchangeError::TimedOut))
 }
 
 /// Sends a statement in as many frames as it takes.
-pub(in crate::gossip) async fn tell(
-    stream: &mut Stream,
-    statement: Statement,
-    seal: &Seal,
-) -> Result<(), FrameFault> {
-    let Statement { sender, datacenter, wanted, records } = statement;
+pub(in crate::gossip) async fn write_state(
+    stream: &mut GossipStream,
+    message: StateMessage,
+    keyring: &Keyring,
+) -> Result<(), FrameError> {
+    let StateMessage { sender, datacenter, filter, records } = message;
     let mut chunks = records.chunks(RECORDS_PER_FRAME).peekable();
     loop {
         let records = chunks.next().unwrap_or_default().to_vec();
         let continues = chunks.peek().is_some();
-        let (sender, datacenter, wanted) = (sender.clone(), datacenter.clone(), wanted.clone());
-        let part = StatePart { wanted, records, continues, ..StatePart::of(sender, datacenter) };
-        wire::write(stream, &part, seal).await?;
+        let (sender, datacenter, filter) = (sender.clone(), datacenter.clone(), filter.clone());
+        let frame =
+            StreamFrame { filter, records, continues, ..StreamFrame::new(sender, datacenter) };
+        wire::write_frame(stream, &frame, keyring).await?;
         if !continues {
             return Ok(());
         }
     }
 }
 
-async fn listen(
-    stream: &mut Stream,
-    seal: &Seal,
-) -> Result<(MemberIdentity, Vec<Record>), StreamFault> {
+async fn read_state(
+    stream: &mut GossipStream,
+    keyring: &Keyring,
+) -> Result<(MemberIdentity, Vec<MemberRecord>), ExchangeError> {
     let mut records = Vec::new();
     loop {
-        let part = wire::read(stream, seal).await?;
-        if let Some(reason) = part.refusal {
-            return Err(StreamFault::Refused(reason));
+        let frame = wire::read_frame(stream, keyring).await?;
+        if let Some(reason) = frame.refusal {
+            return Err(ExchangeError::Refused(reason));
         }
-        records.extend(part.records);
+        records.extend(frame.records);
         if MEMBERS_MAX < records.len() {
-            return Err(StreamFault::TooMany);
+            return Err(ExchangeError::TooManyMembers);
         }
-        if !part.continues {
-            return Ok((part.sender, records));
+        if !frame.continues {
+            return Ok((frame.sender, records));
         }
     }
 }

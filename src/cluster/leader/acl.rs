@@ -10,7 +10,7 @@ use lictor_state::catalog::{Command, View};
 
 /// Stores the management token that the configuration states, unless it is there. `accessor` is for a new one.
 #[must_use]
-pub fn initial_management(
+pub fn create_initial_management_token(
     view: &View,
     secret: &TokenSecret,
     accessor: UuidText,
@@ -33,7 +33,7 @@ pub fn initial_management(
 
 /// Deletes the tokens that open nothing any more.
 #[must_use]
-pub fn expired_tokens(view: &View, now: Now) -> Vec<Command> {
+pub fn delete_expired_tokens(view: &View, now: Now) -> Vec<Command> {
     let tokens = view.acl_tokens();
     let expired = tokens.iter().filter(|t| t.expires.is_some_and(|expires| expires <= now));
     expired.map(|t| Command::AclTokenDelete(AclDelete { id: t.accessor.clone() })).collect()

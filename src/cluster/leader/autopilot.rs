@@ -8,7 +8,7 @@ use lictor_state::catalog::{Command, View};
 /// What to propose so that the catalog has settings: those of the leader's configuration, unless an operator or
 /// another leader was first.
 #[must_use = "there are no settings until the Command is proposed"]
-pub fn found(view: &View, configured: &AutopilotConfig) -> Option<Command> {
+pub fn init_autopilot_config(view: &View, configured: &AutopilotConfig) -> Option<Command> {
     if view.autopilot().is_some() {
         return None;
     }
@@ -25,13 +25,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_settings_are_found_once() {
+    fn autopilot_config_is_initialized_once() {
         let configured = AutopilotConfig { min_quorum: 3, ..AutopilotConfig::default() };
         let mut catalog = Catalog::default();
-        let command = found(&View::new(catalog.clone()), &configured).unwrap();
+        let command = init_autopilot_config(&View::new(catalog.clone()), &configured).unwrap();
         apply(&mut catalog, Revision(1), Now(0), &command);
         assert_eq!(catalog.autopilot().unwrap().settings, configured);
         let other = AutopilotConfig::default();
-        assert_eq!(found(&View::new(catalog), &other), None, "files change nothing later");
+        assert_eq!(
+            init_autopilot_config(&View::new(catalog), &other),
+            None,
+            "files change nothing later"
+        );
     }
 }

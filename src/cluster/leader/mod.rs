@@ -27,19 +27,19 @@ mod replication;
 use lictor_base::model::member::Member;
 use lictor_base::model::name::Datacenter;
 
-pub use self::acl::{expired_tokens, initial_management};
-pub use self::autopilot::found as found_autopilot;
-pub use self::reconcile::{date_copies, reconcile, remove_forgotten};
-pub use self::replication::{release_global_tokens, replicate};
+pub use self::acl::{create_initial_management_token, delete_expired_tokens};
+pub use self::autopilot::init_autopilot_config as found_autopilot;
+pub use self::reconcile::{mark_stale_copies, reap_orphaned_nodes, reconcile};
+pub use self::replication::{release_global_tokens, replicate_acls};
 pub use self::servers::{
-    ClusterBinding, ClusterTag, Founding, MissingCluster, RAFT_ID_TAG, ServerClock, alive_servers,
-    founding,
+    AutopilotPlanner, BootstrapReadiness, ClusterBinding, ClusterTag, MissingCluster, RAFT_ID_TAG,
+    alive_servers, bootstrap_readiness,
 };
 pub use self::sessions::SessionTimers;
-pub use self::staging::StagingClock;
-pub use self::tombstones::{SAMPLE_INTERVAL, TombstoneClock};
+pub use self::staging::StagedRestoreReaper;
+pub use self::tombstones::{SAMPLE_INTERVAL, TombstoneReaper};
 
 /// Whether a member is of this datacenter. One that does not say is taken for a local one.
-fn is_here(member: &Member, datacenter: &Datacenter) -> bool {
+fn is_in_datacenter(member: &Member, datacenter: &Datacenter) -> bool {
     member.tags.get("dc").is_none_or(|dc| dc.to_lowercase() == datacenter.folded())
 }

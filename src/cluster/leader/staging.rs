@@ -7,25 +7,25 @@ use lictor_state::catalog::{Command, View};
 
 /// Remembers since when a restore has been where it is.
 #[derive(Debug, Default)]
-pub struct StagingClock {
+pub struct StagedRestoreReaper {
     /// Which restore, how many parts it had, and since when.
-    seen: Option<(String, u32, Now)>,
+    last_progress: Option<(String, u32, Now)>,
 }
 
-impl StagingClock {
+impl StagedRestoreReaper {
     /// Looks; what to propose, if a restore got no further part for [`STAGED_RESTORE_IDLE_MAX`].
     #[must_use = "nothing is forgotten until the Command is proposed"]
-    pub fn sample(&mut self, now: Now, view: &View) -> Option<Command> {
+    pub fn poll(&mut self, now: Now, view: &View) -> Option<Command> {
         let Some(staged) = view.staged_restore() else {
-            self.seen = None;
+            self.last_progress = None;
             return None;
         };
         let parts = staged.part_count();
-        let since = match &self.seen {
+        let since = match &self.last_progress {
             Some((restore, seen, since)) if *restore == staged.id && *seen == parts => *since,
             Some(_) | None => now,
         };
-        self.seen = Some((staged.id.clone(), parts, since));
+        self.last_progress = Some((staged.id.clone(), parts, since));
         let restore = staged.id.clone();
         (STAGED_RESTORE_IDLE_MAX <= now.since(since))
             .then_some(Command::DropStaged(AbortRestore { restore }))
@@ -43,26 +43,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restore_is_forgotten_once_it_stands_still() {
+    fn stalled_restore_is_aborted() {
         let mut catalog = Catalog::default();
-        let mut clock = StagingClock::default();
-        let mut look = |catalog: &Catalog, seconds: u64| {
-            clock.sample(Now(seconds * 1_000), &View::new(catalog.clone())).is_some()
+        let mut reaper = StagedRestoreReaper::default();
+        let mut poll = |catalog: &Catalog, seconds: u64| {
+            reaper.poll(Now(seconds * 1_000), &View::new(catalog.clone())).is_some()
         };
         let stage = |catalog: &mut Catalog, number| {
             let part =
                 StageRestorePart { restore: "r".to_owned(), number, bytes: Bytes::from("x") };
             apply(catalog, Revision(1), Now(0), &Command::StagePart(part));
         };
-        assert!(!look(&catalog, 0));
+        assert!(!poll(&catalog, 0));
         stage(&mut catalog, 0);
-        assert!(!look(&catalog, 30));
-        assert!(!look(&catalog, 149));
+        assert!(!poll(&catalog, 30));
+        assert!(!poll(&catalog, 149));
         stage(&mut catalog, 1);
-        assert!(!look(&catalog, 150), "it went on");
-        assert!(!look(&catalog, 269));
-        assert!(look(&catalog, 270));
+        assert!(!poll(&catalog, 150), "it went on");
+        assert!(!poll(&catalog, 269));
+        assert!(poll(&catalog, 270));
         catalog = catalog.without_staged();
-        assert!(!look(&catalog, 300));
+        assert!(!poll(&catalog, 300));
     }
 }

@@ -11,44 +11,44 @@ use fs_err as fs;
 use lictor_base::model::lock::lock;
 use lictor_base::supervise::spawn_blocking;
 
-use crate::raft::data_dir::{new_node_id, write_file};
+use crate::raft::data_dir::{random_node_id, write_file_atomic};
 
 /// The cluster of a server, once it has one.
 #[derive(Debug, Default)]
-pub(in crate::raft) struct ClusterId {
-    known: Arc<OnceLock<u64>>,
+pub(in crate::raft) struct ClusterIdStore {
+    id: Arc<OnceLock<u64>>,
     /// Held while the file is written.
-    writing: Arc<Mutex<()>>,
+    write_lock: Arc<Mutex<()>>,
     /// Where the file is; without a data dir the process remembers the cluster.
     data_dir: Option<PathBuf>,
 }
 
-impl ClusterId {
+impl ClusterIdStore {
     /// Reads the file. A damaged one counts as missing: the next message of the cluster writes it anew.
     ///
     /// # Errors
     /// The file system's.
     pub(in crate::raft) fn open(data_dir: PathBuf) -> io::Result<Self> {
-        let known: Option<u64> = match fs::read_to_string(data_dir.join(FILE)) {
+        let id: Option<u64> = match fs::read_to_string(data_dir.join(CLUSTER_ID_FILE)) {
             Ok(text) => text.trim().parse().ok(),
-            Err(fault) if fault.kind() == io::ErrorKind::NotFound => None,
-            Err(fault) => return Err(fault),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) => return Err(error),
         };
-        let known = Arc::new(known.map_or_else(OnceLock::new, OnceLock::from));
-        Ok(Self { known, writing: Arc::default(), data_dir: Some(data_dir) })
+        let id = Arc::new(id.map_or_else(OnceLock::new, OnceLock::from));
+        Ok(Self { id, write_lock: Arc::default(), data_dir: Some(data_dir) })
     }
 
     /// Makes the server of a data dir the founder of a new cluster, which no server of its old one belongs to.
     ///
     /// # Errors
     /// The file system's.
-    pub(in crate::raft) fn renew(data_dir: &Path) -> io::Result<()> {
-        write_file(data_dir, FILE, &new_node_id().to_string())
+    pub(in crate::raft) fn regenerate(data_dir: &Path) -> io::Result<()> {
+        write_file_atomic(data_dir, CLUSTER_ID_FILE, &random_node_id().to_string())
     }
 
     /// The cluster, if the server belongs to one.
-    pub(in crate::raft) fn known(&self) -> Option<u64> {
-        self.known.get().copied()
+    pub(in crate::raft) fn id(&self) -> Option<u64> {
+        self.id.get().copied()
     }
 
     /// Makes a server that belongs to no cluster a member of this one, durably. Returns the cluster that the server
@@ -56,27 +56,27 @@ impl ClusterId {
     ///
     /// # Errors
     /// The file system's.
-    pub(in crate::raft) async fn adopt(&self, cluster: u64) -> io::Result<u64> {
-        if let Some(known) = self.known() {
-            return Ok(known);
+    pub(in crate::raft) async fn get_or_persist(&self, cluster: u64) -> io::Result<u64> {
+        if let Some(id) = self.id() {
+            return Ok(id);
         }
         let Some(data_dir) = self.data_dir.clone() else {
-            return Ok(*self.known.get_or_init(|| cluster));
+            return Ok(*self.id.get_or_init(|| cluster));
         };
-        let (known, writing) = (Arc::clone(&self.known), Arc::clone(&self.writing));
+        let (id, write_lock) = (Arc::clone(&self.id), Arc::clone(&self.write_lock));
         let write = move || -> io::Result<u64> {
-            let _turn = lock(&writing);
-            if known.get().is_none() {
-                write_file(&data_dir, FILE, &cluster.to_string())?;
+            let _guard = lock(&write_lock);
+            if id.get().is_none() {
+                write_file_atomic(&data_dir, CLUSTER_ID_FILE, &cluster.to_string())?;
             }
-            Ok(*known.get_or_init(|| cluster))
+            Ok(*id.get_or_init(|| cluster))
         };
         spawn_blocking(write).await.map_err(io::Error::other)?
     }
 }
 
 /// The name of the file.
-const FILE: &str = "cluster";
+const CLUSTER_ID_FILE: &str = "cluster";
 
 #[cfg(test)]
 mod tests {
@@ -85,29 +85,29 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_server_belongs_to_one_cluster_for_ever() {
+    async fn cluster_id_never_changes() {
         let dir = tempfile::tempdir().unwrap();
-        let open = || ClusterId::open(dir.path().to_owned()).unwrap();
+        let open = || ClusterIdStore::open(dir.path().to_owned()).unwrap();
         let cluster = open();
-        assert_eq!(cluster.known(), None);
-        assert_eq!(cluster.adopt(7).await.unwrap(), 7);
-        assert_eq!(cluster.adopt(8).await.unwrap(), 7);
-        assert_eq!(open().known(), Some(7));
-        fs::write(dir.path().join(FILE), "seven").unwrap();
-        assert_eq!(open().known(), None);
+        assert_eq!(cluster.id(), None);
+        assert_eq!(cluster.get_or_persist(7).await.unwrap(), 7);
+        assert_eq!(cluster.get_or_persist(8).await.unwrap(), 7);
+        assert_eq!(open().id(), Some(7));
+        fs::write(dir.path().join(CLUSTER_ID_FILE), "seven").unwrap();
+        assert_eq!(open().id(), None);
     }
 
     /// Calls of a candidate end after 300 ms, and each would begin anew.
     #[tokio::test]
-    async fn a_server_joins_although_its_disk_is_slower_than_the_call() {
+    async fn cluster_id_is_persisted_after_caller_cancels() {
         let dir = tempfile::tempdir().unwrap();
-        let cluster = ClusterId::open(dir.path().to_owned()).unwrap();
-        let slow_disk = cluster.writing.lock().unwrap();
-        assert_eq!(cluster.adopt(7).now_or_never().map(Result::unwrap), None);
+        let cluster = ClusterIdStore::open(dir.path().to_owned()).unwrap();
+        let slow_disk = cluster.write_lock.lock().unwrap();
+        assert_eq!(cluster.get_or_persist(7).now_or_never().map(Result::unwrap), None);
         drop(slow_disk);
-        while cluster.known().is_none() {
+        while cluster.id().is_none() {
             tokio::task::yield_now().await;
         }
-        assert_eq!(cluster.adopt(8).await.unwrap(), 7);
+        assert_eq!(cluster.get_or_persist(8).await.unwrap(), 7);
     }
 }

@@ -12,7 +12,7 @@
 //! |---|---|
 //! | `Replica` | in memory, with its position in the log |
 //! | mirror | in the database `state/`, which a start reads before it applies the rest of the log |
-//! | [`Saved`] | on its way to another server; openraft calls it a snapshot |
+//! | [`CatalogSnapshot`] | on its way to another server; openraft calls it a snapshot |
 //! | Backup, Archive | in the file that people save and restore (see [`lictor_state::catalog`]) |
 //!
 //! Invariants
@@ -35,7 +35,7 @@
 //! - A peer's number is drawn once for a data dir and never used again.
 //!
 //! Words: an `Entry` is a Command in the log, with its term and index. A `CommitGroup` is the entries that one sync
-//! makes durable. A `Replica` is the catalog after a certain entry; the `StateMachine` turns entries into it. The `Pace` says how
+//! makes durable. A `Replica` is the catalog after a certain entry; the `StateMachine` turns entries into it. The `RaftTiming` says how
 //! long heartbeats and elections take, as a multiple of what a fast network needs.
 //!
 //! Deliberately absent: sockets (a [`lictor_state::cluster::Transport`] carries messages), and changes of the servers of its own
@@ -54,7 +54,7 @@ mod config;
 
 mod responder;
 
-mod machine;
+mod state_machine;
 
 mod log;
 
@@ -68,7 +68,7 @@ mod data_dir;
 
 mod cluster_id;
 
-mod replacement;
+mod dir_swap;
 
 mod recovery;
 
@@ -76,18 +76,18 @@ mod health;
 
 mod stall;
 
-mod meter;
+mod telemetry;
 
 mod network;
 
-mod fault;
+mod error;
 
 pub mod fixture;
 
 pub use self::data_dir::DataDir;
-pub use self::fault::{DamageFault, RaftFault};
-pub use self::log::entry::EntryFault;
-pub use self::machine::Saved;
+pub use self::error::{CorruptionError, RaftNodeError};
+pub use self::log::entry::EntryDecodeError;
 pub use self::node::{RaftNode, RaftOptions, start};
 pub use self::recovery::{LogPosition, LostEntries, LostEntry, StoppedServer};
-pub use self::watermark::WatermarkFault;
+pub use self::state_machine::CatalogSnapshot;
+pub use self::watermark::WatermarkError;

@@ -9,9 +9,9 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 #[derive(Debug)]
-pub(in crate::raft) struct Runtime(TokioRuntime);
+pub(in crate::raft) struct RaftRuntime(TokioRuntime);
 
-impl AsyncRuntime for Runtime {
+impl AsyncRuntime for RaftRuntime {
     type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;
     type JoinHandle<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::JoinHandle<T>;
     type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
@@ -63,8 +63,8 @@ impl AsyncRuntime for Runtime {
     }
 
     fn thread_rng() -> SmallRng {
-        let drawn = SimProcess::current().map(|process| process.random_u64());
-        SmallRng::seed_from_u64(drawn.unwrap_or_else(|| TokioRuntime::thread_rng().next_u64()))
+        let seed = SimProcess::current().map(|process| process.random_u64());
+        SmallRng::seed_from_u64(seed.unwrap_or_else(|| TokioRuntime::thread_rng().next_u64()))
     }
 
     fn new(threads: usize) -> Self {

@@ -14,25 +14,25 @@ use rmp_serde::encode::write_named;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::raft::responder::Responder;
+use crate::raft::responder::CommandResponder;
 
 /// What openraft is generic over. Its macro for this knows no responder of one's own.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::raft) struct TypeConfig;
 
 impl openraft::RaftTypeConfig for TypeConfig {
-    type D = Proposal;
+    type D = EncodedCommand;
     type R = Reply;
     type NodeId = u64;
     type Node = PeerNode;
     type Term = u64;
     type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<Proposal, u64, PeerNode>;
+    type Payload = openraft::EntryPayload<EncodedCommand, u64, PeerNode>;
     type Entry = openraft::Entry<LeaderId, Self::Payload>;
-    type AsyncRuntime = crate::raft::runtime::Runtime;
+    type AsyncRuntime = crate::raft::runtime::RaftRuntime;
     type Responder<T>
-        = Responder<T>
+        = CommandResponder<T>
     where
         T: Send + 'static;
     type Batch<T>
@@ -42,7 +42,8 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-pub(in crate::raft) type Raft = openraft::Raft<TypeConfig, crate::raft::machine::StateMachine>;
+pub(in crate::raft) type Raft =
+    openraft::Raft<TypeConfig, crate::raft::state_machine::StateMachine>;
 /// A position in the log and the leader that wrote it.
 pub(in crate::raft) type LogId = openraft::alias::LogIdOf<TypeConfig>;
 /// The leader half of a [`LogId`].
@@ -59,12 +60,12 @@ pub(in crate::raft) type StoredMembership = openraft::alias::StoredMembershipOf<
 /// A Command, encoded once where it is proposed: log and replication carry the bytes on as they are, so a
 /// command of a newer peer survives here unread.
 #[derive(Clone, PartialEq)]
-pub(in crate::raft) struct Proposal {
+pub(in crate::raft) struct EncodedCommand {
     command: Arc<Command>,
     /// Its encoding: MessagePack with field names.
     bytes: Bytes,
     /// When it was proposed.
-    at: Now,
+    timestamp: Now,
     /// Whether this version can apply it.
     is_supported: bool,
 }
@@ -87,7 +88,7 @@ struct CommandHeader<'a> {
 
 /// A Proposal on its way to another peer.
 #[derive(Serialize, Deserialize)]
-struct ProposalRow {
+struct CommandMessage {
     /// When it was proposed.
     #[serde(default)]
     at: Now,
@@ -95,22 +96,22 @@ struct ProposalRow {
     command: Bytes,
 }
 
-impl Proposal {
+impl EncodedCommand {
     /// Encodes a command that is proposed at `now`.
     ///
     /// # Errors
     /// [`ProposeError::TooLarge`], where it has more than [`COMMAND_BYTES_MAX`] bytes.
     pub(in crate::raft) fn new(command: Command, now: Now) -> Result<Self, ProposeError> {
-        let mut bytes = Vec::with_capacity(COMMAND_BYTES_USUAL);
+        let mut bytes = Vec::with_capacity(COMMAND_BYTES_TYPICAL);
         let encoded = match command.level() {
             min_level if CommandLevel::ZONES < min_level => {
                 write_named(&mut bytes, &LeveledCommand { min_level, command: &command })
             }
             _ => write_named(&mut bytes, &command),
         };
-        if let Err(fault) = encoded {
+        if let Err(error) = encoded {
             // Commands hold only text, numbers and lists, and a Vec takes every write.
-            unreachable!("a command did not encode: {fault}");
+            unreachable!("a command did not encode: {error}");
         }
         if COMMAND_BYTES_MAX < bytes.len() {
             let bytes = bytes.len();
@@ -119,7 +120,7 @@ impl Proposal {
         Ok(Self {
             command: Arc::new(command),
             bytes: Bytes::from(bytes),
-            at: now,
+            timestamp: now,
             is_supported: true,
         })
     }
@@ -134,7 +135,7 @@ impl Proposal {
         let command = if is_newer { Command::Unknown } else { rmp_serde::from_slice(&bytes)? };
         // Version 0.1.0 logged the unknown commands of client agents under this name, and all servers skipped them.
         let is_supported = command != Command::Unknown || op == "unknown";
-        Ok(Self { command: Arc::new(command), bytes, at, is_supported })
+        Ok(Self { command: Arc::new(command), bytes, timestamp: at, is_supported })
     }
 
     pub(in crate::raft) fn is_supported(&self) -> bool {
@@ -142,8 +143,8 @@ impl Proposal {
     }
 
     /// The same command, proposed at `now`.
-    pub(in crate::raft) fn proposed_at(&self, now: Now) -> Self {
-        Self { at: now, ..self.clone() }
+    pub(in crate::raft) fn with_timestamp(&self, now: Now) -> Self {
+        Self { timestamp: now, ..self.clone() }
     }
 
     pub(in crate::raft) fn command(&self) -> &Command {
@@ -157,33 +158,33 @@ impl Proposal {
 
     /// When it was proposed, by the clock of the leader of that time: what counts as now while it is applied,
     /// the same on every peer.
-    pub(in crate::raft) fn at(&self) -> Now {
-        self.at
+    pub(in crate::raft) fn timestamp(&self) -> Now {
+        self.timestamp
     }
 }
 
-impl fmt::Debug for Proposal {
+impl fmt::Debug for EncodedCommand {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.command.fmt(out)
     }
 }
 
-impl fmt::Display for Proposal {
+impl fmt::Display for EncodedCommand {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Values may be large and secret: a log line gets the size only.
         write!(out, "a command of {} bytes", self.bytes.len())
     }
 }
 
-impl Serialize for Proposal {
+impl Serialize for EncodedCommand {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        ProposalRow { at: self.at, command: self.bytes.clone() }.serialize(serializer)
+        CommandMessage { at: self.timestamp, command: self.bytes.clone() }.serialize(serializer)
     }
 }
 
-impl<'de> Deserialize<'de> for Proposal {
+impl<'de> Deserialize<'de> for EncodedCommand {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let row = ProposalRow::deserialize(deserializer)?;
+        let row = CommandMessage::deserialize(deserializer)?;
         Self::decode(row.command, row.at).map_err(D::Error::custom)
     }
 }
@@ -205,4 +206,4 @@ impl Default for PeerNode {
 }
 
 /// Room that an encoded command has at first: most keys and values fit.
-const COMMAND_BYTES_USUAL: usize = 256;
+const COMMAND_BYTES_TYPICAL: usize = 256;

@@ -6,41 +6,45 @@ use tokio::time::Instant;
 
 /// The contact to the servers. While a call waits for news, the connection itself says that the server is there: it
 /// breaks within about two seconds otherwise.
-pub(super) struct Contact {
-    is_open: bool,
+pub(super) struct ServerContact {
+    is_connected: bool,
     /// The age at `since`, where the contact is lost.
     age: Duration,
     since: Instant,
 }
 
-impl Contact {
+impl ServerContact {
     /// No contact yet; what is held was confirmed so long ago.
-    pub(super) fn lost(age: Duration) -> Self {
-        Self { is_open: false, age, since: Instant::now() }
+    pub(super) fn disconnected(age: Duration) -> Self {
+        Self { is_connected: false, age, since: Instant::now() }
     }
 
     /// A server answered. One that is cut off from the others says how old its catalog is.
-    pub(super) fn hear(&mut self, age: Option<Duration>) {
+    pub(super) fn record_response(&mut self, age: Option<Duration>) {
         match age {
-            None => self.is_open = true,
-            Some(age) => *self = Self::lost(age),
+            None => self.is_connected = true,
+            Some(age) => *self = Self::disconnected(age),
         }
     }
 
     /// A server did not answer, or the connection to it broke. Until then it was there.
-    pub(super) fn lose(&mut self) {
-        if self.is_open {
-            *self = Self::lost(Duration::ZERO);
+    pub(super) fn record_disconnect(&mut self) {
+        if self.is_connected {
+            *self = Self::disconnected(Duration::ZERO);
         }
     }
 
-    pub(super) fn is_open(&self) -> bool {
-        self.is_open
+    pub(super) fn is_connected(&self) -> bool {
+        self.is_connected
     }
 
     pub(super) fn age(&self) -> Duration {
         // A server that never heard a leader is as old as can be.
-        if self.is_open { Duration::ZERO } else { self.age.saturating_add(self.since.elapsed()) }
+        if self.is_connected {
+            Duration::ZERO
+        } else {
+            self.age.saturating_add(self.since.elapsed())
+        }
     }
 }
 
@@ -49,17 +53,17 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_held_ages_until_a_server_answers() {
+    async fn age_grows_until_server_responds() {
         let secs = Duration::from_secs;
-        let mut contact = Contact::lost(secs(5));
+        let mut contact = ServerContact::disconnected(secs(5));
         tokio::time::advance(secs(2)).await;
         // Each further call that fails says nothing new.
-        contact.lose();
+        contact.record_disconnect();
         assert_eq!(contact.age(), secs(7));
-        contact.hear(None);
+        contact.record_response(None);
         tokio::time::advance(secs(2)).await;
         assert_eq!(contact.age(), secs(0));
-        contact.lose();
+        contact.record_disconnect();
         tokio::time::advance(secs(1)).await;
         assert_eq!(contact.age(), secs(1));
     }

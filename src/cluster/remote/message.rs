@@ -15,7 +15,7 @@ use crate::remote::prefetch::{PrefetchPage, PrefetchRequest};
 /// The body of [`Method::Subscribe`](lictor_state::cluster::Method::Subscribe): asks for the excerpts that are other than those that
 /// the agent has.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct FollowRequest {
+pub(super) struct SubscribeRequest {
     /// Each excerpt with the revision that the agent has; zero where it has none.
     #[serde(default)]
     pub(super) known: Vec<(ExcerptKey, Revision)>,
@@ -24,15 +24,16 @@ pub(super) struct FollowRequest {
     pub(super) at_least: Revision,
     /// How long the server waits for a change where there is none; zero to have the answer at once.
     #[serde(default)]
-    pub(super) patience: Duration,
+    #[serde(rename = "patience")]
+    pub(super) wait: Duration,
     /// Also asks for the changes of all other services. Older servers ignore it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) prefetch: Option<PrefetchRequest>,
 }
 
-/// The answer to a [`FollowRequest`].
+/// The answer to a [`SubscribeRequest`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct FollowAnswer {
+pub(super) struct SubscribeResponse {
     /// Excerpts that changed, each as MessagePack: it is encoded once, to know its length. There may be more.
     #[serde(default)]
     pub(super) changed: Vec<(ExcerptKey, Bytes)>,
@@ -51,18 +52,18 @@ pub(super) struct FollowAnswer {
 }
 
 /// The body of a call, or of its answer.
-pub fn encode<T: Serialize>(message: &T) -> Bytes {
+pub fn encode_message<T: Serialize>(message: &T) -> Bytes {
     match rmp_serde::to_vec_named(message) {
         Ok(bytes) => Bytes::from(bytes),
         // Messages hold only text, numbers and lists, and a Vec takes every write.
-        Err(fault) => unreachable!("a message did not encode: {fault}"),
+        Err(error) => unreachable!("a message did not encode: {error}"),
     }
 }
 
 /// # Errors
 /// A refusal, where the bytes are no such message.
-pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RpcError> {
-    rmp_serde::from_slice(bytes).map_err(|fault| RpcError::Refused(fault.to_string()))
+pub fn decode_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RpcError> {
+    rmp_serde::from_slice(bytes).map_err(|error| RpcError::Refused(error.to_string()))
 }
 
 #[cfg(test)]
@@ -76,33 +77,33 @@ mod tests {
     /// The bytes of a message. Agents and servers of two versions talk to each other, so what is here may get more
     /// fields, and no other change.
     #[expect(clippy::needless_pass_by_value, reason = "a table of cases")]
-    fn check<T: Serialize>(message: T, expected: Expect) {
-        let bytes = encode(&message);
+    fn assert_encoding<T: Serialize>(message: T, expected: Expect) {
+        let bytes = encode_message(&message);
         expected.assert_eq(&bytes.escape_ascii().to_string());
     }
 
     #[test]
-    fn the_bytes_of_messages_stay_as_they_are() {
+    fn wire_format_is_stable() {
         let (web, n1) = (ServiceName::new("web").unwrap(), NodeName::new("n1").unwrap());
         let known = vec![
             (ExcerptKey::Service(web.clone()), Revision(7)),
             (ExcerptKey::Node(n1.clone()), Revision(0)),
         ];
-        let patience = Duration::from_secs(2);
-        check(
-            FollowRequest { known, at_least: Revision(8), patience, prefetch: None },
+        let wait = Duration::from_secs(2);
+        assert_encoding(
+            SubscribeRequest { known, at_least: Revision(8), wait, prefetch: None },
             expect![[
                 r#"\x83\xa5known\x92\x92\x81\xa7service\xa3web\x07\x92\x81\xa4node\xa2n1\x00\xa8at_least\x08\xa8patience\x82\xa4secs\x02\xa5nanos\x00"#
             ]],
         );
         let excerpt = Excerpt { revision: Revision(9), unchanged: vec![n1], ..Excerpt::default() };
-        let changed = vec![(ExcerptKey::Service(web), encode(&excerpt))];
-        check(
-            FollowAnswer {
+        let changed = vec![(ExcerptKey::Service(web), encode_message(&excerpt))];
+        assert_encoding(
+            SubscribeResponse {
                 changed,
                 is_behind: false,
                 revision: Revision(10),
-                age: Some(patience),
+                age: Some(wait),
                 prefetch: None,
             },
             expect![[
@@ -112,9 +113,9 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_field_is_ignored() {
+    fn unknown_field_is_ignored() {
         let answer = serde_json::json!({"is_behind": true, "newer": [1]});
-        let expected = FollowAnswer { is_behind: true, ..FollowAnswer::default() };
-        assert_eq!(decode::<FollowAnswer>(&encode(&answer)), Ok(expected));
+        let expected = SubscribeResponse { is_behind: true, ..SubscribeResponse::default() };
+        assert_eq!(decode_message::<SubscribeResponse>(&encode_message(&answer)), Ok(expected));
     }
 }

@@ -1,6 +1,6 @@
 //! At a server: questions of agents about tokens that this datacenter does not have → the primary datacenter.
 //!
-//! An agent holds what that says in a [`HeldCatalog`](crate::remote::HeldCatalog) of its own, so that revisions of two
+//! An agent holds what that says in a [`CatalogCache`](crate::remote::CatalogCache) of its own, so that revisions of two
 //! datacenters never meet.
 
 use std::time::Duration;
@@ -17,18 +17,18 @@ impl ServerRoute {
     ///
     /// # Errors
     /// What the call failed for, or a refusal where no server is known.
-    pub async fn follow_abroad(
+    pub async fn forward_subscription(
         &self,
         transport: &dyn RpcTransport,
         body: Bytes,
     ) -> Result<Bytes, RpcError> {
-        let nobody = |_| {
+        let no_server = |_| {
             RpcError::Refused("no server of the primary datacenter is known to be alive".to_owned())
         };
-        let server = timeout(ROUTE_TIMEOUT, self.known()).await.map_err(nobody)?;
+        let server = timeout(ROUTE_TIMEOUT, self.wait_for_server()).await.map_err(no_server)?;
         // Whoever asked gives up earlier, if he has to.
-        let time = SUBSCRIPTION_WAIT_MAX + CATCH_UP_TIMEOUT + ROUTE_TIMEOUT;
-        self.call(transport, server, RpcMethod::SubscribeCrossDc, body, time).await
+        let call_timeout = SUBSCRIPTION_WAIT_MAX + CATCH_UP_TIMEOUT + ROUTE_TIMEOUT;
+        self.call(transport, server, RpcMethod::SubscribeCrossDc, body, call_timeout).await
     }
 }
 

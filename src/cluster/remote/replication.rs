@@ -17,13 +17,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
 use crate::remote::ServerRoute;
-use crate::remote::message::{decode, encode};
+use crate::remote::message::{decode_message, encode_message};
 
 /// Polls the primary datacenter, and caches its last answer so that unchanged rows are not sent again.
 pub struct ReplicationClient {
     transport: Arc<dyn RpcTransport>,
     route: ServerRoute,
-    version: Option<Version>,
+    version: Option<AclVersion>,
     acls: PrimaryAcls,
 }
 
@@ -31,7 +31,7 @@ pub struct ReplicationClient {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct ReplicationRequest {
     /// The version that the caller has in full.
-    known: Option<Version>,
+    known: Option<AclVersion>,
     /// The number of rows to skip.
     offset: usize,
     /// How long the server waits for a version other than `known`.
@@ -40,13 +40,13 @@ pub struct ReplicationRequest {
 
 /// The body of both the call and its answer.
 #[derive(Serialize, Deserialize)]
-struct Envelope<T> {
+struct ReplicationEnvelope<T> {
     replication: Option<T>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Page {
-    version: Version,
+struct ReplicationPage {
+    version: AclVersion,
     /// See [`PrimaryAcls::revision`].
     revision: Revision,
     /// Empty if the caller has this version.
@@ -55,7 +55,7 @@ struct Page {
 
 /// Identifies a set of policies and roles: a write or a restore raises `modified`, and a deletion lowers `count`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Version {
+struct AclVersion {
     modified: Revision,
     count: usize,
 }
@@ -75,7 +75,7 @@ impl ReplicationClient {
         let (mut rows, mut loading) = (Vec::new(), None);
         loop {
             let request = ReplicationRequest { known: self.version, offset: rows.len(), wait };
-            let Some(page) = self.call(request).await? else { return Ok(None) };
+            let Some(page) = self.fetch_page(request).await? else { return Ok(None) };
             if self.version == Some(page.version) {
                 self.acls.revision = page.revision;
                 return Ok(Some(&self.acls));
@@ -93,39 +93,42 @@ impl ReplicationClient {
         }
     }
 
-    async fn call(&self, request: ReplicationRequest) -> Result<Option<Page>, RpcError> {
+    async fn fetch_page(
+        &self,
+        request: ReplicationRequest,
+    ) -> Result<Option<ReplicationPage>, RpcError> {
         let unknown = || RpcError::Refused("none of its servers is known to be alive".to_owned());
         let server = self.route.current().ok_or_else(unknown)?;
-        let body = encode(&Envelope { replication: Some(request) });
-        let timeout = request.wait + ANSWER_TIMEOUT;
-        let answer =
+        let body = encode_message(&ReplicationEnvelope { replication: Some(request) });
+        let timeout = request.wait + RESPONSE_TIMEOUT;
+        let response =
             self.route.call(&*self.transport, server, RpcMethod::SubscribeCrossDc, body, timeout);
-        Ok(decode::<Envelope<Page>>(&answer.await?)?.replication)
+        Ok(decode_message::<ReplicationEnvelope<ReplicationPage>>(&response.await?)?.replication)
     }
 }
 
 impl ReplicationRequest {
     /// `None` if the body of a [`RpcMethod::SubscribeCrossDc`] is about tokens.
     #[must_use]
-    pub fn read(body: &[u8]) -> Option<Self> {
-        decode::<Envelope<Self>>(body).ok()?.replication
+    pub fn from_body(body: &[u8]) -> Option<Self> {
+        decode_message::<ReplicationEnvelope<Self>>(body).ok()?.replication
     }
 
     /// Answers from the catalog of this server, which the caller has made sure is current.
-    pub async fn answer(self, reader: &ViewReader) -> Bytes {
+    pub async fn respond(self, reader: &ViewReader) -> Bytes {
         let deadline = Instant::now() + self.wait.min(WAIT_MAX);
         let mut waiter = reader.register_waiter(vec![Topic::Acl]);
         loop {
-            let page = self.page(&reader.load());
+            let page = self.build_page(&reader.load());
             if self.known != Some(page.version)
                 || timeout_at(deadline, waiter.changed()).await.is_err()
             {
-                return encode(&Envelope { replication: Some(page) });
+                return encode_message(&ReplicationEnvelope { replication: Some(page) });
             }
         }
     }
 
-    fn page(&self, view: &View) -> Page {
+    fn build_page(&self, view: &View) -> ReplicationPage {
         let policies = view.acl_policies().into_iter().filter(|it| !it.is_global_management());
         let roles = view.acl_roles().cloned().map(ReplicatedAcl::Role);
         let all: Vec<_> = policies.map(ReplicatedAcl::Policy).chain(roles).collect();
@@ -134,18 +137,18 @@ impl ReplicationRequest {
             ReplicatedAcl::Role(role) => role.modify_revision,
         });
         let modified = revisions.fold(view.tables().restored, Revision::max);
-        let version = Version { modified, count: all.len() };
+        let version = AclVersion { modified, count: all.len() };
         let (mut rows, mut bytes) = (Vec::new(), 0);
         if self.known != Some(version) {
             for row in all.into_iter().skip(self.offset) {
                 if PAGE_BYTES <= bytes {
                     break;
                 }
-                bytes += encode(&row).len();
+                bytes += encode_message(&row).len();
                 rows.push(row);
             }
         }
-        Page { version, revision: view.tables().acl, rows }
+        ReplicationPage { version, revision: view.tables().acl, rows }
     }
 }
 
@@ -155,7 +158,7 @@ const PAGE_BYTES: usize = 1024 * 1024;
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The time for a read barrier and for one page to cross the WAN.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[cfg(test)]
 mod tests {
@@ -166,24 +169,30 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::remote::{Audience, answer_follower};
+    use crate::remote::{SubscriberKind, handle_subscription};
 
-    struct Primary {
+    struct FakePrimary {
         reader: ViewReader,
         is_old: bool,
     }
 
-    impl RpcTransport for Primary {
+    impl RpcTransport for FakePrimary {
         fn call(&self, _: std::net::SocketAddr, call: RpcCall) -> RpcFuture<'_> {
             Box::pin(async move {
                 if self.is_old {
                     let age = || Duration::ZERO;
-                    return answer_follower(&self.reader, Audience::Abroad, &call.body, age).await;
+                    return handle_subscription(
+                        &self.reader,
+                        SubscriberKind::RemoteDc,
+                        &call.body,
+                        age,
+                    )
+                    .await;
                 }
-                let answer =
-                    ReplicationRequest::read(&call.body).unwrap().answer(&self.reader).await;
-                assert!(answer.len() < 2 * PAGE_BYTES);
-                Ok(answer)
+                let response =
+                    ReplicationRequest::from_body(&call.body).unwrap().respond(&self.reader).await;
+                assert!(response.len() < 2 * PAGE_BYTES);
+                Ok(response)
             })
         }
     }
@@ -205,7 +214,7 @@ mod tests {
         for (is_old, expected) in [(false, Some(6)), (true, None)] {
             let route = ServerRoute::new(0);
             route.set_servers(&[([192, 0, 2, 1], 8300).into()]);
-            let primary = Primary { reader: reader.clone(), is_old };
+            let primary = FakePrimary { reader: reader.clone(), is_old };
             let mut client = ReplicationClient::new(Arc::new(primary), route);
             for _ in 0..2 {
                 let acls = client.fetch(Duration::from_secs(1)).await.unwrap();

@@ -10,8 +10,8 @@ use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};
 use serde::{Deserialize, Serialize};
 
 use crate::remote::ServerRoute;
-use crate::remote::held::{FollowFault, HeldCatalog};
-use crate::remote::message::{decode, encode};
+use crate::remote::cache::{CatalogCache, RemoteQueryError};
+use crate::remote::message::{decode_message, encode_message};
 
 /// The body of [`RpcMethod::Resolve`]. The answer's body is the reply, of any length that TCP carries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +24,7 @@ pub struct ResolveRequest {
     pub wants_wan: bool,
     /// What belongs to a query from another datacenter.
     #[serde(default)]
-    pub visit: Option<Visit>,
+    pub visit: Option<CrossDcQuery>,
     /// The rights of the agent that received the query, which has also checked its access lists. If an agent sends
     /// none, the server applies its own token and lists.
     #[serde(default)]
@@ -36,7 +36,7 @@ pub struct ResolveRequest {
 
 /// How another datacenter's server asks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Visit {
+pub struct CrossDcQuery {
     /// Whether it wants addresses that are meant for other datacenters.
     pub wants_wan: bool,
     /// The prepared query that the name means there. It has no instances for it.
@@ -49,22 +49,22 @@ impl ResolveRequest {
     ///
     /// # Errors
     /// A refusal, where the bytes are none.
-    pub fn read(body: &[u8]) -> Result<Self, RpcError> {
-        decode(body)
+    pub fn from_body(body: &[u8]) -> Result<Self, RpcError> {
+        decode_message(body)
     }
 }
 
-impl HeldCatalog {
+impl CatalogCache {
     /// Has a server answer a DNS query.
     ///
     /// # Errors
-    /// [`FollowFault`], where none does within `patience`.
+    /// [`RemoteQueryError`], where none does within `patience`.
     pub async fn resolve(
         &self,
         request: &ResolveRequest,
-        patience: Duration,
-    ) -> Result<Bytes, FollowFault> {
-        self.shared.route.resolve(&*self.shared.transport, request, patience).await
+        timeout: Duration,
+    ) -> Result<Bytes, RemoteQueryError> {
+        self.shared.route.resolve(&*self.shared.transport, request, timeout).await
     }
 }
 
@@ -72,18 +72,18 @@ impl ServerRoute {
     /// Has one of these servers answer a DNS query.
     ///
     /// # Errors
-    /// [`FollowFault`], where none does within `patience`.
+    /// [`RemoteQueryError`], where none does within `patience`.
     pub async fn resolve(
         &self,
         transport: &dyn RpcTransport,
         request: &ResolveRequest,
-        patience: Duration,
-    ) -> Result<Bytes, FollowFault> {
-        self.retry((patience, true), || async {
-            let server = self.known().await;
-            let body = encode(request);
-            let answered = self.call(transport, server, RpcMethod::Resolve, body, RESOLVE_TIMEOUT);
-            answered.await.map_err(|fault| fault.to_string())
+        timeout: Duration,
+    ) -> Result<Bytes, RemoteQueryError> {
+        self.retry((timeout, true), || async {
+            let server = self.wait_for_server().await;
+            let body = encode_message(request);
+            let response = self.call(transport, server, RpcMethod::Resolve, body, RESOLVE_TIMEOUT);
+            response.await.map_err(|error| error.to_string())
         })
         .await
     }

@@ -13,17 +13,17 @@ use lictor_state::catalog::{Excerpt, ExcerptKey};
 use lictor_state::cluster::{ClusterIdentity, RpcMethod};
 use lictor_state::publish::ViewPublisher;
 
-use crate::remote::contact::Contact;
-use crate::remote::excerpts::Excerpts;
-use crate::remote::file::{KeptChange, KeptExcerpts, KeptNews, Unwritten};
-use crate::remote::held::{Followed, HeldInner};
-use crate::remote::prefetch::{PrefetchPage, PrefetchStore, Prefetcher, StoreChange};
+use crate::remote::cache::{CatalogCacheInner, SubscribeOutcome};
+use crate::remote::contact::ServerContact;
+use crate::remote::excerpts::ExcerptStore;
+use crate::remote::file::{CacheLogEntry, CacheSnapshot, CacheWrite, ExcerptChange};
+use crate::remote::prefetch::{PrefetchChange, PrefetchPage, PrefetchStore, Prefetcher};
 
 /// What an agent holds.
-pub(super) struct HeldState {
-    pub(super) excerpts: Excerpts,
+pub(super) struct CatalogCacheState {
+    pub(super) excerpts: ExcerptStore,
     pub(super) publisher: ViewPublisher,
-    pub(super) contact: Contact,
+    pub(super) contact: ServerContact,
     pub(super) prefetcher: Prefetcher,
     pub(super) cluster: Option<ClusterIdentity>,
     /// See [`super::switch`].
@@ -34,15 +34,15 @@ pub(super) struct HeldState {
 
 #[derive(Default)]
 pub(super) struct UnwrittenChanges {
-    excerpts: Vec<KeptChange>,
+    excerpts: Vec<ExcerptChange>,
     pages: Vec<PrefetchPage>,
     /// Whether appending them is not enough.
     pub(super) needs_rewrite: bool,
 }
 
 /// The content of the file at a start.
-pub(super) struct Restored {
-    pub(super) excerpts: Excerpts,
+pub(super) struct RestoredCache {
+    pub(super) excerpts: ExcerptStore,
     pub(super) prefetched: PrefetchStore,
     /// How long ago a server last confirmed both.
     pub(super) age: Duration,
@@ -50,63 +50,63 @@ pub(super) struct Restored {
     pub(super) cluster: Option<ClusterIdentity>,
 }
 
-impl HeldState {
+impl CatalogCacheState {
     /// Holds an excerpt, or does without it, and publishes what changes by it.
-    pub(super) fn take(
+    pub(super) fn apply_excerpt(
         &mut self,
         key: &ExcerptKey,
         known: Revision,
         excerpt: Excerpt,
         now: Now,
-        shared: &HeldInner,
-    ) -> Option<Followed> {
-        let HeldInner { always, method, .. } = shared;
+        shared: &CatalogCacheInner,
+    ) -> Option<SubscribeOutcome> {
+        let CatalogCacheInner { pinned, method, .. } = shared;
         let is_new = self.excerpts.revision(key) == Revision(0);
         let is_absent =
             excerpt.nodes.is_empty() && excerpt.unchanged.is_empty() && excerpt.grants.is_none();
         if excerpt.is_too_large {
             if !is_new {
-                self.let_go(key, shared);
+                self.evict(key, shared);
             }
-            return Some(Followed::TooLarge);
+            return Some(SubscribeOutcome::TooLarge);
         }
-        if is_new && is_absent && !always.contains(key) {
-            return Some(Followed::Absent);
+        if is_new && is_absent && !pinned.contains(key) {
+            return Some(SubscribeOutcome::Absent);
         }
-        let change = KeptChange { key: key.clone(), known, excerpt: Some(excerpt.clone()) };
+        let change = ExcerptChange { key: key.clone(), known, excerpt: Some(excerpt.clone()) };
         let was_provisional = self.excerpts.is_provisional(key);
         let changes = self.excerpts.put(key, known, excerpt, now)?;
-        self.note(change, shared);
+        self.record_change(change, shared);
         self.publisher.publish_changes(self.excerpts.view(), &changes);
-        if was_provisional && always.contains(key) {
+        if was_provisional && pinned.contains(key) {
             // The agent has compared its services with a node that the servers may not have.
             self.publisher.publish(self.excerpts.view(), [&Topic::Restore]);
         }
-        let may_go = |other: &ExcerptKey| other != key && !always.contains(other);
-        let is_own = *method == RpcMethod::Subscribe;
-        let most = if is_own { EXCERPTS_MAX } else { PRIMARY_TOKENS_MAX };
-        while self.excerpts.are_too_many(most)
-            && let Some((other, _)) = self.excerpts.least_asked(may_go)
+        let can_evict = |other: &ExcerptKey| other != key && !pinned.contains(other);
+        let is_local_dc = *method == RpcMethod::Subscribe;
+        let capacity = if is_local_dc { EXCERPTS_MAX } else { PRIMARY_TOKENS_MAX };
+        while self.excerpts.is_over_capacity(capacity)
+            && let Some((other, _)) = self.excerpts.least_recently_used(can_evict)
         {
-            self.let_go(&other, shared);
+            self.evict(&other, shared);
         }
-        Some(Followed::Held)
+        Some(SubscribeOutcome::Cached)
     }
 
     /// Starts to follow a service or node from a local copy, because no server answers. `None` if there is no copy.
-    pub(super) fn take_prefetched(
+    pub(super) fn load_prefetched(
         &mut self,
         key: &ExcerptKey,
         now: Now,
-        shared: &HeldInner,
-    ) -> Option<Followed> {
+        shared: &CatalogCacheInner,
+    ) -> Option<SubscribeOutcome> {
         if self.excerpts.revision(key) != Revision(0) {
-            return Some(Followed::Held);
+            return Some(SubscribeOutcome::Cached);
         }
         let (view, store) = (self.excerpts.view(), &self.prefetcher.store);
         let excerpt = match key {
             ExcerptKey::Service(name) => {
-                let excerpt = store.excerpt(name)?;
+                let excerpt = store.service_excerpt(name)?;
                 let is_superseded = |it: &NodeExcerpt| {
                     excerpt.revision
                         < self.excerpts.revision(&ExcerptKey::Node(it.node.name.clone()))
@@ -122,30 +122,37 @@ impl HeldState {
             // contradict no other excerpt.
             ExcerptKey::Node(name) => {
                 let node = view.node(name.folded()).map(|entry| Arc::clone(&entry.node));
-                let node = node.or_else(|| Some(store.node(name)?.node))?;
+                let node = node.or_else(|| Some(store.node_excerpt(name)?.node))?;
                 let nodes = vec![NodeExcerpt { node, services: Vec::new(), checks: Vec::new() }];
                 Excerpt { revision: Revision(1), nodes, ..Excerpt::default() }
             }
             ExcerptKey::Token(_) => return None,
         };
-        self.take(key, Revision(0), excerpt, now, shared)
+        self.apply_excerpt(key, Revision(0), excerpt, now, shared)
     }
 
     /// Schedules a change of the prefetched services to be written.
-    pub(super) fn note_prefetched(&mut self, change: StoreChange, shared: &HeldInner) {
+    pub(super) fn record_prefetch_change(
+        &mut self,
+        change: PrefetchChange,
+        shared: &CatalogCacheInner,
+    ) {
         match change {
             _ if shared.file.is_none() => return,
-            StoreChange::None => return,
-            StoreChange::Page(page) => self.unwritten.pages.push(page),
-            StoreChange::Reset => self.unwritten.needs_rewrite = true,
+            PrefetchChange::None => return,
+            PrefetchChange::Page(page) => self.unwritten.pages.push(page),
+            PrefetchChange::Reset => self.unwritten.needs_rewrite = true,
         }
-        shared.unsaved.notify_one();
+        shared.needs_save.notify_one();
     }
 
     /// Follows something no more.
-    pub(super) fn let_go(&mut self, key: &ExcerptKey, shared: &HeldInner) {
+    pub(super) fn evict(&mut self, key: &ExcerptKey, shared: &CatalogCacheInner) {
         let changes = self.excerpts.remove(key);
-        self.note(KeptChange { key: key.clone(), known: Revision(0), excerpt: None }, shared);
+        self.record_change(
+            ExcerptChange { key: key.clone(), known: Revision(0), excerpt: None },
+            shared,
+        );
         self.publisher.publish_changes(self.excerpts.view(), &changes);
     }
 
@@ -154,29 +161,29 @@ impl HeldState {
         self.publisher.publish(self.excerpts.view(), []);
     }
 
-    fn note(&mut self, change: KeptChange, shared: &HeldInner) {
+    fn record_change(&mut self, change: ExcerptChange, shared: &CatalogCacheInner) {
         if shared.file.is_some() {
             self.unwritten.excerpts.push(change);
-            shared.unsaved.notify_one();
+            shared.needs_save.notify_one();
         }
     }
 
     /// What is to be written now, which is all that is held if `is_whole`. It counts as written from now on.
     pub(super) fn take_unwritten(
         &mut self,
-        is_whole: bool,
+        needs_snapshot: bool,
         now: Now,
         servers: Vec<SocketAddr>,
-    ) -> Unwritten {
+    ) -> CacheWrite {
         let age = u64::try_from(self.contact.age().as_millis()).unwrap_or(u64::MAX);
         let confirmed = Now(now.0.saturating_sub(age));
         let UnwrittenChanges { excerpts: changes, pages, needs_rewrite } =
             std::mem::take(&mut self.unwritten);
-        if is_whole || needs_rewrite {
-            let excerpts = self.excerpts.all().map(|(key, excerpt)| (key.clone(), excerpt));
+        if needs_snapshot || needs_rewrite {
+            let excerpts = self.excerpts.iter().map(|(key, excerpt)| (key.clone(), excerpt));
             let (excerpts, prefetched) = (excerpts.collect(), self.prefetcher.store.clone());
             let cluster = self.cluster.clone();
-            Unwritten::Everything(KeptExcerpts {
+            CacheWrite::Snapshot(CacheSnapshot {
                 confirmed,
                 excerpts,
                 servers,
@@ -184,26 +191,30 @@ impl HeldState {
                 cluster,
             })
         } else {
-            Unwritten::News(KeptNews { confirmed, changes, servers, pages })
+            CacheWrite::Append(CacheLogEntry { confirmed, changes, servers, pages })
         }
     }
 }
 
 /// Files → the state of the start, and where servers were.
-pub(super) fn restore(kept: KeptExcerpts, news: Vec<KeptNews>, now: Now) -> Restored {
-    let KeptExcerpts { mut confirmed, excerpts: whole, mut servers, mut prefetched, cluster } =
-        kept;
-    let mut excerpts = Excerpts::default();
-    for (key, excerpt) in whole {
+pub(super) fn restore_cache(
+    snapshot: CacheSnapshot,
+    log: Vec<CacheLogEntry>,
+    now: Now,
+) -> RestoredCache {
+    let CacheSnapshot { mut confirmed, excerpts: stored, mut servers, mut prefetched, cluster } =
+        snapshot;
+    let mut excerpts = ExcerptStore::default();
+    for (key, excerpt) in stored {
         excerpts.put(&key, Revision(0), excerpt, now);
     }
-    for news in news {
-        (confirmed, servers) = (news.confirmed, news.servers);
-        for page in news.pages {
+    for log in log {
+        (confirmed, servers) = (log.confirmed, log.servers);
+        for page in log.pages {
             // The checksum was compared when the page arrived.
-            prefetched.apply(page);
+            prefetched.apply_page(page);
         }
-        for KeptChange { key, known, excerpt } in news.changes {
+        for ExcerptChange { key, known, excerpt } in log.changes {
             match excerpt {
                 Some(excerpt) => drop(excerpts.put(&key, known, excerpt, now)),
                 None => drop(excerpts.remove(&key)),
@@ -213,5 +224,5 @@ pub(super) fn restore(kept: KeptExcerpts, news: Vec<KeptNews>, now: Now) -> Rest
     // An agent that holds nothing cannot hold anything old.
     let is_new = excerpts.revisions().next().is_none();
     let age = if is_new { Duration::ZERO } else { now.since(confirmed) };
-    Restored { excerpts, prefetched, age, servers, cluster }
+    RestoredCache { excerpts, prefetched, age, servers, cluster }
 }

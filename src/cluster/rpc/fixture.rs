@@ -21,37 +21,40 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::rpc::serve::{Arrival, serve_streams};
-use crate::rpc::{CLIENT_METRICS, Client, ClientOptions, Dial, HttpHandler, Lost, ServeOptions};
+use crate::rpc::serve::{IncomingStream, serve_streams};
+use crate::rpc::{
+    Dialer, DisconnectCallback, HttpConnectionHandler, RPC_CONNECTION_METRICS, RpcClient,
+    RpcClientOptions, RpcServerOptions,
+};
 
-pub struct Network {
-    pub client: Arc<Client<Memory>>,
+pub struct RpcTestNetwork {
+    pub client: Arc<RpcClient<MemoryDialer>>,
     /// The address that the client says it serves.
-    pub own: SocketAddr,
-    pub memory: Memory,
+    pub client_addr: SocketAddr,
+    pub dialer: MemoryDialer,
 }
 
 /// Opens streams to agents in this process.
 #[derive(Clone, Default)]
-pub struct Memory(Arc<Mutex<Map>>);
+pub struct MemoryDialer(Arc<Mutex<MemoryDialerState>>);
 
 #[derive(Default)]
-struct Map {
+struct MemoryDialerState {
     listeners: HashMap<SocketAddr, mpsc::UnboundedSender<DuplexStream>>,
     /// How each agent is connected.
-    cables: HashMap<SocketAddr, watch::Sender<Cable>>,
-    dialled: usize,
+    links: HashMap<SocketAddr, watch::Sender<LinkStatus>>,
+    dial_count: usize,
     /// How long a connection takes to open.
     delay: Duration,
-    lost: Vec<SocketAddr>,
+    disconnects: Vec<SocketAddr>,
     /// What carries bytes from one end to the other.
-    carriers: JoinSet<()>,
+    copy_tasks: JoinSet<()>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Cable {
+enum LinkStatus {
     #[default]
-    Whole,
+    Up,
     /// Connections break, and new ones do not come about.
     Cut,
     /// Connections stay, and carry nothing.
@@ -59,153 +62,165 @@ enum Cable {
 }
 
 /// A server, and what it did.
-pub struct Agent {
+pub struct TestRpcServer {
     pub address: SocketAddr,
-    client: Arc<Client<Memory>>,
-    log: Arc<Log>,
+    client: Arc<RpcClient<MemoryDialer>>,
+    handler: Arc<ScriptedHandler>,
     stop: CancellationToken,
     server: tokio::sync::Mutex<JoinSet<()>>,
 }
 
 /// Answers as the body says.
 #[derive(Default)]
-pub struct Log {
-    begun: watch::Sender<Vec<String>>,
-    ended: watch::Sender<usize>,
+pub struct ScriptedHandler {
+    started: watch::Sender<Vec<String>>,
+    finished: watch::Sender<usize>,
 }
 
 /// Counts a call as ended when it is dropped.
-struct Running<'a>(&'a Log);
+struct RunningCallGuard<'a>(&'a ScriptedHandler);
 
-impl Default for Network {
+impl Default for RpcTestNetwork {
     fn default() -> Self {
-        let memory = Memory::default();
-        let own = address(100);
-        let options = ClientOptions { own: Some(own), lost: memory.lost() };
-        Self { client: Arc::new(Client::with(memory.clone(), options)), own, memory }
+        let dialer = MemoryDialer::default();
+        let client_addr = server_address(100);
+        let options = RpcClientOptions {
+            local_addr: Some(client_addr),
+            on_disconnect: dialer.disconnect_callback(),
+        };
+        Self {
+            client: Arc::new(RpcClient::with_dialer(dialer.clone(), options)),
+            client_addr,
+            dialer,
+        }
     }
 }
 
-impl Network {
+impl RpcTestNetwork {
     /// Starts an agent that takes three connections at most.
-    pub fn agent(&self, number: u8) -> Agent {
-        self.agent_with(number, None)
+    pub fn start_server(&self, number: u8) -> TestRpcServer {
+        self.start_server_with_http(number, None)
     }
 
     /// The same of one that answers HTTP.
-    pub fn agent_with(&self, number: u8, http: Option<Arc<dyn HttpHandler>>) -> Agent {
-        let address = address(number);
-        let (log, stop) = (Arc::new(Log::default()), CancellationToken::new());
-        let clients = Arc::new(ConnectionLimiter::new(CLIENT_METRICS, 100, 3));
-        let options = ServeOptions { clients, lost: self.memory.lost(), http };
-        let listener = self.memory.listen(address);
+    pub fn start_server_with_http(
+        &self,
+        number: u8,
+        http: Option<Arc<dyn HttpConnectionHandler>>,
+    ) -> TestRpcServer {
+        let address = server_address(number);
+        let (handler, stop) = (Arc::new(ScriptedHandler::default()), CancellationToken::new());
+        let limiter = Arc::new(ConnectionLimiter::new(RPC_CONNECTION_METRICS, 100, 3));
+        let options =
+            RpcServerOptions { limiter, on_disconnect: self.dialer.disconnect_callback(), http };
+        let listener = self.dialer.listen(address);
         let mut server = JoinSet::new();
-        server.spawn(serve_streams(listener, log.clone(), options, stop.clone()));
+        server.spawn(serve_streams(listener, handler.clone(), options, stop.clone()));
         let (client, server) = (Arc::clone(&self.client), tokio::sync::Mutex::new(server));
-        Agent { address, client, log, stop, server }
+        TestRpcServer { address, client, handler, stop, server }
     }
 
     /// A stream to an agent, for a client that is none of ours.
-    pub async fn connect(&self, agent: &Agent) -> DuplexStream {
-        self.memory.dial(agent.address).await.unwrap()
+    pub async fn connect(&self, agent: &TestRpcServer) -> DuplexStream {
+        self.dialer.dial(agent.address).await.unwrap()
     }
 
     pub fn cut(&self, number: u8) {
-        self.set(number, Cable::Cut);
+        self.set_link_status(number, LinkStatus::Cut);
     }
 
     pub fn freeze(&self, number: u8) {
-        self.set(number, Cable::Frozen);
+        self.set_link_status(number, LinkStatus::Frozen);
     }
 
-    pub fn mend(&self, number: u8) {
-        self.set(number, Cable::Whole);
+    pub fn heal(&self, number: u8) {
+        self.set_link_status(number, LinkStatus::Up);
     }
 
-    fn set(&self, number: u8, cable: Cable) {
-        let address = address(number);
-        self.memory.0.lock().unwrap().cables.entry(address).or_default().send_replace(cable);
+    fn set_link_status(&self, number: u8, status: LinkStatus) {
+        let address = server_address(number);
+        self.dialer.0.lock().unwrap().links.entry(address).or_default().send_replace(status);
     }
 
     /// How many connections were attempted.
-    pub fn dialled(&self) -> usize {
-        self.memory.0.lock().unwrap().dialled
+    pub fn dial_count(&self) -> usize {
+        self.dialer.0.lock().unwrap().dial_count
     }
 
     /// Whose connections broke, in the order of their addresses; forgets them.
-    pub fn lost(&self) -> Vec<SocketAddr> {
-        let mut lost = std::mem::take(&mut self.memory.0.lock().unwrap().lost);
-        lost.sort();
-        lost
+    pub fn take_disconnects(&self) -> Vec<SocketAddr> {
+        let mut disconnects = std::mem::take(&mut self.dialer.0.lock().unwrap().disconnects);
+        disconnects.sort();
+        disconnects
     }
 }
 
-impl Memory {
+impl MemoryDialer {
     /// Takes the streams that are opened to an address from now on.
-    pub fn listen(&self, address: SocketAddr) -> Listener {
+    pub fn listen(&self, address: SocketAddr) -> MemoryListener {
         let (sender, receiver) = mpsc::unbounded_channel();
         self.0.lock().unwrap().listeners.insert(address, sender);
-        Listener(tokio::sync::Mutex::new(receiver))
+        MemoryListener(tokio::sync::Mutex::new(receiver))
     }
 
     /// Connections take so long to open from now on.
-    pub fn delay(&self, delay: Duration) {
+    pub fn set_dial_delay(&self, delay: Duration) {
         self.0.lock().unwrap().delay = delay;
     }
 
-    fn lost(&self) -> Lost {
-        let memory = self.clone();
-        Arc::new(move |address| memory.0.lock().unwrap().lost.push(address))
+    fn disconnect_callback(&self) -> DisconnectCallback {
+        let dialer = self.clone();
+        Arc::new(move |address| dialer.0.lock().unwrap().disconnects.push(address))
     }
 }
 
-impl Arrival for DuplexStream {
+impl IncomingStream for DuplexStream {
     type Stream = Self;
 
-    async fn open(self) -> io::Result<(Self, PeerRestriction)> {
+    async fn accept_tls(self) -> io::Result<(Self, PeerRestriction)> {
         Ok((self, PeerRestriction::default()))
     }
 }
 
-impl Dial for Memory {
+impl Dialer for MemoryDialer {
     type Stream = DuplexStream;
-    type Raw = DuplexStream;
+    type RawStream = DuplexStream;
 
-    async fn secure(&self, stream: DuplexStream, _: SocketAddr) -> io::Result<DuplexStream> {
+    async fn upgrade_tls(&self, stream: DuplexStream, _: SocketAddr) -> io::Result<DuplexStream> {
         Ok(stream)
     }
 
     async fn dial(&self, to: SocketAddr) -> io::Result<DuplexStream> {
-        let (mut cable, delay) = {
-            let mut map = self.0.lock().unwrap();
-            map.dialled += 1;
-            (map.cables.entry(to).or_default().subscribe(), map.delay)
+        let (mut status, delay) = {
+            let mut state = self.0.lock().unwrap();
+            state.dial_count += 1;
+            (state.links.entry(to).or_default().subscribe(), state.delay)
         };
         sleep(delay).await;
-        let _ = cable.wait_for(|cable| *cable != Cable::Cut).await;
+        let _ = status.wait_for(|status| *status != LinkStatus::Cut).await;
         let (near, mut near_end) = duplex(64 * 1024);
         let (far, mut far_end) = duplex(64 * 1024);
-        let mut map = self.0.lock().unwrap();
-        let listener = map.listeners.get(&to).filter(|listener| listener.send(far).is_ok());
+        let mut state = self.0.lock().unwrap();
+        let listener = state.listeners.get(&to).filter(|listener| listener.send(far).is_ok());
         if listener.is_none() {
             return Err(io::Error::new(io::ErrorKind::ConnectionRefused, "connection refused"));
         }
-        map.carriers.spawn(async move {
+        state.copy_tasks.spawn(async move {
             tokio::select! {
                 biased;
-                _ = cable.wait_for(|cable| *cable != Cable::Whole) => {}
+                _ = status.wait_for(|status| *status != LinkStatus::Up) => {}
                 _ = copy_bidirectional(&mut near_end, &mut far_end) => return,
             }
-            let _ = cable.wait_for(|cable| *cable == Cable::Cut).await;
+            let _ = status.wait_for(|status| *status == LinkStatus::Cut).await;
         });
         Ok(near)
     }
 }
 
 /// Where streams to an agent arrive.
-pub struct Listener(tokio::sync::Mutex<mpsc::UnboundedReceiver<DuplexStream>>);
+pub struct MemoryListener(tokio::sync::Mutex<mpsc::UnboundedReceiver<DuplexStream>>);
 
-impl Accept for Listener {
+impl Accept for MemoryListener {
     type Stream = DuplexStream;
     type Peer = SocketAddr;
 
@@ -217,10 +232,10 @@ impl Accept for Listener {
     }
 }
 
-impl Agent {
+impl TestRpcServer {
     /// Calls it, with a minute's time; the answer, or why there is none.
-    pub async fn ask(&self, body: &str) -> String {
-        text(self.client.call(self.address, call(body)).await)
+    pub async fn request(&self, body: &str) -> String {
+        format_response(self.client.call(self.address, test_call(body)).await)
     }
 
     /// Stops it, and waits until it has.
@@ -230,49 +245,49 @@ impl Agent {
     }
 
     /// The calls that it has begun with, in their order.
-    pub fn begun(&self) -> Vec<String> {
-        self.log.begun.borrow().clone()
+    pub fn started_calls(&self) -> Vec<String> {
+        self.handler.started.borrow().clone()
     }
 
     /// Waits until it has begun with a call.
-    pub async fn begun_with(&self, body: &str) {
-        let mut begun = self.log.begun.subscribe();
-        begun.wait_for(|begun| begun.iter().any(|begun| begun == body)).await.unwrap();
+    pub async fn wait_until_started(&self, body: &str) {
+        let mut started = self.handler.started.subscribe();
+        started.wait_for(|started| started.iter().any(|started| started == body)).await.unwrap();
     }
 
     /// Waits until so many calls have ended, with an answer or without.
-    pub async fn ended(&self, count: usize) {
-        self.log.ended.subscribe().wait_for(|ended| count <= *ended).await.unwrap();
+    pub async fn wait_until_finished(&self, count: usize) {
+        self.handler.finished.subscribe().wait_for(|finished| count <= *finished).await.unwrap();
     }
 }
 
-pub fn address(number: u8) -> SocketAddr {
+pub fn server_address(number: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, number], 8300))
 }
 
-pub fn call(body: &str) -> RpcCall {
+pub fn test_call(body: &str) -> RpcCall {
     let body = Bytes::copy_from_slice(body.as_bytes());
     let timeout = Duration::from_secs(60);
     RpcCall { method: RpcMethod::Propose, body, timeout, connect_timeout: timeout }
 }
 
 /// An answer, or why there is none.
-pub fn text(answer: Result<Bytes, RpcError>) -> String {
-    match answer {
+pub fn format_response(response: Result<Bytes, RpcError>) -> String {
+    match response {
         Ok(body) => String::from_utf8(body.to_vec()).unwrap(),
-        Err(fault) => fault.to_string(),
+        Err(error) => error.to_string(),
     }
 }
 
-impl RpcHandler for Log {
+impl RpcHandler for ScriptedHandler {
     fn handle(&self, _method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
         if *body == *b"fixed" {
             return Box::pin(async { Ok(Bytes::from_static(b"fixed")) });
         }
         let text = String::from_utf8(body.to_vec()).unwrap();
         assert!(text != "panic", "at once");
-        self.begun.send_modify(|begun| begun.push(text.clone()));
-        let running = Running(self);
+        self.started.send_modify(|started| started.push(text.clone()));
+        let running = RunningCallGuard(self);
         Box::pin(async move {
             let _running = running;
             let (to, reason) = (SocketAddr::from(([10, 0, 0, 9], 8300)), "gone".to_owned());
@@ -294,8 +309,8 @@ impl RpcHandler for Log {
     }
 }
 
-impl Drop for Running<'_> {
+impl Drop for RunningCallGuard<'_> {
     fn drop(&mut self) {
-        self.0.ended.send_modify(|ended| *ended += 1);
+        self.0.finished.send_modify(|finished| *finished += 1);
     }
 }

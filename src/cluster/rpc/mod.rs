@@ -1,11 +1,11 @@
-//! Carries the calls between agents over TCP: [`Client`] implements [`Transport`](lictor_state::cluster::Transport), [`serve()`]
+//! Carries the calls between agents over TCP: [`RpcClient`] implements [`Transport`](lictor_state::cluster::Transport), [`serve()`]
 //! passes calls that come in to an [`RpcHandler`](lictor_state::cluster::RpcHandler).
 //!
 //! Each client has one connection to each agent and [`Lane`](lictor_state::cluster::Lane), so that a heartbeat never waits behind
 //! a large transfer. Many calls run on one connection at the same time, and their answers come in any order.
 //!
 //! A connection in the lane [`Http`](lictor_state::cluster::Lane::Http) carries no calls: after the first messages it belongs to
-//! the caller of [`open_http`] at one end, and to an [`HttpHandler`] at the other.
+//! the caller of [`connect_http`] at one end, and to an [`HttpConnectionHandler`] at the other.
 //!
 //! Invariants
 //! - A call is reported as unsent only if none of it was handed to a connection.
@@ -19,13 +19,13 @@
 //! All of a connection's work is done by one task at each end: an answer that computes for long delays the others of its
 //! lane, and should do so on a thread of its own.
 //!
-//! Suggested reading: [`mod@hello`], [`mod@frame`], [`mod@wire`], then [`mod@client`] and [`mod@serve`].
+//! Suggested reading: [`mod@handshake`], [`mod@frame`], [`mod@framed`], then [`mod@client`] and [`mod@serve`].
 
-mod hello;
+mod handshake;
 
 mod frame;
 
-mod wire;
+mod framed;
 
 mod client;
 
@@ -39,16 +39,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use self::client::{Client, ClientOptions, Dial, Tcp, open_http};
-pub use self::serve::{Arrival, CLIENT_METRICS, HttpHandler, ServeOptions, serve, serve_streams};
+pub use self::client::{Dialer, RpcClient, RpcClientOptions, TcpDialer, connect_http};
+pub use self::serve::{
+    HttpConnectionHandler, IncomingStream, RPC_CONNECTION_METRICS, RpcServerOptions, serve,
+    serve_streams,
+};
 pub use self::throttle::LogThrottle;
 
 /// Hears the RPC address of an agent when a connection to or from it breaks: perhaps it is gone. Several connections may
 /// break at one time. Must not block.
-pub type Lost = Arc<dyn Fn(SocketAddr) + Send + Sync>;
+pub type DisconnectCallback = Arc<dyn Fn(SocketAddr) + Send + Sync>;
 
 /// The time between two looks at whether the other side of a connection still works.
-const ALIVE_TICK: Duration = Duration::from_millis(500);
+const LIVENESS_TICK: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests;

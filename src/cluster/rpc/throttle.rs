@@ -12,7 +12,7 @@ pub struct LogThrottle(Mutex<Option<Instant>>);
 
 impl LogThrottle {
     /// Returns whether a line may be logged now, and if so starts the next interval.
-    pub(in crate::rpc) fn admit(&self) -> bool {
+    pub(in crate::rpc) fn should_log(&self) -> bool {
         let mut logged = lock(&self.0);
         let is_due = logged.is_none_or(|logged| INTERVAL <= logged.elapsed());
         if is_due {
@@ -29,10 +29,10 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn an_event_that_never_stops_is_logged_once_per_interval() {
+    async fn repeated_event_is_logged_once_per_interval() {
         let (throttle, mut logged) = (LogThrottle::default(), Vec::new());
         for second in 0..25 {
-            logged.extend(throttle.admit().then_some(second));
+            logged.extend(throttle.should_log().then_some(second));
             tokio::time::advance(Duration::from_secs(1)).await;
         }
         assert_eq!(logged, [0, 10, 20]);

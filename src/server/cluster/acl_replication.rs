@@ -77,7 +77,8 @@ impl AclReplicator {
             .await
             .map_err(|fault| fault.to_string())?;
         let planned = self.reader.load_full();
-        let mut commands = primary.map(|it| leader::replicate(&planned, it)).unwrap_or_default();
+        let mut commands =
+            primary.map(|it| leader::replicate_acls(&planned, it)).unwrap_or_default();
         commands.extend(leader::release_global_tokens(&planned, self.initial_management.as_ref()));
         let has_changed = !commands.is_empty();
         for command in commands {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lictor_base::model::principal::Principal;
 use lictor_cluster::raft::RaftNode;
-use lictor_cluster::remote::{self, Audience, ReplicationRequest};
+use lictor_cluster::remote::{self, ReplicationRequest, SubscriberKind};
 use lictor_state::catalog::Command;
 use lictor_state::cluster::{
     Proposer as _, ReadConsistency, RpcError, RpcFuture, RpcHandler, RpcMethod,
@@ -41,7 +41,7 @@ impl Answers {
     ) -> Self {
         Self {
             raft: raft.clone(),
-            shedding: raft.shedding(),
+            shedding: raft.subscribe_shedding(),
             reader: catalog.reader.clone(),
             datacenters: catalog.datacenters.clone(),
             front: Arc::clone(&dns.front),
@@ -53,7 +53,7 @@ impl Answers {
 
 impl Answers {
     /// Says what changes of the catalog. The stop does not wait for that: another server knows it too.
-    async fn tell(&self, audience: Audience, body: Bytes) -> Result<Bytes, RpcError> {
+    async fn tell(&self, audience: SubscriberKind, body: Bytes) -> Result<Bytes, RpcError> {
         let age = || self.raft.leader_contact().last_contact;
         let mut shedding = self.shedding.clone();
         tokio::select! {
@@ -62,7 +62,7 @@ impl Answers {
                 Err(RpcError::Refused("this agent is about to stop".to_owned()))
             }
             Ok(_) = shedding.wait_for(|is_shedding| *is_shedding) => Err(shed()),
-            answer = remote::answer_follower(&self.reader, audience, &body, age) => answer,
+            answer = remote::handle_subscription(&self.reader, audience, &body, age) => answer,
         }
     }
 
@@ -77,7 +77,7 @@ impl Answers {
         // A stale answer would undo changes that the secondary has already replicated.
         let barrier = self.raft.read_barrier(ReadConsistency::Lease).await;
         barrier.map_err(|fault| RpcError::Refused(fault.to_string()))?;
-        let answer = self.stop.run_until_cancelled(request.answer(&self.reader)).await;
+        let answer = self.stop.run_until_cancelled(request.respond(&self.reader)).await;
         answer.ok_or_else(|| RpcError::Refused("this agent is about to stop".to_owned()))
     }
 
@@ -101,10 +101,10 @@ impl RpcHandler for Answers {
             RpcMethod::ClientRequest | RpcMethod::Resolve if *self.shedding.borrow() => {
                 Box::pin(std::future::ready(Err(shed())))
             }
-            RpcMethod::Subscribe => Box::pin(self.tell(Audience::Datacenter, body)),
-            RpcMethod::SubscribeCrossDc => match ReplicationRequest::read(&body) {
+            RpcMethod::Subscribe => Box::pin(self.tell(SubscriberKind::LocalDc, body)),
+            RpcMethod::SubscribeCrossDc => match ReplicationRequest::from_body(&body) {
                 Some(request) => Box::pin(self.send_acls(request)),
-                None => Box::pin(self.tell(Audience::Abroad, body)),
+                None => Box::pin(self.tell(SubscriberKind::RemoteDc, body)),
             },
             RpcMethod::SubscribePrimary => Box::pin(async move {
                 let primary = match &self.datacenters {
@@ -120,13 +120,13 @@ impl RpcHandler for Answers {
                     self.may_order(principal, command)
                 };
                 Box::pin(async move {
-                    let order = remote::read_order(&body)?;
+                    let order = remote::decode_client_request(&body)?;
                     if let Some(looked_up) = self.front.token.tokens().fetch_token(&order.principal)
                     {
                         // What came of it is what `may` goes by.
                         let _ = looked_up.await;
                     }
-                    Ok(remote::answer_order(&self.raft, &self.reader, order, may).await)
+                    Ok(remote::handle_client_request(&self.raft, &self.reader, order, may).await)
                 })
             }
             RpcMethod::Resolve => Box::pin(async move { self.front.answer_agent(&body).await }),

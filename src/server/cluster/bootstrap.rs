@@ -10,7 +10,7 @@ use lictor_base::model::lock::lock;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::GoDuration;
-use lictor_cluster::leader::{ClusterTag, Founding, MissingCluster, founding};
+use lictor_cluster::leader::{BootstrapReadiness, ClusterTag, MissingCluster, bootstrap_readiness};
 use lictor_cluster::raft::RaftNode;
 use lictor_config::{Config, Seed};
 use lictor_state::cluster::RaftPeer;
@@ -56,7 +56,7 @@ impl Bootstrap {
 
     /// A message for the operator while this server waits for another cluster, or has stopped applying the log.
     pub(in crate::server) fn notice(&self) -> Option<String> {
-        self.raft.failure().map(|fault| fault.to_string()).or_else(|| self.describe_wait())
+        self.raft.storage_error().map(|fault| fault.to_string()).or_else(|| self.describe_wait())
     }
 
     fn describe_wait(&self) -> Option<String> {
@@ -147,42 +147,44 @@ impl Bootstrap {
     }
 
     /// Bootstraps once all expected servers are present. Returns the reason if an earlier cluster prevents that.
-    async fn try_bootstrap(&self, logged: &mut Option<Founding>) -> Option<String> {
+    async fn try_bootstrap(&self, logged: &mut Option<BootstrapReadiness>) -> Option<String> {
         let expect = self.expect;
         if expect == 0 {
             return None;
         }
-        let found = founding(expect, &self.members.load(), &self.datacenter);
+        let found = bootstrap_readiness(expect, &self.members.load(), &self.datacenter);
         let is_new = logged.replace(found.clone()).as_ref() != Some(&found);
         match &found {
-            Founding::Waiting(there) if is_new => {
+            BootstrapReadiness::Waiting(there) if is_new => {
                 tracing::info!(
                     there,
                     expect,
                     "waiting for more servers before a cluster can be founded"
                 );
             }
-            Founding::Disagrees { node, expects } if is_new => tracing::error!(
+            BootstrapReadiness::ExpectMismatch { node, expects } if is_new => tracing::error!(
                 "server `{node}` has `bootstrap_expect = {expects}`, this one {expect}: no cluster is founded until \
                  both say the same"
             ),
-            Founding::Exists(node) if is_new => {
+            BootstrapReadiness::ClusterExists(node) if is_new => {
                 tracing::info!(%node, "another server has founded a cluster already; waiting until it adds this one");
             }
-            Founding::Ready(servers) => {
+            BootstrapReadiness::Ready(servers) => {
                 if let Some(reason) = self.find_earlier_cluster(servers).await {
                     return Some(reason);
                 }
                 // Contacting the seeds may have brought new members.
                 let members = self.members.load();
-                if founding(expect, &members, &self.datacenter) == found {
-                    match self.raft.found(servers.clone()).await {
+                if bootstrap_readiness(expect, &members, &self.datacenter) == found {
+                    match self.raft.bootstrap_cluster(servers.clone()).await {
                         Ok(()) => tracing::debug!("asked to found a cluster"),
                         Err(fault) => tracing::info!(reason = %fault, "no cluster was founded yet"),
                     }
                 }
             }
-            Founding::Waiting(_) | Founding::Disagrees { .. } | Founding::Exists(_) => {}
+            BootstrapReadiness::Waiting(_)
+            | BootstrapReadiness::ExpectMismatch { .. }
+            | BootstrapReadiness::ClusterExists(_) => {}
         }
         None
     }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use lictor_base::model::member::Member;
-pub(super) use lictor_cluster::rpc::Lost;
+pub(super) use lictor_cluster::rpc::DisconnectCallback;
 use lictor_state::cluster::Proposer as _;
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -16,7 +16,7 @@ use crate::server::cluster::members::Members;
 pub(super) type BrokenConnections = Mutex<mpsc::Receiver<SocketAddr>>;
 
 /// Where the RPC reports broken connections, and where they arrive.
-pub(super) fn broken() -> (Lost, BrokenConnections) {
+pub(super) fn broken() -> (DisconnectCallback, BrokenConnections) {
     let (sender, receiver) = mpsc::channel(BROKEN_MAX);
     // Where so many are waiting, the same agents are looked at anyway.
     let lost = move |address| {
@@ -44,7 +44,7 @@ pub(super) async fn watch(
             CatalogKeeper::Consensus(raft) => {
                 let peer =
                     raft.cluster_status().peers.into_iter().find(|peer| peer.address == address);
-                peer.inspect(|peer| raft.lost_contact(peer.id))
+                peer.inspect(|peer| raft.on_connection_lost(peer.id))
             }
             CatalogKeeper::Servers(remote) => remote.lost(address),
         };

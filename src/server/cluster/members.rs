@@ -13,7 +13,8 @@ use lictor_base::model::gossip_key::{KeyringOperation, MemberKeyringReport};
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_cluster::gossip::{
-    BlockedUdp, GossipFault, MemberFile, Pool, PoolOptions, PoolSockets, Seal, Timing,
+    BlockedUdp, GossipError, GossipPool, GossipTiming, Keyring, MemberFile, PoolOptions,
+    PoolSockets,
 };
 use lictor_config::{Config, GossipEncryption, Seed};
 use tokio::sync::watch;
@@ -36,7 +37,7 @@ pub(in crate::server) enum PoolKind {
 #[derive(Clone)]
 pub(in crate::server) struct Members {
     kind: PoolKind,
-    pool: Option<Pool>,
+    pool: Option<GossipPool>,
     list: watch::Receiver<Arc<Vec<Member>>>,
     begun: Instant,
 }
@@ -57,10 +58,10 @@ impl Members {
         };
         let (join, timing, datacenter, file) = match kind {
             PoolKind::Lan => {
-                (&config.join, Timing::default(), config.datacenter.clone(), "members.json")
+                (&config.join, GossipTiming::default(), config.datacenter.clone(), "members.json")
             }
             PoolKind::Wan => {
-                let timing = Timing::between_datacenters();
+                let timing = GossipTiming::wan();
                 (&config.join_wan, timing, Datacenter::all(), "members-wan.json")
             }
         };
@@ -69,17 +70,18 @@ impl Members {
             rejoins_after_leave: join.rejoin_after_leave,
         });
         let options = PoolOptions {
-            own,
+            local_member: own,
             datacenter,
-            allowed: join.allowed.clone(),
-            timing: Timing { failed_kept: join.reconnect_timeout, ..timing },
-            file,
-            is_located: !config.settings.disable_coordinates,
-            seal: seal(kind, config),
+            allowed_networks: join.allowed.clone(),
+            timing: GossipTiming { failed_retention: join.reconnect_timeout, ..timing },
+            member_file: file,
+            has_coordinates: !config.settings.disable_coordinates,
+            keyring: seal(kind, config),
             seed,
             generation: clock::now().0,
         };
-        let pool = Pool::start(&options, sockets, stop.clone()).map_err(ServerFault::Gossip)?;
+        let pool =
+            GossipPool::start(&options, sockets, stop.clone()).map_err(ServerFault::Gossip)?;
         Ok(Self { kind, list: pool.members(), pool: Some(pool), begun: clock::monotonic() })
     }
 
@@ -100,12 +102,12 @@ impl Members {
 
     /// Where this agent is in the network. Without others there is nothing to measure against.
     pub(in crate::server) fn coordinate(&self) -> Coordinate {
-        self.pool.as_ref().map_or_else(Coordinate::origin, Pool::coordinate)
+        self.pool.as_ref().map_or_else(Coordinate::origin, GossipPool::coordinate)
     }
 
     /// Where the members of the pool of all datacenters are, as far as this agent has measured.
     pub(in crate::server) fn coordinates(&self) -> BTreeMap<NodeName, Coordinate> {
-        self.pool.as_ref().map(Pool::others).unwrap_or_default()
+        self.pool.as_ref().map(GossipPool::peer_coordinates).unwrap_or_default()
     }
 
     /// Whether the pool brings datacenters together, or is meant for one.
@@ -154,8 +156,8 @@ impl Members {
         };
         let (addresses, mut faults) = self.look_up(pool, seeds).await;
         let joined = pool.join(&addresses).await;
-        faults.extend(joined.faults.iter().map(ToString::to_string));
-        match joined.answered.len() {
+        faults.extend(joined.errors.iter().map(ToString::to_string));
+        match joined.joined.len() {
             0 => Err(faults.join("; ")),
             answered => Ok(answered),
         }
@@ -174,7 +176,7 @@ impl Members {
         let strangers = addresses.into_iter().filter(|address| !alive.contains(address));
         let strangers = strangers.filter(|address| !known.contains(address));
         let joined = join_all(strangers.map(async |address| {
-            let is_joined = !pool.join(&[address]).await.answered.is_empty();
+            let is_joined = !pool.join(&[address]).await.joined.is_empty();
             is_joined.then_some(address)
         }));
         let joined = joined.await;
@@ -217,11 +219,11 @@ impl Members {
     }
 
     /// Where the agents are, and whom the system does not know.
-    async fn look_up(&self, pool: &Pool, seeds: &[Seed]) -> (Vec<SocketAddr>, Vec<String>) {
+    async fn look_up(&self, pool: &GossipPool, seeds: &[Seed]) -> (Vec<SocketAddr>, Vec<String>) {
         let (mut addresses, mut faults) = (Vec::new(), Vec::new());
         for seed in seeds {
             let port = seed.port.unwrap_or(self.kind.usual_port());
-            match pool.look_up(&seed.host, port).await {
+            match pool.resolve_host(&seed.host, port).await {
                 Ok(found) => addresses.extend(found),
                 Err(fault) => faults.push(format!("cannot look up `{}`: {fault}", seed.host)),
             }
@@ -246,12 +248,12 @@ impl Members {
         loop {
             match pool.force_leave(name, is_pruned).await {
                 // One that died a moment ago still counts as alive.
-                Err(GossipFault::Alive(_)) if clock::monotonic() < give_up => {
+                Err(GossipError::MemberAlive(_)) if clock::monotonic() < give_up => {
                     pool.probe(name);
                     sleep(LOOK_PAUSE).await;
                 }
                 // It would come back at once: Consul does nothing either.
-                Err(GossipFault::Alive(_)) => return Ok(()),
+                Err(GossipError::MemberAlive(_)) => return Ok(()),
                 done => return done.map_err(|fault| fault.to_string()),
             }
         }
@@ -270,7 +272,7 @@ impl Members {
     /// Why that cannot be.
     pub(in crate::server) async fn fire(&self, event: &mut UserEvent) -> Result<(), String> {
         if let Some(pool) = &self.pool {
-            event.lamport_time = pool.fire(event).await.map_err(|fault| fault.to_string())?;
+            event.lamport_time = pool.fire_event(event).await.map_err(|fault| fault.to_string())?;
         }
         Ok(())
     }
@@ -281,7 +283,7 @@ impl Members {
         order: &KeyringOperation,
     ) -> Vec<MemberKeyringReport> {
         match &self.pool {
-            Some(pool) => pool.order_keys(order).await,
+            Some(pool) => pool.execute_keyring_op(order).await,
             None => Vec::new(),
         }
     }
@@ -291,7 +293,7 @@ impl Members {
         &self,
         order: &KeyringOperation,
     ) -> Option<MemberKeyringReport> {
-        self.pool.as_ref().map(|pool| pool.order_own_keys(order))
+        self.pool.as_ref().map(|pool| pool.execute_local_keyring_op(order))
     }
 
     /// Starts the task that hands the user events of other agents to this one.
@@ -333,18 +335,18 @@ fn has_servers(members: &[Member], kind: PoolKind) -> bool {
 }
 
 /// How the pool is encrypted. Its keys are kept where Consul has them.
-fn seal(kind: PoolKind, config: &Config) -> Seal {
-    let Some(encryption) = &config.encryption else { return Seal::default() };
+fn seal(kind: PoolKind, config: &Config) -> Keyring {
+    let Some(encryption) = &config.encryption else { return Keyring::default() };
     let GossipEncryption { key, verifies_incoming, encrypts_outgoing, keeps_changes } = encryption;
     let name = match kind {
         PoolKind::Lan => "serf/local.keyring",
         PoolKind::Wan => "serf/remote.keyring",
     };
     let file = config.data_dir.as_ref().filter(|_| *keeps_changes).map(|folder| folder.join(name));
-    Seal::with_file(key, !verifies_incoming, !encrypts_outgoing, file)
+    Keyring::with_file(key, !verifies_incoming, !encrypts_outgoing, file)
 }
 
-async fn deliver_events(pool: Pool, agent: Agent, stop: CancellationToken) {
+async fn deliver_events(pool: GossipPool, agent: Agent, stop: CancellationToken) {
     while let Some(Some(event)) = stop.run_until_cancelled(pool.next_event()).await {
         agent.receive_event(event);
     }

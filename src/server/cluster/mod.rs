@@ -35,7 +35,9 @@ use lictor_base::model::principal::Principal;
 use lictor_base::tls::AgentTls;
 use lictor_cluster::leader::ClusterTag;
 use lictor_cluster::raft::RaftNode;
-use lictor_cluster::rpc::{self, CLIENT_METRICS, Client, ClientOptions, Dial, ServeOptions, Tcp};
+use lictor_cluster::rpc::{
+    self, Dialer, RPC_CONNECTION_METRICS, RpcClient, RpcClientOptions, RpcServerOptions, TcpDialer,
+};
 use lictor_config::Config;
 use lictor_state::cluster::{PeerChange, Proposer as _, RpcHandler, RpcTransport};
 use tokio::sync::mpsc;
@@ -47,7 +49,7 @@ use crate::server::catalog_access::{CatalogAccess, CatalogKeeper, RemoteCatalog}
 use crate::server::cluster::acl_replication::AclReplicator;
 use crate::server::cluster::answers::Answers;
 use crate::server::cluster::bootstrap::Bootstrap;
-use crate::server::cluster::connections::{BrokenConnections, Lost};
+use crate::server::cluster::connections::{BrokenConnections, DisconnectCallback};
 use crate::server::cluster::datacenters::KnownDatacenters;
 use crate::server::cluster::join::Joining;
 use crate::server::cluster::members::{Members, PoolKind};
@@ -68,7 +70,7 @@ pub(in crate::server) struct ServerCalls {
     relayed: Arc<RelayedRequests>,
     /// What its connections are encrypted with.
     pub(in crate::server) tls: AgentTls,
-    lost: Lost,
+    lost: DisconnectCallback,
     broken: BrokenConnections,
 }
 
@@ -81,12 +83,17 @@ impl ServerCalls {
         tls: AgentTls,
     ) -> Self {
         let ports = (sockets.rpc_port(), sockets.pool_port());
-        Self::over(Tcp { tls: tls.clone(), bound: Some(config.bind_addr) }, address, ports, tls)
+        Self::over(
+            TcpDialer { tls: tls.clone(), bind_addr: Some(config.bind_addr) },
+            address,
+            ports,
+            tls,
+        )
     }
 
     /// The same over any streams, for an agent that listens on these ports for RPC and gossip.
     pub(in crate::server) fn over(
-        dial: impl Dial,
+        dial: impl Dialer,
         address: IpAddr,
         (port, pool_port): (Option<u16>, Option<u16>),
         tls: AgentTls,
@@ -94,11 +101,11 @@ impl ServerCalls {
         let (lost, broken) = connections::broken();
         // Whoever loses the connection looks for this agent by this address: at a client agent, that of the pool.
         let known_by = port.or(pool_port).map(|port| SocketAddr::new(address, port));
-        let options = ClientOptions { own: known_by, lost: lost.clone() };
+        let options = RpcClientOptions { local_addr: known_by, on_disconnect: lost.clone() };
         let own = SocketAddr::new(address, port.unwrap_or(0));
         Self {
             own,
-            transport: Arc::new(Client::with(dial, options)),
+            transport: Arc::new(RpcClient::with_dialer(dial, options)),
             tls,
             relayed: Arc::default(),
             lost,
@@ -113,13 +120,14 @@ impl ServerCalls {
         raft: &RaftNode,
         files: &OpenFiles,
         stop: &CancellationToken,
-    ) -> (Arc<dyn RpcHandler>, ServeOptions) {
+    ) -> (Arc<dyn RpcHandler>, RpcServerOptions) {
         let per_client_max = config.limits.rpc_max_conns_per_client;
-        let clients = ConnectionLimiter::new(CLIENT_METRICS, files.rpc_connections, per_client_max);
-        self.relayed.close_while(raft.shedding());
-        let options = ServeOptions {
-            clients: Arc::new(clients),
-            lost: self.lost.clone(),
+        let clients =
+            ConnectionLimiter::new(RPC_CONNECTION_METRICS, files.rpc_connections, per_client_max);
+        self.relayed.close_while(raft.subscribe_shedding());
+        let options = RpcServerOptions {
+            limiter: Arc::new(clients),
+            on_disconnect: self.lost.clone(),
             http: Some(self.relayed.clone()),
         };
         (Arc::new(Answers::new(raft, catalog, dns, stop)), options)

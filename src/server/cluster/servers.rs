@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::Principal;
-use lictor_cluster::leader::{ServerClock, alive_servers};
+use lictor_cluster::leader::{AutopilotPlanner, alive_servers};
 use lictor_cluster::raft::RaftNode;
 use lictor_config::Config;
 use lictor_state::cluster::{PeerChange, Proposer};
@@ -46,7 +46,7 @@ impl ClusterFormation {
     /// Works until `stop`.
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut members = self.members.clone();
-        let mut clock = ServerClock::default();
+        let mut clock = AutopilotPlanner::default();
         let mut yielded = None;
         loop {
             self.yield_when_full(&mut yielded).await;
@@ -66,7 +66,7 @@ impl ClusterFormation {
         let cluster = self.raft.cluster_status();
         let has_others = 1 < cluster.peers.iter().filter(|peer| peer.is_voter).count();
         let is_due = yielded.is_none_or(|at| YIELD_INTERVAL <= at.elapsed());
-        if !cluster.is_leader || !has_others || !is_due || self.raft.has_room() {
+        if !cluster.is_leader || !has_others || !is_due || self.raft.has_free_space() {
             return;
         }
         *yielded = Some(Instant::now());
@@ -78,24 +78,25 @@ impl ClusterFormation {
     }
 
     /// Adds, promotes and removes servers, one at a time, while this one leads.
-    async fn keep_complete(&self, servers: &mut ServerClock) {
+    async fn keep_complete(&self, servers: &mut AutopilotPlanner) {
         loop {
             let cluster = self.raft.cluster_status();
             if !cluster.is_leader {
-                *servers = ServerClock::default();
+                *servers = AutopilotPlanner::default();
                 return;
             }
             let settings = self.reader.load().autopilot_settings();
             let own = (&self.node, &self.datacenter);
             let members = self.members.load();
-            let Some(change) = servers.sample(clock::now(), &cluster, own, &members, &settings)
+            let Some(change) =
+                servers.next_change(clock::now(), &cluster, own, &members, &settings)
             else {
                 return;
             };
             if let PeerChange::Add(peer) = &change
-                && let Err(reason) = self.raft.invite(peer).await
+                && let Err(reason) = self.raft.check_can_join(peer).await
             {
-                if servers.refuse(clock::now(), peer.id) {
+                if servers.record_refusal(clock::now(), peer.id) {
                     tracing::error!(%reason, "server `{}` is not added: {SEPARATE_CLUSTERS}", peer.node);
                 }
                 continue;
@@ -114,7 +115,7 @@ impl ClusterFormation {
 /// leader, and there is none before the servers find each other.
 pub(super) async fn locate(raft: RaftNode, mut members: Members, stop: CancellationToken) {
     loop {
-        raft.locate(&alive_servers(&members.load()));
+        raft.update_peer_addresses(&alive_servers(&members.load()));
         tokio::select! {
             biased;
             () = stop.cancelled() => return,

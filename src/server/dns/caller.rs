@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use lictor_cluster::remote::{ResolveRequest, Visit};
+use lictor_cluster::remote::{CrossDcQuery, ResolveRequest};
 use lictor_dns::responder::upstream::RemoteCaller;
 use lictor_state::acl::{Authorizer, DnsPermissions, TokenResolver};
 use lictor_state::catalog::prepared::ResolvedQuery;
@@ -71,7 +71,7 @@ pub(super) struct ForwardedCaller {
 
 impl ForwardedCaller {
     /// The request for a server; with `visit`, for one of another datacenter.
-    pub(super) fn request(&self, query: &[u8], visit: Option<Visit>) -> ResolveRequest {
+    pub(super) fn request(&self, query: &[u8], visit: Option<CrossDcQuery>) -> ResolveRequest {
         ResolveRequest {
             query: Bytes::copy_from_slice(query),
             client: self.client,

@@ -40,7 +40,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use lictor_base::model::name::NodeName;
-use lictor_cluster::remote::HeldCatalog;
+use lictor_cluster::remote::CatalogCache;
 use lictor_config::Config;
 use lictor_dns::forward::{self, Forwarder};
 use lictor_state::acl::TokenResolver;
@@ -81,7 +81,7 @@ pub(in crate::server) enum DnsCatalog {
     /// The whole one, at a server, which may know other datacenters, and may take updates.
     Own(ViewReader, Option<KnownDatacenters>, Option<Arc<dyn Proposer>>),
     /// What an agent that is no server holds of it; servers are asked for the rest.
-    Held(HeldCatalog),
+    Held(CatalogCache),
 }
 
 impl From<&ViewReader> for DnsCatalog {
@@ -90,8 +90,8 @@ impl From<&ViewReader> for DnsCatalog {
     }
 }
 
-impl From<&HeldCatalog> for DnsCatalog {
-    fn from(held: &HeldCatalog) -> Self {
+impl From<&CatalogCache> for DnsCatalog {
+    fn from(held: &CatalogCache) -> Self {
         Self::Held(held.clone())
     }
 }

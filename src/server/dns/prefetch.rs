@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::principal::Principal;
-use lictor_cluster::remote::{HeldCatalog, PrefetchScope, PrefetchState};
+use lictor_cluster::remote::{CatalogCache, PrefetchScope, PrefetchState};
 use lictor_state::acl::{Authorizer, TokenError, TokenResolver};
 use lictor_state::catalog::reply::Topic;
 use tokio::time::timeout;
@@ -29,7 +29,7 @@ impl Front {
         stop.run_until_cancelled(self.update_scope(&servers.held, &members)).await;
     }
 
-    async fn update_scope(&self, held: &HeldCatalog, members: &Members) {
+    async fn update_scope(&self, held: &CatalogCache, members: &Members) {
         // The first answer of a server brings this agent's own node.
         let own_node = Topic::Node(self.config.load().node.clone());
         let mut changed = self.reader.register_waiter(vec![Topic::Acl, own_node]);
@@ -41,7 +41,7 @@ impl Front {
             };
             // While no server can confirm the token, the copy stays. DNS applies the token to each answer anyway.
             if !matches!(judged, Err(TokenError::Denied)) {
-                held.prefetch(PrefetchScope {
+                held.set_prefetch_scope(PrefetchScope {
                     rules: judged.unwrap_or_else(|_unknown| Authorizer::deny_all()).catalog_rules(),
                     instances_max: self.config.load().settings.prefetch_limit,
                     agent_count: u32::try_from(members.load().len()).unwrap_or(u32::MAX),

@@ -15,7 +15,7 @@ use lictor_base::model::history::ChangeHistory;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
-use lictor_cluster::remote::{decode, encode};
+use lictor_cluster::remote::{decode_message, encode_message};
 use lictor_state::acl::{MissingRule, MissingRules, TokenResolver};
 use lictor_state::cluster::{Proposer, RpcCall, RpcError, RpcMethod, RpcTransport};
 use lictor_state::publish::ViewReader;
@@ -73,14 +73,14 @@ impl Recall {
         tokens: &dyn TokenResolver,
         body: &[u8],
     ) -> Result<Bytes, RpcError> {
-        match decode(body)? {
-            RecallRequest::History => Ok(encode(&self.own_history())),
+        match decode_message(body)? {
+            RecallRequest::History => Ok(encode_message(&self.own_history())),
             RecallRequest::MissingRules(principal) => {
-                Ok(encode(&self.show_missing(tokens, &principal).await?))
+                Ok(encode_message(&self.show_missing(tokens, &principal).await?))
             }
             RecallRequest::Report(rules) => {
                 self.take_report(rules);
-                Ok(encode(&()))
+                Ok(encode_message(&()))
             }
         }
     }
@@ -105,10 +105,10 @@ impl Recall {
         server: SocketAddr,
         request: &RecallRequest,
     ) -> Result<T, RpcError> {
-        let (method, body) = (RpcMethod::Recall, encode(request));
+        let (method, body) = (RpcMethod::Recall, encode_message(request));
         let call =
             RpcCall { method, body, timeout: ANSWER_TIMEOUT, connect_timeout: CONNECT_TIMEOUT };
-        decode(&self.transport.call(server, call).await?)
+        decode_message(&self.transport.call(server, call).await?)
     }
 }
 

@@ -20,7 +20,7 @@ use lictor_base::accept::{ByteStream, lingering_close};
 use lictor_base::model::limits::{
     RELAY_CONNECTION_WINDOW_BYTES, RELAY_STREAM_WINDOW_BYTES, RELAYED_REQUESTS_MAX,
 };
-use lictor_cluster::rpc::HttpHandler;
+use lictor_cluster::rpc::HttpConnectionHandler;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -84,8 +84,8 @@ impl RelayedRequests {
     }
 }
 
-impl HttpHandler for RelayedRequests {
-    fn is_open(&self) -> bool {
+impl HttpConnectionHandler for RelayedRequests {
+    fn is_accepting(&self) -> bool {
         self.open.get().is_some_and(|open| !open.stop.is_cancelled()) && !self.is_shedding()
     }
 

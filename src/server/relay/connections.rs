@@ -13,7 +13,7 @@ use lictor_api::answer::holding::hold;
 use lictor_base::model::limits::{
     RELAY_CONNECTIONS_MAX, RELAY_STREAM_WINDOW_BYTES, RELAYED_REQUESTS_MAX,
 };
-use lictor_cluster::rpc::{Dial, LogThrottle, open_http};
+use lictor_cluster::rpc::{Dialer, LogThrottle, connect_http};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
@@ -57,7 +57,7 @@ pub(super) enum PlaceFault {
     Full,
 }
 
-impl<D: Dial> Connections<D> {
+impl<D: Dialer> Connections<D> {
     pub(super) fn new(dial: D) -> Self {
         let open = Open { connections: Vec::new(), patience: PATIENCE_MIN };
         Self { dial, over_limit: LogThrottle::default(), open: Mutex::new(open) }
@@ -95,12 +95,12 @@ fn place_on(connection: &Arc<RelayConnection>) -> Option<RequestPermit> {
     Some(RequestPermit { connection: Arc::clone(connection), _permit: permit })
 }
 
-async fn connect<D: Dial>(
+async fn connect<D: Dialer>(
     dial: &D,
     server: SocketAddr,
     over_limit: &LogThrottle,
 ) -> Result<RelayConnection, String> {
-    let stream = open_http(dial, server, over_limit).await?;
+    let stream = connect_http(dial, server, over_limit).await?;
     let tasks = ConnectionTasks::default();
     let streams_max = usize::try_from(RELAYED_REQUESTS_MAX).unwrap_or(usize::MAX);
     let (requests, connection) = http2::Builder::new(tasks.starter())

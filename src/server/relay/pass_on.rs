@@ -10,7 +10,7 @@ use axum::response::Response;
 use h2::Reason;
 use lictor_api::relay::{Content, Relay, RelayFault, Relayed};
 use lictor_cluster::remote::ServerRoute;
-use lictor_cluster::rpc::Dial;
+use lictor_cluster::rpc::Dialer;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -27,7 +27,7 @@ struct RelayInner<D> {
     stop: CancellationToken,
 }
 
-impl<D: Dial> ServerRelay<D> {
+impl<D: Dialer> ServerRelay<D> {
     /// Requests go to the server that `route` names. Without one, they wait for `hold`. At the stop, those that wait for a
     /// change are answered.
     pub(in crate::server) fn new(
@@ -41,7 +41,7 @@ impl<D: Dial> ServerRelay<D> {
     }
 }
 
-impl<D: Dial> Relay for ServerRelay<D> {
+impl<D: Dialer> Relay for ServerRelay<D> {
     fn relay(&self, request: Request<Content>) -> Relayed {
         metrics::counter!("consul.client.rpc").increment(1);
         let shared = Arc::clone(&self.0);
@@ -55,7 +55,7 @@ impl<D: Dial> Relay for ServerRelay<D> {
     }
 }
 
-impl<D: Dial> RelayInner<D> {
+impl<D: Dialer> RelayInner<D> {
     async fn pass_on(&self, request: Request<Content>) -> Result<Response, RelayFault> {
         let (mut head, content) = request.into_parts();
         let (body, copy) = match content {
@@ -66,7 +66,7 @@ impl<D: Dial> RelayInner<D> {
         let mut answer_now = without_wait(&head.uri).filter(|_| is_read);
         let mut request = Request::from_parts(head.clone(), body);
         let mut losses = 0;
-        let mut give_up = Instant::now() + self.route.patience(self.hold);
+        let mut give_up = Instant::now() + self.route.effective_timeout(self.hold);
         loop {
             let place = self.reach(give_up).await?;
             let server = place.server();
@@ -85,7 +85,7 @@ impl<D: Dial> RelayInner<D> {
                 }
             };
             tracing::debug!(%server, error = %fault.error(), "lost the server that was to answer a request");
-            self.route.fail(server);
+            self.route.fail_over(server);
             let is_lost = fault.message().is_none() && !is_refused(fault.error());
             if is_lost {
                 if !is_read || losses == LOSSES_MAX {
@@ -108,13 +108,13 @@ impl<D: Dial> RelayInner<D> {
     async fn reach(&self, give_up: Instant) -> Result<RequestPermit, RelayFault> {
         let reached = async {
             loop {
-                let server = self.route.known().await;
+                let server = self.route.wait_for_server().await;
                 match self.connections.place(server).await {
                     Ok(place) => return Ok(place),
                     Err(PlaceFault::Full) => return Err(RelayFault::Busy),
                     Err(PlaceFault::Unreachable(reason)) => {
                         tracing::debug!(%server, reason, "cannot pass requests on to a server");
-                        self.route.fail(server);
+                        self.route.fail_over(server);
                         sleep(PAUSE).await;
                     }
                 }

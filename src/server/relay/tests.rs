@@ -14,7 +14,7 @@ use lictor_base::accept::ConnectionLimiter;
 use lictor_base::model::limits::HTTP_HEAD_BYTES_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_cluster::remote::ServerRoute;
-use lictor_cluster::rpc::fixture::{self, Network, address};
+use lictor_cluster::rpc::fixture::{self, RpcTestNetwork, server_address};
 use lictor_state::acl::AclsDisabled;
 use lictor_state::cluster::ClusterStatus;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -29,10 +29,10 @@ use crate::server::http::{CLIENT_METRICS, Hall};
 /// An agent, and the servers that it may ask.
 struct Pool {
     agent: Server,
-    network: Network,
+    network: RpcTestNetwork,
     route: ServerRoute,
     /// The RPC of each server, which ends with it.
-    rpc: Vec<fixture::Agent>,
+    rpc: Vec<fixture::TestRpcServer>,
     /// Whether the first server sheds its client agents.
     shedding: watch::Sender<bool>,
 }
@@ -40,7 +40,7 @@ struct Pool {
 impl Pool {
     /// Servers with these APIs, of which the first one is asked first.
     fn new(apis: Vec<Arc<dyn Respond>>) -> Self {
-        let (network, route) = (Network::default(), ServerRoute::new(1));
+        let (network, route) = (RpcTestNetwork::default(), ServerRoute::new(1));
         let (mut rpc, mut servers) = (Vec::new(), Vec::new());
         let shedding = watch::Sender::new(false);
         for (number, api) in (1..).zip(apis) {
@@ -49,12 +49,12 @@ impl Pool {
                 requests.close_while(shedding.subscribe());
             }
             requests.open(api, HTTP_HEAD_BYTES_MAX, CancellationToken::new());
-            rpc.push(network.agent_with(number, Some(Arc::new(requests))));
-            servers.push(address(number));
+            rpc.push(network.start_server_with_http(number, Some(Arc::new(requests))));
+            servers.push(server_address(number));
             route.set_servers(&servers);
         }
         let stop = CancellationToken::new();
-        let relay = ServerRelay::new(network.memory.clone(), route.clone(), HOLD, stop.clone());
+        let relay = ServerRelay::new(network.dialer.clone(), route.clone(), HOLD, stop.clone());
         let mut agent = relaying_agent(Arc::new(relay), |options| {
             options.node = NodeName::new("a1").unwrap();
         });
@@ -164,7 +164,7 @@ async fn thousands_of_queries_wait_on_few_connections() {
     let queries = join_all((0..2_500).map(|_| pool.ask("GET /v1/kv/a?raw&index=1")));
     let change = async {
         waiting(&server, 2_500).await;
-        assert_eq!(pool.network.dialled(), 3);
+        assert_eq!(pool.network.dial_count(), 3);
         pool.ask("PUT /v1/kv/a one").await
     };
     let begun = Instant::now();
@@ -212,14 +212,14 @@ async fn a_read_goes_to_another_server_where_a_write_does_not() {
     };
     let (read, ()) = tokio::join!(pool.ask("GET /v1/kv/none"), breaks(1));
     assert!(read.starts_with("404"), "{read}");
-    assert_eq!(pool.route.current(), Some(address(2)));
-    pool.network.mend(1);
-    pool.route.fail(address(2));
+    assert_eq!(pool.route.current(), Some(server_address(2)));
+    pool.network.heal(1);
+    pool.route.fail_over(server_address(2));
     let (write, ()) = tokio::join!(pool.ask("PUT /v1/kv/a one"), breaks(1));
     let lost = "the server was lost before it answered: a write may have been made or not, read before you repeat it";
     assert!(write.starts_with("500") && write.ends_with(lost), "{write}");
     // A write that no server got goes to the next one.
-    pool.route.fail(address(2));
+    pool.route.fail_over(server_address(2));
     assert!(pool.ask("PUT /v1/kv/a one").await.ends_with("\ntrue"));
 }
 
@@ -268,7 +268,7 @@ async fn without_servers_a_request_waits_for_one_and_not_for_ever() {
     // What is about the agent alone needs none.
     assert!(pool.ask("GET /v1/agent/services").await.starts_with("200"));
     // One is known that cannot be reached.
-    pool.route.set_servers(&[address(9)]);
+    pool.route.set_servers(&[server_address(9)]);
     assert_eq!(pool.ask("PUT /v1/kv/a one").await, refused);
     assert_eq!(begun.elapsed(), 2 * HOLD);
     let server = leader();
@@ -276,7 +276,7 @@ async fn without_servers_a_request_waits_for_one_and_not_for_ever() {
         sleep(Duration::from_secs(3)).await;
         let requests = RelayedRequests::default();
         requests.open(server.router.clone(), HTTP_HEAD_BYTES_MAX, CancellationToken::new());
-        pool.network.agent_with(9, Some(Arc::new(requests)))
+        pool.network.start_server_with_http(9, Some(Arc::new(requests)))
     };
     let (answer, _rpc) = tokio::join!(pool.ask("PUT /v1/kv/a one"), starts);
     assert!(answer.ends_with("\ntrue"), "{answer}");

@@ -55,7 +55,7 @@ fn panic_in_consensus() {
         .await
         .unwrap();
         let raft = running.keeper.raft().unwrap().clone();
-        let inside = raft.inside();
+        let inside = raft.test_hooks();
         tokio::join!(running.until_stopped(signals, None), inside.panic_in_core()).0
     });
     std::process::exit(i32::from(code != ExitCode::SUCCESS));

@@ -20,7 +20,7 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::time::Now;
-use lictor_cluster::remote::{FollowFault, Followed, HeldCatalog};
+use lictor_cluster::remote::{CatalogCache, RemoteQueryError, SubscribeOutcome};
 use lictor_config::{AclConfig, Config, DownPolicy};
 use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};
 use lictor_state::acl::{
@@ -39,7 +39,7 @@ pub(in crate::server) use crate::server::tokens::two_datacenters::TwoDatacenters
 pub(in crate::server) struct KnownTokens {
     reader: ViewReader,
     /// At an agent that is no server: what it holds of the catalog.
-    held: Option<HeldCatalog>,
+    held: Option<CatalogCache>,
     config: AclConfig,
     rules: RuleSettings,
     own: OwnTokens,
@@ -65,7 +65,7 @@ impl KnownTokens {
         config: &Config,
         node: &NodeName,
         reader: ViewReader,
-        held: Option<HeldCatalog>,
+        held: Option<CatalogCache>,
         catalog: &CatalogAccess,
     ) -> Self {
         let rules = RuleSettings {
@@ -182,19 +182,18 @@ impl TokenResolver for KnownTokens {
         let held = self.held.as_ref()?;
         let secret = self.secret_for(principal)?;
         let key = ExcerptKey::Token(SecretHash::from_secret(secret.as_str()));
-        if held.is_held(&key) || self.is_recovery(&secret) {
+        if held.is_cached(&key) || self.is_recovery(&secret) {
             return None;
         }
         let held = held.clone();
         Some(Box::pin(async move {
-            match held.follow(&key).await {
-                Ok(Followed::Absent) => Err(TokenError::Unknown),
+            match held.subscribe(&key).await {
+                Ok(SubscribeOutcome::Absent) => Err(TokenError::Unknown),
                 // So many ask at one time that it is no sign of an outage.
-                Err(FollowFault::Overloaded) => Err(TokenError::Denied),
+                Err(RemoteQueryError::Overloaded) => Err(TokenError::Denied),
                 // While no server answers, the operator's policy decides.
-                Ok(Followed::Held | Followed::TooLarge) | Err(FollowFault::Unreachable(_)) => {
-                    Ok(())
-                }
+                Ok(SubscribeOutcome::Cached | SubscribeOutcome::TooLarge)
+                | Err(RemoteQueryError::Unreachable(_)) => Ok(()),
             }
         }))
     }

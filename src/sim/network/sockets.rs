@@ -12,9 +12,9 @@ use std::time::Duration;
 use lictor_base::accept::Accept;
 use lictor_base::tls::PeerRestriction;
 use lictor_cluster::gossip::{
-    DatagramSocket, Opening, PoolSockets, Stream, StreamDialer, StreamListener,
+    DatagramSocket, GossipStream, IoFuture, PoolSockets, StreamDialer, StreamListener,
 };
-use lictor_cluster::rpc::{Arrival, Dial};
+use lictor_cluster::rpc::{Dialer, IncomingStream};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -29,7 +29,7 @@ impl Host {
         self.shared.lock().inboxes.insert(address, inbox);
         let datagrams = SimSocket { host: self.clone(), address };
         let (listener, dialer) = (Box::new(self.listen(port)), Arc::new(self.clone()));
-        PoolSockets::with(Box::new(datagrams), listener, dialer, Some(port))
+        PoolSockets::from_parts(Box::new(datagrams), listener, dialer, Some(port))
     }
 
     /// Takes connections from now on.
@@ -78,47 +78,50 @@ impl Accept for SimListener {
 }
 
 impl StreamListener for SimListener {
-    fn accept(&self) -> Opening<'_, (Stream, SocketAddr)> {
+    fn accept(&self) -> IoFuture<'_, (GossipStream, SocketAddr)> {
         Box::pin(async {
             let (stream, from) = Accept::accept(self).await?;
-            Ok((Box::new(stream) as Stream, from))
+            Ok((Box::new(stream) as GossipStream, from))
         })
     }
 }
 
-impl Arrival for SimStream {
+impl IncomingStream for SimStream {
     type Stream = Self;
 
-    async fn open(self) -> io::Result<(Self, PeerRestriction)> {
+    async fn accept_tls(self) -> io::Result<(Self, PeerRestriction)> {
         Ok((self, PeerRestriction::default()))
     }
 }
 
-impl Dial for Host {
+impl Dialer for Host {
     type Stream = SimStream;
-    type Raw = SimStream;
+    type RawStream = SimStream;
 
     async fn dial(&self, to: SocketAddr) -> io::Result<SimStream> {
         Ok(self.connect(to).await?.taking_back())
     }
 
-    async fn secure(&self, stream: SimStream, _: SocketAddr) -> io::Result<SimStream> {
+    async fn upgrade_tls(&self, stream: SimStream, _: SocketAddr) -> io::Result<SimStream> {
         Ok(stream)
     }
 }
 
 impl StreamDialer for Host {
-    fn look_up<'a>(&'a self, host: &'a str, port: u16) -> Opening<'a, Vec<SocketAddr>> {
+    fn resolve_host<'a>(&'a self, host: &'a str, port: u16) -> IoFuture<'a, Vec<SocketAddr>> {
         let found = self.shared.lock().names.get(host).map(|ip| vec![SocketAddr::new(*ip, port)]);
         let unknown = || io::Error::new(io::ErrorKind::NotFound, "nobody has this name");
         Box::pin(ready(found.ok_or_else(unknown)))
     }
 
-    fn dial(&self, to: SocketAddr) -> Opening<'_, Stream> {
-        Box::pin(async move { Ok(Box::new(self.connect(to).await?) as Stream) })
+    fn dial(&self, to: SocketAddr) -> IoFuture<'_, GossipStream> {
+        Box::pin(async move { Ok(Box::new(self.connect(to).await?) as GossipStream) })
     }
 
-    fn is_closed(&self, to: SocketAddr) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
+    fn is_udp_port_closed(
+        &self,
+        to: SocketAddr,
+    ) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
         Box::pin(async move {
             let give_up = Instant::now() + UNREACHABLE_WAIT;
             let is_blocked = self.shared.lock().udp_blocked.contains(&to.ip());

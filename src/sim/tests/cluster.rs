@@ -109,7 +109,7 @@ async fn a_leader_that_cannot_write_its_state_is_replaced() {
     let other = leader % 3 + 1;
     servers.set(leader, "before").await.unwrap();
     // Its log is whole, and nothing is written to it.
-    servers.node(leader).inside().fail_disk("a write to the state failed");
+    servers.node(leader).test_hooks().fail_disk("a write to the state failed");
     servers.set(other, "after").await.unwrap();
     assert_eq!(servers.keys(other), ["after", "before"]);
     servers.stop().await;
@@ -181,7 +181,7 @@ async fn servers_that_all_moved_find_each_other() {
     tokio::time::sleep(Duration::from_secs(20)).await;
     let peers: Vec<_> = (1..=3).map(|number| servers.peer(number).unwrap()).collect();
     let located = Instant::now();
-    (1..=3).for_each(|number| servers.node(number).locate(&peers));
+    (1..=3).for_each(|number| servers.node(number).update_peer_addresses(&peers));
     servers.set(2, "after").await.unwrap();
     assert!(located.elapsed() < Duration::from_secs(2), "{:?}", located.elapsed());
     assert_eq!(servers.keys(2), ["after", "before"]);
@@ -262,7 +262,7 @@ async fn a_server_that_was_away_briefly_gets_what_it_missed_from_the_log() {
     servers.start(away).await;
     servers.set(leader, "last").await.unwrap();
     servers.shows(away, "last").await;
-    assert!(!servers.node(leader).inside().is_transferring());
+    assert!(!servers.node(leader).test_hooks().is_sending_snapshot());
     servers.stop().await;
 }
 
@@ -301,7 +301,9 @@ async fn a_removed_server_rests() {
     servers.isolate(removed);
     change(&servers, leader, PeerChange::Remove(servers.node(removed).id())).await;
     servers.net.heal();
-    timeout(Duration::from_secs(10), servers.node(removed).inside().removed()).await.unwrap();
+    timeout(Duration::from_secs(10), servers.node(removed).test_hooks().wait_until_removed())
+        .await
+        .unwrap();
     assert_eq!(servers.node(leader).cluster_status().term, term);
     servers.stop().await;
 }
@@ -312,9 +314,9 @@ async fn a_leader_that_hands_over_has_no_lease_any_more() {
     let leader = servers.leader().await;
     servers.set(leader, "before").await.unwrap();
     let leader = servers.node(leader);
-    assert!(leader.inside().holds_lease());
-    leader.inside().begin_handover();
-    assert!(!leader.inside().holds_lease(), "its successor may lead before the lease is over");
+    assert!(leader.test_hooks().holds_lease());
+    leader.test_hooks().begin_leadership_transfer();
+    assert!(!leader.test_hooks().holds_lease(), "its successor may lead before the lease is over");
     servers.stop().await;
 }
 
@@ -336,13 +338,14 @@ async fn two_overlapping_sets_of_servers_make_one_cluster() {
     }
     let set = |numbers: [u8; 3]| numbers.map(|number| servers.peer(number).unwrap()).to_vec();
     let (one, two) = (servers.node(1), servers.node(2));
-    let (first, second) = tokio::join!(one.found(set([1, 3, 5])), two.found(set([2, 3, 4])));
+    let (first, second) =
+        tokio::join!(one.bootstrap_cluster(set([1, 3, 5])), two.bootstrap_cluster(set([2, 3, 4])));
     assert!(first.is_ok(), "{first:?}");
     let fault = second.unwrap_err().to_string();
     assert!(fault.starts_with("cannot found a cluster: "), "{fault}");
     servers.leader().await;
     // It is refused again once there is a cluster, and joins that one instead.
-    let fault = servers.node(2).found(set([2, 3, 4])).await.unwrap_err().to_string();
+    let fault = servers.node(2).bootstrap_cluster(set([2, 3, 4])).await.unwrap_err().to_string();
     assert_eq!(fault, "cannot found a cluster: n3 belongs to a cluster already");
     for number in [2, 4] {
         change(&servers, 1, PeerChange::Add(servers.peer(number).unwrap())).await;
@@ -397,7 +400,7 @@ async fn a_change_of_the_servers_that_lost_its_leader_is_finished() {
         let next = servers.leader().await;
         servers.set(next, "after").await.unwrap();
         let finished = async {
-            while servers.node(next).inside().is_joint() {
+            while servers.node(next).test_hooks().is_joint_consensus() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };

@@ -30,7 +30,7 @@ fn route_to(agent: &Agent, server: SocketAddr) {
     for _ in 0..3 {
         let current = agent.route.current().unwrap();
         if current != server {
-            agent.route.fail(current);
+            agent.route.fail_over(current);
         }
     }
     assert_eq!(agent.route.current(), Some(server));
@@ -49,7 +49,7 @@ async fn client_agents_and_the_leadership_avoid_a_server_whose_disk_hangs() {
         let agent = agents.agent(1).unwrap();
         let hung = if is_leader { leader } else { leader % 3 + 1 };
         let address = SocketAddr::new(servers.ip(hung), RPC_PORT);
-        servers.disk(hung).unwrap().hang(Duration::from_secs(21));
+        servers.disk(hung).unwrap().hang_for(Duration::from_secs(21));
         servers.set(leader, "first").await.unwrap();
         sleep(Duration::from_secs(9)).await;
         assert_ne!(servers.leader().await, hung);
@@ -72,10 +72,10 @@ async fn client_agents_and_the_leadership_avoid_a_server_whose_disk_hangs() {
 async fn servers_whose_disks_all_hang_keep_their_leader_and_their_client_agents() {
     let (servers, leader, _agents) = start().await;
     let term = servers.node(leader).cluster_status().term;
-    (1..=3).for_each(|number| servers.disk(number).unwrap().hang(Duration::from_secs(12)));
+    (1..=3).for_each(|number| servers.disk(number).unwrap().hang_for(Duration::from_secs(12)));
     let check = async {
         sleep(Duration::from_secs(10)).await;
-        assert!((1..=3).all(|number| !*servers.node(number).shedding().borrow()));
+        assert!((1..=3).all(|number| !*servers.node(number).subscribe_shedding().borrow()));
     };
     tokio::join!(servers.set(leader, "slow"), check).0.unwrap();
     assert_eq!(servers.node(leader).cluster_status().term, term);

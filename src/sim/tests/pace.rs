@@ -62,7 +62,7 @@ async fn a_network_that_gets_slow_costs_a_leader_at_most_once() {
 async fn slow_disks_cost_no_leader() {
     let servers = Servers::founded(3).await;
     for number in 1..=3 {
-        servers.disk(number).unwrap().slow(Duration::from_millis(500));
+        servers.disk(number).unwrap().set_sync_latency(Duration::from_millis(500));
     }
     for number in 0..200 {
         let _ = servers.set(number % 3 + 1, "warm").await;
@@ -82,7 +82,7 @@ async fn the_server_with_the_highest_number_asks_for_votes_first() {
     let servers = Servers::founded(3).await;
     let mut nodes = [1, 2, 3].map(|number| servers.node(number));
     nodes.sort_by_key(RaftNode::id);
-    let turns = nodes.map(|node| node.inside().turn());
+    let turns = nodes.map(|node| node.test_hooks().election_delay());
     assert!(turns.is_sorted_by(|lower, higher| higher < lower), "{turns:?}");
     servers.stop().await;
 }

@@ -24,15 +24,18 @@ async fn what_a_log_has_forgotten_is_not_called_lost() {
         }
         servers.set(ahead, &format!("k{number}")).await.unwrap();
     }
-    while servers.node(ahead).inside().purged().is_none() {
+    while servers.node(ahead).test_hooks().purged_index().is_none() {
         sleep(Duration::from_millis(100)).await;
     }
     servers.kill(ahead);
-    let read = |number| StoppedServer::read(servers.disk(number).unwrap().data_dir()).unwrap();
+    let read = |number| StoppedServer::open(servers.disk(number).unwrap().data_dir()).unwrap();
     let (ahead, behind) = (read(ahead), read(behind));
-    assert!(behind.end() < ahead.first());
-    assert_eq!(behind.beyond(&ahead).unwrap(), LostEntries::default());
-    assert_eq!(ahead.beyond(&behind).unwrap().count, ahead.end() - behind.end());
+    assert!(behind.end_index() < ahead.first_index());
+    assert_eq!(behind.entries_missing_from(&ahead).unwrap(), LostEntries::default());
+    assert_eq!(
+        ahead.entries_missing_from(&behind).unwrap().count,
+        ahead.end_index() - behind.end_index()
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -43,13 +46,13 @@ async fn a_server_whose_log_is_empty_has_what_it_forgot() {
     servers.found(&[1]).await;
     servers.leader().await;
     let node = servers.node(1);
-    while node.inside().purged() != node.inside().last_index() {
+    while node.test_hooks().purged_index() != node.test_hooks().last_index() {
         servers.set(1, "k").await.unwrap();
         sleep(Duration::from_millis(300)).await;
     }
-    let purged = node.inside().purged().unwrap();
+    let purged = node.test_hooks().purged_index().unwrap();
     drop(node);
     servers.kill(1);
-    let stopped = StoppedServer::read(servers.disk(1).unwrap().data_dir()).unwrap();
-    assert_eq!((stopped.first(), stopped.end()), (purged + 1, purged + 1));
+    let stopped = StoppedServer::open(servers.disk(1).unwrap().data_dir()).unwrap();
+    assert_eq!((stopped.first_index(), stopped.end_index()), (purged + 1, purged + 1));
 }

@@ -13,9 +13,11 @@ use lictor_base::model::number::{Revision, Weights};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
-use lictor_cluster::gossip::{Pool, PoolOptions, PoolSockets, Seal, Timing};
-use lictor_cluster::remote::{Followed, HeldCatalog, HeldOptions, RemoteServers, ServerRoute};
-use lictor_cluster::rpc::{Client, ClientOptions, Dial};
+use lictor_cluster::gossip::{GossipPool, GossipTiming, Keyring, PoolOptions, PoolSockets};
+use lictor_cluster::remote::{
+    CatalogCache, CatalogCacheOptions, RemoteProposer, ServerRoute, SubscribeOutcome,
+};
+use lictor_cluster::rpc::{Dialer, RpcClient, RpcClientOptions};
 use lictor_state::catalog::command::{NodeAttributes, Registration};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, ExcerptKey};
@@ -31,9 +33,9 @@ use crate::server::Server;
 
 pub(crate) struct Crowd {
     /// Writes for all of them.
-    writer: RemoteServers,
+    writer: RemoteProposer,
     /// Their pools, which end when they are dropped.
-    pools: Vec<Pool>,
+    pools: Vec<GossipPool>,
     tasks: JoinSet<()>,
     /// What agents see: their number, the highest port of the service, and when.
     seen: mpsc::UnboundedReceiver<(usize, u16, Instant)>,
@@ -47,7 +49,7 @@ impl Crowd {
         let mut tasks = JoinSet::new();
         let held = hold(server, "writer", Ipv4Addr::LOCALHOST, &mut tasks);
         let hold = Duration::from_secs(10);
-        let writer = RemoteServers::new(held, name("writer"), Vec::new, hold);
+        let writer = RemoteProposer::new(held, name("writer"), Vec::new, hold);
         let (sees, seen) = mpsc::unbounded_channel();
         Self { writer, pools: Vec::new(), tasks, seen, sees, agents: 0 }
     }
@@ -115,7 +117,7 @@ impl Crowd {
         }
         for (number, (held, node)) in started.into_iter().enumerate() {
             let followed = timeout(HANG, follow(&held)).await;
-            if followed != Ok(Followed::Held) {
+            if followed != Ok(SubscribeOutcome::Cached) {
                 return Err(fault(format!("an agent cannot follow the service: {followed:?}")));
             }
             if number < usize::from(in_pool) {
@@ -150,11 +152,11 @@ impl Crowd {
 /// Connects from the address of one agent: a server bounds how many connections come from each.
 struct DialFrom(Ipv4Addr);
 
-impl Dial for DialFrom {
+impl Dialer for DialFrom {
     type Stream = TcpStream;
-    type Raw = TcpStream;
+    type RawStream = TcpStream;
 
-    async fn secure(&self, stream: TcpStream, _: SocketAddr) -> io::Result<TcpStream> {
+    async fn upgrade_tls(&self, stream: TcpStream, _: SocketAddr) -> io::Result<TcpStream> {
         Ok(stream)
     }
 
@@ -168,18 +170,18 @@ impl Dial for DialFrom {
 }
 
 /// An agent's part of the catalog, over a connection of its own.
-fn hold(server: &Server, node: &str, address: Ipv4Addr, tasks: &mut JoinSet<()>) -> HeldCatalog {
-    let options = ClientOptions { own: None, lost: Arc::new(|_| {}) };
-    let client = Client::with(DialFrom(address), options);
+fn hold(server: &Server, node: &str, address: Ipv4Addr, tasks: &mut JoinSet<()>) -> CatalogCache {
+    let options = RpcClientOptions { local_addr: None, on_disconnect: Arc::new(|_| {}) };
+    let client = RpcClient::with_dialer(DialFrom(address), options);
     let route = ServerRoute::new(1);
     route.set_servers(&[server.rpc]);
-    let options = HeldOptions {
+    let options = CatalogCacheOptions {
         method: RpcMethod::Subscribe,
-        always: vec![ExcerptKey::Node(name(node))],
+        pinned: vec![ExcerptKey::Node(name(node))],
         file: None,
         now: now(),
     };
-    let held = HeldCatalog::new(Arc::new(client), route, options);
+    let held = CatalogCache::new(Arc::new(client), route, options);
     tasks.spawn(held.clone().run(CancellationToken::new()));
     held
 }
@@ -194,7 +196,7 @@ async fn join_pool(
     node: &str,
     address: Ipv4Addr,
     number: u16,
-) -> io::Result<Pool> {
+) -> io::Result<GossipPool> {
     let (tcp, udp) = loop {
         let tcp = TcpListener::bind((address, 0)).await?;
         // The port may be taken for UDP.
@@ -212,36 +214,36 @@ async fn join_pool(
         status: MemberStatus::Alive,
     };
     let options = PoolOptions {
-        own,
+        local_member: own,
         datacenter: Datacenter::new("dc1").map_err(io::Error::other)?,
-        allowed: Vec::new(),
-        timing: Timing::default(),
-        file: None,
-        is_located: true,
-        seal: Seal::default(),
+        allowed_networks: Vec::new(),
+        timing: GossipTiming::default(),
+        member_file: None,
+        has_coordinates: true,
+        keyring: Keyring::default(),
         seed: number.into(),
         generation: now().0,
     };
-    let pool = Pool::start(&options, PoolSockets::new(udp, tcp), CancellationToken::new());
+    let pool = GossipPool::start(&options, PoolSockets::new(udp, tcp), CancellationToken::new());
     let pool = pool.map_err(io::Error::other)?;
     let joined = pool.join(&[server.pool]).await;
-    match joined.faults.first() {
+    match joined.errors.first() {
         Some(reason) => Err(fault(format!("{node} cannot join: {reason}"))),
         None => Ok(pool),
     }
 }
 
 /// Has an agent follow the service. While so many join, a server may take longer than an agent waits for it.
-async fn follow(held: &HeldCatalog) -> Followed {
+async fn follow(held: &CatalogCache) -> SubscribeOutcome {
     loop {
-        if let Ok(followed) = held.follow(&ExcerptKey::Service(service())).await {
+        if let Ok(followed) = held.subscribe(&ExcerptKey::Service(service())).await {
             return followed;
         }
     }
 }
 
 /// Waits until the leader has registered an agent.
-async fn is_in_catalog(held: &HeldCatalog, node: &str) {
+async fn is_in_catalog(held: &CatalogCache, node: &str) {
     let reader = held.reader();
     let mut changed = reader.register_waiter(vec![Topic::Node(name(node))]);
     while reader.load().node(node).is_none() {
@@ -251,7 +253,7 @@ async fn is_in_catalog(held: &HeldCatalog, node: &str) {
 
 /// Tells of each change of the service that an agent sees.
 async fn watch(
-    held: HeldCatalog,
+    held: CatalogCache,
     agent: usize,
     sees: mpsc::UnboundedSender<(usize, u16, Instant)>,
 ) {

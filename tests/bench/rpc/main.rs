@@ -19,7 +19,9 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use lictor_base::accept::ConnectionLimiter;
 use lictor_base::tls::AgentTls;
-use lictor_cluster::rpc::{CLIENT_METRICS, Client, ClientOptions, ServeOptions, serve};
+use lictor_cluster::rpc::{
+    RPC_CONNECTION_METRICS, RpcClient, RpcClientOptions, RpcServerOptions, serve,
+};
 use lictor_state::cluster::{RpcCall, RpcFuture, RpcHandler, RpcMethod, RpcTransport as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -74,11 +76,12 @@ async fn serve_echo(servers: &mut JoinSet<()>) -> io::Result<SocketAddr> {
     Ok(address)
 }
 
-async fn serve_calls(servers: &mut JoinSet<()>) -> io::Result<(Arc<Client>, SocketAddr)> {
+async fn serve_calls(servers: &mut JoinSet<()>) -> io::Result<(Arc<RpcClient>, SocketAddr)> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let address = listener.local_addr()?;
-    let clients = Arc::new(ConnectionLimiter::new(CLIENT_METRICS, 10, 10));
-    let options = ServeOptions { clients, lost: Arc::new(|_| {}), http: None };
+    let clients = Arc::new(ConnectionLimiter::new(RPC_CONNECTION_METRICS, 10, 10));
+    let options =
+        RpcServerOptions { limiter: clients, on_disconnect: Arc::new(|_| {}), http: None };
     servers.spawn(serve(
         listener,
         AgentTls::default(),
@@ -86,7 +89,8 @@ async fn serve_calls(servers: &mut JoinSet<()>) -> io::Result<(Arc<Client>, Sock
         options,
         CancellationToken::new(),
     ));
-    let client = Client::new(ClientOptions { own: None, lost: Arc::new(|_| {}) });
+    let client =
+        RpcClient::new(RpcClientOptions { local_addr: None, on_disconnect: Arc::new(|_| {}) });
     Ok((Arc::new(client), address))
 }
 
@@ -112,7 +116,12 @@ async fn exchange(to: SocketAddr, callers: u32, bytes: usize) -> io::Result<f64>
 }
 
 /// The same for calls.
-async fn call(client: &Arc<Client>, to: SocketAddr, callers: u32, bytes: usize) -> io::Result<f64> {
+async fn call(
+    client: &Arc<RpcClient>,
+    to: SocketAddr,
+    callers: u32,
+    bytes: usize,
+) -> io::Result<f64> {
     let mut tasks = JoinSet::new();
     for _ in 0..callers {
         let client = Arc::clone(client);

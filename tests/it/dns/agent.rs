@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
-use lictor_cluster::remote::Excerpts;
+use lictor_cluster::remote::ExcerptStore;
 use lictor_dns::forward::ServerQuery;
 use lictor_dns::responder::upstream::{
     ExcerptMiss, PendingLookup, UpstreamError, UpstreamQuery, UpstreamResult, UpstreamSource,
@@ -21,7 +21,7 @@ use lictor_state::catalog::{ExcerptKey, View};
 struct Agent<'s> {
     server: &'s QueryContext<'s>,
     client: IpAddr,
-    excerpts: Excerpts,
+    excerpts: ExcerptStore,
     missing: Vec<ExcerptKey>,
     served: Vec<(UpstreamQuery, UpstreamResult)>,
 }
@@ -34,7 +34,7 @@ pub(super) fn ask_agent(
     rng: &fastrand::Rng,
     fetch: impl Fn(UpstreamQuery),
 ) -> (String, bool) {
-    let (excerpts, client) = (Excerpts::default(), incoming.source.ip());
+    let (excerpts, client) = (ExcerptStore::default(), incoming.source.ip());
     let mut agent = Agent { server, client, excerpts, missing: Vec::new(), served: Vec::new() };
     // An agent follows its own node from the start.
     agent.follow(ExcerptKey::Node(server.config.node.clone()));
@@ -120,6 +120,6 @@ impl UpstreamSource for AgentOutside<'_, '_> {
 /// The empty View of an agent is no reason to say nothing.
 #[test]
 fn the_view_of_an_agent_is_ready_and_has_nothing() {
-    let view: View = Excerpts::default().view();
+    let view: View = ExcerptStore::default().view();
     assert!(view.is_ready() && !view.is_complete() && !view.covers_service("web"));
 }

@@ -15,43 +15,43 @@ use lictor_base::model::member::Member;
 use lictor_base::model::name::{Datacenter, NodeName};
 
 use self::vivaldi::Vivaldi;
-use crate::gossip::wire::{CoordinateItem, Datagram, Mark, ProbeStep};
+use crate::gossip::wire::{DatacenterHash, GossipDatagram, ProbeMessage, WireCoordinate};
 
 /// Measures the way to other agents. Every datagram passes it, on its way out and in.
-pub(in crate::gossip) struct Locator {
-    mark: Mark,
+pub(in crate::gossip) struct CoordinateTracker {
+    datacenter_hash: DatacenterHash,
     /// The coordinates that others told, where there are few of them.
-    others: Option<BTreeMap<NodeName, Coordinate>>,
+    peers: Option<BTreeMap<NodeName, Coordinate>>,
     vivaldi: Vivaldi,
     /// The last probes that were not answered yet.
-    pings: VecDeque<Ping>,
+    pings: VecDeque<PendingPing>,
 }
 
 /// Where agents are in the network.
 #[derive(Clone, Debug)]
-pub(in crate::gossip) struct Locations {
-    pub(in crate::gossip) own: Coordinate,
-    pub(in crate::gossip) others: BTreeMap<NodeName, Coordinate>,
+pub(in crate::gossip) struct PoolCoordinates {
+    pub(in crate::gossip) local: Coordinate,
+    pub(in crate::gossip) peers: BTreeMap<NodeName, Coordinate>,
 }
 
-impl Default for Locations {
+impl Default for PoolCoordinates {
     fn default() -> Self {
-        Self { own: Coordinate::origin(), others: BTreeMap::new() }
+        Self { local: Coordinate::origin(), peers: BTreeMap::new() }
     }
 }
 
-struct Ping {
+struct PendingPing {
     to: SocketAddr,
     number: ProbeNumber,
     /// From the start of the agent.
-    sent_after: Duration,
+    sent_at: Duration,
 }
 
-impl Locator {
+impl CoordinateTracker {
     pub(in crate::gossip) fn new(datacenter: &Datacenter, seed: u64) -> Self {
-        let mark = Mark::new(datacenter);
-        let others = (*datacenter == Datacenter::all()).then(BTreeMap::new);
-        Self { mark, others, vivaldi: Vivaldi::new(seed), pings: VecDeque::new() }
+        let datacenter_hash = DatacenterHash::new(datacenter);
+        let peers = (*datacenter == Datacenter::all()).then(BTreeMap::new);
+        Self { datacenter_hash, peers, vivaldi: Vivaldi::new(seed), pings: VecDeque::new() }
     }
 
     /// Where this agent is.
@@ -60,63 +60,68 @@ impl Locator {
     }
 
     /// Where this agent is, and the others as far as that is kept.
-    pub(in crate::gossip) fn locations(&self) -> Locations {
-        Locations { own: self.coordinate(), others: self.others.clone().unwrap_or_default() }
+    pub(in crate::gossip) fn coordinates(&self) -> PoolCoordinates {
+        PoolCoordinates { local: self.coordinate(), peers: self.peers.clone().unwrap_or_default() }
     }
 
     /// Looks at a datagram that is sent now, and adds this agent's coordinate where it is wanted.
-    pub(in crate::gossip) fn send(
+    pub(in crate::gossip) fn on_send(
         &mut self,
         to: SocketAddr,
         datagram: &mut Vec<u8>,
         now: Duration,
     ) {
-        match ProbeStep::of(datagram) {
-            Some(ProbeStep::Ping(number)) if has_coordinate(number) => {
+        match ProbeMessage::from_datagram(datagram) {
+            Some(ProbeMessage::Ping(number)) if ack_carries_coordinate(number) => {
                 if PINGS_MAX <= self.pings.len() {
                     self.pings.pop_front();
                 }
-                self.pings.push_back(Ping { to, number, sent_after: now });
+                self.pings.push_back(PendingPing { to, number, sent_at: now });
             }
-            Some(ProbeStep::Ack(number)) if has_coordinate(number) => {
-                CoordinateItem::new(&self.coordinate()).append_to(datagram);
+            Some(ProbeMessage::Ack(number)) if ack_carries_coordinate(number) => {
+                WireCoordinate::new(&self.coordinate()).append_to(datagram);
             }
-            Some(ProbeStep::Ping(_) | ProbeStep::Ack(_)) | None => {}
+            Some(ProbeMessage::Ping(_) | ProbeMessage::Ack(_)) | None => {}
         }
     }
 
     /// Looks at a datagram that came now; whether this agent knows better where it is.
-    pub(in crate::gossip) fn receive(&mut self, datagram: &[u8], now: Duration) -> bool {
-        let Some(ProbeStep::Ack(number)) = ProbeStep::of(datagram) else { return false };
+    pub(in crate::gossip) fn on_receive(&mut self, datagram: &[u8], now: Duration) -> bool {
+        let Some(ProbeMessage::Ack(number)) = ProbeMessage::from_datagram(datagram) else {
+            return false;
+        };
         if !self.pings.iter().any(|ping| ping.number == number) {
             return false;
         }
-        let Ok(Datagram { source, coordinate, .. }) = Datagram::read(datagram, self.mark) else {
+        let Ok(GossipDatagram { source, coordinate, .. }) =
+            GossipDatagram::decode(datagram, self.datacenter_hash)
+        else {
             return false;
         };
-        let is_answered = |ping: &Ping| ping.number == number && ping.to == source.address;
+        let is_answered = |ping: &PendingPing| ping.number == number && ping.to == source.address;
         let Some(ping) = self.pings.iter().position(is_answered) else { return false };
-        let Some(Ping { sent_after, .. }) = self.pings.remove(ping) else { return false };
+        let Some(PendingPing { sent_at, .. }) = self.pings.remove(ping) else { return false };
         let Some(other) = coordinate.and_then(|item| item.to_coordinate()) else { return false };
-        let is_new = self.vivaldi.measure(&source.name, &other, now.saturating_sub(sent_after));
-        if let Some(others) = &mut self.others {
-            return others.insert(source.name, other) != Some(other) || is_new;
+        let is_updated =
+            self.vivaldi.observe_rtt(&source.name, &other, now.saturating_sub(sent_at));
+        if let Some(peers) = &mut self.peers {
+            return peers.insert(source.name, other) != Some(other) || is_updated;
         }
-        is_new
+        is_updated
     }
 
     /// Forgets what was measured of agents that are no members any more.
-    pub(in crate::gossip) fn retain(&mut self, members: &[Member]) {
+    pub(in crate::gossip) fn retain_members(&mut self, members: &[Member]) {
         let names: BTreeSet<&NodeName> = members.iter().map(|member| &member.name).collect();
         self.vivaldi.retain(|agent| names.contains(agent));
-        if let Some(others) = &mut self.others {
-            others.retain(|agent, _| names.contains(agent));
+        if let Some(peers) = &mut self.peers {
+            peers.retain(|agent, _| names.contains(agent));
         }
     }
 }
 
 /// Whether the answer to a probe brings a coordinate: one a second is enough.
-fn has_coordinate(number: ProbeNumber) -> bool {
+fn ack_carries_coordinate(number: ProbeNumber) -> bool {
     number.is_multiple_of(2)
 }
 

@@ -7,65 +7,65 @@ use crate::gossip::coordinates::vivaldi::Vivaldi;
 
 /// Lets agents measure each other over ways that take so many seconds. By which part of them the estimates are wrong in
 /// the end: the median.
-fn error_of(count: u8, way: impl Fn(u8, u8) -> f64, noise: f64) -> f64 {
+fn median_relative_error(count: u8, rtt: impl Fn(u8, u8) -> f64, noise: f64) -> f64 {
     let mut rng = fastrand::Rng::with_seed(1);
     let mut agents: Vec<_> = (0..count).map(|agent| Vivaldi::new(agent.into())).collect();
     let name = |agent: u8| NodeName::new(&format!("n{agent}")).unwrap();
     for _ in 0..1_000 {
         for agent in 0..count {
             let other = (agent + rng.u8(1..count)) % count;
-            let secs = way(agent, other) * (1.0 + noise * rng.f64());
+            let secs = rtt(agent, other) * (1.0 + noise * rng.f64());
             // Now and then a machine is busy.
             let secs = if 0.0 < noise && rng.u8(..50) == 0 { secs * 20.0 } else { secs };
-            let (there, round_trip) =
+            let (remote, round_trip) =
                 (agents[usize::from(other)].coordinate(), Duration::from_secs_f64(secs));
-            assert!(agents[usize::from(agent)].measure(&name(other), &there, round_trip));
+            assert!(agents[usize::from(agent)].observe_rtt(&name(other), &remote, round_trip));
         }
     }
     let mut errors = Vec::new();
     for one in 0..count {
         for other in 0..one {
             let [from, to] = [one, other].map(|agent| agents[usize::from(agent)].coordinate());
-            let way = way(one, other);
-            errors.push((from.estimate_rtt(&to).as_secs_f64() - way).abs() / way);
+            let rtt = rtt(one, other);
+            errors.push((from.estimate_rtt(&to).as_secs_f64() - rtt).abs() / rtt);
         }
     }
     errors.sort_by(f64::total_cmp);
     errors[errors.len() / 2]
 }
 
-fn check(way: impl Fn(u8, u8) -> f64 + Copy) {
-    let errors = [error_of(20, way, 0.0), error_of(20, way, 0.2)];
+fn check_convergence(rtt: impl Fn(u8, u8) -> f64 + Copy) {
+    let errors = [median_relative_error(20, rtt, 0.0), median_relative_error(20, rtt, 0.2)];
     // The noise makes ways longer by a tenth on average, and busy machines do so now and then.
     assert!(errors[0] <= 0.05 && errors[1] <= 0.25, "{errors:?}");
 }
 
 #[test]
-fn estimates_come_near_to_what_is_measured() {
+fn estimates_converge_to_measured_rtt() {
     // A line.
-    check(|a, b| f64::from(a.abs_diff(b)) * 0.01);
+    check_convergence(|a, b| f64::from(a.abs_diff(b)) * 0.01);
     // Two sites.
-    check(|a, b| if a % 2 == b % 2 { 0.000_5 } else { 0.08 });
+    check_convergence(|a, b| if a % 2 == b % 2 { 0.000_5 } else { 0.08 });
     // Machines behind slow links, of one network.
-    check(|a, b| f64::from(a + b + 2) * 0.002);
+    check_convergence(|a, b| f64::from(a + b + 2) * 0.002);
     // One rack.
-    check(|_, _| 0.000_2);
+    check_convergence(|_, _| 0.000_2);
 }
 
 #[test]
-fn nonsense_moves_nobody() {
+fn implausible_samples_are_rejected() {
     let origin = Coordinate::origin().values();
     let far = |secs: f64| [secs, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0];
     let mut agent = Vivaldi::new(1);
     let name = NodeName::new("n2").unwrap();
-    let mut measure = |numbers: CoordinateValues, millis| {
-        let other = Coordinate::new(&numbers).unwrap();
+    let mut measure = |values: CoordinateValues, millis| {
+        let other = Coordinate::new(&values).unwrap();
         let before = agent.coordinate();
-        let is_taken = agent.measure(&name, &other, Duration::from_millis(millis));
-        assert_eq!(is_taken, agent.coordinate() != before, "{numbers:?}");
-        is_taken
+        let is_accepted = agent.observe_rtt(&name, &other, Duration::from_millis(millis));
+        assert_eq!(is_accepted, agent.coordinate() != before, "{values:?}");
+        is_accepted
     };
-    for numbers in [
+    for values in [
         CoordinateValues { vec: far(1e9), ..origin },
         CoordinateValues { vec: far(f64::MAX), ..origin },
         CoordinateValues { error: -1.0, ..origin },
@@ -74,7 +74,7 @@ fn nonsense_moves_nobody() {
         CoordinateValues { height: -1.0, ..origin },
         CoordinateValues { height: 1e9, ..origin },
     ] {
-        assert!(!measure(numbers, 10));
+        assert!(!measure(values, 10));
     }
     assert!(!measure(origin, 10_001), "no network is as slow");
     assert!(measure(origin, 0));

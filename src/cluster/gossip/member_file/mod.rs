@@ -10,7 +10,7 @@ use lictor_base::model::name::Datacenter;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
-use crate::gossip::membership::Acquaintance;
+use crate::gossip::membership::SavedMember;
 
 /// Where the pool remembers its members, so that an agent that starts again finds them without being told an address.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ pub(in crate::gossip) struct MemberFileWriter {
     file: MemberFile,
     datacenter: Datacenter,
     /// What stands in the file, as far as it could be written.
-    written: Vec<Acquaintance>,
+    written: Vec<SavedMember>,
     /// The write that is under way, if any.
     writing: JoinSet<()>,
 }
@@ -36,7 +36,7 @@ pub(in crate::gossip) struct MemberFileWriter {
 struct MemberFileJson {
     /// Agents of another datacenter would refuse this one.
     datacenter: Datacenter,
-    members: Vec<Acquaintance>,
+    members: Vec<SavedMember>,
 }
 
 impl MemberFileWriter {
@@ -44,13 +44,13 @@ impl MemberFileWriter {
     pub(in crate::gossip) fn open(
         file: MemberFile,
         datacenter: Datacenter,
-    ) -> (Self, Vec<Acquaintance>) {
-        let members = match read(&file.path) {
+    ) -> (Self, Vec<SavedMember>) {
+        let members = match read_member_file(&file.path) {
             Ok(Some(content)) if content.datacenter == datacenter => content.members,
             Ok(_) => Vec::new(),
-            Err(fault) => {
+            Err(error) => {
                 tracing::warn!(
-                    error = %fault,
+                    error = %error,
                     "the members of the pool are not remembered; without `retry_join`, this agent waits until another \
                      one joins it"
                 );
@@ -62,7 +62,7 @@ impl MemberFileWriter {
     }
 
     /// Replaces what stands in the file. What is skipped, since a write is under way, comes with the next call.
-    pub(in crate::gossip) fn write(&mut self, members: Vec<Acquaintance>) {
+    pub(in crate::gossip) fn write(&mut self, members: Vec<SavedMember>) {
         while self.writing.try_join_next().is_some() {}
         if !self.writing.is_empty() || self.written == members {
             return;
@@ -72,31 +72,31 @@ impl MemberFileWriter {
         let path = self.file.path.clone();
         self.writing.spawn_blocking(move || {
             let bytes = serde_json::to_vec_pretty(&content).map_err(io::Error::from);
-            if let Err(fault) = bytes.and_then(|bytes| durable::write_atomically(&path, &bytes)) {
-                tracing::warn!(error = %fault, "the members of the pool cannot be remembered");
+            if let Err(error) = bytes.and_then(|bytes| durable::write_atomically(&path, &bytes)) {
+                tracing::warn!(error = %error, "the members of the pool cannot be remembered");
             }
         });
     }
 
     /// Writes what the agent knows when it stops; nothing, where it left for good.
-    pub(in crate::gossip) async fn finish(&mut self, members: Vec<Acquaintance>, has_left: bool) {
+    pub(in crate::gossip) async fn finish(&mut self, members: Vec<SavedMember>, has_left: bool) {
         while self.writing.join_next().await.is_some() {}
-        let is_over = has_left && !self.file.rejoins_after_leave;
-        self.write(if is_over { Vec::new() } else { members });
+        let should_clear = has_left && !self.file.rejoins_after_leave;
+        self.write(if should_clear { Vec::new() } else { members });
         while self.writing.join_next().await.is_some() {}
     }
 }
 
-fn read(path: &Path) -> io::Result<Option<MemberFileJson>> {
+fn read_member_file(path: &Path) -> io::Result<Option<MemberFileJson>> {
     let file = match File::open(path) {
         Ok(file) => file,
-        Err(fault) if fault.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(fault) => return Err(fault),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(error),
     };
     let mut bytes = Vec::new();
     file.take(MEMBER_FILE_BYTES_MAX).read_to_end(&mut bytes)?;
     let mut content: MemberFileJson = serde_json::from_slice(&bytes)
-        .map_err(|fault| io::Error::other(format!("`{}` is damaged: {fault}", path.display())))?;
+        .map_err(|error| io::Error::other(format!("`{}` is damaged: {error}", path.display())))?;
     content.members.truncate(MEMBERS_PERSISTED_MAX);
     Ok(Some(content))
 }

@@ -12,16 +12,16 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 
 use crate::gossip::identity::MemberIdentity;
-use crate::gossip::membership::outbox::{Due, Outbox};
-use crate::gossip::membership::{Contact, Swim};
+use crate::gossip::membership::outbox::{SwimOutbox, TimerEvent};
+use crate::gossip::membership::{ExchangeOutcome, Swim};
 
 /// Tracks liveness checks over TCP, and marks members as suspect or down in SWIM. The caller sends the checks.
 pub(super) struct FailureDetector {
     /// The running checks.
     checks: BTreeMap<NodeName, LivenessCheck>,
-    hearing: Hearing,
+    inbound: InboundActivity,
     /// How long a member has to refute a suspicion.
-    suspicion: Duration,
+    suspicion_timeout: Duration,
 }
 
 struct LivenessCheck {
@@ -31,45 +31,45 @@ struct LivenessCheck {
 }
 
 /// Whether this agent hears others at all.
-struct Hearing {
+struct InboundActivity {
     /// Without a long silence.
     since: Now,
     last: Now,
 }
 
-impl Hearing {
+impl InboundActivity {
     fn new(now: Now) -> Self {
         Self { since: now, last: now }
     }
 
     /// Notes that a datagram came: after a long silence, hearing begins anew.
-    fn note(&mut self, now: Now, patience: Duration) {
-        if self.is_over(now, patience) {
+    fn record_datagram(&mut self, now: Now, suspicion_timeout: Duration) {
+        if self.is_silent(now, suspicion_timeout) {
             self.since = now;
         }
         self.last = now;
     }
 
     /// Whether it was silent for longer than it is in any pool without a fault, and shorter than a member is suspected.
-    fn is_over(&self, now: Now, patience: Duration) -> bool {
-        patience.mul_f32(0.6) <= now.since(self.last)
+    fn is_silent(&self, now: Now, suspicion_timeout: Duration) -> bool {
+        suspicion_timeout.mul_f32(0.6) <= now.since(self.last)
     }
 }
 
 impl FailureDetector {
-    pub(super) fn new(suspicion: Duration, now: Now) -> Self {
-        Self { checks: BTreeMap::new(), hearing: Hearing::new(now), suspicion }
+    pub(super) fn new(suspicion_timeout: Duration, now: Now) -> Self {
+        Self { checks: BTreeMap::new(), inbound: InboundActivity::new(now), suspicion_timeout }
     }
 
     /// Records that a datagram arrived from any member.
     pub(super) fn record_datagram(&mut self, now: Now) {
-        self.hearing.note(now, self.suspicion);
+        self.inbound.record_datagram(now, self.suspicion_timeout);
     }
 
     /// Registers a liveness check. Returns `false` if one is already running for this identity.
     pub(super) fn start_check(&mut self, identity: &MemberIdentity) -> bool {
-        let known = self.checks.get(&identity.name);
-        if known.is_some_and(|check| check.identity == *identity) {
+        let running = self.checks.get(&identity.name);
+        if running.is_some_and(|check| check.identity == *identity) {
             return false;
         }
         let check = LivenessCheck { identity: identity.clone(), refused_since: None };
@@ -88,98 +88,98 @@ impl FailureDetector {
     }
 
     /// Applies the result of one attempt, and schedules the next one unless the check has ended.
-    pub(super) fn note_check(
+    pub(super) fn record_check_outcome(
         &mut self,
         identity: &MemberIdentity,
-        contact: Contact,
+        outcome: ExchangeOutcome,
         swim: &mut Swim,
-        outbox: &mut Outbox,
+        outbox: &mut SwimOutbox,
     ) {
         let now = outbox.now;
         let Some(check) = self.checks.get_mut(&identity.name) else { return };
         if check.identity != *identity {
             return;
         }
-        match contact {
-            Contact::Answered => {
+        match outcome {
+            ExchangeOutcome::Answered => {
                 self.checks.remove(&identity.name);
                 return;
             }
-            Contact::Replaced => {
+            ExchangeOutcome::Replaced => {
                 self.checks.remove(&identity.name);
-                self.declare(identity, State::Down, swim, outbox);
+                self.set_member_state(identity, State::Down, swim, outbox);
                 return;
             }
-            Contact::Refused | Contact::HalfClosed => {
-                if contact == Contact::Refused {
+            ExchangeOutcome::Refused | ExchangeOutcome::HalfClosed => {
+                if outcome == ExchangeOutcome::Refused {
                     check.refused_since.get_or_insert(now);
                 }
-                let gone_for = check.refused_since.map(|since| now.since(since));
-                if gone_for.is_some_and(|time| GONE_AFTER <= time) {
+                let refused_for = check.refused_since.map(|since| now.since(since));
+                if refused_for.is_some_and(|time| GONE_AFTER <= time) {
                     self.checks.remove(&identity.name);
-                    self.declare(identity, State::Down, swim, outbox);
+                    self.set_member_state(identity, State::Down, swim, outbox);
                     return;
                 }
-                if gone_for.is_none() {
+                if refused_for.is_none() {
                     self.suspect(identity, swim, outbox);
                 }
             }
-            Contact::Silent => {
+            ExchangeOutcome::Silent => {
                 check.refused_since = None;
                 self.suspect(identity, swim, outbox);
             }
         }
-        outbox.remind(Due::Recheck(identity.name.clone()), RECHECK_PERIOD);
+        outbox.schedule(TimerEvent::Recheck(identity.name.clone()), RECHECK_PERIOD);
     }
 
     /// Suspects a member that SWIM did not find silent yet.
-    fn suspect(&self, identity: &MemberIdentity, swim: &mut Swim, outbox: &mut Outbox) {
+    fn suspect(&self, identity: &MemberIdentity, swim: &mut Swim, outbox: &mut SwimOutbox) {
         if find_member(swim, identity).is_some_and(|member| member.state() == State::Alive) {
-            self.declare(identity, State::Suspect, swim, outbox);
+            self.set_member_state(identity, State::Suspect, swim, outbox);
             let suspected = find_member(swim, identity).cloned();
             if let Some(member) = suspected {
-                outbox.remind(Due::Suspicion(member), self.suspicion);
+                outbox.schedule(TimerEvent::SuspicionTimeout(member), self.suspicion_timeout);
             }
         }
     }
 
     /// Declares a member dead that did not refute a suspicion: that would have changed its incarnation. Returns
     /// whether the member was declared dead.
-    pub(super) fn end_suspicion(
+    pub(super) fn expire_suspicion(
         &self,
         suspected: &foca::Member<MemberIdentity>,
         swim: &mut Swim,
-        outbox: &mut Outbox,
+        outbox: &mut SwimOutbox,
     ) -> bool {
         if find_member(swim, suspected.id()) != Some(suspected) {
             return false;
         }
-        let (now, patience) = (outbox.now, self.suspicion);
-        let heard_for = now.since(self.hearing.since);
-        if !self.hearing.is_over(now, patience) && heard_for < patience {
+        let (now, suspicion_timeout) = (outbox.now, self.suspicion_timeout);
+        let connected_for = now.since(self.inbound.since);
+        if !self.inbound.is_silent(now, suspicion_timeout) && connected_for < suspicion_timeout {
             // It gets all of its time, from the moment on when it can be heard.
-            let rest = patience.saturating_sub(heard_for);
-            outbox.remind(Due::Suspicion(suspected.clone()), rest);
+            let remaining = suspicion_timeout.saturating_sub(connected_for);
+            outbox.schedule(TimerEvent::SuspicionTimeout(suspected.clone()), remaining);
             return false;
         }
-        self.declare(suspected.id(), State::Down, swim, outbox);
+        self.set_member_state(suspected.id(), State::Down, swim, outbox);
         true
     }
 
     /// Has SWIM note a state of a member, and spread it. What an agent believes that hears nobody must not be news to the
     /// others once they hear it again: it was cut off itself, as far as it can know.
-    fn declare(
+    fn set_member_state(
         &self,
         identity: &MemberIdentity,
         state: State,
         swim: &mut Swim,
-        outbox: &mut Outbox,
+        outbox: &mut SwimOutbox,
     ) {
         let Some(member) = find_member(swim, identity) else { return };
         let member = foca::Member::new(identity.clone(), member.incarnation(), state);
-        let is_news = !self.hearing.is_over(outbox.now, self.suspicion);
+        let should_broadcast = !self.inbound.is_silent(outbox.now, self.suspicion_timeout);
         // It fails only where the member cannot be encoded, and it was before.
-        let _ = swim.apply_many([member].into_iter(), is_news, outbox);
+        let _ = swim.apply_many([member].into_iter(), should_broadcast, outbox);
     }
 }
 

@@ -19,32 +19,32 @@ use lictor_base::model::member::MemberStatus;
 use lictor_base::model::time::Now;
 
 use crate::gossip::identity::MemberIdentity;
-use crate::gossip::membership::Action;
-use crate::gossip::membership::outbox::{Due, Outbox};
-use crate::gossip::membership::roster::Roster;
-use crate::gossip::wire::ProbeStep;
+use crate::gossip::membership::GossipAction;
+use crate::gossip::membership::outbox::{SwimOutbox, TimerEvent};
+use crate::gossip::membership::roster::MemberRoster;
+use crate::gossip::wire::ProbeMessage;
 
 /// The state of the TCP fallback.
 #[derive(Default)]
-pub(super) struct Fallback {
+pub(super) struct TcpFallback {
     /// Members whose latest probe has no UDP reply yet.
-    paths: BTreeMap<SocketAddr, Path>,
+    paths: BTreeMap<SocketAddr, PathState>,
     /// SWIM's current probe, kept for a retry over TCP.
     probe: Option<(SocketAddr, Vec<u8>)>,
     /// Open connections by member.
     streams: BTreeMap<SocketAddr, usize>,
     last_udp_ack: Option<Now>,
-    /// Whether any member needs TCP. [`Due::TestUdp`] is scheduled while this is set.
+    /// Whether any member needs TCP. [`TimerEvent::TestUdp`] is scheduled while this is set.
     is_active: bool,
-    /// The members in the last [`Action::UdpBlocked`].
+    /// The members in the last [`GossipAction::UdpBlocked`].
     reported: Vec<SocketAddr>,
     /// Actions whose transport is already chosen.
-    actions: Vec<Action>,
+    actions: Vec<GossipAction>,
 }
 
 /// What is known about the network path to one member.
 #[derive(Default)]
-struct Path {
+struct PathState {
     /// Consecutive probes that were answered only over TCP.
     tcp_acks: u8,
     /// The member runs a version without the fallback.
@@ -59,7 +59,7 @@ pub(super) enum GossipTransport {
     Tcp,
 }
 
-/// The result of an [`Action::SendOverTcp`].
+/// The result of an [`GossipAction::SendOverTcp`].
 #[derive(Debug)]
 pub(in crate::gossip) enum FallbackReply {
     /// The member processed the datagram, and these are its replies.
@@ -69,22 +69,22 @@ pub(in crate::gossip) enum FallbackReply {
     Failed,
 }
 
-impl Fallback {
+impl TcpFallback {
     /// Returns the pending actions, with a TCP copy of each datagram that needs one.
     pub(super) fn take_actions(
         &mut self,
-        outbox: &mut Outbox,
+        outbox: &mut SwimOutbox,
         probe_period: Duration,
         is_leave_overdue: bool,
-    ) -> Vec<Action> {
+    ) -> Vec<GossipAction> {
         let mut actions = std::mem::take(&mut outbox.actions);
         let silence_min = probe_period * SILENT_PROBES_MIN;
         let is_recent = |ack: Now| outbox.now.since(ack) < silence_min;
         let is_isolated = self.is_active && !self.last_udp_ack.is_some_and(is_recent);
         let needs_tcp_for_all = is_isolated || is_leave_overdue;
         for action in &actions {
-            if let Action::Send { to, datagram } = action {
-                self.route(*to, datagram, needs_tcp_for_all);
+            if let GossipAction::Send { to, datagram } = action {
+                self.route_datagram(*to, datagram, needs_tcp_for_all);
             }
         }
         actions.append(&mut self.actions);
@@ -92,11 +92,11 @@ impl Fallback {
     }
 
     /// Records a member's reply to a direct probe.
-    pub(super) fn note_ack(
+    pub(super) fn record_ack(
         &mut self,
         transport: GossipTransport,
         member: SocketAddr,
-        outbox: &mut Outbox,
+        outbox: &mut SwimOutbox,
     ) {
         match transport {
             GossipTransport::Udp => {
@@ -108,7 +108,7 @@ impl Fallback {
                 let Some(path) = self.paths.get_mut(&member) else { return };
                 path.tcp_acks = path.tcp_acks.saturating_add(1);
                 if !std::mem::replace(&mut self.is_active, true) {
-                    outbox.remind(Due::TestUdp, TEST_PERIOD);
+                    outbox.schedule(TimerEvent::TestUdp, TEST_PERIOD);
                 }
             }
         }
@@ -128,13 +128,13 @@ impl Fallback {
     pub(super) fn schedule_tests(
         &mut self,
         mut members: Vec<MemberIdentity>,
-        outbox: &mut Outbox,
+        outbox: &mut SwimOutbox,
     ) -> Vec<MemberIdentity> {
         members
             .sort_by_key(|member| self.paths.get(&member.address).and_then(|path| path.tested_at));
         self.is_active = !members.is_empty();
         if self.is_active {
-            outbox.remind(Due::TestUdp, TEST_PERIOD);
+            outbox.schedule(TimerEvent::TestUdp, TEST_PERIOD);
         }
         members.truncate(TESTS_PER_PERIOD_MAX);
         members
@@ -147,11 +147,11 @@ impl Fallback {
         if !path.is_blocked() {
             self.send_over_tcp(to, datagram.clone());
         }
-        self.actions.push(Action::Send { to, datagram });
+        self.actions.push(GossipAction::Send { to, datagram });
     }
 
     /// Removes the paths of members that are down, and returns the members that need TCP.
-    pub(super) fn prune_paths(&mut self, roster: &Roster) -> Vec<MemberIdentity> {
+    pub(super) fn prune_paths(&mut self, roster: &MemberRoster) -> Vec<MemberIdentity> {
         let mut before = std::mem::take(&mut self.paths);
         let mut members = Vec::new();
         for member in roster.with_status(MemberStatus::Alive) {
@@ -164,7 +164,7 @@ impl Fallback {
         members
     }
 
-    /// Whether the last [`Action::UdpBlocked`] listed any member.
+    /// Whether the last [`GossipAction::UdpBlocked`] listed any member.
     pub(super) fn has_reported_blocked(&self) -> bool {
         !self.reported.is_empty()
     }
@@ -188,17 +188,17 @@ impl Fallback {
     }
 
     /// Inspects a datagram that is sent over UDP, and sends a copy over TCP if necessary.
-    fn route(&mut self, to: SocketAddr, datagram: &[u8], needs_tcp_for_all: bool) {
+    fn route_datagram(&mut self, to: SocketAddr, datagram: &[u8], needs_tcp_for_all: bool) {
         let path = self.paths.get(&to);
-        let needs_tcp = needs_tcp_for_all || path.is_some_and(Path::needs_tcp);
-        let is_copied = match ProbeStep::of(datagram) {
-            Some(ProbeStep::Ping(_)) => {
+        let needs_tcp = needs_tcp_for_all || path.is_some_and(PathState::needs_tcp);
+        let is_copied = match ProbeMessage::from_datagram(datagram) {
+            Some(ProbeMessage::Ping(_)) => {
                 self.paths.entry(to).or_default();
                 self.probe = (!needs_tcp).then(|| (to, datagram.to_vec()));
                 needs_tcp
             }
             // The reply to a probe uses the transport of the probe.
-            Some(ProbeStep::Ack(_)) => false,
+            Some(ProbeMessage::Ack(_)) => false,
             None => needs_tcp && !path.is_some_and(|path| path.is_legacy),
         };
         if is_copied {
@@ -213,7 +213,7 @@ impl Fallback {
         let open = self.streams.entry(to).or_default();
         if *open < GOSSIP_FALLBACK_STREAMS_PER_MEMBER_MAX {
             *open += 1;
-            self.actions.push(Action::SendOverTcp { to, datagram });
+            self.actions.push(GossipAction::SendOverTcp { to, datagram });
         }
     }
 
@@ -224,7 +224,7 @@ impl Fallback {
     }
 }
 
-impl Path {
+impl PathState {
     fn needs_tcp(&self) -> bool {
         0 < self.tcp_acks
     }

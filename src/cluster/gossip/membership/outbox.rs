@@ -8,28 +8,28 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 
 use crate::gossip::identity::MemberIdentity;
-use crate::gossip::membership::Action;
-use crate::gossip::wire::Mark;
+use crate::gossip::membership::GossipAction;
+use crate::gossip::wire::DatacenterHash;
 
 /// What is to be done, now or later.
-pub(super) struct Outbox {
-    mark: Mark,
+pub(super) struct SwimOutbox {
+    datacenter_hash: DatacenterHash,
     /// The moment of the call that foca answers.
     pub(super) now: Now,
-    pub(super) actions: Vec<Action>,
-    pub(super) timers: Timers,
+    pub(super) actions: Vec<GossipAction>,
+    pub(super) timers: TimerQueue,
     /// Members that foca suspects since the last look.
     pub(super) suspects: Vec<MemberIdentity>,
     /// Members that came, went or changed since the last look.
     pub(super) changed: Vec<MemberIdentity>,
     /// So may have all others.
-    pub(super) has_changed: bool,
+    pub(super) needs_full_refresh: bool,
     /// foca heard that this agent counts as dead.
     pub(super) is_defunct: bool,
 }
 
 /// What is due later.
-pub(super) enum Due {
+pub(super) enum TimerEvent {
     Swim(Timer<MemberIdentity>),
     /// Exchange states with any member.
     Sync,
@@ -40,88 +40,91 @@ pub(super) enum Due {
     /// Ask a member that did not answer again.
     Recheck(NodeName),
     /// Declare a member dead, if it is still suspected in this incarnation.
-    Suspicion(foca::Member<MemberIdentity>),
+    SuspicionTimeout(foca::Member<MemberIdentity>),
     /// Probe the members that reply only over TCP.
     TestUdp,
     /// Ask for the tags of new members, if they did not come.
     FetchTags,
     /// See whether the agent is there that has the name or node id of this one.
-    Look,
+    PollRival,
     /// Tell those that did not confirm it that this agent leaves.
-    Goodbye,
+    AnnounceLeave,
     /// Look for members of an earlier run.
     Rejoin,
     /// Write the members down.
-    Remember,
+    SaveMembers,
     /// Forget members that are gone for long.
-    Forget,
+    Reap,
 }
 
 /// Moments and what is due at them, in that order.
 #[derive(Default)]
-pub(super) struct Timers {
-    queue: BTreeMap<(Now, u64), Due>,
+pub(super) struct TimerQueue {
+    queue: BTreeMap<(Now, u64), TimerEvent>,
     /// Keeps those of one moment in the order in which they were set.
-    count: u64,
+    next_sequence: u64,
 }
 
-impl Outbox {
-    pub(super) fn new(mark: Mark, now: Now) -> Self {
+impl SwimOutbox {
+    pub(super) fn new(datacenter_hash: DatacenterHash, now: Now) -> Self {
         Self {
-            mark,
+            datacenter_hash,
             now,
             actions: Vec::new(),
-            timers: Timers::default(),
+            timers: TimerQueue::default(),
             suspects: Vec::new(),
             changed: Vec::new(),
-            has_changed: true,
+            needs_full_refresh: true,
             is_defunct: false,
         }
     }
 
-    pub(super) fn mark(&self) -> Mark {
-        self.mark
+    pub(super) fn datacenter_hash(&self) -> DatacenterHash {
+        self.datacenter_hash
     }
 
-    pub(super) fn remind(&mut self, due: Due, after: Duration) {
-        self.timers.put(self.now.after(after), due);
+    pub(super) fn schedule(&mut self, event: TimerEvent, delay: Duration) {
+        self.timers.insert(self.now.after(delay), event);
     }
 }
 
-impl Runtime<MemberIdentity> for Outbox {
+impl Runtime<MemberIdentity> for SwimOutbox {
     fn notify(&mut self, notification: Notification<'_, MemberIdentity>) {
         match notification {
             Notification::MemberUp(member)
             | Notification::MemberDown(member)
             | Notification::Rename(_, member) => self.changed.push(member.clone()),
-            Notification::Defunct => (self.is_defunct, self.has_changed) = (true, true),
-            _ => self.has_changed = true,
+            Notification::Defunct => (self.is_defunct, self.needs_full_refresh) = (true, true),
+            _ => self.needs_full_refresh = true,
         }
     }
 
     fn send_to(&mut self, to: MemberIdentity, message: &[u8]) {
-        self.actions.push(Action::Send { to: to.address, datagram: self.mark.wrap(message) });
+        self.actions.push(GossipAction::Send {
+            to: to.address,
+            datagram: self.datacenter_hash.wrap_message(message),
+        });
     }
 
-    fn submit_after(&mut self, timer: Timer<MemberIdentity>, after: Duration) {
+    fn submit_after(&mut self, timer: Timer<MemberIdentity>, delay: Duration) {
         if let Timer::ChangeSuspectToDown { member_id, .. } = &timer {
             self.suspects.push(member_id.clone());
         }
-        self.remind(Due::Swim(timer), after);
+        self.schedule(TimerEvent::Swim(timer), delay);
     }
 }
 
-impl Timers {
-    fn put(&mut self, moment: Now, due: Due) {
-        self.queue.insert((moment, self.count), due);
-        self.count += 1;
+impl TimerQueue {
+    fn insert(&mut self, deadline: Now, event: TimerEvent) {
+        self.queue.insert((deadline, self.next_sequence), event);
+        self.next_sequence += 1;
     }
 
-    pub(super) fn next(&self) -> Option<Now> {
-        self.queue.first_key_value().map(|((moment, _), _)| *moment)
+    pub(super) fn next_deadline(&self) -> Option<Now> {
+        self.queue.first_key_value().map(|((deadline, _), _)| *deadline)
     }
 
-    pub(super) fn pop(&mut self, now: Now) -> Option<Due> {
+    pub(super) fn pop_expired(&mut self, now: Now) -> Option<TimerEvent> {
         let first = self.queue.first_entry()?;
         (first.key().0 <= now).then(|| first.remove())
     }
@@ -132,14 +135,15 @@ impl Timers {
 
     /// Moves all timers, where the process did not run for a while: others had no chance to be heard meanwhile, so the
     /// time does not count against them.
-    pub(super) fn forgive_pause(&mut self, now: Now) {
-        let Some(late) = self.next().map(|moment| now.since(moment)) else { return };
+    pub(super) fn compensate_for_pause(&mut self, now: Now) {
+        let Some(late) = self.next_deadline().map(|deadline| now.since(deadline)) else { return };
         if late < PAUSE_MIN {
             return;
         }
         let queue = std::mem::take(&mut self.queue).into_iter();
-        self.queue =
-            queue.map(|((moment, number), due)| ((moment.after(late), number), due)).collect();
+        self.queue = queue
+            .map(|((deadline, sequence), event)| ((deadline.after(late), sequence), event))
+            .collect();
     }
 }
 

@@ -7,12 +7,12 @@ use std::net::SocketAddr;
 
 use foca::State;
 
-use crate::gossip::membership::roster::Roster;
-use crate::gossip::wire::Record;
+use crate::gossip::membership::roster::MemberRoster;
+use crate::gossip::wire::MemberRecord;
 
 /// Chooses the failed member to contact in this period, if any. Together, the `agents` live agents contact each failed
 /// member about once per period.
-pub(super) fn choose_target(
+pub(super) fn choose_reconnect_target(
     failed: Vec<SocketAddr>,
     agents: usize,
     rng: &mut fastrand::Rng,
@@ -21,9 +21,10 @@ pub(super) fn choose_target(
 }
 
 /// Whether a member is dead for one agent and alive for the other, under the same identity.
-pub(super) fn is_disputed(roster: &Roster, record: &Record) -> bool {
+pub(super) fn is_liveness_disputed(roster: &MemberRoster, record: &MemberRecord) -> bool {
     let entry = roster.get(&record.identity.name);
-    let Some(known) = entry.and_then(|entry| entry.swim.as_ref()) else { return false };
-    let (is_dead_here, is_dead_there) = (known.state() == State::Down, record.state == State::Down);
-    *known.id() == record.identity && is_dead_here != is_dead_there && record.left.is_none()
+    let Some(member) = entry.and_then(|entry| entry.swim.as_ref()) else { return false };
+    let (is_dead_here, is_dead_there) =
+        (member.state() == State::Down, record.state == State::Down);
+    *member.id() == record.identity && is_dead_here != is_dead_there && record.left.is_none()
 }

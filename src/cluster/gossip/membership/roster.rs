@@ -10,14 +10,14 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 
 use crate::gossip::identity::MemberIdentity;
-use crate::gossip::wire::{News, Record, Tags};
+use crate::gossip::wire::{MemberBroadcast, MemberRecord, VersionedTags};
 
 /// All members but this agent.
-pub(super) struct Roster {
+pub(super) struct MemberRoster {
     entries: BTreeMap<NodeName, RosterEntry>,
     /// How long failed and left members are kept.
-    failed_kept: Duration,
-    left_kept: Duration,
+    failed_retention: Duration,
+    left_retention: Duration,
 }
 
 /// What is known of one.
@@ -25,23 +25,23 @@ pub(super) struct Roster {
 pub(super) struct RosterEntry {
     /// As SWIM has it; nothing where only news came until now.
     pub(super) swim: Option<foca::Member<MemberIdentity>>,
-    pub(super) tags: Option<Tags>,
+    pub(super) tags: Option<VersionedTags>,
     /// The last generation that said it leaves.
     left: Option<u64>,
     /// Shown to nobody, and kept for a while only so that no other agent's state brings it back.
     is_pruned: bool,
     /// When it is forgotten; nothing while it is alive.
-    forgotten_at: Option<Now>,
+    reap_at: Option<Now>,
 }
 
 /// What two agents compare of a member before they tell each other more. Suspicions are left out: they pass.
-pub(super) struct Fingerprint<'a> {
+pub(super) struct MemberFingerprint<'a> {
     pub(super) identity: &'a MemberIdentity,
     pub(super) status: MemberStatus,
     pub(super) tags_version: u64,
 }
 
-impl Fingerprint<'_> {
+impl MemberFingerprint<'_> {
     /// The same on all machines, and for all versions of this program.
     pub(super) fn hash(&self) -> u32 {
         let mut hasher = crc32fast::Hasher::new();
@@ -57,8 +57,8 @@ impl Fingerprint<'_> {
 impl RosterEntry {
     pub(super) fn status(&self) -> Option<MemberStatus> {
         let swim = self.swim.as_ref()?;
-        let says_goodbye = Some(swim.id().generation) <= self.left;
-        Some(match (swim.state(), says_goodbye) {
+        let has_announced_leave = Some(swim.id().generation) <= self.left;
+        Some(match (swim.state(), has_announced_leave) {
             (State::Alive | State::Suspect, false) => MemberStatus::Alive,
             (State::Alive | State::Suspect, true) => MemberStatus::Leaving,
             (State::Down, true) => MemberStatus::Left,
@@ -71,14 +71,14 @@ impl RosterEntry {
     }
 
     /// What another agent is told of it.
-    fn record(&self, now: Now) -> Option<Record> {
-        let record = Record::new(self.swim.as_ref()?);
-        let forgotten_in_secs = self.forgotten_at.map(|moment| moment.since(now).as_secs());
-        Some(Record { tags: self.tags.clone(), left: self.left, forgotten_in_secs, ..record })
+    fn to_record(&self, now: Now) -> Option<MemberRecord> {
+        let record = MemberRecord::new(self.swim.as_ref()?);
+        let reap_in_secs = self.reap_at.map(|deadline| deadline.since(now).as_secs());
+        Some(MemberRecord { tags: self.tags.clone(), left: self.left, reap_in_secs, ..record })
     }
 
     /// What readers see. A member counts once its tags are known: without them it could be anything.
-    fn shown(&self) -> Option<Member> {
+    fn to_member(&self) -> Option<Member> {
         let identity = self.swim.as_ref()?.id();
         let tags = self.tags.as_ref().filter(|_| !self.is_pruned)?;
         Some(Member {
@@ -91,9 +91,9 @@ impl RosterEntry {
     }
 }
 
-impl Roster {
-    pub(super) fn new(failed_kept: Duration, left_kept: Duration) -> Self {
-        Self { entries: BTreeMap::new(), failed_kept, left_kept }
+impl MemberRoster {
+    pub(super) fn new(failed_retention: Duration, left_retention: Duration) -> Self {
+        Self { entries: BTreeMap::new(), failed_retention, left_retention }
     }
 
     pub(super) fn get(&self, name: &NodeName) -> Option<&RosterEntry> {
@@ -121,86 +121,86 @@ impl Roster {
             let was_active = entry.is_active();
             entry.swim = Some(member.clone());
             if entry.is_active() {
-                entry.forgotten_at = None;
+                entry.reap_at = None;
                 entry.is_pruned = false;
             }
             if entry.is_active() && !was_active {
                 new.push(name.clone());
             }
-            self.date(name, now);
+            self.schedule_reap(name, now);
         }
         new
     }
 
     /// Sets when a member that is down is forgotten, unless that is known.
-    fn date(&mut self, name: &NodeName, now: Now) {
+    fn schedule_reap(&mut self, name: &NodeName, now: Now) {
         let Some(entry) = self.entries.get_mut(name) else { return };
-        let kept = match entry.status() {
+        let retention = match entry.status() {
             Some(MemberStatus::Alive | MemberStatus::Leaving) => return,
-            Some(MemberStatus::Failed) => self.failed_kept,
-            Some(MemberStatus::Left) => self.left_kept,
-            None => NEWS_KEPT,
+            Some(MemberStatus::Failed) => self.failed_retention,
+            Some(MemberStatus::Left) => self.left_retention,
+            None => BROADCAST_RETENTION,
         };
-        entry.forgotten_at.get_or_insert(now.after(kept));
+        entry.reap_at.get_or_insert(now.after(retention));
     }
 
     /// Notes news of a member; whether it was any.
-    pub(super) fn note(&mut self, news: &News, now: Now) -> bool {
-        let entry = self.entries.entry(news.name.clone()).or_default();
+    pub(super) fn apply_broadcast(&mut self, broadcast: &MemberBroadcast, now: Now) -> bool {
+        let entry = self.entries.entry(broadcast.name.clone()).or_default();
         let mut is_new = false;
-        if let Some(tags) = &news.tags
-            && entry.tags.as_ref().map(|known| known.version) < Some(tags.version)
+        if let Some(tags) = &broadcast.tags
+            && entry.tags.as_ref().map(|current| current.version) < Some(tags.version)
         {
             entry.tags = Some(tags.clone());
             is_new = true;
         }
         let generation = entry.swim.as_ref().map(|swim| swim.id().generation);
-        let is_pruned = news.is_pruned && !entry.is_pruned && generation <= news.left;
-        if entry.left < news.left || is_pruned {
-            entry.left = entry.left.max(news.left);
+        let is_pruned = broadcast.is_pruned && !entry.is_pruned && generation <= broadcast.left;
+        if entry.left < broadcast.left || is_pruned {
+            entry.left = entry.left.max(broadcast.left);
             entry.is_pruned |= is_pruned;
             // The time until it is forgotten depends on how it went.
-            entry.forgotten_at = is_pruned.then(|| now.after(PRUNED_KEPT));
+            entry.reap_at = is_pruned.then(|| now.after(PRUNED_RETENTION));
             is_new = true;
         }
-        self.date(&news.name, now);
+        self.schedule_reap(&broadcast.name, now);
         is_new
     }
 
     /// Keeps a member that went before this agent knew it for as long as others do.
-    pub(super) fn date_as_others(&mut self, record: &Record, now: Now) {
-        let Some(secs) = record.forgotten_in_secs else { return };
+    pub(super) fn adopt_reap_deadline(&mut self, record: &MemberRecord, now: Now) {
+        let Some(secs) = record.reap_in_secs else { return };
         if let Some(entry) = self.entries.get_mut(&record.identity.name) {
-            let moment = now.after(Duration::from_secs(secs));
-            entry.forgotten_at = entry.forgotten_at.map(|known| known.min(moment));
+            let deadline = now.after(Duration::from_secs(secs));
+            entry.reap_at = entry.reap_at.map(|current| current.min(deadline));
         }
     }
 
     /// Forgets whose time has come; what SWIM has to forget with them.
-    pub(super) fn forget(&mut self, now: Now) -> Vec<MemberIdentity> {
-        let mut gone = Vec::new();
+    pub(super) fn reap(&mut self, now: Now) -> Vec<MemberIdentity> {
+        let mut reaped = Vec::new();
         self.entries.retain(|_, entry| {
-            let is_over = entry.forgotten_at.is_some_and(|moment| moment <= now);
-            gone.extend(entry.swim.as_ref().filter(|_| is_over).map(|swim| swim.id().clone()));
-            !is_over
+            let is_expired = entry.reap_at.is_some_and(|deadline| deadline <= now);
+            reaped.extend(entry.swim.as_ref().filter(|_| is_expired).map(|swim| swim.id().clone()));
+            !is_expired
         });
-        gone
+        reaped
     }
 
-    pub(super) fn records(&self, now: Now) -> impl Iterator<Item = Record> {
-        self.entries.values().filter(|entry| !entry.is_pruned).filter_map(move |e| e.record(now))
+    pub(super) fn records(&self, now: Now) -> impl Iterator<Item = MemberRecord> {
+        self.entries.values().filter(|entry| !entry.is_pruned).filter_map(move |e| e.to_record(now))
     }
 
-    pub(super) fn fingerprints(&self) -> impl Iterator<Item = Fingerprint<'_>> {
+    pub(super) fn fingerprints(&self) -> impl Iterator<Item = MemberFingerprint<'_>> {
         self.entries.values().filter(|entry| !entry.is_pruned).filter_map(|entry| {
             let tags_version = entry.tags.as_ref().map_or(0, |tags| tags.version);
             let identity = entry.swim.as_ref()?.id();
-            Some(Fingerprint { identity, status: entry.status()?, tags_version })
+            Some(MemberFingerprint { identity, status: entry.status()?, tags_version })
         })
     }
 
-    pub(super) fn record(&self, name: &NodeName, now: Now) -> Option<Record> {
-        self.entries.get(name)?.record(now)
+    pub(super) fn record(&self, name: &NodeName, now: Now) -> Option<MemberRecord> {
+        self.entries.get(name)?.to_record(now)
     }
 
     pub(super) fn with_status(
@@ -219,12 +219,12 @@ impl Roster {
     }
 
     pub(super) fn members(&self) -> impl Iterator<Item = Member> {
-        self.entries.values().filter_map(RosterEntry::shown)
+        self.entries.values().filter_map(RosterEntry::to_member)
     }
 }
 
 /// How long news of a member is kept that nobody else speaks of.
-const NEWS_KEPT: Duration = Duration::from_secs(60);
+const BROADCAST_RETENTION: Duration = Duration::from_secs(60);
 
 /// How long a pruned member is kept out of sight: until all agents know that it was pruned.
-const PRUNED_KEPT: Duration = Duration::from_secs(600);
+const PRUNED_RETENTION: Duration = Duration::from_secs(600);

@@ -9,9 +9,9 @@ use std::time::Duration;
 use lictor_base::model::limits::{EVENT_BYTES_MAX, EVENTS_SEEN_MAX};
 use lictor_base::model::time::Now;
 
-use crate::gossip::membership::outbox::Outbox;
-use crate::gossip::membership::{Action, Swim};
-use crate::gossip::wire::EventItem;
+use crate::gossip::membership::outbox::SwimOutbox;
+use crate::gossip::membership::{GossipAction, Swim};
+use crate::gossip::wire::WireUserEvent;
 
 /// The user events that went through this agent.
 pub(super) struct EventHistory {
@@ -33,47 +33,52 @@ impl Default for EventHistory {
 
 impl EventHistory {
     /// What the next event of this agent gets.
-    pub(super) fn time(&self) -> u64 {
+    pub(super) fn lamport_time(&self) -> u64 {
         self.clock
     }
 
     /// Takes over the time of another agent.
-    pub(super) fn hear_time(&mut self, time: u64, now: Now) {
-        if !self.is_possible(time) {
+    pub(super) fn witness_time(&mut self, time: u64, now: Now) {
+        if !self.is_plausible_time(time) {
             return;
         }
         self.clock = self.clock.max(time);
         // Where several agents start at one time, the first that one of them hears of may know as little.
-        if now.since(*self.joined_at.get_or_insert(now)) <= JOIN_TIME {
+        if now.since(*self.joined_at.get_or_insert(now)) <= JOIN_WINDOW {
             self.seen_until = self.seen_until.max(time.saturating_sub(1));
         }
     }
 
     /// Broadcasts an event of this agent, and returns the Lamport time assigned to it.
-    pub(super) fn fire(&mut self, mut event: EventItem, swim: &mut Swim) -> u64 {
-        event.lamport_time = self.time();
-        self.remember(event.lamport_time, event.id);
-        broadcast(&event, swim);
+    pub(super) fn fire(&mut self, mut event: WireUserEvent, swim: &mut Swim) -> u64 {
+        event.lamport_time = self.lamport_time();
+        self.mark_seen(event.lamport_time, event.id);
+        broadcast_event(&event, swim);
         event.lamport_time
     }
 
     /// Delivers and rebroadcasts an event from another agent, unless it is a duplicate.
-    pub(super) fn receive(&mut self, event: EventItem, swim: &mut Swim, outbox: &mut Outbox) {
-        if self.note(event.lamport_time, event.id) {
-            broadcast(&event, swim);
-            outbox.actions.push(Action::Deliver(event));
+    pub(super) fn receive(
+        &mut self,
+        event: WireUserEvent,
+        swim: &mut Swim,
+        outbox: &mut SwimOutbox,
+    ) {
+        if self.accept_event(event.lamport_time, event.id) {
+            broadcast_event(&event, swim);
+            outbox.actions.push(GossipAction::DeliverEvent(event));
         }
     }
 
     /// Notes an event of another agent; whether it is a new one.
-    fn note(&mut self, time: u64, id: u128) -> bool {
+    fn accept_event(&mut self, time: u64, id: u128) -> bool {
         self.joined_at.is_some()
             && self.seen_until < time
-            && self.is_possible(time)
-            && self.remember(time, id)
+            && self.is_plausible_time(time)
+            && self.mark_seen(time, id)
     }
 
-    fn remember(&mut self, time: u64, id: u128) -> bool {
+    fn mark_seen(&mut self, time: u64, id: u128) -> bool {
         self.clock = self.clock.max(time.saturating_add(1));
         let is_new = self.seen.insert((time, id));
         if EVENTS_SEEN_MAX < self.seen.len()
@@ -85,12 +90,12 @@ impl EventHistory {
     }
 
     /// Whether so many events may have been fired. A time near the end would leave none for later events.
-    fn is_possible(&self, time: u64) -> bool {
+    fn is_plausible_time(&self, time: u64) -> bool {
         time < self.clock.saturating_add(TIME_JUMP_MAX)
     }
 }
 
-fn broadcast(event: &EventItem, swim: &mut Swim) {
+fn broadcast_event(event: &WireUserEvent, swim: &mut Swim) {
     let bytes = event.encode();
     // An event that is fired in an empty pool must not reach agents that join later.
     if bytes.len() <= EVENT_BYTES_MAX && 0 < swim.num_members() {
@@ -101,7 +106,7 @@ fn broadcast(event: &EventItem, swim: &mut Swim) {
 
 /// How long an agent that joins takes all events for old that others have seen. It covers the answer of the agent that
 /// was asked first, and ends before `TAGS_WAIT`, after which more of them speak of events that are still under way.
-const JOIN_TIME: Duration = Duration::from_millis(200);
+const JOIN_WINDOW: Duration = Duration::from_millis(200);
 
 /// How far the time of another agent may be ahead.
 const TIME_JUMP_MAX: u64 = 1 << 40;

@@ -6,12 +6,14 @@ use lictor_base::model::member::MemberStatus;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 
-use crate::gossip::tests::lines::Lines;
-use crate::gossip::tests::sockets::{Agent, bind, expect, start, start_with};
-use crate::gossip::wire::{SEALED_BYTE, VERSION_BYTE};
+use crate::gossip::tests::log_capture::LogCapture;
+use crate::gossip::tests::sockets::{
+    SocketAgent, bind_sockets, expect_members, start_agent, start_agent_on,
+};
+use crate::gossip::wire::{ENCRYPTED_BYTE, VERSION_BYTE};
 
 /// Sends bytes as a datagram, and over a stream; what the stream answers.
-async fn send(to: SocketAddr, bytes: &[u8]) -> Vec<u8> {
+async fn send_over_udp_and_tcp(to: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     socket.send_to(bytes, to).await.unwrap();
     let mut stream = TcpStream::connect(to).await.unwrap();
@@ -24,22 +26,22 @@ async fn send(to: SocketAddr, bytes: &[u8]) -> Vec<u8> {
 }
 
 /// A pool of two, whose agents still find each other when the test is over.
-async fn pool() -> [Agent; 2] {
-    let agents = [start("a", "dc1").await, start("b", "dc1").await];
-    assert_eq!(agents[1].pool.join(&[agents[0].address]).await.answered.len(), 1);
+async fn start_joined_pair() -> [SocketAgent; 2] {
+    let agents = [start_agent("a", "dc1").await, start_agent("b", "dc1").await];
+    assert_eq!(agents[1].pool.join(&[agents[0].address]).await.joined.len(), 1);
     agents
 }
 
-async fn expect_whole(agents: &[Agent; 2]) {
+async fn expect_converged(agents: &[SocketAgent; 2]) {
     for agent in agents {
-        expect(agent, &["a", "b"].map(|name| (name, MemberStatus::Alive))).await;
+        expect_members(agent, &["a", "b"].map(|name| (name, MemberStatus::Alive))).await;
     }
 }
 
 #[tokio::test]
-async fn what_strangers_send_costs_a_line_of_the_log() {
-    let lines = Lines::begin();
-    let agents = pool().await;
+async fn foreign_traffic_is_rejected_and_logged() {
+    let log = LogCapture::start();
+    let agents = start_joined_pair().await;
     let refused = |reason: &str| {
         format!("refused a message for the pool of agents source=127.0.0.1 reason={reason}")
     };
@@ -50,106 +52,109 @@ async fn what_strangers_send_costs_a_line_of_the_log() {
             "it seems to come from an agent of Consul, which cannot be in one pool with this one",
         ),
     ] {
-        assert_eq!(send(agents[0].address, bytes).await, b"");
-        lines.expect(&refused(reason)).await;
+        assert_eq!(send_over_udp_and_tcp(agents[0].address, bytes).await, b"");
+        log.expect_line(&refused(reason)).await;
     }
-    expect_whole(&agents).await;
+    expect_converged(&agents).await;
 }
 
 #[tokio::test]
-async fn a_frame_that_announces_four_gibibytes_is_refused_at_once() {
-    let lines = Lines::begin();
-    let agents = pool().await;
+async fn oversized_frame_is_rejected_immediately() {
+    let log = LogCapture::start();
+    let agents = start_joined_pair().await;
     let frame = [VERSION_BYTE, 0xff, 0xff, 0xff, 0xff, 0x81];
     let mut stream = TcpStream::connect(agents[0].address).await.unwrap();
     stream.write_all(&frame).await.unwrap();
     // The agent closes, whatever this side does.
     let _ = stream.read(&mut [0]).await;
-    lines.expect("a frame of 4294967295 bytes is too long; 65536 are allowed").await;
-    expect_whole(&agents).await;
+    log.expect_line("a frame of 4294967295 bytes is too long; 65536 are allowed").await;
+    expect_converged(&agents).await;
 }
 
 #[tokio::test]
-async fn random_bytes_change_nothing() {
-    let agents = pool().await;
+async fn random_bytes_do_not_affect_membership() {
+    let agents = start_joined_pair().await;
     let mut rng = fastrand::Rng::with_seed(1);
     for length in 0..400 {
         let mut bytes: Vec<u8> = (0..length).map(|_| rng.u8(..)).collect();
         if let (Some(first), true) = (bytes.first_mut(), rng.bool()) {
             *first = VERSION_BYTE;
         }
-        send(agents[0].address, &bytes).await;
+        send_over_udp_and_tcp(agents[0].address, &bytes).await;
     }
-    expect_whole(&agents).await;
+    expect_converged(&agents).await;
 }
 
 #[tokio::test]
-async fn another_version_is_told_ours_and_the_log_is_quiet() {
-    let lines = Lines::begin();
-    let agents = pool().await;
-    expect_whole(&agents).await;
-    let before = lines.all();
-    assert_eq!(send(agents[0].address, &[SEALED_BYTE + 1; 100]).await, [VERSION_BYTE]);
-    assert_eq!(lines.all(), before);
-    expect_whole(&agents).await;
+async fn unsupported_version_gets_version_reply_without_log() {
+    let log = LogCapture::start();
+    let agents = start_joined_pair().await;
+    expect_converged(&agents).await;
+    let before = log.contents();
+    assert_eq!(
+        send_over_udp_and_tcp(agents[0].address, &[ENCRYPTED_BYTE + 1; 100]).await,
+        [VERSION_BYTE]
+    );
+    assert_eq!(log.contents(), before);
+    expect_converged(&agents).await;
 }
 
 #[tokio::test]
-async fn another_datacenter_is_refused_by_name() {
-    let lines = Lines::begin();
-    let [a, b] = [start("a", "dc1").await, start("b", "dc2").await];
-    let joined = b.pool.join(&[a.address]).await;
+async fn join_from_other_datacenter_is_rejected() {
+    let log = LogCapture::start();
+    let [a, b] = [start_agent("a", "dc1").await, start_agent("b", "dc2").await];
+    let outcome = b.pool.join(&[a.address]).await;
     let reason = "it belongs to datacenter `dc1`, and `b` to datacenter `dc2`";
     assert_eq!(
-        joined.faults.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        outcome.errors.iter().map(ToString::to_string).collect::<Vec<_>>(),
         [format!("the agent at {} refuses: {reason}", a.address)]
     );
-    lines.expect(&format!("source=127.0.0.1 reason={reason}")).await;
+    log.expect_line(&format!("source=127.0.0.1 reason={reason}")).await;
 }
 
 #[tokio::test]
-async fn the_newer_of_two_agents_with_one_name_does_not_take_part() {
-    let lines = Lines::begin();
-    let agents = pool().await;
+async fn newcomer_with_duplicate_name_stays_out() {
+    let log = LogCapture::start();
+    let agents = start_joined_pair().await;
     let [a, old] = &agents;
-    let new = start("b", "dc1").await;
+    let new = start_agent("b", "dc1").await;
     let (newer, older) = (new.address, old.address);
-    let joined = new.pool.join(&[a.address]).await;
+    let outcome = new.pool.join(&[a.address]).await;
     assert_eq!(
-        joined.faults.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        outcome.errors.iter().map(ToString::to_string).collect::<Vec<_>>(),
         [format!("the agent `b` at {older} has the name or the node id of this one")]
     );
-    lines
-        .expect(&format!(
+    log
+        .expect_line(&format!(
             "ERROR the agent `b` at {older} has the same name as this agent at {newer}, which stays out of the pool until \
              that one is gone. To run both, start this agent with another name (`-node`)"
         ))
         .await;
-    lines
-        .expect(&format!(
+    log
+        .expect_line(&format!(
             "WARN another agent at {newer} has the same name as this agent, `b` at {older}, and stays out of the pool. To \
              run both, start it with another name (`-node`)"
         ))
         .await;
-    expect(&new, &[("b", MemberStatus::Alive)]).await;
-    expect_whole(&agents).await;
+    expect_members(&new, &[("b", MemberStatus::Alive)]).await;
+    expect_converged(&agents).await;
 }
 
 #[tokio::test]
-async fn the_newer_of_two_agents_with_one_node_id_does_not_take_part() {
-    let lines = Lines::begin();
+async fn newcomer_with_duplicate_node_id_stays_out() {
+    let log = LogCapture::start();
     let id = "5b1b0aa5-3c5f-4f6c-8d4e-0c2f5b0e6a11";
-    let start = async |name| start_with(name, "dc1", bind().await, None, Some(id));
+    let start = async |name| start_agent_on(name, "dc1", bind_sockets().await, None, Some(id));
     let [old, new] = [start("a").await, start("b").await];
-    assert_eq!(new.pool.join(&[old.address]).await.answered, []);
+    assert_eq!(new.pool.join(&[old.address]).await.joined, []);
     let (newer, older) = (new.address, old.address);
-    lines
-        .expect(&format!(
+    log
+        .expect_line(&format!(
             "ERROR the agent `a` at {older} has the same node id {id} as this agent at {newer}, which stays out of the pool \
              until that one is gone. To run both, start this agent with another node id: delete the file `node-id` in its \
              data dir, or set `-node-id`"
         ))
         .await;
-    expect(&old, &[("a", MemberStatus::Alive)]).await;
-    expect(&new, &[("b", MemberStatus::Alive)]).await;
+    expect_members(&old, &[("a", MemberStatus::Alive)]).await;
+    expect_members(&new, &[("b", MemberStatus::Alive)]).await;
 }

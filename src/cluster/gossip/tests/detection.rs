@@ -4,21 +4,22 @@ use std::time::Duration;
 
 use lictor_base::model::member::MemberStatus;
 
-use crate::gossip::tests::network::{Condition, Network};
-use crate::gossip::tests::{failures, pool};
+use crate::gossip::tests::network::{GossipNetwork, ProcessState};
+use crate::gossip::tests::{converged_pool, observed_failures};
 
 /// The time until all others count an agent as failed whose condition changes; the longest of many runs. `is_missed`
 /// says whether a connection to it breaks, which another agent notices.
-fn slowest(count: usize, condition: Condition, is_missed: bool) -> Duration {
+fn worst_detection_time(count: usize, condition: ProcessState, is_probed: bool) -> Duration {
     let times = (0..20).map(|seed| {
-        let mut network = pool(seed, count);
-        network.run(Duration::from_millis(3_000 + seed * 37));
-        network.agents[1].condition = condition;
-        if is_missed {
+        let mut network = converged_pool(seed, count);
+        network.run_for(Duration::from_millis(3_000 + seed * 37));
+        network.agents[1].state = condition;
+        if is_probed {
             let name = network.agents[1].name.clone();
-            network.call(0, |membership, now| membership.probe(&name, now));
+            network.with_membership(0, |membership, now| membership.probe(&name, now));
         }
-        let failed = |network: &Network| network.all_see(1, Some(MemberStatus::Failed));
+        let failed =
+            |network: &GossipNetwork| network.all_see_status(1, Some(MemberStatus::Failed));
         let time = network.run_until(Duration::from_secs(20), failed);
         time.unwrap_or_else(|| panic!("seed {seed}: nobody misses one of {count}: {condition:?}"))
     });
@@ -27,18 +28,18 @@ fn slowest(count: usize, condition: Condition, is_missed: bool) -> Duration {
 
 #[test]
 fn dead_member_is_detected_within_seconds() {
-    for (count, condition, is_missed, longest_ms) in [
-        (5, Condition::Killed, true, 2_000),
-        (5, Condition::Killed, false, 3_500),
-        (5, Condition::Off, true, 5_000),
-        (5, Condition::Off, false, 5_000),
-        (3, Condition::Killed, false, 3_000),
-        (3, Condition::Off, false, 5_000),
+    for (count, condition, is_probed, limit_ms) in [
+        (5, ProcessState::Killed, true, 2_000),
+        (5, ProcessState::Killed, false, 3_500),
+        (5, ProcessState::PoweredOff, true, 5_000),
+        (5, ProcessState::PoweredOff, false, 5_000),
+        (3, ProcessState::Killed, false, 3_000),
+        (3, ProcessState::PoweredOff, false, 5_000),
     ] {
-        let time = slowest(count, condition, is_missed);
+        let time = worst_detection_time(count, condition, is_probed);
         assert!(
-            time <= Duration::from_millis(longest_ms),
-            "{condition:?}, one of {count}, missed: {is_missed}: {time:?}"
+            time <= Duration::from_millis(limit_ms),
+            "{condition:?}, one of {count}, missed: {is_probed}: {time:?}"
         );
     }
 }
@@ -46,51 +47,55 @@ fn dead_member_is_detected_within_seconds() {
 #[test]
 fn member_stopped_for_three_seconds_stays_alive() {
     for seed in 0..20 {
-        let mut network = pool(seed, 5);
-        network.run(Duration::from_millis(seed * 37));
-        network.agents[1].condition = Condition::Stopped;
+        let mut network = converged_pool(seed, 5);
+        network.run_for(Duration::from_millis(seed * 37));
+        network.agents[1].state = ProcessState::Stopped;
         if seed % 2 == 0 {
             let name = network.agents[1].name.clone();
-            network.call(0, |membership, now| membership.probe(&name, now));
+            network.with_membership(0, |membership, now| membership.probe(&name, now));
         }
-        network.run(Duration::from_secs(3));
+        network.run_for(Duration::from_secs(3));
         network.resume(1);
-        network.run(Duration::from_secs(10));
-        assert!(network.is_whole(), "seed {seed}");
-        assert_eq!(failures(&network), [], "seed {seed}");
+        network.run_for(Duration::from_secs(10));
+        assert!(network.is_converged(), "seed {seed}");
+        assert_eq!(observed_failures(&network), [], "seed {seed}");
     }
 }
 
 #[test]
-fn member_that_restarts_at_once_stays_alive() {
+fn quickly_restarted_member_stays_alive() {
     for seed in 0..10 {
-        let mut network = pool(seed, 3);
-        network.agents[1].condition = Condition::Killed;
-        network.run(Duration::from_millis(700));
+        let mut network = converged_pool(seed, 3);
+        network.agents[1].state = ProcessState::Killed;
+        network.run_for(Duration::from_millis(700));
         network.restart(1);
-        assert!(network.run_until(Duration::from_secs(2), Network::is_whole).is_some());
-        network.run(Duration::from_secs(10));
-        assert_eq!(failures(&network), [], "seed {seed}");
+        assert!(network.run_until(Duration::from_secs(2), GossipNetwork::is_converged).is_some());
+        network.run_for(Duration::from_secs(10));
+        assert_eq!(observed_failures(&network), [], "seed {seed}");
     }
 }
 
 #[test]
-fn nobody_counts_as_failed_that_is_600_ms_away() {
+fn latency_of_600_ms_fails_no_member() {
     for loss_percent in [0, 3] {
-        let mut network = pool(1, 5);
+        let mut network = converged_pool(1, 5);
         network.loss_percent = loss_percent;
-        (3..5).for_each(|agent| network.agents[agent].place = 300 * (agent as u64 - 2));
-        network.run(Duration::from_secs(120));
-        assert_eq!(failures(&network), [], "{loss_percent} % are lost");
+        (3..5).for_each(|agent| network.agents[agent].position_ms = 300 * (agent as u64 - 2));
+        network.run_for(Duration::from_secs(120));
+        assert_eq!(observed_failures(&network), [], "{loss_percent} % are lost");
     }
 }
 
 #[test]
-fn nobody_counts_as_failed_where_datagrams_get_lost() {
+fn packet_loss_fails_no_member() {
     for (count, loss_percent, secs) in [(5, 1, 300), (5, 3, 300), (5, 5, 300), (20, 5, 60)] {
-        let mut network = pool(1, count);
+        let mut network = converged_pool(1, count);
         network.loss_percent = loss_percent;
-        network.run(Duration::from_secs(secs));
-        assert_eq!(failures(&network), [], "{loss_percent} % are lost between {count} agents");
+        network.run_for(Duration::from_secs(secs));
+        assert_eq!(
+            observed_failures(&network),
+            [],
+            "{loss_percent} % are lost between {count} agents"
+        );
     }
 }

@@ -3,34 +3,41 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::gossip::tests::network::{Condition, Network};
-use crate::gossip::wire::{Record, Wanted};
+use crate::gossip::tests::network::{GossipNetwork, ProcessState};
+use crate::gossip::wire::{MemberFilter, MemberRecord};
 
 /// A pool in which everybody knows everybody from the start.
-fn large_pool(count: usize) -> Network {
-    let mut network = Network::large(1, count);
-    let own = |agent| network.call(agent, |membership, _| membership.records(&Wanted::All));
-    let records: Vec<Record> = (0..count).flat_map(own).collect();
+fn large_pool(count: usize) -> GossipNetwork {
+    let mut network = GossipNetwork::large(1, count);
+    let local_records = |agent| {
+        network.with_membership(agent, |membership, _| membership.records(&MemberFilter::All))
+    };
+    let records: Vec<MemberRecord> = (0..count).flat_map(local_records).collect();
     for agent in 0..count {
         let records = records.clone();
-        network.call(agent, |membership, now| membership.merge(records, now)).unwrap();
+        network.with_membership(agent, |membership, now| membership.merge(records, now)).unwrap();
     }
     network
 }
 
 /// Lets time pass until all running agents know something of a member; how long that took.
-fn spread(network: &mut Network, member: usize, is_known: impl Fn(&Record) -> bool) -> Duration {
+fn time_to_propagate(
+    network: &mut GossipNetwork,
+    member: usize,
+    is_updated: impl Fn(&MemberRecord) -> bool,
+) -> Duration {
     let (step, started) = (Duration::from_millis(100), network.now);
-    let wanted = Wanted::One(network.agents[member].name.clone());
-    let mut ignorant: Vec<usize> = (0..network.agents.len()).filter(|n| *n != member).collect();
-    while !ignorant.is_empty() {
+    let filter = MemberFilter::One(network.agents[member].name.clone());
+    let mut pending: Vec<usize> = (0..network.agents.len()).filter(|n| *n != member).collect();
+    while !pending.is_empty() {
         let time = network.now.since(started);
-        assert!(time < Duration::from_secs(30), "{} agents do not know", ignorant.len());
-        network.run(step);
-        ignorant.retain(|agent| {
-            let records = network.call(*agent, |membership, _| membership.records(&wanted));
+        assert!(time < Duration::from_secs(30), "{} agents do not know", pending.len());
+        network.run_for(step);
+        pending.retain(|agent| {
+            let records =
+                network.with_membership(*agent, |membership, _| membership.records(&filter));
             !records.iter().any(|record| {
-                record.identity.name == network.agents[member].name && is_known(record)
+                record.identity.name == network.agents[member].name && is_updated(record)
             })
         });
     }
@@ -38,63 +45,63 @@ fn spread(network: &mut Network, member: usize, is_known: impl Fn(&Record) -> bo
 }
 
 #[test]
-fn hundreds_of_agents_hear_of_a_change_within_three_seconds() {
+fn change_reaches_300_agents_within_three_seconds() {
     let count = 300;
     let mut network = large_pool(count);
-    let rate = |network: &Network, before: usize, secs: usize| {
+    let rate = |network: &GossipNetwork, before: usize, secs: usize| {
         (network.sent_bytes - before) / count / secs
     };
-    network.run(Duration::from_secs(2));
+    network.run_for(Duration::from_secs(2));
     let before = network.sent_bytes;
-    network.run(Duration::from_secs(3));
-    let calm = rate(&network, before, 3);
+    network.run_for(Duration::from_secs(3));
+    let idle = rate(&network, before, 3);
 
     let before = network.sent_bytes;
     let tags = BTreeMap::from([("role".to_owned(), "node".to_owned())]);
     let expected = tags.clone();
-    network.call(7, |membership, now| membership.set_tags(tags, now));
-    let is_known =
-        |record: &Record| record.tags.as_ref().is_some_and(|tags| *tags.values == expected);
-    let time = spread(&mut network, 7, is_known);
-    network.run(Duration::from_secs(3).saturating_sub(time));
+    network.with_membership(7, |membership, now| membership.set_tags(tags, now));
+    let is_updated =
+        |record: &MemberRecord| record.tags.as_ref().is_some_and(|tags| *tags.values == expected);
+    let time = time_to_propagate(&mut network, 7, is_updated);
+    network.run_for(Duration::from_secs(3).saturating_sub(time));
     let busy = rate(&network, before, 3);
 
-    network.agents[8].condition = Condition::Killed;
-    let death = spread(&mut network, 8, |record| record.state == foca::State::Down);
+    network.agents[8].state = ProcessState::Killed;
+    let death = time_to_propagate(&mut network, 8, |record| record.state == foca::State::Down);
     assert!(time <= Duration::from_secs(3), "a change took {time:?}");
     assert!(death <= Duration::from_secs(6), "a death took {death:?}");
-    assert!(calm <= 1_500, "a calm agent sends {calm} bytes a second");
+    assert!(idle <= 1_500, "a calm agent sends {idle} bytes a second");
     assert!(busy <= 5_000, "an agent that passes on a change sends {busy} bytes a second");
 }
 
 #[test]
-fn agents_that_know_the_same_do_not_tell_each_other() {
+fn synced_agents_skip_full_state_exchange() {
     let count = 100;
     let mut network = large_pool(count);
-    network.run(Duration::from_secs(10));
+    network.run_for(Duration::from_secs(10));
     let before = network.sent_bytes;
-    network.run(Duration::from_secs(60));
+    network.run_for(Duration::from_secs(60));
     let rate = (network.sent_bytes - before) / count / 60;
     // Lists of all members would take 600 more.
     assert!(rate <= 550, "a calm agent sends {rate} bytes a second");
 }
 
 #[test]
-fn a_hundred_agents_join_at_one_time() {
+fn hundred_agents_join_concurrently() {
     let count = 100;
-    let mut network = Network::large(1, count);
+    let mut network = GossipNetwork::large(1, count);
     (1..count).for_each(|agent| network.join(agent, 0));
     let mut secs = 0;
-    let is_whole = |network: &mut Network| {
-        (0..count).for_each(|agent| network.look(agent));
-        network.is_whole()
+    let is_converged = |network: &mut GossipNetwork| {
+        (0..count).for_each(|agent| network.refresh_members(agent));
+        network.is_converged()
     };
-    while !is_whole(&mut network) {
+    while !is_converged(&mut network) {
         assert!(secs < 10, "they do not know each other after {secs} s");
-        network.run(Duration::from_secs(1));
+        network.run_for(Duration::from_secs(1));
         secs += 1;
     }
-    network.run(Duration::from_secs(20));
-    assert!(is_whole(&mut network));
-    assert_eq!(super::failures(&network), []);
+    network.run_for(Duration::from_secs(20));
+    assert!(is_converged(&mut network));
+    assert_eq!(super::observed_failures(&network), []);
 }

@@ -4,7 +4,7 @@ mod network;
 
 mod sockets;
 
-mod lines;
+mod log_capture;
 
 mod bad_input;
 
@@ -12,7 +12,7 @@ mod conflicts;
 
 mod detection;
 
-mod cuts;
+mod partitions;
 
 mod blocked_udp;
 
@@ -22,7 +22,7 @@ mod user_events;
 
 mod keys;
 
-mod locations;
+mod coordinates;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,101 +31,102 @@ use lictor_base::model::member::MemberStatus;
 use lictor_base::model::name::NodeName;
 
 use crate::gossip::membership::Membership;
-use crate::gossip::tests::network::{Condition, Network};
+use crate::gossip::tests::network::{GossipNetwork, ProcessState};
 
 /// A pool in which everybody knows everybody.
-fn pool(seed: u64, count: usize) -> Network {
-    let mut network = Network::new(seed, count);
+fn converged_pool(seed: u64, count: usize) -> GossipNetwork {
+    let mut network = GossipNetwork::new(seed, count);
     for agent in 1..count {
         network.join(agent, 0);
     }
-    let time = network.run_until(Duration::from_secs(30), Network::is_whole);
+    let time = network.run_until(Duration::from_secs(30), GossipNetwork::is_converged);
     assert!(time.is_some(), "seed {seed}: {count} agents do not know each other");
     network
 }
 
 #[test]
-fn everybody_knows_everybody() {
+fn small_pools_converge() {
     for count in [2, 3, 5] {
-        pool(1, count);
+        converged_pool(1, count);
     }
 }
 
 #[test]
-fn all_find_each_other_that_restart_at_once() {
+fn pool_reforms_after_all_agents_restart() {
     for seed in 0..10 {
-        let mut network = pool(seed, 5);
-        network.run(Duration::from_secs(40));
-        (0..5).for_each(|agent| network.agents[agent].condition = Condition::Killed);
+        let mut network = converged_pool(seed, 5);
+        network.run_for(Duration::from_secs(40));
+        (0..5).for_each(|agent| network.agents[agent].state = ProcessState::Killed);
         for agent in 0..5 {
-            network.run(Duration::from_secs(3));
+            network.run_for(Duration::from_secs(3));
             network.restart(agent);
         }
-        let time = network.run_until(Duration::from_secs(20), Network::is_whole);
+        let time = network.run_until(Duration::from_secs(20), GossipNetwork::is_converged);
         assert!(time.is_some(), "seed {seed}");
     }
 }
 
 #[test]
-fn leave_is_told_apart_from_failure() {
-    let mut network = pool(1, 5);
-    network.call(1, Membership::leave);
-    let has_left = |network: &Network| network.all_see(1, Some(MemberStatus::Left));
+fn leave_is_not_reported_as_failure() {
+    let mut network = converged_pool(1, 5);
+    network.with_membership(1, Membership::start_leave);
+    let has_left = |network: &GossipNetwork| network.all_see_status(1, Some(MemberStatus::Left));
     assert!(network.run_until(Duration::from_millis(100), has_left).is_some());
-    assert_eq!(failures(&network), []);
+    assert_eq!(observed_failures(&network), []);
 }
 
 #[test]
-fn member_that_announced_its_leave_has_left_for_all() {
+fn acknowledged_leave_is_visible_to_all_members() {
     for (seed, loss_percent) in (0..20).zip([0, 20].into_iter().cycle()) {
-        let mut network = pool(seed, 7);
-        network.run(Duration::from_secs(5));
+        let mut network = converged_pool(seed, 7);
+        network.run_for(Duration::from_secs(5));
         network.loss_percent = loss_percent;
-        network.call(1, Membership::leave);
-        let is_over = |network: &Network| network.agents[1].has_said_goodbye();
-        let time = network.run_until(Duration::from_secs(3), is_over);
+        network.with_membership(1, Membership::start_leave);
+        let is_acknowledged = |network: &GossipNetwork| network.agents[1].is_leave_acknowledged();
+        let time = network.run_until(Duration::from_secs(3), is_acknowledged);
         assert!(time.is_some(), "seed {seed}");
         assert!(loss_percent != 0 || time <= Some(Duration::from_millis(200)), "{time:?}");
-        assert!(network.all_see(1, Some(MemberStatus::Left)), "seed {seed}");
+        assert!(network.all_see_status(1, Some(MemberStatus::Left)), "seed {seed}");
     }
 }
 
 #[test]
-fn member_that_missed_a_change_hears_of_it_later() {
+fn missed_tag_change_is_synced_later() {
     for seed in 0..5 {
-        let mut network = pool(seed, 5);
+        let mut network = converged_pool(seed, 5);
         let name = network.agents[1].name.clone();
         let tags = BTreeMap::from([("role".to_owned(), "node".to_owned())]);
-        let is_known = |network: &Network| {
+        let has_tags = |network: &GossipNetwork| {
             let members = &network.agents[4].members;
             members.get(&name).is_some_and(|member| *member.tags == tags)
         };
-        network.run(Duration::from_secs(5));
+        network.run_for(Duration::from_secs(5));
         network.agents[4].side = 1;
-        network.call(1, |membership, now| membership.set_tags(tags.clone(), now));
-        network.run(Duration::from_secs(2));
+        network.with_membership(1, |membership, now| membership.set_tags(tags.clone(), now));
+        network.run_for(Duration::from_secs(2));
         network.agents[4].side = 0;
-        assert!(!is_known(&network), "seed {seed}");
-        assert!(network.run_until(Duration::from_secs(60), is_known).is_some(), "seed {seed}");
+        assert!(!has_tags(&network), "seed {seed}");
+        assert!(network.run_until(Duration::from_secs(60), has_tags).is_some(), "seed {seed}");
     }
 }
 
 #[test]
-fn member_not_found_for_three_days_is_forgotten() {
-    let mut network = pool(1, 2);
-    network.run(Duration::from_secs(5));
-    network.agents[1].condition = Condition::Off;
+fn saved_member_expires_after_three_days() {
+    let mut network = converged_pool(1, 2);
+    network.run_for(Duration::from_secs(5));
+    network.agents[1].state = ProcessState::PoweredOff;
     network.restart(0);
-    let known =
-        |network: &mut Network| network.call(0, |membership, _| membership.acquaintances().len());
-    network.run(Duration::from_secs(71 * 3_600));
-    assert_eq!(known(&mut network), 1);
-    network.run(Duration::from_secs(2 * 3_600));
-    assert_eq!(known(&mut network), 0);
+    let saved_count = |network: &mut GossipNetwork| {
+        network.with_membership(0, |membership, _| membership.members_to_save().len())
+    };
+    network.run_for(Duration::from_secs(71 * 3_600));
+    assert_eq!(saved_count(&mut network), 1);
+    network.run_for(Duration::from_secs(2 * 3_600));
+    assert_eq!(saved_count(&mut network), 0);
 }
 
 /// Who counted as failed for whom, ever.
-fn failures(network: &Network) -> Vec<(NodeName, NodeName)> {
+fn observed_failures(network: &GossipNetwork) -> Vec<(NodeName, NodeName)> {
     let agents = network.agents.iter();
     let histories = agents.flat_map(|agent| agent.history.iter().map(|entry| (&agent.name, entry)));
     let failures = histories.filter(|(_, (_, _, status))| *status == MemberStatus::Failed);

@@ -11,19 +11,20 @@ use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::Now;
 
-use crate::gossip::coordinates::Locator;
+use crate::gossip::coordinates::CoordinateTracker;
 use crate::gossip::membership::{
-    Acquaintance, Action, Contact, FallbackReply, IdentityConflict, Membership, Purpose,
+    ExchangeOutcome, ExchangePurpose, FallbackReply, GossipAction, IdentityConflict, Membership,
+    SavedMember,
 };
-use crate::gossip::wire::{EventItem, Record, Wanted};
-use crate::gossip::{PoolOptions, Seal, Timing};
+use crate::gossip::wire::{MemberFilter, MemberRecord, WireUserEvent};
+use crate::gossip::{GossipTiming, Keyring, PoolOptions};
 
 /// All agents, and what is on its way between them.
-pub(super) struct Network {
+pub(super) struct GossipNetwork {
     pub(super) now: Now,
-    pub(super) agents: Vec<Agent>,
+    pub(super) agents: Vec<VirtualAgent>,
     /// What happens next, by moment and order.
-    events: BTreeMap<(Now, u64), Event>,
+    events: BTreeMap<(Now, u64), NetworkEvent>,
     event_count: u64,
     rng: fastrand::Rng,
     /// Of so many datagrams in a hundred.
@@ -34,26 +35,26 @@ pub(super) struct Network {
     pub(super) udp_blocks: BTreeSet<(usize, usize)>,
     /// TCP connections that the fallback has opened.
     pub(super) fallback_count: usize,
-    timing: Timing,
-    /// Agents show their members only to [`Network::look`]: lists of all for all take minutes in a large pool.
+    timing: GossipTiming,
+    /// Agents show their members only to [`GossipNetwork::refresh_members`]: lists of all for all take minutes in a large pool.
     is_large: bool,
 }
 
 /// A machine with an agent.
-pub(super) struct Agent {
+pub(super) struct VirtualAgent {
     pub(super) name: NodeName,
     pub(super) address: SocketAddr,
     membership: Membership,
-    pub(super) locator: Locator,
+    pub(super) coordinate_tracker: CoordinateTracker,
     /// Milliseconds from one end of the network, which datagrams take.
-    pub(super) place: u64,
-    /// The earliest [`Event::Wake`] that is under way.
+    pub(super) position_ms: u64,
+    /// The earliest [`NetworkEvent::Wake`] that is under way.
     wake: Option<Now>,
-    pub(super) condition: Condition,
+    pub(super) state: ProcessState,
     /// What came while it was stopped.
-    inbox: Vec<Event>,
+    inbox: Vec<NetworkEvent>,
     /// When its kernel last said to another agent that a port is closed.
-    closed_said: BTreeMap<usize, Now>,
+    last_icmp_at: BTreeMap<usize, Now>,
     /// Machines reach only those on the same side.
     pub(super) side: u8,
     pub(super) members: BTreeMap<NodeName, Member>,
@@ -65,25 +66,25 @@ pub(super) struct Agent {
     pub(super) fallback_streams: usize,
     pub(super) conflicts: Vec<IdentityConflict>,
     /// User events of others, in the order in which they came.
-    pub(super) events: Vec<EventItem>,
+    pub(super) events: Vec<WireUserEvent>,
     /// What its file would hold.
-    pub(super) remembered: Vec<Acquaintance>,
+    pub(super) saved_members: Vec<SavedMember>,
     /// Each change of another member that this agent saw.
     pub(super) history: Vec<(Now, NodeName, MemberStatus)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Condition {
+pub(super) enum ProcessState {
     Running,
     /// Stopped by a signal: its ports are open, and nobody answers.
     Stopped,
     /// The process is gone: its ports are closed.
     Killed,
     /// The machine is gone.
-    Off,
+    PoweredOff,
 }
 
-enum Event {
+enum NetworkEvent {
     Wake(usize),
     Datagram {
         to: usize,
@@ -102,39 +103,39 @@ enum Event {
         reply: FallbackReply,
     },
     /// A state arrives over a stream.
-    Asked {
+    ExchangeRequest {
         by: usize,
         to: usize,
-        wanted: Wanted,
-        records: Vec<Record>,
-        purpose: Purpose,
+        filter: MemberFilter,
+        records: Vec<MemberRecord>,
+        purpose: ExchangePurpose,
     },
-    Answered {
+    ExchangeResponse {
         by: usize,
         to: usize,
-        records: Vec<Record>,
-        purpose: Purpose,
+        records: Vec<MemberRecord>,
+        purpose: ExchangePurpose,
     },
     /// There is no answer.
-    Ended {
+    ExchangeFailed {
         to: usize,
-        purpose: Purpose,
-        contact: Contact,
+        purpose: ExchangePurpose,
+        outcome: ExchangeOutcome,
     },
 }
 
-impl Agent {
-    pub(super) fn has_said_goodbye(&self) -> bool {
-        self.membership.has_said_goodbye()
+impl VirtualAgent {
+    pub(super) fn is_leave_acknowledged(&self) -> bool {
+        self.membership.is_leave_acknowledged()
     }
 }
 
-impl Network {
+impl GossipNetwork {
     pub(super) fn new(seed: u64, count: usize) -> Self {
-        Self::with_timing(seed, count, Timing::default())
+        Self::with_timing(seed, count, GossipTiming::default())
     }
 
-    pub(super) fn with_timing(seed: u64, count: usize, timing: Timing) -> Self {
+    pub(super) fn with_timing(seed: u64, count: usize, timing: GossipTiming) -> Self {
         let mut network = Self {
             now: Now::default(),
             agents: Vec::new(),
@@ -149,7 +150,7 @@ impl Network {
             is_large: false,
         };
         for number in 0..count {
-            network.add(&format!("n{number}"), number);
+            network.add_agent(&format!("n{number}"), number);
         }
         network
     }
@@ -159,27 +160,28 @@ impl Network {
         let mut network = Self::new(seed, 0);
         network.is_large = true;
         for number in 0..count {
-            network.add(&format!("n{number}"), number);
+            network.add_agent(&format!("n{number}"), number);
         }
         network
     }
 
     /// Starts an agent on the machine of a number; its number among the agents.
-    pub(super) fn add(&mut self, name: &str, machine: usize) -> usize {
-        let machine = u32::try_from(machine).unwrap();
-        let ip = IpAddr::V4(Ipv4Addr::from_bits(0x0a00_0001 + machine));
+    pub(super) fn add_agent(&mut self, name: &str, host: usize) -> usize {
+        let host = u32::try_from(host).unwrap();
+        let ip = IpAddr::V4(Ipv4Addr::from_bits(0x0a00_0001 + host));
         let (name, address) = (NodeName::new(name).unwrap(), SocketAddr::new(ip, 8301));
-        let (membership, locator) = (self.start(&name, address), self.locator());
-        self.agents.push(Agent {
+        let (membership, coordinate_tracker) =
+            (self.new_membership(&name, address), self.new_coordinate_tracker());
+        self.agents.push(VirtualAgent {
             name,
             address,
             membership,
-            locator,
-            place: 0,
+            coordinate_tracker,
+            position_ms: 0,
             wake: None,
-            condition: Condition::Running,
+            state: ProcessState::Running,
             inbox: Vec::new(),
-            closed_said: BTreeMap::new(),
+            last_icmp_at: BTreeMap::new(),
             side: 0,
             members: BTreeMap::new(),
             is_legacy: false,
@@ -187,19 +189,19 @@ impl Network {
             fallback_streams: 0,
             conflicts: Vec::new(),
             events: Vec::new(),
-            remembered: Vec::new(),
+            saved_members: Vec::new(),
             history: Vec::new(),
         });
         let agent = self.agents.len() - 1;
-        self.settle(agent);
+        self.execute_actions(agent);
         agent
     }
 
-    fn start(&mut self, name: &NodeName, address: SocketAddr) -> Membership {
+    fn new_membership(&mut self, name: &NodeName, address: SocketAddr) -> Membership {
         let tags =
             [("role", "consul"), ("dc", "dc1"), ("id", &format!("id of {name} at {address}"))];
         let options = PoolOptions {
-            own: Member {
+            local_member: Member {
                 name: name.clone(),
                 address: address.ip(),
                 port: address.port(),
@@ -207,94 +209,94 @@ impl Network {
                 status: MemberStatus::Alive,
             },
             datacenter: Datacenter::new("dc1").unwrap(),
-            allowed: Vec::new(),
+            allowed_networks: Vec::new(),
             timing: self.timing.clone(),
-            file: None,
-            is_located: true,
-            seal: Seal::default(),
+            member_file: None,
+            has_coordinates: true,
+            keyring: Keyring::default(),
             seed: self.rng.u64(..),
             generation: 1_000_000 + self.now.0,
         };
         Membership::new(&options, self.now)
     }
 
-    fn locator(&mut self) -> Locator {
-        Locator::new(&Datacenter::new("dc1").unwrap(), self.rng.u64(..))
+    fn new_coordinate_tracker(&mut self) -> CoordinateTracker {
+        CoordinateTracker::new(&Datacenter::new("dc1").unwrap(), self.rng.u64(..))
     }
 
     /// Starts the agent of a machine again, as a new process that knows what the last one wrote down.
     pub(super) fn restart(&mut self, agent: usize) {
         let (name, address) = (self.agents[agent].name.clone(), self.agents[agent].address);
-        self.agents[agent].membership = self.start(&name, address);
-        self.agents[agent].condition = Condition::Running;
+        self.agents[agent].membership = self.new_membership(&name, address);
+        self.agents[agent].state = ProcessState::Running;
         self.agents[agent].inbox.clear();
-        let remembered = self.agents[agent].remembered.clone();
-        self.call(agent, |membership, now| membership.look_for(remembered, now));
+        let saved_members = self.agents[agent].saved_members.clone();
+        self.with_membership(agent, |membership, now| membership.start_rejoin(saved_members, now));
     }
 
     /// Lets an agent that was stopped go on.
     pub(super) fn resume(&mut self, agent: usize) {
-        self.agents[agent].condition = Condition::Running;
+        self.agents[agent].state = ProcessState::Running;
         for event in std::mem::take(&mut self.agents[agent].inbox) {
-            self.handle(event);
+            self.handle_event(event);
         }
         self.agents[agent].membership.tick(self.now);
-        self.settle(agent);
+        self.execute_actions(agent);
     }
 
     pub(super) fn join(&mut self, agent: usize, seed: usize) {
-        let records = self.agents[agent].membership.introduction();
+        let records = self.agents[agent].membership.join_records();
         let to = self.agents[seed].address;
-        self.ask(agent, to, Wanted::All, records, Purpose::Sync);
+        self.start_exchange(agent, to, MemberFilter::All, records, ExchangePurpose::Sync);
     }
 
     /// Calls an agent's membership, then does what it wants done.
-    pub(super) fn call<T>(
+    pub(super) fn with_membership<T>(
         &mut self,
         agent: usize,
         act: impl FnOnce(&mut Membership, Now) -> T,
     ) -> T {
         let result = act(&mut self.agents[agent].membership, self.now);
-        self.settle(agent);
+        self.execute_actions(agent);
         result
     }
 
     /// Lets time pass until a condition holds; how long that took, or nothing where it takes too long.
     pub(super) fn run_until(
         &mut self,
-        longest: Duration,
+        timeout: Duration,
         is_reached: impl Fn(&Self) -> bool,
     ) -> Option<Duration> {
         let started = self.now;
-        let latest = started.after(longest);
+        let deadline = started.after(timeout);
         while !is_reached(self) {
-            let ((moment, _), event) = self.events.pop_first()?;
-            if latest < moment {
-                self.events.insert((moment, 0), event);
-                self.now = latest;
+            let ((at, _), event) = self.events.pop_first()?;
+            if deadline < at {
+                self.events.insert((at, 0), event);
+                self.now = deadline;
                 return None;
             }
-            self.now = self.now.max(moment);
-            self.handle(event);
+            self.now = self.now.max(at);
+            self.handle_event(event);
         }
         Some(self.now.since(started))
     }
 
-    pub(super) fn run(&mut self, time: Duration) {
+    pub(super) fn run_for(&mut self, time: Duration) {
         assert_eq!(self.run_until(time, |_| false), None);
     }
 
     /// Whether all running agents see a member in a status.
-    pub(super) fn all_see(&self, member: usize, status: Option<MemberStatus>) -> bool {
+    pub(super) fn all_see_status(&self, member: usize, status: Option<MemberStatus>) -> bool {
         let name = &self.agents[member].name;
-        let mut others = self.running().filter(|agent| agent.name != *name);
+        let mut others = self.running_agents().filter(|agent| agent.name != *name);
         others.all(|agent| agent.members.get(name).map(|member| member.status) == status)
     }
 
     /// Whether all running agents see each other alive.
-    pub(super) fn is_whole(&self) -> bool {
-        let running: Vec<_> = self.running().collect();
-        let sees = |agent: &Agent, other: &Agent| {
+    pub(super) fn is_converged(&self) -> bool {
+        let running: Vec<_> = self.running_agents().collect();
+        let sees = |agent: &VirtualAgent, other: &VirtualAgent| {
             let member = agent.members.get(&other.name);
             member.is_some_and(|member| {
                 member.status == MemberStatus::Alive && member.address == other.address.ip()
@@ -303,108 +305,124 @@ impl Network {
         running.iter().all(|agent| running.iter().all(|other| sees(agent, other)))
     }
 
-    pub(super) fn running(&self) -> impl Iterator<Item = &Agent> {
-        self.agents.iter().filter(|agent| agent.condition == Condition::Running)
+    pub(super) fn running_agents(&self) -> impl Iterator<Item = &VirtualAgent> {
+        self.agents.iter().filter(|agent| agent.state == ProcessState::Running)
     }
 
-    fn handle(&mut self, event: Event) {
+    fn handle_event(&mut self, event: NetworkEvent) {
         let agent = match &event {
-            Event::Wake(agent) => *agent,
-            Event::Datagram { to, .. }
-            | Event::TcpDatagram { to, .. }
-            | Event::TcpReply { to, .. }
-            | Event::Asked { to, .. }
-            | Event::Answered { to, .. }
-            | Event::Ended { to, .. } => *to,
+            NetworkEvent::Wake(agent) => *agent,
+            NetworkEvent::Datagram { to, .. }
+            | NetworkEvent::TcpDatagram { to, .. }
+            | NetworkEvent::TcpReply { to, .. }
+            | NetworkEvent::ExchangeRequest { to, .. }
+            | NetworkEvent::ExchangeResponse { to, .. }
+            | NetworkEvent::ExchangeFailed { to, .. } => *to,
         };
-        if matches!(event, Event::Wake(_)) {
+        if matches!(event, NetworkEvent::Wake(_)) {
             self.agents[agent].wake = None;
         }
-        match self.agents[agent].condition {
-            Condition::Running => {}
-            Condition::Stopped => return self.agents[agent].inbox.push(event),
-            Condition::Killed | Condition::Off => return,
+        match self.agents[agent].state {
+            ProcessState::Running => {}
+            ProcessState::Stopped => return self.agents[agent].inbox.push(event),
+            ProcessState::Killed | ProcessState::PoweredOff => return,
         }
         let now = self.now;
-        let asking = match &event {
-            Event::Asked { by, .. } => Some(self.agents[*by].membership.identity().clone()),
+        let requester = match &event {
+            NetworkEvent::ExchangeRequest { by, .. } => {
+                Some(self.agents[*by].membership.identity().clone())
+            }
             _ => None,
         };
         let names: Vec<NodeName> = match &event {
-            Event::Answered { by, .. } => vec![self.agents[*by].name.clone()],
+            NetworkEvent::ExchangeResponse { by, .. } => vec![self.agents[*by].name.clone()],
             _ => Vec::new(),
         };
         let membership = &mut self.agents[agent].membership;
         match event {
-            Event::Wake(_) => membership.tick(now),
-            Event::Datagram { bytes, .. } => {
+            NetworkEvent::Wake(_) => membership.tick(now),
+            NetworkEvent::Datagram { bytes, .. } => {
                 // What arrives for an agent that was restarted since may be refused.
                 let _ = membership.receive(&bytes, now);
-                self.agents[agent].locator.receive(&bytes, now.since(Now::default()));
+                self.agents[agent].coordinate_tracker.on_receive(&bytes, now.since(Now::default()));
             }
-            Event::TcpDatagram { by, bytes, is_awaited, .. } => {
+            NetworkEvent::TcpDatagram { by, bytes, is_awaited, .. } => {
                 let reply = self.receive_over_tcp(by, agent, &bytes);
                 if is_awaited {
                     let from = self.agents[agent].address;
-                    self.later(self.transit(by, agent), Event::TcpReply { from, to: by, reply });
+                    self.schedule(
+                        self.latency(by, agent),
+                        NetworkEvent::TcpReply { from, to: by, reply },
+                    );
                 }
             }
-            Event::TcpReply { from, reply, .. } => {
+            NetworkEvent::TcpReply { from, reply, .. } => {
                 membership.finish_tcp_send(from, reply, now);
                 let open = &mut self.agents[agent].fallback_streams;
                 *open = open.saturating_sub(1);
             }
-            Event::Asked { by, wanted, records, purpose, .. } => {
-                let records = membership.answer(&asking.unwrap(), records, &wanted, now).unwrap();
-                self.sent_bytes += size(&records);
-                self.later(self.delay(), Event::Answered { by: agent, to: by, records, purpose });
+            NetworkEvent::ExchangeRequest { by, filter, records, purpose, .. } => {
+                let records =
+                    membership.answer_exchange(&requester.unwrap(), records, &filter, now).unwrap();
+                self.sent_bytes += encoded_size(&records);
+                self.schedule(
+                    self.jitter(),
+                    NetworkEvent::ExchangeResponse { by: agent, to: by, records, purpose },
+                );
             }
-            Event::Answered { records, purpose, .. } => {
+            NetworkEvent::ExchangeResponse { records, purpose, .. } => {
                 membership.merge(records, now).unwrap();
-                let is_replaced = names.iter().any(|name| purpose.is_about_another(name));
-                let contact = if is_replaced { Contact::Replaced } else { Contact::Answered };
-                membership.conclude(&purpose, contact, now);
+                let is_replaced = names.iter().any(|name| purpose.is_wrong_responder(name));
+                let outcome =
+                    if is_replaced { ExchangeOutcome::Replaced } else { ExchangeOutcome::Answered };
+                membership.finish_exchange(&purpose, outcome, now);
             }
-            Event::Ended { purpose, contact, .. } => membership.conclude(&purpose, contact, now),
+            NetworkEvent::ExchangeFailed { purpose, outcome, .. } => {
+                membership.finish_exchange(&purpose, outcome, now)
+            }
         }
-        self.settle(agent);
+        self.execute_actions(agent);
     }
 
-    fn settle(&mut self, agent: usize) {
+    fn execute_actions(&mut self, agent: usize) {
         for action in self.agents[agent].membership.take_actions() {
             match action {
-                Action::Send { to, datagram } => self.send(agent, to, datagram),
-                Action::SendOverTcp { to, datagram } => self.send_over_tcp(agent, to, datagram),
-                Action::UdpBlocked(members) => self.agents[agent].udp_blocked = members,
-                Action::Exchange { to, wanted, mut records, purpose } => {
-                    if self.agents[agent].is_legacy && matches!(purpose, Purpose::Check(_)) {
+                GossipAction::Send { to, datagram } => self.send_datagram(agent, to, datagram),
+                GossipAction::SendOverTcp { to, datagram } => {
+                    self.send_over_tcp(agent, to, datagram)
+                }
+                GossipAction::UdpBlocked(members) => self.agents[agent].udp_blocked = members,
+                GossipAction::Exchange { to, filter, mut records, purpose } => {
+                    if self.agents[agent].is_legacy
+                        && matches!(purpose, ExchangePurpose::LivenessCheck(_))
+                    {
                         for record in records.iter_mut().filter(|it| it.state == State::Suspect) {
                             record.state = State::Alive;
                         }
                     }
-                    self.ask(agent, to, wanted, records, purpose);
+                    self.start_exchange(agent, to, filter, records, purpose);
                 }
-                Action::Report(conflict) => self.agents[agent].conflicts.push(conflict),
-                Action::Remember(members) => self.agents[agent].remembered = members,
-                Action::Deliver(event) => self.agents[agent].events.push(event),
+                GossipAction::LogConflict(conflict) => self.agents[agent].conflicts.push(conflict),
+                GossipAction::SaveMembers(members) => self.agents[agent].saved_members = members,
+                GossipAction::DeliverEvent(event) => self.agents[agent].events.push(event),
             }
         }
         if !self.is_large {
-            self.look(agent);
+            self.refresh_members(agent);
         }
         let now = self.now;
         let agent_state = &mut self.agents[agent];
-        let next = agent_state.membership.next().map(|next| next.max(now));
+        let next = agent_state.membership.next_deadline().map(|next| next.max(now));
         if let Some(next) = next
             && agent_state.wake.is_none_or(|wake| next < wake)
         {
             agent_state.wake = Some(next);
-            self.later(next.since(now), Event::Wake(agent));
+            self.schedule(next.since(now), NetworkEvent::Wake(agent));
         }
     }
 
     /// Takes an agent's list of members, if it has a new one.
-    pub(super) fn look(&mut self, agent: usize) {
+    pub(super) fn refresh_members(&mut self, agent: usize) {
         let now = self.now;
         let agent_state = &mut self.agents[agent];
         if let Some(members) = agent_state.membership.take_members() {
@@ -419,23 +437,26 @@ impl Network {
         }
     }
 
-    fn is_lost(&mut self) -> bool {
+    fn should_drop_packet(&mut self) -> bool {
         self.rng.u8(..100) < self.loss_percent
     }
 
-    fn send(&mut self, by: usize, to: SocketAddr, mut bytes: Vec<u8>) {
-        self.agents[by].locator.send(to, &mut bytes, self.now.since(Now::default()));
+    fn send_datagram(&mut self, by: usize, to: SocketAddr, mut bytes: Vec<u8>) {
+        self.agents[by].coordinate_tracker.on_send(to, &mut bytes, self.now.since(Now::default()));
         assert!(bytes.len() <= 1_400, "a datagram of {} bytes", bytes.len());
         self.sent_bytes += HEADER_BYTES + bytes.len();
-        let Some(to) = self.reached(by, to) else { return };
-        if !self.is_lost() && !self.udp_blocks.contains(&(by, to)) {
-            self.later(self.transit(by, to), Event::Datagram { to, bytes });
+        let Some(to) = self.reachable_agent(by, to) else { return };
+        if !self.should_drop_packet() && !self.udp_blocks.contains(&(by, to)) {
+            self.schedule(self.latency(by, to), NetworkEvent::Datagram { to, bytes });
         }
     }
 
     /// The one-way latency between two agents.
-    fn transit(&self, by: usize, to: usize) -> Duration {
-        self.delay() + Duration::from_millis(self.agents[by].place.abs_diff(self.agents[to].place))
+    fn latency(&self, by: usize, to: usize) -> Duration {
+        self.jitter()
+            + Duration::from_millis(
+                self.agents[by].position_ms.abs_diff(self.agents[to].position_ms),
+            )
     }
 
     fn send_over_tcp(&mut self, by: usize, address: SocketAddr, bytes: Vec<u8>) {
@@ -445,22 +466,25 @@ impl Network {
         self.fallback_count += 1;
         self.agents[by].fallback_streams += 1;
         self.sent_bytes += HEADER_BYTES + bytes.len();
-        let failure = Event::TcpReply { from: address, to: by, reply: FallbackReply::Failed };
-        let Some(to) = self.reached(by, address).filter(|_| !self.is_lost() && !self.is_lost())
+        let failure =
+            NetworkEvent::TcpReply { from: address, to: by, reply: FallbackReply::Failed };
+        let Some(to) = self
+            .reachable_agent(by, address)
+            .filter(|_| !self.should_drop_packet() && !self.should_drop_packet())
         else {
-            return self.later(GOSSIP_FALLBACK_TIMEOUT, failure);
+            return self.schedule(GOSSIP_FALLBACK_TIMEOUT, failure);
         };
         // The handshake takes one round trip.
-        let arrival = self.transit(by, to) * 3;
-        let is_awaited = match self.agents[to].condition {
-            Condition::Running => true,
-            Condition::Killed => return self.later(arrival, failure),
-            Condition::Stopped | Condition::Off => {
-                self.later(GOSSIP_FALLBACK_TIMEOUT, failure);
+        let arrival = self.latency(by, to) * 3;
+        let is_awaited = match self.agents[to].state {
+            ProcessState::Running => true,
+            ProcessState::Killed => return self.schedule(arrival, failure),
+            ProcessState::Stopped | ProcessState::PoweredOff => {
+                self.schedule(GOSSIP_FALLBACK_TIMEOUT, failure);
                 false
             }
         };
-        self.later(arrival, Event::TcpDatagram { by, to, bytes, is_awaited });
+        self.schedule(arrival, NetworkEvent::TcpDatagram { by, to, bytes, is_awaited });
     }
 
     fn receive_over_tcp(&mut self, by: usize, to: usize, bytes: &[u8]) -> FallbackReply {
@@ -472,66 +496,84 @@ impl Network {
         FallbackReply::Datagrams(replies.unwrap_or_default())
     }
 
-    fn ask(
+    fn start_exchange(
         &mut self,
         by: usize,
         to: SocketAddr,
-        wanted: Wanted,
-        records: Vec<Record>,
-        purpose: Purpose,
+        filter: MemberFilter,
+        records: Vec<MemberRecord>,
+        purpose: ExchangePurpose,
     ) {
-        let silence = |purpose| Event::Ended { to: by, purpose, contact: Contact::Silent };
-        self.sent_bytes += size(&records);
-        // A packet that opens a stream is sent again after a second, which is too late for most.
-        let Some(to) = self.reached(by, to).filter(|_| !self.is_lost() && !self.is_lost()) else {
-            return self.later(Duration::from_secs(1), silence(purpose));
+        let silence = |purpose| NetworkEvent::ExchangeFailed {
+            to: by,
+            purpose,
+            outcome: ExchangeOutcome::Silent,
         };
-        match self.agents[to].condition {
-            Condition::Running => {
-                self.later(self.delay(), Event::Asked { by, to, wanted, records, purpose });
+        self.sent_bytes += encoded_size(&records);
+        // A packet that opens a stream is sent again after a second, which is too late for most.
+        let Some(to) = self
+            .reachable_agent(by, to)
+            .filter(|_| !self.should_drop_packet() && !self.should_drop_packet())
+        else {
+            return self.schedule(Duration::from_secs(1), silence(purpose));
+        };
+        match self.agents[to].state {
+            ProcessState::Running => {
+                self.schedule(
+                    self.jitter(),
+                    NetworkEvent::ExchangeRequest { by, to, filter, records, purpose },
+                );
             }
-            Condition::Stopped => {
-                self.later(Duration::from_secs(1), silence(purpose.clone()));
-                self.later(self.delay(), Event::Asked { by, to, wanted, records, purpose });
+            ProcessState::Stopped => {
+                self.schedule(Duration::from_secs(1), silence(purpose.clone()));
+                self.schedule(
+                    self.jitter(),
+                    NetworkEvent::ExchangeRequest { by, to, filter, records, purpose },
+                );
             }
-            Condition::Killed => {
+            ProcessState::Killed => {
                 // A kernel says to each machine once a second that a port is closed.
                 let now = self.now;
-                let said = self.agents[to].closed_said.entry(by).or_default();
-                let contact =
-                    if *said == Now::default() || Duration::from_secs(1) <= now.since(*said) {
-                        *said = now;
-                        Contact::Refused
-                    } else {
-                        Contact::HalfClosed
-                    };
-                self.later(self.delay(), Event::Ended { to: by, purpose, contact });
+                let last_icmp = self.agents[to].last_icmp_at.entry(by).or_default();
+                let outcome = if *last_icmp == Now::default()
+                    || Duration::from_secs(1) <= now.since(*last_icmp)
+                {
+                    *last_icmp = now;
+                    ExchangeOutcome::Refused
+                } else {
+                    ExchangeOutcome::HalfClosed
+                };
+                self.schedule(
+                    self.jitter(),
+                    NetworkEvent::ExchangeFailed { to: by, purpose, outcome },
+                );
             }
-            Condition::Off => self.later(Duration::from_secs(1), silence(purpose)),
+            ProcessState::PoweredOff => self.schedule(Duration::from_secs(1), silence(purpose)),
         }
     }
 
     /// The agent at an address, if there is a way.
-    fn reached(&self, by: usize, address: SocketAddr) -> Option<usize> {
-        let is_there =
-            |agent: &Agent| agent.address == address && agent.condition != Condition::Off;
-        let to = self.agents.iter().rposition(is_there)?;
+    fn reachable_agent(&self, by: usize, address: SocketAddr) -> Option<usize> {
+        let is_listening = |agent: &VirtualAgent| {
+            agent.address == address && agent.state != ProcessState::PoweredOff
+        };
+        let to = self.agents.iter().rposition(is_listening)?;
         (self.agents[to].side == self.agents[by].side).then_some(to)
     }
 
     /// Up to 3 ms, as in one building with busy machines.
-    fn delay(&self) -> Duration {
+    fn jitter(&self) -> Duration {
         Duration::from_millis(self.event_count % 3 + 1)
     }
 
-    fn later(&mut self, after: Duration, event: Event) {
+    fn schedule(&mut self, after: Duration, event: NetworkEvent) {
         self.event_count += 1;
         self.events.insert((self.now.after(after), self.event_count), event);
     }
 }
 
 /// What a state takes on a stream, without the handshake.
-fn size(records: &Vec<Record>) -> usize {
+fn encoded_size(records: &Vec<MemberRecord>) -> usize {
     HEADER_BYTES + rmp_serde::to_vec_named(records).unwrap().len()
 }
 

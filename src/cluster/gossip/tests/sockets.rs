@@ -16,45 +16,51 @@ use tokio::net::{TcpListener, UdpSocket};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::gossip::tests::lines::Lines;
+use crate::gossip::tests::log_capture::LogCapture;
 use crate::gossip::{
-    DatagramSocket, GossipFault, MemberFile, Pool, PoolOptions, PoolSockets, Seal, Timing,
+    DatagramSocket, GossipError, GossipPool, GossipTiming, Keyring, MemberFile, PoolOptions,
+    PoolSockets,
 };
 
 /// An agent that listens on a port of its own.
-pub(super) struct Agent {
-    pub(super) pool: Pool,
+pub(super) struct SocketAgent {
+    pub(super) pool: GossipPool,
     pub(super) address: SocketAddr,
     stop: CancellationToken,
 }
 
-pub(super) async fn start(name: &str, datacenter: &str) -> Agent {
-    start_with(name, datacenter, bind().await, None, None)
+pub(super) async fn start_agent(name: &str, datacenter: &str) -> SocketAgent {
+    start_agent_on(name, datacenter, bind_sockets().await, None, None)
 }
 
-pub(super) fn start_with(
+pub(super) fn start_agent_on(
     name: &str,
     datacenter: &str,
     sockets: (UdpSocket, TcpListener),
     file: Option<MemberFile>,
     id: Option<&str>,
-) -> Agent {
-    let options = options(name, datacenter, sockets.0.local_addr().unwrap(), id);
-    start_by(&PoolOptions { file, ..options }, sockets)
+) -> SocketAgent {
+    let options = pool_options(name, datacenter, sockets.0.local_addr().unwrap(), id);
+    start_with_options(&PoolOptions { member_file: file, ..options }, sockets)
 }
 
-fn start_by(options: &PoolOptions, (udp, tcp): (UdpSocket, TcpListener)) -> Agent {
+fn start_with_options(options: &PoolOptions, (udp, tcp): (UdpSocket, TcpListener)) -> SocketAgent {
     let (address, stop) = (udp.local_addr().unwrap(), CancellationToken::new());
-    let pool = Pool::start(options, PoolSockets::new(udp, tcp), stop.clone()).unwrap();
-    Agent { pool, address, stop }
+    let pool = GossipPool::start(options, PoolSockets::new(udp, tcp), stop.clone()).unwrap();
+    SocketAgent { pool, address, stop }
 }
 
-fn options(name: &str, datacenter: &str, address: SocketAddr, id: Option<&str>) -> PoolOptions {
+fn pool_options(
+    name: &str,
+    datacenter: &str,
+    address: SocketAddr,
+    id: Option<&str>,
+) -> PoolOptions {
     let tags = [("role", Some("consul")), ("id", id)];
     let tags =
         tags.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?.to_owned())));
     PoolOptions {
-        own: Member {
+        local_member: Member {
             name: NodeName::new(name).unwrap(),
             address: address.ip(),
             port: address.port(),
@@ -62,25 +68,25 @@ fn options(name: &str, datacenter: &str, address: SocketAddr, id: Option<&str>) 
             status: MemberStatus::Alive,
         },
         datacenter: Datacenter::new(datacenter).unwrap(),
-        allowed: Vec::new(),
-        timing: Timing::default(),
-        file: None,
-        is_located: true,
-        seal: Seal::default(),
+        allowed_networks: Vec::new(),
+        timing: GossipTiming::default(),
+        member_file: None,
+        has_coordinates: true,
+        keyring: Keyring::default(),
         seed: u64::from(address.port()),
-        generation: generation(),
+        generation: current_generation(),
     }
 }
 
 /// The time of day in milliseconds.
 #[expect(clippy::disallowed_methods, reason = "these agents run on the clock of the system")]
-pub(super) fn generation() -> u64 {
+pub(super) fn current_generation() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     since.as_millis().try_into().unwrap()
 }
 
 /// Both sockets on one port, which another program may take in between.
-pub(super) async fn bind() -> (UdpSocket, TcpListener) {
+pub(super) async fn bind_sockets() -> (UdpSocket, TcpListener) {
     loop {
         let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         if let Ok(tcp) = TcpListener::bind(udp.local_addr().unwrap()).await {
@@ -90,7 +96,7 @@ pub(super) async fn bind() -> (UdpSocket, TcpListener) {
 }
 
 /// Waits until an agent sees these members.
-pub(super) async fn expect(agent: &Agent, expected: &[(&str, MemberStatus)]) {
+pub(super) async fn expect_members(agent: &SocketAgent, expected: &[(&str, MemberStatus)]) {
     let mut members = agent.pool.members();
     let is_expected = |members: &Arc<Vec<Member>>| {
         let mut seen: Vec<_> =
@@ -104,29 +110,33 @@ pub(super) async fn expect(agent: &Agent, expected: &[(&str, MemberStatus)]) {
 }
 
 #[tokio::test]
-async fn agents_join_and_notice_who_is_gone() {
-    let [a, b, c] = [start("a", "dc1").await, start("b", "dc1").await, start("c", "dc1").await];
+async fn agents_join_and_detect_failure() {
+    let [a, b, c] = [
+        start_agent("a", "dc1").await,
+        start_agent("b", "dc1").await,
+        start_agent("c", "dc1").await,
+    ];
     for agent in [&b, &c] {
-        let joined = agent.pool.join(&[a.address]).await;
-        assert_eq!(joined.answered, [NodeName::new("a").unwrap()], "{:?}", joined.faults);
+        let outcome = agent.pool.join(&[a.address]).await;
+        assert_eq!(outcome.joined, [NodeName::new("a").unwrap()], "{:?}", outcome.errors);
     }
     let all_alive = ["a", "b", "c"].map(|name| (name, MemberStatus::Alive));
     for agent in [&a, &b, &c] {
-        expect(agent, &all_alive).await;
+        expect_members(agent, &all_alive).await;
     }
     b.stop.cancel();
     b.pool.stopped().await;
     a.pool.probe(&NodeName::new("b").unwrap());
     let [a_alive, _, c_alive] = all_alive;
     for agent in [&a, &c] {
-        expect(agent, &[a_alive, ("b", MemberStatus::Failed), c_alive]).await;
+        expect_members(agent, &[a_alive, ("b", MemberStatus::Failed), c_alive]).await;
     }
 }
 
 #[tokio::test]
 async fn datagrams_use_the_socket_of_their_address_family() {
     let Ok(ipv6) = UdpSocket::bind("[::1]:0").await else { return };
-    let (ipv4, tcp) = bind().await;
+    let (ipv4, tcp) = bind_sockets().await;
     let addresses = [&ipv4, &ipv6].map(|socket| socket.local_addr().unwrap());
     for socket in [&ipv4, &ipv6] {
         socket.writable().await.unwrap();
@@ -142,133 +152,144 @@ async fn datagrams_use_the_socket_of_their_address_family() {
 }
 
 #[tokio::test]
-async fn an_agent_that_leaves_counts_as_left() {
-    let [a, b] = [start("a", "dc1").await, start("b", "dc1").await];
+async fn leaving_agent_is_reported_as_left() {
+    let [a, b] = [start_agent("a", "dc1").await, start_agent("b", "dc1").await];
     b.pool.join(&[a.address]).await;
     b.pool.leave().await;
-    expect(&a, &[("a", MemberStatus::Alive), ("b", MemberStatus::Left)]).await;
+    expect_members(&a, &[("a", MemberStatus::Alive), ("b", MemberStatus::Left)]).await;
 }
 
 #[tokio::test]
-async fn an_event_comes_to_the_others_as_it_was_fired() {
-    let [a, b] = [start("a", "dc1").await, start("b", "dc1").await];
+async fn user_event_is_delivered_unchanged() {
+    let [a, b] = [start_agent("a", "dc1").await, start_agent("b", "dc1").await];
     b.pool.join(&[a.address]).await;
-    let audience = EventFilter::new("^a", "web", "v1").unwrap();
-    let fired = UserEvent::new(7, "deploy", vec![0, 255], audience).unwrap();
-    assert_eq!(b.pool.fire(&fired).await.unwrap(), 1);
+    let filter = EventFilter::new("^a", "web", "v1").unwrap();
+    let fired = UserEvent::new(7, "deploy", vec![0, 255], filter).unwrap();
+    assert_eq!(b.pool.fire_event(&fired).await.unwrap(), 1);
     let event = timeout(Duration::from_secs(20), a.pool.next_event()).await.unwrap().unwrap();
     assert_eq!(format!("{event:?}"), format!("{:?}", UserEvent { lamport_time: 1, ..fired }));
     b.pool.leave().await;
-    assert!(matches!(b.pool.fire(&event).await, Err(GossipFault::Left)));
+    assert!(matches!(b.pool.fire_event(&event).await, Err(GossipError::Left)));
     assert!(b.pool.next_event().await.is_none());
 }
 
 #[tokio::test]
-async fn an_agent_finds_the_pool_again_unless_it_left() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("members.json");
+async fn restarted_agent_rejoins_unless_it_left() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("members.json");
     let file = MemberFile { path: path.clone(), rejoins_after_leave: false };
-    let remembered = || fs_err::read_to_string(&path).unwrap().matches("address").count();
-    let start_b = async || start_with("b", "dc1", bind().await, Some(file.clone()), None);
-    let [a, b] = [start("a", "dc1").await, start_b().await];
+    let saved_count = || fs_err::read_to_string(&path).unwrap().matches("address").count();
+    let start_b =
+        async || start_agent_on("b", "dc1", bind_sockets().await, Some(file.clone()), None);
+    let [a, b] = [start_agent("a", "dc1").await, start_b().await];
     b.pool.join(&[a.address]).await;
     b.stop.cancel();
     b.pool.stopped().await;
-    assert_eq!(remembered(), 1);
+    assert_eq!(saved_count(), 1);
 
     let b = start_b().await;
     let both = ["a", "b"].map(|name| (name, MemberStatus::Alive));
-    expect(&b, &both).await;
-    expect(&a, &both).await;
+    expect_members(&b, &both).await;
+    expect_members(&a, &both).await;
     b.pool.leave().await;
-    assert_eq!(remembered(), 0);
+    assert_eq!(saved_count(), 0);
 }
 
 #[tokio::test]
-async fn agents_of_other_networks_cannot_join() {
-    let (sockets, b) = (bind().await, start("b", "dc1").await);
-    let options = options("a", "dc1", sockets.0.local_addr().unwrap(), None);
+async fn agent_outside_allowed_networks_cannot_join() {
+    let (sockets, b) = (bind_sockets().await, start_agent("b", "dc1").await);
+    let options = pool_options("a", "dc1", sockets.0.local_addr().unwrap(), None);
     let allowed = vec!["10.0.0.0/8".parse().unwrap()];
-    let a = start_by(&PoolOptions { allowed, ..options }, sockets);
-    let joined = b.pool.join(&[a.address]).await;
-    assert!(joined.answered.is_empty(), "{joined:?}");
-    expect(&a, &[("a", MemberStatus::Alive)]).await;
+    let a = start_with_options(&PoolOptions { allowed_networks: allowed, ..options }, sockets);
+    let outcome = b.pool.join(&[a.address]).await;
+    assert!(outcome.joined.is_empty(), "{outcome:?}");
+    expect_members(&a, &[("a", MemberStatus::Alive)]).await;
 }
 
 #[tokio::test]
-async fn only_agents_with_the_key_join() {
-    let own = [1; 16];
-    let [a, b] = [sealed("a", own, true).await, sealed("b", own, true).await];
-    let joined = b.pool.join(&[a.address]).await;
-    assert_eq!(joined.answered, [NodeName::new("a").unwrap()], "{:?}", joined.faults);
-    let (plain, other) = (start("c", "dc1").await, sealed("d", [2; 16], true).await);
-    for stranger in [&plain, &other] {
-        for (from, to) in [(stranger, &a), (&a, stranger)] {
-            let joined = from.pool.join(&[to.address]).await;
-            assert!(joined.answered.is_empty() && joined.faults.len() == 1, "{joined:?}");
-            assert!(joined.faults[0].to_string().contains("`encrypt`"), "{}", joined.faults[0]);
+async fn join_requires_matching_key() {
+    let key = [1; 16];
+    let [a, b] =
+        [start_encrypted_agent("a", key, true).await, start_encrypted_agent("b", key, true).await];
+    let outcome = b.pool.join(&[a.address]).await;
+    assert_eq!(outcome.joined, [NodeName::new("a").unwrap()], "{:?}", outcome.errors);
+    let (plain, other) =
+        (start_agent("c", "dc1").await, start_encrypted_agent("d", [2; 16], true).await);
+    for outsider in [&plain, &other] {
+        for (from, to) in [(outsider, &a), (&a, outsider)] {
+            let outcome = from.pool.join(&[to.address]).await;
+            assert!(outcome.joined.is_empty() && outcome.errors.len() == 1, "{outcome:?}");
+            assert!(outcome.errors[0].to_string().contains("`encrypt`"), "{}", outcome.errors[0]);
         }
     }
     let both = ["a", "b"].map(|name| (name, MemberStatus::Alive));
-    expect(&a, &both).await;
-    expect(&b, &both).await;
+    expect_members(&a, &both).await;
+    expect_members(&b, &both).await;
 }
 
 #[tokio::test]
-async fn encryption_is_introduced_agent_by_agent() {
-    let [plain, new] = [start("a", "dc1").await, sealed("b", [1; 16], false).await];
-    let joined = new.pool.join(&[plain.address]).await;
-    assert_eq!(joined.answered.len(), 1, "{:?}", joined.faults);
-    let strict = sealed("c", [1; 16], true).await;
-    assert_eq!(new.pool.join(&[strict.address]).await.answered.len(), 0);
-    let joined = strict.pool.join(&[new.address]).await;
-    assert_eq!(joined.answered.len(), 0, "it accepts no plain answer: {joined:?}");
-    expect(&plain, &["a", "b"].map(|name| (name, MemberStatus::Alive))).await;
+async fn encryption_can_be_enabled_agent_by_agent() {
+    let [plain, new] =
+        [start_agent("a", "dc1").await, start_encrypted_agent("b", [1; 16], false).await];
+    let outcome = new.pool.join(&[plain.address]).await;
+    assert_eq!(outcome.joined.len(), 1, "{:?}", outcome.errors);
+    let strict = start_encrypted_agent("c", [1; 16], true).await;
+    assert_eq!(new.pool.join(&[strict.address]).await.joined.len(), 0);
+    let outcome = strict.pool.join(&[new.address]).await;
+    assert_eq!(outcome.joined.len(), 0, "it accepts no plain answer: {outcome:?}");
+    expect_members(&plain, &["a", "b"].map(|name| (name, MemberStatus::Alive))).await;
 }
 
 #[tokio::test]
-async fn the_key_changes_on_all_agents_while_they_talk() {
-    let [a, b] = [sealed("a", [1; 16], true).await, sealed("b", [1; 16], true).await];
-    assert_eq!(b.pool.join(&[a.address]).await.answered.len(), 1);
+async fn key_rotation_reaches_all_agents() {
+    let [a, b] = [
+        start_encrypted_agent("a", [1; 16], true).await,
+        start_encrypted_agent("b", [1; 16], true).await,
+    ];
+    assert_eq!(b.pool.join(&[a.address]).await.joined.len(), 1);
     let both = [("a", MemberStatus::Alive), ("b", MemberStatus::Alive)];
     for agent in [&a, &b] {
-        expect(agent, &both).await;
+        expect_members(agent, &both).await;
     }
     let key = |byte| GossipKey::from_bytes(&[byte; 16]).unwrap();
-    let answers = a.pool.order_keys(&KeyringOperation::Use(key(2))).await;
+    let answers = a.pool.execute_keyring_op(&KeyringOperation::Use(key(2))).await;
     assert!(answers.iter().all(|answer| answer.report.refusal.is_some()), "{answers:?}");
-    for order in [
+    for operation in [
         KeyringOperation::Install(key(2)),
         KeyringOperation::Use(key(2)),
         KeyringOperation::Remove(key(1)),
     ] {
-        let answers = a.pool.order_keys(&order).await;
+        let answers = a.pool.execute_keyring_op(&operation).await;
         let names: Vec<&str> = answers.iter().map(|answer| answer.node.as_str()).collect();
-        assert_eq!(names, ["a", "b"], "{order:?}");
+        assert_eq!(names, ["a", "b"], "{operation:?}");
         assert!(answers.iter().all(|answer| answer.report.refusal.is_none()), "{answers:?}");
     }
-    let c = sealed("c", [2; 16], true).await;
-    assert_eq!(c.pool.join(&[b.address]).await.answered.len(), 1);
+    let c = start_encrypted_agent("c", [2; 16], true).await;
+    assert_eq!(c.pool.join(&[b.address]).await.joined.len(), 1);
     // Whoever has no key is not asked for its own, and cannot ask.
-    let plain = start("d", "dc1").await;
-    let answers = plain.pool.order_keys(&KeyringOperation::List).await;
+    let plain = start_agent("d", "dc1").await;
+    let answers = plain.pool.execute_keyring_op(&KeyringOperation::List).await;
     assert!(answers.len() == 1 && answers[0].report.refusal.is_some(), "{answers:?}");
 }
 
 #[tokio::test]
-async fn encrypted_pool_falls_back_to_tcp_and_logs_the_blocked_port() {
-    let lines = Lines::begin();
+async fn encrypted_pool_falls_back_to_tcp_and_logs_it() {
+    let log = LogCapture::start();
     let is_blocked = Arc::new(AtomicBool::new(true));
     let start = async |name: &str| {
-        let (socket, tcp) = bind().await;
+        let (socket, tcp) = bind_sockets().await;
         let address = socket.local_addr().unwrap();
-        let seal = Seal::new(&GossipKey::from_bytes(&[1; 16]).unwrap(), false, false);
-        let options = PoolOptions { seal, ..options(name, "dc1", address, None) };
+        let keyring = Keyring::new(&GossipKey::from_bytes(&[1; 16]).unwrap(), false, false);
+        let options = PoolOptions { keyring, ..pool_options(name, "dc1", address, None) };
         let datagrams = Box::new(FirewalledSocket { socket, is_blocked: Arc::clone(&is_blocked) });
-        let mut sockets = PoolSockets::new(bind().await.0, tcp);
+        let mut sockets = PoolSockets::new(bind_sockets().await.0, tcp);
         sockets.datagrams = datagrams;
         let stop = CancellationToken::new();
-        Agent { pool: Pool::start(&options, sockets, stop.clone()).unwrap(), address, stop }
+        SocketAgent {
+            pool: GossipPool::start(&options, sockets, stop.clone()).unwrap(),
+            address,
+            stop,
+        }
     };
     let [a, b] = [start("a").await, start("b").await];
     b.pool.join(&[a.address]).await;
@@ -277,24 +298,25 @@ async fn encrypted_pool_falls_back_to_tcp_and_logs_the_blocked_port() {
         "UDP is blocked between port {port} of this agent and {}; gossip uses TCP until UDP is allowed in both directions",
         b.address
     );
-    lines.expect(&warning).await;
+    log.expect_line(&warning).await;
     assert_eq!(a.pool.blocked_udp().borrow().as_ref().unwrap().members, [b.address]);
 
     // Only datagrams carry user events.
     b.pool
-        .fire(&UserEvent::new(7, "deploy", vec![], EventFilter::default()).unwrap())
+        .fire_event(&UserEvent::new(7, "deploy", vec![], EventFilter::default()).unwrap())
         .await
         .unwrap();
     timeout(Duration::from_secs(20), a.pool.next_event()).await.unwrap().unwrap();
 
     is_blocked.store(false, Ordering::Relaxed);
-    lines.expect(&format!("port {port} no longer needs TCP: no live member has UDP blocked")).await;
+    log.expect_line(&format!("port {port} no longer needs TCP: no live member has UDP blocked"))
+        .await;
     assert_eq!(*a.pool.blocked_udp().borrow(), None);
 
     is_blocked.store(true, Ordering::Relaxed);
     b.pool.leave().await;
-    expect(&a, &[("a", MemberStatus::Alive), ("b", MemberStatus::Left)]).await;
-    assert!(!lines.all().contains("counts as failed"), "{}", lines.all());
+    expect_members(&a, &[("a", MemberStatus::Alive), ("b", MemberStatus::Left)]).await;
+    assert!(!log.contents().contains("counts as failed"), "{}", log.contents());
 }
 
 /// A UDP socket whose outgoing datagrams are dropped while the flag is set.
@@ -320,9 +342,12 @@ impl DatagramSocket for FirewalledSocket {
 }
 
 /// An agent with a key, which talks to those without one unless it is strict.
-async fn sealed(name: &str, key: [u8; 16], is_strict: bool) -> Agent {
-    let sockets = bind().await;
-    let options = options(name, "dc1", sockets.0.local_addr().unwrap(), None);
+async fn start_encrypted_agent(name: &str, key: [u8; 16], is_strict: bool) -> SocketAgent {
+    let sockets = bind_sockets().await;
+    let options = pool_options(name, "dc1", sockets.0.local_addr().unwrap(), None);
     let key = GossipKey::from_bytes(&key).unwrap();
-    start_by(&PoolOptions { seal: Seal::new(&key, !is_strict, !is_strict), ..options }, sockets)
+    start_with_options(
+        &PoolOptions { keyring: Keyring::new(&key, !is_strict, !is_strict), ..options },
+        sockets,
+    )
 }

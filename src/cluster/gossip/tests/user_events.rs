@@ -7,38 +7,40 @@ use lictor_base::model::event::{EventFilter, UserEvent};
 use lictor_base::model::limits::{EVENT_BROADCASTS_MAX, EVENTS_SEEN_MAX};
 use lictor_base::model::name::Datacenter;
 
-use crate::gossip::tests::network::{Condition, Network};
-use crate::gossip::tests::pool;
-use crate::gossip::wire::{EventItem, Mark, News, SwimCodec};
+use crate::gossip::tests::converged_pool;
+use crate::gossip::tests::network::{GossipNetwork, ProcessState};
+use crate::gossip::wire::{DatacenterHash, MemberBroadcast, SwimCodec, WireUserEvent};
 
-fn event(id: u128) -> EventItem {
-    EventItem::new(&UserEvent::new(id, "deploy", vec![1], EventFilter::default()).unwrap())
+fn deploy_event(id: u128) -> WireUserEvent {
+    WireUserEvent::new(&UserEvent::new(id, "deploy", vec![1], EventFilter::default()).unwrap())
 }
 
-fn fire(network: &mut Network, agent: usize, id: u128) -> u64 {
-    network.call(agent, |membership, now| membership.fire(event(id), now)).unwrap()
+fn fire_event(network: &mut GossipNetwork, agent: usize, id: u128) -> u64 {
+    network
+        .with_membership(agent, |membership, now| membership.fire_event(deploy_event(id), now))
+        .unwrap()
 }
 
 /// The ids that an agent got, in order.
-fn ids(network: &Network, agent: usize) -> Vec<u128> {
+fn received_ids(network: &GossipNetwork, agent: usize) -> Vec<u128> {
     let mut ids: Vec<_> = network.agents[agent].events.iter().map(|event| event.id).collect();
     ids.sort_unstable();
     ids
 }
 
 #[test]
-fn an_event_reaches_all_others_once() {
+fn event_reaches_each_member_once() {
     for seed in 0..10 {
-        let mut network = pool(seed, 10);
+        let mut network = converged_pool(seed, 10);
         network.loss_percent = 10;
         for id in 0..10_u8 {
-            fire(&mut network, usize::from(id), id.into());
-            network.run(Duration::from_millis(50));
+            fire_event(&mut network, usize::from(id), id.into());
+            network.run_for(Duration::from_millis(50));
         }
-        network.run(Duration::from_secs(30));
+        network.run_for(Duration::from_secs(30));
         for agent in 0..10 {
             let others: Vec<_> = (0..10).filter(|id| *id != agent as u128).collect();
-            assert_eq!(ids(&network, agent), others, "seed {seed}, agent {agent}");
+            assert_eq!(received_ids(&network, agent), others, "seed {seed}, agent {agent}");
         }
     }
 }
@@ -46,52 +48,52 @@ fn an_event_reaches_all_others_once() {
 #[test]
 fn new_member_gets_no_old_events() {
     for seed in 0..20 {
-        let mut network = Network::new(seed, 4);
+        let mut network = GossipNetwork::new(seed, 4);
         for id in 0..5 {
-            fire(&mut network, 0, id);
+            fire_event(&mut network, 0, id);
         }
         network.join(1, 0);
         network.join(2, 1);
-        network.run(Duration::from_secs(1));
-        fire(&mut network, 1, 5);
+        network.run_for(Duration::from_secs(1));
+        fire_event(&mut network, 1, 5);
         // The others are still telling each other.
-        network.run(Duration::from_millis(50));
+        network.run_for(Duration::from_millis(50));
         network.join(3, 1);
-        network.run(Duration::from_secs(5));
-        fire(&mut network, 3, 6);
-        network.run(Duration::from_secs(5));
-        let seen = [0, 1, 2, 3].map(|agent| ids(&network, agent));
+        network.run_for(Duration::from_secs(5));
+        fire_event(&mut network, 3, 6);
+        network.run_for(Duration::from_secs(5));
+        let seen = [0, 1, 2, 3].map(|agent| received_ids(&network, agent));
         assert_eq!(seen, [vec![5, 6], vec![6], vec![5, 6], vec![]], "seed {seed}");
     }
 }
 
 #[test]
-fn an_agent_that_starts_again_is_heard() {
-    let mut network = pool(1, 3);
+fn events_of_restarted_agent_are_delivered() {
+    let mut network = converged_pool(1, 3);
     for id in 0..5 {
-        fire(&mut network, 0, id);
+        fire_event(&mut network, 0, id);
     }
-    network.run(Duration::from_secs(5));
-    network.agents[1].condition = Condition::Killed;
+    network.run_for(Duration::from_secs(5));
+    network.agents[1].state = ProcessState::Killed;
     network.restart(1);
-    network.run(Duration::from_secs(5));
-    assert_eq!(fire(&mut network, 1, 5), 6, "later than all that were fired before");
-    network.run(Duration::from_secs(5));
-    assert_eq!(ids(&network, 2), [0, 1, 2, 3, 4, 5]);
+    network.run_for(Duration::from_secs(5));
+    assert_eq!(fire_event(&mut network, 1, 5), 6, "later than all that were fired before");
+    network.run_for(Duration::from_secs(5));
+    assert_eq!(received_ids(&network, 2), [0, 1, 2, 3, 4, 5]);
 }
 
 #[test]
-fn of_too_many_events_none_comes_twice() {
-    let mut network = pool(1, 3);
+fn event_flood_delivers_no_duplicates() {
+    let mut network = converged_pool(1, 3);
     let count = EVENTS_SEEN_MAX + EVENT_BROADCASTS_MAX;
     for id in 0..count {
-        fire(&mut network, id % 2, id as u128);
+        fire_event(&mut network, id % 2, id as u128);
         if id % 64 == 0 {
-            network.run(Duration::from_millis(20));
+            network.run_for(Duration::from_millis(20));
         }
     }
-    network.run(Duration::from_secs(60));
-    let mut seen = ids(&network, 2);
+    network.run_for(Duration::from_secs(60));
+    let mut seen = received_ids(&network, 2);
     let all = seen.len();
     seen.dedup();
     assert_eq!(seen.len(), all, "some came twice");
@@ -100,32 +102,33 @@ fn of_too_many_events_none_comes_twice() {
 }
 
 /// Has an agent receive an event from another one, as that one says it.
-fn tell(network: &mut Network, by: usize, to: usize, event: &EventItem) {
-    let [src, dst] = [by, to].map(|agent| network.call(agent, |m, _| m.identity().clone()));
+fn inject_event(network: &mut GossipNetwork, by: usize, to: usize, event: &WireUserEvent) {
+    let [src, dst] =
+        [by, to].map(|agent| network.with_membership(agent, |m, _| m.identity().clone()));
     let header = Header { src, src_incarnation: 0, dst, message: Message::Broadcast };
     let mut message = Vec::new();
     SwimCodec.encode_header(&header, &mut message).unwrap();
     let item = event.encode();
     message.extend(u16::try_from(item.len()).unwrap().to_be_bytes());
     message.extend(item);
-    let datagram = Mark::new(&Datacenter::new("dc1").unwrap()).wrap(&message);
-    network.call(to, |membership, now| membership.receive(&datagram, now)).unwrap();
+    let datagram = DatacenterHash::new(&Datacenter::new("dc1").unwrap()).wrap_message(&message);
+    network.with_membership(to, |membership, now| membership.receive(&datagram, now)).unwrap();
 }
 
 #[test]
-fn an_event_from_the_end_of_time_ends_nothing() {
-    let mut network = pool(1, 3);
+fn implausible_lamport_time_is_ignored() {
+    let mut network = converged_pool(1, 3);
     for (id, time) in [(1, u64::MAX), (2, u64::MAX - 1), (3, 0), (4, 1), (4, 1)] {
-        let mut event = event(id);
+        let mut event = deploy_event(id);
         event.lamport_time = time;
-        tell(&mut network, 1, 0, &event);
+        inject_event(&mut network, 1, 0, &event);
     }
-    assert_eq!(ids(&network, 0), [4]);
-    assert_eq!(fire(&mut network, 0, 5), 2);
+    assert_eq!(received_ids(&network, 0), [4]);
+    assert_eq!(fire_event(&mut network, 0, 5), 2);
 }
 
 #[test]
-fn agents_without_user_events_leave_them_out() {
+fn older_agents_ignore_event_items() {
     // They read each item as news, and drop what is none.
-    assert!(News::decode(&event(1).encode()).is_err());
+    assert!(MemberBroadcast::decode(&deploy_event(1).encode()).is_err());
 }

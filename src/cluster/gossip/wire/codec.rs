@@ -6,27 +6,27 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::gossip::identity::MemberIdentity;
-use crate::gossip::wire::Record;
+use crate::gossip::wire::MemberRecord;
 
 /// foca's way to bytes and back.
 pub(in crate::gossip) struct SwimCodec;
 
 /// Why a message of foca is none, or cannot be written.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::gossip) enum CodecFault {
+pub(in crate::gossip) enum SwimCodecError {
     #[error(transparent)]
     Encode(#[from] rmp_serde::encode::Error),
     #[error(transparent)]
     Decode(#[from] rmp_serde::decode::Error),
     #[error("the datagram is full")]
-    Full,
+    DatagramFull,
     #[error("{0} is no kind of message that this version knows")]
-    Kind(u8),
+    MessageParts(u8),
 }
 
 /// A [`Header`] as it travels.
 #[derive(Serialize, Deserialize)]
-struct HeaderFields {
+struct WireHeader {
     #[serde(rename = "f")]
     source: MemberIdentity,
     #[serde(rename = "i")]
@@ -42,32 +42,32 @@ struct HeaderFields {
     other: Option<MemberIdentity>,
 }
 
-/// The part of [`HeaderFields`] that says what a message is, which takes little time to read.
+/// The part of [`WireHeader`] that says what a message is, which takes little time to read.
 #[derive(Deserialize)]
-pub(super) struct KindFields {
+pub(super) struct WireHeaderKind {
     #[serde(rename = "k")]
     pub(super) kind: u8,
     #[serde(rename = "p", default)]
     pub(super) probe: Option<ProbeNumber>,
 }
 
-impl KindFields {
-    pub(super) fn read(message: &[u8]) -> Option<Self> {
+impl WireHeaderKind {
+    pub(super) fn decode(message: &[u8]) -> Option<Self> {
         let mut deserializer = rmp_serde::Deserializer::from_read_ref(message);
         Self::deserialize(&mut deserializer).ok()
     }
 }
 
 impl Codec<MemberIdentity> for SwimCodec {
-    type Error = CodecFault;
+    type Error = SwimCodecError;
 
     fn encode_header(
         &mut self,
         header: &Header<MemberIdentity>,
         out: impl BufMut,
-    ) -> Result<(), CodecFault> {
-        let (kind, probe, other) = kind_of(&header.message);
-        let fields = HeaderFields {
+    ) -> Result<(), SwimCodecError> {
+        let (kind, probe, other) = message_to_parts(&header.message);
+        let fields = WireHeader {
             source: header.src.clone(),
             source_incarnation: header.src_incarnation,
             target: header.dst.clone(),
@@ -75,13 +75,13 @@ impl Codec<MemberIdentity> for SwimCodec {
             probe,
             other: other.cloned(),
         };
-        put(&fields, out)
+        encode_value(&fields, out)
     }
 
-    fn decode_header(&mut self, bytes: impl Buf) -> Result<Header<MemberIdentity>, CodecFault> {
-        let fields: HeaderFields = take(bytes)?;
-        let message = message_of(fields.kind, fields.probe, fields.other)
-            .ok_or(CodecFault::Kind(fields.kind))?;
+    fn decode_header(&mut self, bytes: impl Buf) -> Result<Header<MemberIdentity>, SwimCodecError> {
+        let fields: WireHeader = decode_value(bytes)?;
+        let message = message_from_parts(fields.kind, fields.probe, fields.other)
+            .ok_or(SwimCodecError::MessageParts(fields.kind))?;
         Ok(Header {
             src: fields.source,
             src_incarnation: fields.source_incarnation,
@@ -94,37 +94,37 @@ impl Codec<MemberIdentity> for SwimCodec {
         &mut self,
         member: &foca::Member<MemberIdentity>,
         out: impl BufMut,
-    ) -> Result<(), CodecFault> {
-        put(&Record::new(member), out)
+    ) -> Result<(), SwimCodecError> {
+        encode_value(&MemberRecord::new(member), out)
     }
 
     fn decode_member(
         &mut self,
         bytes: impl Buf,
-    ) -> Result<foca::Member<MemberIdentity>, CodecFault> {
-        Ok(take::<Record>(bytes)?.to_member())
+    ) -> Result<foca::Member<MemberIdentity>, SwimCodecError> {
+        Ok(decode_value::<MemberRecord>(bytes)?.to_swim_member())
     }
 }
 
 /// Writes all of a value, or nothing where there is no room.
-fn put<T: Serialize>(value: &T, mut out: impl BufMut) -> Result<(), CodecFault> {
+fn encode_value<T: Serialize>(value: &T, mut out: impl BufMut) -> Result<(), SwimCodecError> {
     let bytes = rmp_serde::to_vec_named(value)?;
     if out.remaining_mut() < bytes.len() {
-        return Err(CodecFault::Full);
+        return Err(SwimCodecError::DatagramFull);
     }
     out.put_slice(&bytes);
     Ok(())
 }
 
 /// Reads one value, and leaves what follows it.
-fn take<T: DeserializeOwned>(bytes: impl Buf) -> Result<T, CodecFault> {
+fn decode_value<T: DeserializeOwned>(bytes: impl Buf) -> Result<T, SwimCodecError> {
     Ok(rmp_serde::from_read(bytes.reader())?)
 }
 
-type Kind<'a> = (u8, Option<ProbeNumber>, Option<&'a MemberIdentity>);
+type MessageParts<'a> = (u8, Option<ProbeNumber>, Option<&'a MemberIdentity>);
 
 /// The numbers are never used again for another kind.
-fn kind_of(message: &Message<MemberIdentity>) -> Kind<'_> {
+fn message_to_parts(message: &Message<MemberIdentity>) -> MessageParts<'_> {
     match message {
         Message::Ping(probe) => (PING, Some(*probe), None),
         Message::Ack(probe) => (ACK, Some(*probe), None),
@@ -140,7 +140,7 @@ fn kind_of(message: &Message<MemberIdentity>) -> Kind<'_> {
     }
 }
 
-fn message_of(
+fn message_from_parts(
     kind: u8,
     probe: Option<ProbeNumber>,
     other: Option<MemberIdentity>,

@@ -9,7 +9,7 @@ use crate::gossip::wire::datagram::DATAGRAM_BYTES_MAX;
 ///
 /// It has neither the field `n` of news nor the field `e` of user events: agents that know only those leave it out.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(in crate::gossip) struct CoordinateItem {
+pub(in crate::gossip) struct WireCoordinate {
     #[serde(rename = "v")]
     vec: [f32; COORDINATE_DIMENSIONS],
     #[serde(rename = "r")]
@@ -20,12 +20,12 @@ pub(in crate::gossip) struct CoordinateItem {
     height: f32,
 }
 
-impl CoordinateItem {
+impl WireCoordinate {
     #[expect(clippy::cast_possible_truncation, reason = "nobody measures as exactly")]
     pub(in crate::gossip) fn new(coordinate: &Coordinate) -> Self {
         let CoordinateValues { vec, error, adjustment, height } = coordinate.values();
         Self {
-            vec: vec.map(|part| part as f32),
+            vec: vec.map(|component| component as f32),
             error: error as f32,
             adjustment: adjustment as f32,
             height: height as f32,
@@ -34,13 +34,13 @@ impl CoordinateItem {
 
     /// The coordinate; nothing where a number is not finite.
     pub(in crate::gossip) fn to_coordinate(&self) -> Option<Coordinate> {
-        let numbers = CoordinateValues {
+        let values = CoordinateValues {
             vec: self.vec.map(f64::from),
             error: f64::from(self.error),
             adjustment: f64::from(self.adjustment),
             height: f64::from(self.height),
         };
-        Coordinate::new(&numbers).ok()
+        Coordinate::new(&values).ok()
     }
 
     /// Adds it to a datagram, if there is room.

@@ -6,57 +6,57 @@ use lictor_base::model::limits::GOSSIP_DATAGRAM_BYTES_MAX;
 use lictor_base::model::name::Datacenter;
 
 use crate::gossip::identity::MemberIdentity;
-use crate::gossip::wire::Record;
-use crate::gossip::wire::codec::{ACK, CodecFault, KindFields, PING, SwimCodec};
-use crate::gossip::wire::coordinate::CoordinateItem;
-use crate::gossip::wire::event::EventItem;
-use crate::gossip::wire::news::News;
-use crate::gossip::wire::version::{self, VERSION_BYTE, VersionFault};
+use crate::gossip::wire::MemberRecord;
+use crate::gossip::wire::broadcast::MemberBroadcast;
+use crate::gossip::wire::codec::{ACK, PING, SwimCodec, SwimCodecError, WireHeaderKind};
+use crate::gossip::wire::coordinate::WireCoordinate;
+use crate::gossip::wire::event::WireUserEvent;
+use crate::gossip::wire::version::{self, VERSION_BYTE, WireFormatError};
 
 /// A datagram that was read whole.
-pub(in crate::gossip) struct Datagram<'a> {
+pub(in crate::gossip) struct GossipDatagram<'a> {
     pub(in crate::gossip) source: MemberIdentity,
     /// What it says of other members.
-    pub(in crate::gossip) updates: Vec<Record>,
-    pub(in crate::gossip) news: Vec<News>,
-    pub(in crate::gossip) events: Vec<EventItem>,
+    pub(in crate::gossip) updates: Vec<MemberRecord>,
+    pub(in crate::gossip) broadcasts: Vec<MemberBroadcast>,
+    pub(in crate::gossip) events: Vec<WireUserEvent>,
     /// Its sender takes this agent for dead.
-    pub(in crate::gossip) is_refusal: bool,
+    pub(in crate::gossip) is_turn_undead: bool,
     /// It is the reply to a direct probe.
     pub(in crate::gossip) is_ack: bool,
     /// Where its sender is.
-    pub(in crate::gossip) coordinate: Option<CoordinateItem>,
+    pub(in crate::gossip) coordinate: Option<WireCoordinate>,
     /// The part that foca reads: all but the items.
     pub(in crate::gossip) message: &'a [u8],
 }
 
 /// Tells the pools of datacenters apart: the checksum of the name, since each datagram carries it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::gossip) struct Mark(u32);
+pub(in crate::gossip) struct DatacenterHash(u32);
 
 /// Why a datagram does not count.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::gossip) enum DatagramFault {
+pub(in crate::gossip) enum DatagramError {
     #[error(transparent)]
-    Version(#[from] VersionFault),
+    Version(#[from] WireFormatError),
     #[error("its sender belongs to another datacenter")]
-    Datacenter,
+    WrongDatacenter,
     #[error("it is damaged")]
-    Damaged(#[from] CodecFault),
+    Malformed(#[from] SwimCodecError),
     #[error("this agent knows as many members as it can")]
     TooManyMembers,
     #[error("it makes no sense here")]
     Rejected(#[from] foca::Error),
 }
 
-impl Mark {
+impl DatacenterHash {
     pub(in crate::gossip) fn new(datacenter: &Datacenter) -> Self {
         Self(crc32fast::hash(datacenter.folded().as_bytes()))
     }
 
     /// A message of foca as a datagram.
-    pub(in crate::gossip) fn wrap(self, message: &[u8]) -> Vec<u8> {
-        let mut datagram = Vec::with_capacity(HEAD_BYTES + message.len());
+    pub(in crate::gossip) fn wrap_message(self, message: &[u8]) -> Vec<u8> {
+        let mut datagram = Vec::with_capacity(HEADER_BYTES + message.len());
         datagram.push(VERSION_BYTE);
         datagram.extend_from_slice(&self.0.to_be_bytes());
         datagram.extend_from_slice(message);
@@ -64,13 +64,17 @@ impl Mark {
     }
 }
 
-impl<'a> Datagram<'a> {
-    pub(in crate::gossip) fn read(bytes: &'a [u8], mark: Mark) -> Result<Self, DatagramFault> {
-        let (version, bytes) = bytes.split_first().ok_or(VersionFault::Foreign)?;
-        version::check(*version)?;
-        let (theirs, message) = bytes.split_first_chunk().ok_or(VersionFault::Foreign)?;
-        if *theirs != mark.0.to_be_bytes() {
-            return Err(DatagramFault::Datacenter);
+impl<'a> GossipDatagram<'a> {
+    pub(in crate::gossip) fn decode(
+        bytes: &'a [u8],
+        datacenter_hash: DatacenterHash,
+    ) -> Result<Self, DatagramError> {
+        let (version, bytes) = bytes.split_first().ok_or(WireFormatError::UnknownProtocol)?;
+        version::check_version_byte(*version)?;
+        let (sender_hash, message) =
+            bytes.split_first_chunk().ok_or(WireFormatError::UnknownProtocol)?;
+        if *sender_hash != datacenter_hash.0.to_be_bytes() {
+            return Err(DatagramError::WrongDatacenter);
         }
         let mut rest = message;
         let header = SwimCodec.decode_header(&mut rest)?;
@@ -78,33 +82,33 @@ impl<'a> Datagram<'a> {
         if header.message != Message::Broadcast {
             let count = rest.try_get_u16().unwrap_or(0);
             for _ in 0..count {
-                updates.push(Record::new(&SwimCodec.decode_member(&mut rest)?));
+                updates.push(MemberRecord::new(&SwimCodec.decode_member(&mut rest)?));
             }
         }
         let message = message.get(..message.len() - rest.len()).unwrap_or_default();
         let mut datagram = Self {
-            is_refusal: header.message == Message::TurnUndead,
+            is_turn_undead: header.message == Message::TurnUndead,
             is_ack: matches!(header.message, Message::Ack(_)),
             source: header.src,
             updates,
-            news: Vec::new(),
+            broadcasts: Vec::new(),
             events: Vec::new(),
             coordinate: None,
             message,
         };
-        datagram.read_items(rest);
+        datagram.decode_items(rest);
         Ok(datagram)
     }
 
     /// Reads what follows a message: items behind their length. One that this version cannot read is left out.
-    fn read_items(&mut self, mut bytes: &[u8]) {
+    fn decode_items(&mut self, mut bytes: &[u8]) {
         while let Ok(length) = bytes.try_get_u16() {
             let Some((item, rest)) = bytes.split_at_checked(usize::from(length)) else { break };
-            if let Ok(item) = News::decode(item) {
-                self.news.push(item);
-            } else if let Ok(item) = EventItem::decode(item) {
+            if let Ok(item) = MemberBroadcast::decode(item) {
+                self.broadcasts.push(item);
+            } else if let Ok(item) = WireUserEvent::decode(item) {
                 self.events.push(item);
-            } else if let Ok(item) = CoordinateItem::decode(item) {
+            } else if let Ok(item) = WireCoordinate::decode(item) {
                 self.coordinate = Some(item);
             }
             bytes = rest;
@@ -114,18 +118,18 @@ impl<'a> Datagram<'a> {
 
 /// A direct probe, or the answer to one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::gossip) enum ProbeStep {
+pub(in crate::gossip) enum ProbeMessage {
     Ping(ProbeNumber),
     Ack(ProbeNumber),
 }
 
-impl ProbeStep {
+impl ProbeMessage {
     /// What a datagram of the pool is, if it is one of these.
-    pub(in crate::gossip) fn of(datagram: &[u8]) -> Option<Self> {
-        match KindFields::read(datagram.get(HEAD_BYTES..)?)? {
-            KindFields { kind: PING, probe: Some(number) } => Some(Self::Ping(number)),
-            KindFields { kind: ACK, probe: Some(number) } => Some(Self::Ack(number)),
-            KindFields { .. } => None,
+    pub(in crate::gossip) fn from_datagram(datagram: &[u8]) -> Option<Self> {
+        match WireHeaderKind::decode(datagram.get(HEADER_BYTES..)?)? {
+            WireHeaderKind { kind: PING, probe: Some(number) } => Some(Self::Ping(number)),
+            WireHeaderKind { kind: ACK, probe: Some(number) } => Some(Self::Ack(number)),
+            WireHeaderKind { .. } => None,
         }
     }
 }
@@ -133,19 +137,21 @@ impl ProbeStep {
 /// Reads a datagram of whatever datacenter it names; whether it is one.
 #[doc(hidden)]
 #[must_use]
-pub fn read_datagram(bytes: &[u8]) -> bool {
-    let mark = bytes.get(1..).and_then(|rest| rest.first_chunk());
-    mark.is_some_and(|mark| Datagram::read(bytes, Mark(u32::from_be_bytes(*mark))).is_ok())
+pub fn is_valid_datagram(bytes: &[u8]) -> bool {
+    let datacenter_hash = bytes.get(1..).and_then(|rest| rest.first_chunk());
+    datacenter_hash.is_some_and(|datacenter_hash| {
+        GossipDatagram::decode(bytes, DatacenterHash(u32::from_be_bytes(*datacenter_hash))).is_ok()
+    })
 }
 
 /// Bytes before foca's message.
-const HEAD_BYTES: usize = 5;
+const HEADER_BYTES: usize = 5;
 
 /// Bytes that encryption adds to a datagram: a nonce and an authentication tag.
-const SEAL_BYTES: usize = 28;
+const ENCRYPTION_OVERHEAD_BYTES: usize = 28;
 
 /// A datagram before it is encrypted, in bytes.
-pub(super) const DATAGRAM_BYTES_MAX: usize = GOSSIP_DATAGRAM_BYTES_MAX - SEAL_BYTES;
+pub(super) const DATAGRAM_BYTES_MAX: usize = GOSSIP_DATAGRAM_BYTES_MAX - ENCRYPTION_OVERHEAD_BYTES;
 
 /// What foca may put into one message, in bytes.
-pub(in crate::gossip) const MESSAGE_BYTES_MAX: usize = DATAGRAM_BYTES_MAX - HEAD_BYTES;
+pub(in crate::gossip) const MESSAGE_BYTES_MAX: usize = DATAGRAM_BYTES_MAX - HEADER_BYTES;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 ///
 /// It has no field `n`, without which agents of versions before user events drop an item.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::gossip) struct EventItem {
+pub(in crate::gossip) struct WireUserEvent {
     #[serde(rename = "e")]
     pub(in crate::gossip) id: u128,
     #[serde(rename = "c")]
@@ -25,24 +25,24 @@ pub(in crate::gossip) struct EventItem {
     tag: String,
 }
 
-impl EventItem {
+impl WireUserEvent {
     pub(in crate::gossip) fn new(event: &UserEvent) -> Self {
-        let UserEvent { id, name, payload, filter: audience, lamport_time } = event;
+        let UserEvent { id, name, payload, filter, lamport_time } = event;
         Self {
             id: *id,
             lamport_time: *lamport_time,
             name: name.clone(),
             payload: Bytes::copy_from_slice(payload),
-            node: audience.node().to_owned(),
-            service: audience.service().to_owned(),
-            tag: audience.tag().to_owned(),
+            node: filter.node().to_owned(),
+            service: filter.service().to_owned(),
+            tag: filter.tag().to_owned(),
         }
     }
 
     /// The event, with its conditions compiled, which may take milliseconds.
     pub(in crate::gossip) fn to_event(&self) -> Result<UserEvent, EventError> {
-        let audience = EventFilter::new(&self.node, &self.service, &self.tag)?;
-        let event = UserEvent::new(self.id, &self.name, self.payload.to_vec(), audience)?;
+        let filter = EventFilter::new(&self.node, &self.service, &self.tag)?;
+        let event = UserEvent::new(self.id, &self.name, self.payload.to_vec(), filter)?;
         Ok(UserEvent { lamport_time: self.lamport_time, ..event })
     }
 

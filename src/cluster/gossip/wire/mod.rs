@@ -18,7 +18,7 @@ mod datagram;
 
 mod frame;
 
-mod news;
+mod broadcast;
 
 mod event;
 
@@ -31,25 +31,27 @@ use foca::{Incarnation, State};
 use serde::{Deserialize, Serialize};
 
 use crate::gossip::identity::MemberIdentity;
+pub(in crate::gossip) use crate::gossip::wire::broadcast::{BroadcastClassifier, MemberBroadcast};
 pub(in crate::gossip) use crate::gossip::wire::codec::SwimCodec;
-pub(in crate::gossip) use crate::gossip::wire::coordinate::CoordinateItem;
+pub(in crate::gossip) use crate::gossip::wire::coordinate::WireCoordinate;
 #[doc(hidden)]
-pub use crate::gossip::wire::datagram::read_datagram;
+pub use crate::gossip::wire::datagram::is_valid_datagram;
 pub(in crate::gossip) use crate::gossip::wire::datagram::{
-    Datagram, DatagramFault, MESSAGE_BYTES_MAX, Mark, ProbeStep,
+    DatacenterHash, DatagramError, GossipDatagram, MESSAGE_BYTES_MAX, ProbeMessage,
 };
-pub(in crate::gossip) use crate::gossip::wire::event::EventItem;
+pub(in crate::gossip) use crate::gossip::wire::event::WireUserEvent;
 #[doc(hidden)]
-pub use crate::gossip::wire::frame::rewrite_frame;
+pub use crate::gossip::wire::frame::reencode_frame;
 pub(in crate::gossip) use crate::gossip::wire::frame::{
-    FrameFault, StatePart, Wanted, read, write,
+    FrameError, MemberFilter, StreamFrame, read_frame, write_frame,
 };
-pub(in crate::gossip) use crate::gossip::wire::news::{News, NewsKeys};
-pub(in crate::gossip) use crate::gossip::wire::version::{SEALED_BYTE, VERSION_BYTE, VersionFault};
+pub(in crate::gossip) use crate::gossip::wire::version::{
+    ENCRYPTED_BYTE, VERSION_BYTE, WireFormatError,
+};
 
 /// What one agent knows of a member. In datagrams only the first three fields travel.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(in crate::gossip) struct Record {
+pub(in crate::gossip) struct MemberRecord {
     #[serde(rename = "m")]
     pub(in crate::gossip) identity: MemberIdentity,
     #[serde(rename = "i")]
@@ -57,13 +59,13 @@ pub(in crate::gossip) struct Record {
     #[serde(rename = "s", with = "state_number")]
     pub(in crate::gossip) state: State,
     #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
-    pub(in crate::gossip) tags: Option<Tags>,
+    pub(in crate::gossip) tags: Option<VersionedTags>,
     /// The last generation of this member that said it leaves.
     #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) left: Option<u64>,
     /// Seconds until a member that is down is forgotten.
     #[serde(rename = "f", default, skip_serializing_if = "Option::is_none")]
-    pub(in crate::gossip) forgotten_in_secs: Option<u64>,
+    pub(in crate::gossip) reap_in_secs: Option<u64>,
     /// Lamport's time of user events, as the agent has it that speaks of itself.
     #[serde(rename = "e", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) event_time: Option<u64>,
@@ -71,14 +73,14 @@ pub(in crate::gossip) struct Record {
 
 /// What a member says of itself. The newest version counts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::gossip) struct Tags {
+pub(in crate::gossip) struct VersionedTags {
     #[serde(rename = "v")]
     pub(in crate::gossip) version: u64,
     #[serde(rename = "t")]
     pub(in crate::gossip) values: Arc<BTreeMap<String, String>>,
 }
 
-impl Record {
+impl MemberRecord {
     /// What SWIM alone knows.
     pub(in crate::gossip) fn new(member: &foca::Member<MemberIdentity>) -> Self {
         let (identity, incarnation, state) =
@@ -89,7 +91,7 @@ impl Record {
             state,
             tags: None,
             left: None,
-            forgotten_in_secs: None,
+            reap_in_secs: None,
             event_time: None,
         }
     }
@@ -99,7 +101,7 @@ impl Record {
     }
 
     /// What SWIM is to know.
-    pub(in crate::gossip) fn to_member(&self) -> foca::Member<MemberIdentity> {
+    pub(in crate::gossip) fn to_swim_member(&self) -> foca::Member<MemberIdentity> {
         foca::Member::new(self.identity.clone(), self.incarnation, self.state)
     }
 }

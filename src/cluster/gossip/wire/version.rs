@@ -4,30 +4,32 @@
 
 /// Why a datagram or a frame cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(in crate::gossip) enum VersionFault {
+pub(in crate::gossip) enum WireFormatError {
     #[error("the other agent speaks version {0} of the protocol, and this one version {VERSION}")]
-    Other(u8),
+    UnsupportedVersion(u8),
     #[error("it seems to come from an agent of Consul, which cannot be in one pool with this one")]
-    Consul,
+    ConsulProtocol,
     #[error("it is no message between agents")]
-    Foreign,
+    UnknownProtocol,
     #[error("it is encrypted, and this agent has no key: set `encrypt`")]
-    Sealed,
+    MissingKey,
     #[error(
         "it is not encrypted, and this agent accepts only what is (`encrypt`, `encrypt_verify_incoming`)"
     )]
-    Plain,
+    Unencrypted,
     #[error("it is encrypted with another key than this agent has (`encrypt`)")]
-    Key,
+    WrongKey,
 }
 
 /// Checks the first byte.
-pub(super) fn check(byte: u8) -> Result<(), VersionFault> {
+pub(super) fn check_version_byte(byte: u8) -> Result<(), WireFormatError> {
     match byte {
         VERSION_BYTE => Ok(()),
-        VERSIONS_BEGIN..=VERSIONS_END => Err(VersionFault::Other(byte - VERSIONS_BEGIN)),
-        ..=CONSUL_KINDS_END | CONSUL_LABEL => Err(VersionFault::Consul),
-        _ => Err(VersionFault::Foreign),
+        VERSIONS_BEGIN..=VERSIONS_END => {
+            Err(WireFormatError::UnsupportedVersion(byte - VERSIONS_BEGIN))
+        }
+        ..=CONSUL_KINDS_END | CONSUL_LABEL => Err(WireFormatError::ConsulProtocol),
+        _ => Err(WireFormatError::UnknownProtocol),
     }
 }
 
@@ -38,7 +40,7 @@ const VERSION: u8 = 1;
 pub(in crate::gossip) const VERSION_BYTE: u8 = VERSIONS_BEGIN + VERSION;
 
 /// What encrypted ones begin with.
-pub(in crate::gossip) const SEALED_BYTE: u8 = VERSIONS_BEGIN + 2;
+pub(in crate::gossip) const ENCRYPTED_BYTE: u8 = VERSIONS_BEGIN + 2;
 
 const VERSIONS_BEGIN: u8 = 0x80;
 

@@ -9,12 +9,12 @@ use lictor_base::model::time::Now;
 use lictor_state::catalog::command::CheckRegistration;
 use lictor_state::catalog::{Command, View};
 
-use crate::leader::reconcile::{serf_health, state_health};
+use crate::leader::reconcile::{register_health_check, serf_health_check};
 
 /// When the copies were last brought up to date, and Commands for those that do not say so yet; nothing while the copier
 /// works. The copies stay, and keep their health.
 #[must_use]
-pub fn date_copies(view: &View, now: Now) -> Option<(Now, Vec<Command>)> {
+pub fn mark_stale_copies(view: &View, now: Now) -> Option<(Now, Vec<Command>)> {
     let lock = view.kv_pair(IMPORT_LOCK_KEY)?;
     let updated = Now(lock.flags);
     if lock.session.is_some() && now.since(updated) < SILENCE_MAX {
@@ -24,9 +24,9 @@ pub fn date_copies(view: &View, now: Now) -> Option<(Now, Vec<Command>)> {
     let checks = view.nodes().filter_map(|entry| entry.checks.get(IMPORTED_CHECK_ID));
     let commands = checks.filter(|check| check.output != output).filter_map(|check| {
         let (id, name) = (check.id.clone(), check.name.clone());
-        Some(state_health(
+        Some(register_health_check(
             &check.node,
-            CheckRegistration { id, name, ..serf_health(check.status, &output).ok()? },
+            CheckRegistration { id, name, ..serf_health_check(check.status, &output).ok()? },
         ))
     });
     Some((updated, commands.collect::<Vec<_>>())).filter(|(_, commands)| !commands.is_empty())

@@ -1,6 +1,6 @@
 //! Who is alive × what the catalog says → Commands.
 
-mod forgotten;
+mod orphans;
 
 mod copies;
 
@@ -19,20 +19,20 @@ use lictor_state::catalog::command::{
 use lictor_state::catalog::state::NodeEntry;
 use lictor_state::catalog::{Command, View};
 
-use crate::leader::is_here;
-pub use crate::leader::reconcile::copies::date_copies;
-pub use crate::leader::reconcile::forgotten::remove_forgotten;
+use crate::leader::is_in_datacenter;
+pub use crate::leader::reconcile::copies::mark_stale_copies;
+pub use crate::leader::reconcile::orphans::reap_orphaned_nodes;
 
 /// What the catalog has to be told so that it agrees with who is alive. To be proposed in this order.
 #[must_use]
 pub fn reconcile(view: &View, members: &[Member], datacenter: &Datacenter) -> Vec<Command> {
     let mut commands = Vec::new();
-    for member in members.iter().filter(|member| is_here(member, datacenter)) {
+    for member in members.iter().filter(|member| is_in_datacenter(member, datacenter)) {
         let entry = view.node(member.name.folded()).map(AsRef::as_ref);
         match member.status {
-            MemberStatus::Alive => welcome(member, entry, &mut commands),
+            MemberStatus::Alive => reconcile_alive_member(member, entry, &mut commands),
             MemberStatus::Failed => mark_failed(member, entry, &mut commands),
-            MemberStatus::Left if entry.is_some() => commands.push(remove_node(&member.name)),
+            MemberStatus::Left if entry.is_some() => commands.push(deregister_node(&member.name)),
             // Somebody who is leaving still answers; what a Left one had is gone already.
             MemberStatus::Leaving | MemberStatus::Left => {}
         }
@@ -40,10 +40,12 @@ pub fn reconcile(view: &View, members: &[Member], datacenter: &Datacenter) -> Ve
     commands
 }
 
-fn welcome(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Command>) {
-    let Ok(alive) = serf_health(HealthStatus::Passing, "Agent alive and reachable") else { return };
+fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Command>) {
+    let Ok(alive) = serf_health_check(HealthStatus::Passing, "Agent alive and reachable") else {
+        return;
+    };
     let id = member.tags.get("id").map(String::as_str).unwrap_or_default();
-    let mut machine = entry.is_none().then(|| machine_of(member, id));
+    let mut node_info = entry.is_none().then(|| node_attributes(member, id));
     if let Some(entry) = entry
         && !id.is_empty()
         && !entry.node.id.is_empty()
@@ -52,11 +54,11 @@ fn welcome(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Comman
         // The gossip knows one machine of this name, so its old owner is gone. The catalog gives a name
         // away only while its owner is not alive, so that has to be said first.
         mark_failed(member, Some(entry), commands);
-        machine = Some(machine_of(member, id));
+        node_info = Some(node_attributes(member, id));
     }
     let service = consul_service(member);
-    let before = entry.and_then(|entry| entry.services.get(CONSUL));
-    let is_same = match (&service, before) {
+    let before = entry.and_then(|entry| entry.services.get(CONSUL_SERVICE));
+    let is_service_current = match (&service, before) {
         (None, _) => true,
         (Some(_), None) => false,
         // Its agent states a service of this id: two writers would change it back and forth.
@@ -68,17 +70,18 @@ fn welcome(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Comman
         }
     };
     // The same of its check.
-    let says_so = |entry: &NodeEntry| {
-        let is_agents = entry.checks.get(&alive.id).is_some_and(|check| !check.is_leader_managed());
-        is_agents || has_check(entry, &alive)
+    let has_alive_check = |entry: &NodeEntry| {
+        let is_agent_owned =
+            entry.checks.get(&alive.id).is_some_and(|check| !check.is_leader_managed());
+        is_agent_owned || has_matching_check(entry, &alive)
     };
-    let is_known = machine.is_none() && entry.is_some_and(says_so);
-    if !is_known || !is_same {
+    let is_node_current = node_info.is_none() && entry.is_some_and(has_alive_check);
+    if !is_node_current || !is_service_current {
         let registration = Box::new(Registration {
             node: member.name.clone(),
-            node_info: machine,
-            service: service.clone().filter(|_| !is_same),
-            checks: if is_known { Vec::new() } else { vec![alive] },
+            node_info,
+            service: service.clone().filter(|_| !is_service_current),
+            checks: if is_node_current { Vec::new() } else { vec![alive] },
         });
         // A node that is unknown here may have registered itself since: its own word counts.
         let is_new = entry.is_none();
@@ -95,16 +98,17 @@ fn welcome(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Comman
 fn mark_failed(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Command>) {
     // Nobody has to be told that a node which is not there does not answer.
     let Some(entry) = entry else { return };
-    let Ok(failed) = serf_health(HealthStatus::Critical, "Agent not live or unreachable") else {
+    let Ok(failed) = serf_health_check(HealthStatus::Critical, "Agent not live or unreachable")
+    else {
         return;
     };
-    if !has_check(entry, &failed) {
-        commands.push(state_health(&member.name, failed));
+    if !has_matching_check(entry, &failed) {
+        commands.push(register_health_check(&member.name, failed));
     }
 }
 
 /// Puts the check in place that says whether a node's agent is alive.
-fn state_health(node: &NodeName, health: CheckRegistration) -> Command {
+fn register_health_check(node: &NodeName, health: CheckRegistration) -> Command {
     Command::Register(Box::new(Registration {
         node: node.clone(),
         node_info: None,
@@ -113,13 +117,13 @@ fn state_health(node: &NodeName, health: CheckRegistration) -> Command {
     }))
 }
 
-fn remove_node(node: &NodeName) -> Command {
+fn deregister_node(node: &NodeName) -> Command {
     let target = DeregistrationTarget::Node;
     Command::Deregister(Deregistration { node: node.clone(), target })
 }
 
 /// As much of a machine as the gossip knows; the rest comes from its agent.
-fn machine_of(member: &Member, id: &str) -> NodeAttributes {
+fn node_attributes(member: &Member, id: &str) -> NodeAttributes {
     NodeAttributes {
         id: id.to_owned(),
         address: Address::Ip(member.address),
@@ -140,21 +144,21 @@ fn consul_service(member: &Member) -> Option<Service> {
     meta.insert("non_voter".to_owned(), is_non_voter.to_string());
     // `build` is `VERSION:BUILD_REVISION`.
     let version = tag("build").and_then(|build| build.split(':').next().map(str::to_owned));
-    let numbers = [
+    let versions = [
         ("version", version),
         ("raft_version", tag("raft_vsn")),
         ("serf_protocol_current", tag("vsn")),
         ("serf_protocol_min", tag("vsn_min")),
         ("serf_protocol_max", tag("vsn_max")),
     ];
-    for (key, value) in numbers {
+    for (key, value) in versions {
         if let Some(value) = value {
             meta.insert(key.to_owned(), value);
         }
     }
     Some(Service {
-        id: ServiceId::new(CONSUL).ok()?,
-        name: ServiceName::new(CONSUL).ok()?,
+        id: ServiceId::new(CONSUL_SERVICE).ok()?,
+        name: ServiceName::new(CONSUL_SERVICE).ok()?,
         tags: Vec::new(),
         address: None,
         tagged_addresses: BTreeMap::new(),
@@ -168,7 +172,7 @@ fn consul_service(member: &Member) -> Option<Service> {
     })
 }
 
-fn serf_health(status: HealthStatus, output: &str) -> Result<CheckRegistration, NameError> {
+fn serf_health_check(status: HealthStatus, output: &str) -> Result<CheckRegistration, NameError> {
     Ok(CheckRegistration {
         id: CheckId::new(SERF_HEALTH)?,
         name: "Serf Health Status".to_owned(),
@@ -181,14 +185,14 @@ fn serf_health(status: HealthStatus, output: &str) -> Result<CheckRegistration, 
     })
 }
 
-fn has_check(entry: &NodeEntry, state: &CheckRegistration) -> bool {
+fn has_matching_check(entry: &NodeEntry, state: &CheckRegistration) -> bool {
     entry.checks.get(&state.id).is_some_and(|check| {
         check.status == state.status && check.output == state.output && check.name == state.name
     })
 }
 
 /// The id and name of the service that servers have.
-const CONSUL: &str = "consul";
+const CONSUL_SERVICE: &str = "consul";
 
 #[cfg(test)]
 mod tests;

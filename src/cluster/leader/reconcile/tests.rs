@@ -16,21 +16,21 @@ use lictor_state::catalog::command::{
 };
 use lictor_state::catalog::{Catalog, Command, Reply, View, apply, backup};
 
-use super::forgotten::POOL_KNOWN_AFTER;
-use super::{reconcile, remove_forgotten};
+use super::orphans::POOL_CONVERGED_AFTER;
+use super::{reap_orphaned_nodes, reconcile};
 
-fn node(name: &str) -> NodeName {
+fn node_name(name: &str) -> NodeName {
     NodeName::new(name).unwrap()
 }
 
 fn member(name: &str, status: MemberStatus, tags: &[(&str, &str)]) -> Member {
     let tags = tags.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
     let address = "10.0.0.1".parse().unwrap();
-    Member { name: node(name), address, port: 8301, tags: Arc::new(tags.collect()), status }
+    Member { name: node_name(name), address, port: 8301, tags: Arc::new(tags.collect()), status }
 }
 
 /// A server as Consul 1.8.7 describes itself.
-fn server(name: &str, status: MemberStatus) -> Member {
+fn server_member(name: &str, status: MemberStatus) -> Member {
     let tags = [
         ("role", "consul"),
         ("dc", "dc1"),
@@ -43,11 +43,11 @@ fn server(name: &str, status: MemberStatus) -> Member {
     member(name, status, &tags)
 }
 
-fn client(name: &str, status: MemberStatus) -> Member {
+fn client_member(name: &str, status: MemberStatus) -> Member {
     member(name, status, &[("role", "node"), ("dc", "dc1"), ("id", name)])
 }
 
-fn register(catalog: &mut Catalog, name: &str, id: &str, checks: &[&str]) {
+fn register_node(catalog: &mut Catalog, name: &str, id: &str, checks: &[&str]) {
     let checks = checks.iter().map(|id| CheckRegistration {
         id: CheckId::new(id).unwrap(),
         name: "Serf Health Status".to_owned(),
@@ -59,7 +59,7 @@ fn register(catalog: &mut Catalog, name: &str, id: &str, checks: &[&str]) {
         definition: None,
     });
     let registration = Registration {
-        node: node(name),
+        node: node_name(name),
         node_info: Some(NodeAttributes {
             id: id.to_owned(),
             address: Address::new("10.9.9.9").unwrap(),
@@ -69,11 +69,11 @@ fn register(catalog: &mut Catalog, name: &str, id: &str, checks: &[&str]) {
         service: None,
         checks: checks.collect(),
     };
-    tell(catalog, &[Command::Register(Box::new(registration))]);
+    apply_all(catalog, &[Command::Register(Box::new(registration))]);
 }
 
 /// Applies Commands; none may be refused.
-fn tell(catalog: &mut Catalog, commands: &[Command]) {
+fn apply_all(catalog: &mut Catalog, commands: &[Command]) {
     for command in commands {
         let revision = Revision(catalog.tables().applied.0 + 1);
         let (reply, _) = apply::apply(catalog, revision, Now(0), command);
@@ -82,15 +82,16 @@ fn tell(catalog: &mut Catalog, commands: &[Command]) {
     assert_eq!(catalog.audit(), Vec::<String>::new());
 }
 
-fn show(command: &Command) -> String {
+fn format_command(command: &Command) -> String {
     match command {
         Command::Register(registration) | Command::Welcome(registration) => {
-            let Registration { node, node_info: machine, service, checks } = &**registration;
-            let machine = machine.as_ref().map(|m| format!(" machine {:?} {}", m.id, m.address));
+            let Registration { node, node_info, service, checks } = &**registration;
+            let node_info =
+                node_info.as_ref().map(|m| format!(" machine {:?} {}", m.id, m.address));
             let service = service.as_ref().map(|s| format!(" {}:{} {:?}", s.name, s.port, s.meta));
             let checks: Vec<_> = checks.iter().map(|c| format!(" {} {}", c.id, c.status)).collect();
-            let (machine, service) = (machine.unwrap_or_default(), service.unwrap_or_default());
-            format!("register {node}{machine}{service}{}", checks.concat())
+            let (node_info, service) = (node_info.unwrap_or_default(), service.unwrap_or_default());
+            format!("register {node}{node_info}{service}{}", checks.concat())
         }
         Command::Deregister(Deregistration { node, target }) => match target {
             DeregistrationTarget::Node => format!("deregister {node}"),
@@ -102,11 +103,11 @@ fn show(command: &Command) -> String {
 }
 
 /// What a catalog is told about members; once that is done, it has to be told nothing more.
-fn check(catalog: &mut Catalog, members: &[Member], expected: &Expect) {
+fn check_reconcile(catalog: &mut Catalog, members: &[Member], expected: &Expect) {
     let datacenter = Datacenter::new("DC1").unwrap();
     let commands = reconcile(&View::new(catalog.clone()), members, &datacenter);
-    let lines: Vec<String> = commands.iter().map(show).collect();
-    tell(catalog, &commands);
+    let lines: Vec<String> = commands.iter().map(format_command).collect();
+    apply_all(catalog, &commands);
     let left = reconcile(&View::new(catalog.clone()), members, &datacenter);
     assert_eq!(left, Vec::new(), "told, but still different");
     expected.assert_eq(&lines.join("\n"));
@@ -114,11 +115,11 @@ fn check(catalog: &mut Catalog, members: &[Member], expected: &Expect) {
 
 #[test]
 fn live_member_is_registered() {
-    check(
+    check_reconcile(
         &mut Catalog::default(),
         &[
-            server("s", MemberStatus::Alive),
-            client("c", MemberStatus::Alive),
+            server_member("s", MemberStatus::Alive),
+            client_member("c", MemberStatus::Alive),
             member("far", MemberStatus::Alive, &[("dc", "dc2")]),
         ],
         &expect![[r#"
@@ -128,12 +129,12 @@ fn live_member_is_registered() {
 }
 
 #[test]
-fn what_an_agent_says_of_its_machine_stays() {
+fn agent_registered_node_attributes_are_preserved() {
     let mut catalog = Catalog::default();
-    register(&mut catalog, "C", "c", &[]);
-    check(
+    register_node(&mut catalog, "C", "c", &[]);
+    check_reconcile(
         &mut catalog,
-        &[client("c", MemberStatus::Alive)],
+        &[client_member("c", MemberStatus::Alive)],
         &expect!["register c serfHealth passing"],
     );
     let entry = catalog.node("c").unwrap();
@@ -142,44 +143,45 @@ fn what_an_agent_says_of_its_machine_stays() {
 }
 
 #[test]
-fn what_an_agent_says_of_its_machine_counts_even_if_it_comes_a_moment_earlier() {
+fn concurrent_agent_registration_is_not_overwritten() {
     let mut catalog = Catalog::default();
     let (members, datacenter) =
-        ([client("c", MemberStatus::Alive)], Datacenter::new("dc1").unwrap());
+        ([client_member("c", MemberStatus::Alive)], Datacenter::new("dc1").unwrap());
     let late = reconcile(&View::new(catalog.clone()), &members, &datacenter);
-    register(&mut catalog, "c", "c", &[]);
-    tell(&mut catalog, &late);
+    register_node(&mut catalog, "c", "c", &[]);
+    apply_all(&mut catalog, &late);
     assert_eq!(catalog.node("c").unwrap().node.address.to_string(), "10.9.9.9");
 }
 
 #[test]
-fn failing_and_coming_back_only_turn_serf_health() {
+fn failure_and_recovery_change_only_serf_health() {
     let mut catalog = Catalog::default();
-    let alive = [client("c", MemberStatus::Alive), server("s", MemberStatus::Alive)];
-    let failed = [client("c", MemberStatus::Failed), server("s", MemberStatus::Alive)];
+    let alive = [client_member("c", MemberStatus::Alive), server_member("s", MemberStatus::Alive)];
+    let failed =
+        [client_member("c", MemberStatus::Failed), server_member("s", MemberStatus::Alive)];
     let datacenter = Datacenter::new("dc1").unwrap();
     let commands = reconcile(&View::new(catalog.clone()), &alive, &datacenter);
-    tell(&mut catalog, &commands);
-    check(&mut catalog, &failed, &expect!["register c serfHealth critical"]);
+    apply_all(&mut catalog, &commands);
+    check_reconcile(&mut catalog, &failed, &expect!["register c serfHealth critical"]);
     let output = &catalog.node("c").unwrap().checks["serfhealth"].output;
     assert_eq!(output, "Agent not live or unreachable");
-    check(&mut catalog, &alive, &expect!["register c serfHealth passing"]);
+    check_reconcile(&mut catalog, &alive, &expect!["register c serfHealth passing"]);
 }
 
 #[test]
 fn member_that_left_is_removed() {
     let mut catalog = Catalog::default();
-    register(&mut catalog, "left", "l", &["serfHealth"]);
-    register(&mut catalog, "leaving", "lg", &["serfHealth"]);
+    register_node(&mut catalog, "left", "l", &["serfHealth"]);
+    register_node(&mut catalog, "leaving", "lg", &["serfHealth"]);
     let others = [
-        client("left", MemberStatus::Left),
-        client("leaving", MemberStatus::Leaving),
-        client("never-seen", MemberStatus::Left),
-        client("failed-before-it-registered", MemberStatus::Failed),
+        client_member("left", MemberStatus::Left),
+        client_member("leaving", MemberStatus::Leaving),
+        client_member("never-seen", MemberStatus::Left),
+        client_member("failed-before-it-registered", MemberStatus::Failed),
     ];
     let mut members = others.to_vec();
-    members.push(client("alive", MemberStatus::Alive));
-    check(
+    members.push(client_member("alive", MemberStatus::Alive));
+    check_reconcile(
         &mut catalog,
         &members,
         &expect![[r#"
@@ -190,43 +192,46 @@ fn member_that_left_is_removed() {
 }
 
 #[test]
-fn forgotten_member_is_removed_once_the_pool_is_known() {
+fn orphaned_node_is_reaped_after_pool_converges() {
     let mut catalog = Catalog::default();
-    register(&mut catalog, "alive", "a", &["serfHealth"]);
-    register(&mut catalog, "forgotten", "f", &["serfHealth"]);
-    register(&mut catalog, "external", "", &["ping"]);
+    register_node(&mut catalog, "alive", "a", &["serfHealth"]);
+    register_node(&mut catalog, "forgotten", "f", &["serfHealth"]);
+    register_node(&mut catalog, "external", "", &["ping"]);
     let view = View::new(catalog);
-    let members = [client("alive", MemberStatus::Alive)];
-    let early = POOL_KNOWN_AFTER.saturating_sub(Duration::from_millis(1));
-    let removed = |known_for| remove_forgotten(&view, &members, known_for, Now(0));
+    let members = [client_member("alive", MemberStatus::Alive)];
+    let early = POOL_CONVERGED_AFTER.saturating_sub(Duration::from_millis(1));
+    let removed = |time_in_pool| reap_orphaned_nodes(&view, &members, time_in_pool, Now(0));
     assert_eq!(removed(early), Vec::new(), "others may not be found yet");
-    let lines: Vec<String> = removed(POOL_KNOWN_AFTER).iter().map(show).collect();
+    let lines: Vec<String> = removed(POOL_CONVERGED_AFTER).iter().map(format_command).collect();
     assert_eq!(lines, ["deregister forgotten"]);
 }
 
 /// Applies what the leader of a pool without clients does at a moment about the nodes that it does not know.
-fn look_for_agents(catalog: &mut Catalog, now: Now) -> Vec<String> {
+fn reap_and_apply(catalog: &mut Catalog, now: Now) -> Vec<String> {
     let view = View::new(catalog.clone());
-    let commands = remove_forgotten(&view, &[], POOL_KNOWN_AFTER, now);
-    tell(catalog, &commands);
-    commands.iter().map(show).collect()
+    let commands = reap_orphaned_nodes(&view, &[], POOL_CONVERGED_AFTER, now);
+    apply_all(catalog, &commands);
+    commands.iter().map(format_command).collect()
 }
 
 #[test]
-fn restored_nodes_wait_for_their_agents_and_not_for_ever() {
+fn restored_nodes_await_agents_for_grace_period() {
     let mut saved = Catalog::default();
     let datacenter = Datacenter::new("dc1").unwrap();
-    let members = [server("old-server", MemberStatus::Alive), client("web1", MemberStatus::Alive)];
+    let members = [
+        server_member("old-server", MemberStatus::Alive),
+        client_member("web1", MemberStatus::Alive),
+    ];
     let commands = reconcile(&View::new(saved.clone()), &members, &datacenter);
-    tell(&mut saved, &commands);
-    register(&mut saved, "external", "", &["ping"]);
+    apply_all(&mut saved, &commands);
+    register_node(&mut saved, "external", "", &["ping"]);
     let restored = Now(1_797_971_206_000);
-    let mut catalog = restore(&saved, restored, None);
+    let mut catalog = restore_catalog(&saved, restored, None);
     // Another server may lead by now: what counts is in the catalog.
-    let looked = look_for_agents(&mut catalog, restored);
+    let applied = reap_and_apply(&mut catalog, restored);
     let awaited = "serfHealth passing";
     assert_eq!(
-        looked,
+        applied,
         [
             "deregister old-server service consul",
             &format!("register old-server {awaited}"),
@@ -237,49 +242,49 @@ fn restored_nodes_wait_for_their_agents_and_not_for_ever() {
         |catalog: &Catalog| catalog.node("web1").unwrap().checks["serfhealth"].output.clone();
     expect!["its node was restored from a snapshot, and its agent has until 2026-12-22T21:26:46Z to join"]
         .assert_eq(&output(&catalog));
-    register(&mut catalog, "came-and-went", "c", &["serfHealth"]);
-    assert_eq!(look_for_agents(&mut catalog, restored), ["deregister came-and-went"]);
+    register_node(&mut catalog, "came-and-went", "c", &["serfHealth"]);
+    assert_eq!(reap_and_apply(&mut catalog, restored), ["deregister came-and-went"]);
     // One agent comes.
-    let joined = [client("web1", MemberStatus::Alive)];
+    let joined = [client_member("web1", MemberStatus::Alive)];
     let mut with_agent = catalog.clone();
-    check(&mut with_agent, &joined, &expect!["register web1 serfHealth passing"]);
+    check_reconcile(&mut with_agent, &joined, &expect!["register web1 serfHealth passing"]);
     assert_eq!(output(&with_agent), "Agent alive and reachable");
-    let over = restored.after(RESTORED_NODE_GRACE);
-    assert_eq!(look_for_agents(&mut catalog, Now(over.0 - 1)), Vec::<String>::new());
+    let grace_end = restored.after(RESTORED_NODE_GRACE);
+    assert_eq!(reap_and_apply(&mut catalog, Now(grace_end.0 - 1)), Vec::<String>::new());
     assert_eq!(
-        look_for_agents(&mut catalog, over),
+        reap_and_apply(&mut catalog, grace_end),
         ["deregister old-server", "deregister web1"],
         "whoever never had an agent stays"
     );
 }
 
 #[test]
-fn after_the_grace_of_a_restore_only_nodes_whose_agents_stayed_away_go() {
+fn only_agentless_nodes_are_reaped_after_restore_grace() {
     let datacenter = Datacenter::new("dc1").unwrap();
     let members: Vec<_> =
-        (0..10).map(|it| client(&format!("n{it}"), MemberStatus::Alive)).collect();
+        (0..10).map(|it| client_member(&format!("n{it}"), MemberStatus::Alive)).collect();
     let mut saved = Catalog::default();
     let commands = reconcile(&View::new(saved.clone()), &members, &datacenter);
-    tell(&mut saved, &commands);
-    register(&mut saved, "external", "", &["ping"]);
+    apply_all(&mut saved, &commands);
+    register_node(&mut saved, "external", "", &["ping"]);
     let (restored, grace) = (Now(1_797_971_206_000), 8 * RESTORED_NODE_GRACE);
-    let mut catalog = restore(&saved, restored, Some(grace));
+    let mut catalog = restore_catalog(&saved, restored, Some(grace));
     let mut nodes_at = |now, members: &[Member]| {
         let view = View::new(catalog.clone());
-        tell(&mut catalog, &reconcile(&view, members, &datacenter));
+        apply_all(&mut catalog, &reconcile(&view, members, &datacenter));
         let view = View::new(catalog.clone());
-        tell(&mut catalog, &remove_forgotten(&view, members, POOL_KNOWN_AFTER, now));
+        apply_all(&mut catalog, &reap_orphaned_nodes(&view, members, POOL_CONVERGED_AFTER, now));
         catalog.nodes().count()
     };
-    let over = restored.after(grace);
+    let grace_end = restored.after(grace);
     assert_eq!(nodes_at(restored, &[]), 11);
-    assert_eq!(nodes_at(Now(over.0 - 1), &members[..3]), 11);
-    assert_eq!(nodes_at(over, &members[..3]), 4);
+    assert_eq!(nodes_at(Now(grace_end.0 - 1), &members[..3]), 11);
+    assert_eq!(nodes_at(grace_end, &members[..3]), 4);
     assert!(["n0", "n1", "n2", "external"].iter().all(|name| catalog.node(name).is_some()));
 }
 
 /// A new catalog into which a saved one was restored.
-fn restore(saved: &Catalog, now: Now, grace: Option<Duration>) -> Catalog {
+fn restore_catalog(saved: &Catalog, now: Now, grace: Option<Duration>) -> Catalog {
     let (restore, bytes) = ("r".to_owned(), backup::encode(saved).into());
     let mut catalog = Catalog::default();
     for command in [
@@ -294,12 +299,12 @@ fn restore(saved: &Catalog, now: Now, grace: Option<Duration>) -> Catalog {
 }
 
 #[test]
-fn a_name_that_another_machine_took_over_is_given_to_it() {
+fn node_name_is_reassigned_to_new_node_id() {
     let mut catalog = Catalog::default();
-    register(&mut catalog, "c", "old-machine", &["serfHealth"]);
-    check(
+    register_node(&mut catalog, "c", "old-machine", &["serfHealth"]);
+    check_reconcile(
         &mut catalog,
-        &[client("c", MemberStatus::Alive)],
+        &[client_member("c", MemberStatus::Alive)],
         &expect![[r#"
             register c serfHealth critical
             register c machine "c" 10.0.0.1 serfHealth passing"#]],
@@ -307,24 +312,24 @@ fn a_name_that_another_machine_took_over_is_given_to_it() {
 }
 
 #[test]
-fn the_service_consul_follows_the_role() {
+fn consul_service_follows_server_role() {
     let mut catalog = Catalog::default();
     let datacenter = Datacenter::new("dc1").unwrap();
-    let before = [server("s", MemberStatus::Alive)];
+    let before = [server_member("s", MemberStatus::Alive)];
     let commands = reconcile(&View::new(catalog.clone()), &before, &datacenter);
-    tell(&mut catalog, &commands);
-    let mut moved = server("s", MemberStatus::Alive);
+    apply_all(&mut catalog, &commands);
+    let mut moved = server_member("s", MemberStatus::Alive);
     let tags = Arc::make_mut(&mut moved.tags);
     tags.insert("port".to_owned(), "9300".to_owned());
     tags.insert("nonvoter".to_owned(), "1".to_owned());
-    check(
+    check_reconcile(
         &mut catalog,
         &[moved],
         &expect![[
             r#"register s consul:9300 {"non_voter": "true", "raft_version": "3", "serf_protocol_current": "2", "version": "1.8.7"}"#
         ]],
     );
-    let mut demoted = server("s", MemberStatus::Alive);
+    let mut demoted = server_member("s", MemberStatus::Alive);
     Arc::make_mut(&mut demoted.tags).insert("role".to_owned(), "node".to_owned());
-    check(&mut catalog, &[demoted], &expect!["deregister s service consul"]);
+    check_reconcile(&mut catalog, &[demoted], &expect!["deregister s service consul"]);
 }

@@ -33,17 +33,17 @@ pub fn release_global_tokens(view: &View, initial: Option<&TokenSecret>) -> Vec<
 /// Writes the replicas that differ from the primary's policies and roles, and deletes those that the primary has deleted.
 /// A row that was never seen at the primary is left alone.
 #[must_use]
-pub fn replicate(view: &View, primary: &PrimaryAcls) -> Vec<Command> {
+pub fn replicate_acls(view: &View, primary: &PrimaryAcls) -> Vec<Command> {
     let (mut commands, mut policies, mut roles) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     for row in &primary.rows {
         match row {
             ReplicatedAcl::Policy(policy) => {
                 policies.insert(&policy.id);
-                commands.extend(put_policy(view, policy));
+                commands.extend(replicate_policy(view, policy));
             }
             ReplicatedAcl::Role(role) => {
                 roles.insert(&role.id);
-                commands.extend(put_role(view, role));
+                commands.extend(replicate_role(view, role));
             }
         }
     }
@@ -64,10 +64,10 @@ pub fn replicate(view: &View, primary: &PrimaryAcls) -> Vec<Command> {
     commands
 }
 
-fn put_policy(view: &View, original: &AclPolicy) -> Option<Command> {
+fn replicate_policy(view: &View, original: &AclPolicy) -> Option<Command> {
     let holder = view.acl_policy_by_name(&original.name);
     let mut replica = AclPolicy {
-        name: free_name(&original.name, &original.id, holder.as_ref().map(|it| &it.id)),
+        name: replica_name(&original.name, &original.id, holder.as_ref().map(|it| &it.id)),
         description: replica_description(&original.description, original.modify_revision),
         ..original.clone()
     };
@@ -79,10 +79,10 @@ fn put_policy(view: &View, original: &AclPolicy) -> Option<Command> {
     (!is_current).then(|| Command::AclPolicySet(Box::new(replica)))
 }
 
-fn put_role(view: &View, original: &AclRole) -> Option<Command> {
+fn replicate_role(view: &View, original: &AclRole) -> Option<Command> {
     let holder = view.acl_role_by_name(&original.name);
     let mut replica = AclRole {
-        name: free_name(&original.name, &original.id, holder.map(|it| &it.id)),
+        name: replica_name(&original.name, &original.id, holder.map(|it| &it.id)),
         description: replica_description(&original.description, original.modify_revision),
         ..original.clone()
     };
@@ -95,7 +95,7 @@ fn put_role(view: &View, original: &AclRole) -> Option<Command> {
 }
 
 /// The name for a replica. While another row holds the original's name, the id is appended.
-fn free_name(name: &str, id: &UuidText, holder: Option<&UuidText>) -> String {
+fn replica_name(name: &str, id: &UuidText, holder: Option<&UuidText>) -> String {
     if holder.is_none_or(|holder| holder == id) { name.to_owned() } else { format!("{name}-{id}") }
 }
 

@@ -9,17 +9,18 @@ use lictor_state::acl::stored::{AclPolicy, AclToken};
 use lictor_state::catalog::{Catalog, Command, View, apply};
 use serde_json::json;
 
-use super::{release_global_tokens, replicate};
+use super::{release_global_tokens, replicate_acls};
 
-fn id(number: u8) -> UuidText {
+fn uuid(number: u8) -> UuidText {
     UuidText::new(&format!("10000000-0000-0000-0000-{number:012}")).unwrap()
 }
 
 fn policy(number: u8, name: &str) -> AclPolicy {
-    serde_json::from_value(json!({"id": id(number), "name": name, "modify_revision": 50})).unwrap()
+    serde_json::from_value(json!({"id": uuid(number), "name": name, "modify_revision": 50}))
+        .unwrap()
 }
 
-fn run(catalog: &mut Catalog, command: &Command) {
+fn apply_command(catalog: &mut Catalog, command: &Command) {
     let revision = Revision(catalog.tables().applied.0 + 1);
     apply::apply(catalog, revision, Now(0), command);
 }
@@ -29,27 +30,27 @@ fn converge(catalog: &mut Catalog, revision: u64, policies: &[AclPolicy]) -> Vec
     let rows = policies.iter().cloned().map(Arc::new).map(ReplicatedAcl::Policy).collect();
     let primary = PrimaryAcls { revision: Revision(revision), rows };
     for _ in 0..2 {
-        for command in replicate(&View::new(catalog.clone()), &primary) {
-            run(catalog, &command);
+        for command in replicate_acls(&View::new(catalog.clone()), &primary) {
+            apply_command(catalog, &command);
         }
     }
-    assert_eq!(replicate(&View::new(catalog.clone()), &primary), []);
+    assert_eq!(replicate_acls(&View::new(catalog.clone()), &primary), []);
     catalog.acl_policies().iter().skip(1).map(|policy| policy.name.clone()).collect()
 }
 
 #[test]
-fn own_policy_keeps_its_name_and_is_never_deleted() {
+fn local_policy_keeps_its_name_and_is_never_deleted() {
     let mut catalog = Catalog::default();
-    run(&mut catalog, &Command::AclPolicySet(Box::new(policy(1, "web"))));
-    let renamed = format!("web-{}", id(2));
+    apply_command(&mut catalog, &Command::AclPolicySet(Box::new(policy(1, "web"))));
+    let renamed = format!("web-{}", uuid(2));
     assert_eq!(converge(&mut catalog, 50, &[policy(2, "web")]), ["web", &renamed]);
     assert_eq!(converge(&mut catalog, 60, &[]), ["web"]);
 }
 
 #[test]
-fn restored_policy_follows_the_primary_that_has_its_id() {
+fn restored_policy_follows_primary_with_same_id() {
     let mut catalog = Catalog::default();
-    run(&mut catalog, &Command::AclPolicySet(Box::new(policy(1, "old"))));
+    apply_command(&mut catalog, &Command::AclPolicySet(Box::new(policy(1, "old"))));
     assert_eq!(converge(&mut catalog, 50, &[policy(1, "new")]), ["new"]);
     assert!(converge(&mut catalog, 60, &[]).is_empty());
 }
@@ -69,18 +70,18 @@ fn primary_that_lost_its_data_deletes_nothing() {
 }
 
 #[test]
-fn global_token_created_here_becomes_local() {
+fn locally_created_global_token_becomes_local() {
     let mut catalog = Catalog::default();
     for (number, secret) in [(1, "own"), (2, "initial")] {
-        let token = AclToken::new(id(number), TokenSecret::new(secret));
-        run(&mut catalog, &Command::AclTokenSet(Box::new(token)));
+        let token = AclToken::new(uuid(number), TokenSecret::new(secret));
+        apply_command(&mut catalog, &Command::AclTokenSet(Box::new(token)));
     }
     let initial = TokenSecret::new("initial");
     for command in release_global_tokens(&View::new(catalog.clone()), Some(&initial)) {
-        run(&mut catalog, &command);
+        apply_command(&mut catalog, &command);
     }
     assert_eq!(
-        [1, 2].map(|number| catalog.acl_token(&id(number)).unwrap().is_local),
+        [1, 2].map(|number| catalog.acl_token(&uuid(number)).unwrap().is_local),
         [true, false]
     );
     assert_eq!(release_global_tokens(&View::new(catalog), Some(&initial)), []);

@@ -12,7 +12,7 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 use lictor_state::cluster::{ClusterIdentity, RaftPeer};
 
-use crate::leader::servers::{TaggedServer, server};
+use crate::leader::servers::{TaggedServer, parse_server_tags};
 
 /// The cluster that a member advertises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl ClusterTag {
     pub const KEY: &str = "cluster";
 
     #[must_use]
-    pub fn of(member: &Member) -> Self {
+    pub fn from_member(member: &Member) -> Self {
         match member.tags.get(Self::KEY) {
             None => Self::Absent,
             Some(value) => value.parse().map_or(Self::Empty, Self::Id),
@@ -56,27 +56,27 @@ pub struct MissingCluster {
 impl MissingCluster {
     /// What a server has to wait for; `own` is its cluster, if it has one.
     #[must_use]
-    pub fn find(own: Option<u64>, members: &[Member]) -> Option<Self> {
+    pub fn find(local: Option<u64>, members: &[Member]) -> Option<Self> {
         let running = members.iter().filter(|it| it.is_server() && is_alive(it));
-        let running: Vec<ClusterTag> = running.map(ClusterTag::of).collect();
+        let running: Vec<ClusterTag> = running.map(ClusterTag::from_member).collect();
         let mut missing = Self::default();
         for member in members {
-            let tag = ClusterTag::of(member);
+            let tag = ClusterTag::from_member(member);
             if tag == ClusterTag::Empty
                 || running.contains(&tag)
-                || Some(tag) == own.map(ClusterTag::Id)
+                || Some(tag) == local.map(ClusterTag::Id)
             {
                 continue;
             }
             // A failed server of version 0.1.0 may have data, and may belong to this server's cluster.
-            let is_other = tag != ClusterTag::Absent || own.is_none();
+            let is_other = tag != ClusterTag::Absent || local.is_none();
             if member.is_server() && member.status == MemberStatus::Failed && is_other {
                 missing.failed_servers.push(member.name.clone());
             } else if !member.is_server() && is_alive(member) && tag != ClusterTag::Absent {
                 missing.client_count += 1;
             }
         }
-        let blocks_bootstrap = own.is_none() && !missing.failed_servers.is_empty();
+        let blocks_bootstrap = local.is_none() && !missing.failed_servers.is_empty();
         (blocks_bootstrap || 0 < missing.client_count).then_some(missing)
     }
 }
@@ -107,7 +107,7 @@ impl ClusterBinding {
 
     #[must_use]
     pub fn tag(&self) -> ClusterTag {
-        self.bound().map_or(ClusterTag::Absent, |identity| ClusterTag::Id(identity.id))
+        self.bound_cluster().map_or(ClusterTag::Absent, |identity| ClusterTag::Id(identity.id))
     }
 
     /// When [`ClusterBinding::update`] has to be called even if the members do not change.
@@ -117,29 +117,32 @@ impl ClusterBinding {
     }
 
     pub fn update(&mut self, members: &[Member], now: Now) {
-        let servers: Vec<TaggedServer> = members.iter().filter_map(server).collect();
+        let servers: Vec<TaggedServer> = members.iter().filter_map(parse_server_tags).collect();
         self.unseen.retain(|name| !members.iter().any(|member| member.name == *name));
         let contested_since = self.contested_since.take();
-        let mut next = most_popular(members);
-        if let Some(known) = &mut self.identity {
+        let mut next = most_advertised_cluster(members);
+        if let Some(cluster) = &mut self.identity {
             let alive = || servers.iter().filter(|it| it.status == MemberStatus::Alive);
             // `operator recover` gives a surviving server a new cluster ID.
             let recovered =
-                alive().filter(|it| has_server(known, it)).find_map(TaggedServer::cluster_id);
-            if alive().any(|it| is_of(known, it)) {
-                next = Some(known.id);
+                alive().filter(|it| has_server(cluster, it)).find_map(TaggedServer::cluster_id);
+            if alive().any(|it| is_cluster_member(cluster, it)) {
+                next = Some(cluster.id);
             } else if recovered.is_some() {
                 next = recovered;
             } else {
                 let failed = servers.iter().filter(|it| it.status == MemberStatus::Failed);
-                let failed: Vec<_> = failed.filter(|it| is_of(known, it)).map(entry).collect();
-                known.servers.retain(|name, _| self.unseen.contains(name));
+                let failed: Vec<_> = failed
+                    .filter(|it| is_cluster_member(cluster, it))
+                    .map(name_and_raft_id)
+                    .collect();
+                cluster.servers.retain(|name, _| self.unseen.contains(name));
                 let since = contested_since.unwrap_or(now);
                 if !failed.is_empty() || next.is_none() {
-                    known.servers.extend(failed);
+                    cluster.servers.extend(failed);
                     return;
                 }
-                if !known.servers.is_empty() && now.since(since) < POOL_MERGE_MAX {
+                if !cluster.servers.is_empty() && now.since(since) < POOL_MERGE_MAX {
                     self.contested_since = Some(since);
                     return;
                 }
@@ -150,7 +153,8 @@ impl ClusterBinding {
             |it: &&TaggedServer| matches!(it.status, MemberStatus::Alive | MemberStatus::Failed);
         let is_member =
             |it: &&TaggedServer| [ClusterTag::Id(id), ClusterTag::Absent].contains(&it.cluster);
-        let servers = servers.iter().filter(may_return).filter(is_member).map(entry).collect();
+        let servers =
+            servers.iter().filter(may_return).filter(is_member).map(name_and_raft_id).collect();
         self.identity = Some(ClusterIdentity { id, servers });
         self.unseen.clear();
     }
@@ -159,22 +163,22 @@ impl ClusterBinding {
     /// it. `None` while the pool has no server at all, so that the agent keeps the addresses that it knew.
     #[must_use]
     pub fn servers_to_call(&self, members: &[Member]) -> Option<Vec<RaftPeer>> {
-        let (own, others): (Vec<_>, Vec<_>) = members
-            .iter()
-            .filter_map(server)
-            .partition(|it| self.bound().is_none_or(|known| is_of(known, it)));
-        let is_taken = |peer: &RaftPeer| {
+        let (local, others): (Vec<_>, Vec<_>) =
+            members.iter().filter_map(parse_server_tags).partition(|it| {
+                self.bound_cluster().is_none_or(|cluster| is_cluster_member(cluster, it))
+            });
+        let is_address_reused = |peer: &RaftPeer| {
             others
                 .iter()
                 .any(|it| it.status == MemberStatus::Alive && it.peer.address == peer.address)
         };
-        let with = |status| -> Vec<RaftPeer> {
-            let peers = own.iter().filter(|it| it.status == status).map(|it| it.peer.clone());
-            peers.filter(|peer| status == MemberStatus::Alive || !is_taken(peer)).collect()
+        let peers_with_status = |status| -> Vec<RaftPeer> {
+            let peers = local.iter().filter(|it| it.status == status).map(|it| it.peer.clone());
+            peers.filter(|peer| status == MemberStatus::Alive || !is_address_reused(peer)).collect()
         };
-        let mut peers = with(MemberStatus::Alive);
+        let mut peers = peers_with_status(MemberStatus::Alive);
         if peers.is_empty() {
-            peers = with(MemberStatus::Failed);
+            peers = peers_with_status(MemberStatus::Failed);
         }
         (!peers.is_empty() || !others.is_empty()).then_some(peers)
     }
@@ -182,16 +186,17 @@ impl ClusterBinding {
     /// The running servers that this agent does not call, if none of its own is running.
     #[must_use]
     pub fn ignored_servers(&self, members: &[Member]) -> Vec<NodeName> {
-        let alive: Vec<_> = members.iter().filter(|it| is_alive(it)).filter_map(server).collect();
-        match self.bound() {
-            Some(known) if !alive.iter().any(|it| is_of(known, it)) => {
+        let alive: Vec<_> =
+            members.iter().filter(|it| is_alive(it)).filter_map(parse_server_tags).collect();
+        match self.bound_cluster() {
+            Some(cluster) if !alive.iter().any(|it| is_cluster_member(cluster, it)) => {
                 alive.into_iter().map(|it| it.peer.node).collect()
             }
             Some(_) | None => Vec::new(),
         }
     }
 
-    fn bound(&self) -> Option<&ClusterIdentity> {
+    fn bound_cluster(&self) -> Option<&ClusterIdentity> {
         self.identity.as_ref().filter(|identity| !identity.servers.is_empty())
     }
 }
@@ -206,10 +211,10 @@ impl TaggedServer {
 }
 
 /// The running cluster that the most agents advertise.
-fn most_popular(members: &[Member]) -> Option<u64> {
+fn most_advertised_cluster(members: &[Member]) -> Option<u64> {
     let mut counts: BTreeMap<u64, (bool, usize)> = BTreeMap::new();
     for member in members.iter().filter(|it| is_alive(it)) {
-        if let ClusterTag::Id(id) = ClusterTag::of(member) {
+        if let ClusterTag::Id(id) = ClusterTag::from_member(member) {
             let (is_running, count) = counts.entry(id).or_default();
             *is_running |= member.is_server();
             *count += 1;
@@ -219,7 +224,7 @@ fn most_popular(members: &[Member]) -> Option<u64> {
     running.max_by_key(|(_, (_, count))| *count).map(|(id, _)| id)
 }
 
-fn is_of(cluster: &ClusterIdentity, server: &TaggedServer) -> bool {
+fn is_cluster_member(cluster: &ClusterIdentity, server: &TaggedServer) -> bool {
     match server.cluster {
         ClusterTag::Id(id) => id == cluster.id,
         ClusterTag::Absent => has_server(cluster, server),
@@ -231,7 +236,7 @@ fn has_server(cluster: &ClusterIdentity, server: &TaggedServer) -> bool {
     cluster.servers.values().any(|id| *id == server.peer.id)
 }
 
-fn entry(server: &TaggedServer) -> (NodeName, u64) {
+fn name_and_raft_id(server: &TaggedServer) -> (NodeName, u64) {
     (server.peer.node.clone(), server.peer.id)
 }
 

@@ -5,7 +5,7 @@
 //! A failed server is removed only while fewer than half of all servers failed: removing more would let the rest agree
 //! without a majority of the cluster that the operator built.
 
-mod founding;
+mod bootstrap;
 
 mod identity;
 
@@ -19,68 +19,68 @@ use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::Now;
 use lictor_state::cluster::{ClusterStatus, PeerChange, RaftPeer};
 
-use crate::leader::is_here;
-pub use crate::leader::servers::founding::{Founding, founding};
+use crate::leader::is_in_datacenter;
+pub use crate::leader::servers::bootstrap::{BootstrapReadiness, bootstrap_readiness};
 pub use crate::leader::servers::identity::{ClusterBinding, ClusterTag, MissingCluster};
 
 /// Remembers for how long servers have been healthy, or dead.
 #[derive(Debug, Default)]
-pub struct ServerClock {
+pub struct AutopilotPlanner {
     healthy_since: BTreeMap<u64, Now>,
     failed_since: BTreeMap<u64, Now>,
     /// When servers last said that they cannot belong to this cluster.
     refused_at: BTreeMap<u64, Now>,
 }
 
-impl ServerClock {
+impl AutopilotPlanner {
     /// Looks at the servers, and returns the next change to make. Only the leader may make it.
     #[must_use = "nothing changes until the change is proposed"]
-    pub fn sample(
+    pub fn next_change(
         &mut self,
         now: Now,
         cluster: &ClusterStatus,
-        own: (&NodeName, &Datacenter),
+        local: (&NodeName, &Datacenter),
         members: &[Member],
         settings: &AutopilotConfig,
     ) -> Option<PeerChange> {
-        let (own, datacenter) = own;
+        let (local, datacenter) = local;
         // A leader that was removed stays in office for a moment, and would add itself again.
         if !cluster.peers.iter().any(|peer| Some(peer.id) == cluster.leader) {
             return None;
         }
-        let health = cluster.health(own, members, settings);
+        let health = cluster.health(local, members, settings);
         let healthy =
             cluster.peers.iter().zip(&health.peers).filter(|(_, is_healthy)| **is_healthy);
-        keep(&mut self.healthy_since, now, healthy.map(|(peer, _)| peer.id).collect());
+        track_since(&mut self.healthy_since, now, healthy.map(|(peer, _)| peer.id).collect());
         let servers: Vec<TaggedServer> = members
             .iter()
-            .filter(|member| is_here(member, datacenter))
-            .filter_map(server)
+            .filter(|member| is_in_datacenter(member, datacenter))
+            .filter_map(parse_server_tags)
             .collect();
         let failed = cluster.peers.iter().filter(|peer| {
             servers
                 .iter()
                 .any(|server| server.peer.id == peer.id && server.status == MemberStatus::Failed)
         });
-        keep(&mut self.failed_since, now, failed.map(|peer| peer.id).collect());
+        track_since(&mut self.failed_since, now, failed.map(|peer| peer.id).collect());
         self.refused_at.retain(|id, _| servers.iter().any(|server| server.peer.id == *id));
-        let is_asked = |server: &&TaggedServer| {
+        let is_eligible = |server: &&TaggedServer| {
             let refused_at = self.refused_at.get(&server.peer.id);
-            refused_at.is_none_or(|at| ASK_AGAIN_AFTER <= now.since(*at))
+            refused_at.is_none_or(|at| REFUSAL_RETRY_DELAY <= now.since(*at))
         };
-        gone(cluster, own, &servers)
-            .or_else(|| new(cluster, servers.iter().filter(is_asked)))
-            .or_else(|| self.voting(now, cluster, &servers, settings))
-            .or_else(|| self.dead(now, cluster, settings))
+        remove_departed_server(cluster, local, &servers)
+            .or_else(|| add_new_server(cluster, servers.iter().filter(is_eligible)))
+            .or_else(|| self.promote_or_demote(now, cluster, &servers, settings))
+            .or_else(|| self.remove_dead_server(now, cluster, settings))
     }
 
     /// Notes that a server cannot belong to this cluster; whether that is news.
-    pub fn refuse(&mut self, now: Now, id: u64) -> bool {
+    pub fn record_refusal(&mut self, now: Now, id: u64) -> bool {
         self.refused_at.insert(id, now).is_none()
     }
 
     /// A server whose vote does not fit: one that is ready to vote, or one that shall not vote any more.
-    fn voting(
+    fn promote_or_demote(
         &self,
         now: Now,
         cluster: &ClusterStatus,
@@ -100,16 +100,17 @@ impl ServerClock {
     }
 
     /// A server that has failed for a while, where the others are enough.
-    fn dead(
+    fn remove_dead_server(
         &self,
         now: Now,
         cluster: &ClusterStatus,
         settings: &AutopilotConfig,
     ) -> Option<PeerChange> {
         let (all, failed) = (cluster.peers.len(), self.failed_since.len());
-        let is_few = failed < all / 2;
-        let is_enough = settings.min_quorum <= u64::try_from(all - failed).unwrap_or(u64::MAX);
-        if !settings.cleanup_dead_servers || !is_few || !is_enough {
+        let is_minority = failed < all / 2;
+        let meets_min_quorum =
+            settings.min_quorum <= u64::try_from(all - failed).unwrap_or(u64::MAX);
+        if !settings.cleanup_dead_servers || !is_minority || !meets_min_quorum {
             return None;
         }
         let mut failed = self.failed_since.iter();
@@ -129,11 +130,11 @@ struct TaggedServer {
 #[must_use]
 pub fn alive_servers(members: &[Member]) -> Vec<RaftPeer> {
     let members = members.iter().filter(|member| member.status == MemberStatus::Alive);
-    members.filter_map(server).map(|server| server.peer).collect()
+    members.filter_map(parse_server_tags).map(|server| server.peer).collect()
 }
 
 /// Reads a member's tags; nothing where it is no server, or does not say where its RPC is.
-fn server(member: &Member) -> Option<TaggedServer> {
+fn parse_server_tags(member: &Member) -> Option<TaggedServer> {
     let tag = |key: &str| member.tags.get(key).map(String::as_str);
     if !member.is_server() {
         return None;
@@ -144,43 +145,49 @@ fn server(member: &Member) -> Option<TaggedServer> {
         address: SocketAddr::new(member.address, tag("port")?.parse().ok()?),
         is_voter: !member.tags.contains_key("nonvoter"),
     };
-    Some(TaggedServer { peer, status: member.status, cluster: ClusterTag::of(member) })
+    Some(TaggedServer { peer, status: member.status, cluster: ClusterTag::from_member(member) })
 }
 
 /// A server that will not come back: it left, or its node has another number now, because its data was lost.
-fn gone(cluster: &ClusterStatus, own: &NodeName, servers: &[TaggedServer]) -> Option<PeerChange> {
-    let others = cluster.peers.iter().filter(|peer| peer.node != *own);
+fn remove_departed_server(
+    cluster: &ClusterStatus,
+    local: &NodeName,
+    servers: &[TaggedServer],
+) -> Option<PeerChange> {
+    let others = cluster.peers.iter().filter(|peer| peer.node != *local);
     let is_gone = |peer: &&RaftPeer| {
         let has_left = |server: &TaggedServer| {
             server.peer.id == peer.id && server.status == MemberStatus::Left
         };
-        let is_another = |server: &TaggedServer| {
+        let is_replaced = |server: &TaggedServer| {
             server.peer.node == peer.node
                 && server.peer.id != peer.id
                 && server.status == MemberStatus::Alive
         };
-        servers.iter().any(has_left) || servers.iter().any(is_another)
+        servers.iter().any(has_left) || servers.iter().any(is_replaced)
     };
     others.into_iter().find(is_gone).map(|peer| PeerChange::Remove(peer.id))
 }
 
 /// A server that is not in the cluster yet, or is reached elsewhere now.
-fn new<'a>(
+fn add_new_server<'a>(
     cluster: &ClusterStatus,
     servers: impl Iterator<Item = &'a TaggedServer>,
 ) -> Option<PeerChange> {
     let mut alive = servers.filter(|server| server.status == MemberStatus::Alive);
     let server = alive.find(|server| {
         !cluster.peers.iter().any(|peer| {
-            let (known, stated) = (peer, &server.peer);
-            known.id == stated.id && known.node == stated.node && known.address == stated.address
+            let (current, advertised) = (peer, &server.peer);
+            current.id == advertised.id
+                && current.node == advertised.node
+                && current.address == advertised.address
         })
     })?;
     Some(PeerChange::Add(server.peer.clone()))
 }
 
 /// Notes since when each of these has been as it is, and forgets the others.
-fn keep(since: &mut BTreeMap<u64, Now>, now: Now, ids: BTreeSet<u64>) {
+fn track_since(since: &mut BTreeMap<u64, Now>, now: Now, ids: BTreeSet<u64>) {
     since.retain(|id, _| ids.contains(id));
     for id in ids {
         since.entry(id).or_insert(now);
@@ -191,7 +198,7 @@ fn keep(since: &mut BTreeMap<u64, Now>, now: Now, ids: BTreeSet<u64>) {
 pub const RAFT_ID_TAG: &str = "raft_id";
 
 /// How long to leave a server alone that cannot belong to this cluster.
-const ASK_AGAIN_AFTER: Duration = Duration::from_secs(5);
+const REFUSAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// How long a server has to be dead before it is removed: a restart takes less.
 const DEAD_AFTER: Duration = Duration::from_secs(10);

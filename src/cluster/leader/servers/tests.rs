@@ -6,13 +6,13 @@ use lictor_state::cluster::PeerReport;
 use super::*;
 
 /// A server `nID`; `tags` are further ones, as `key=value`.
-fn member(id: u64, status: MemberStatus, tags: &[&str]) -> Member {
-    named(&format!("n{id}"), id, status, tags)
+fn server_member(id: u64, status: MemberStatus, tags: &[&str]) -> Member {
+    named_server(&format!("n{id}"), id, status, tags)
 }
 
-fn named(name: &str, id: u64, status: MemberStatus, tags: &[&str]) -> Member {
-    let own = ["role=consul", "port=8300", "dc=dc1", &format!("raft_id={id}")].map(str::to_owned);
-    let tags = own.into_iter().chain(tags.iter().map(|tag| (*tag).to_owned()));
+fn named_server(name: &str, id: u64, status: MemberStatus, tags: &[&str]) -> Member {
+    let local = ["role=consul", "port=8300", "dc=dc1", &format!("raft_id={id}")].map(str::to_owned);
+    let tags = local.into_iter().chain(tags.iter().map(|tag| (*tag).to_owned()));
     let tags =
         tags.map(|tag| tag.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned())));
     Member {
@@ -25,8 +25,9 @@ fn named(name: &str, id: u64, status: MemberStatus, tags: &[&str]) -> Member {
 }
 
 /// A cluster that `n1` leads, of voters and of servers without a vote; all say that they are well.
-fn cluster(voters: &[u64], others: &[u64]) -> ClusterStatus {
-    let peer = |id: &u64| server(&member(*id, MemberStatus::Alive, &[])).unwrap().peer;
+fn cluster_status(voters: &[u64], others: &[u64]) -> ClusterStatus {
+    let peer =
+        |id: &u64| parse_server_tags(&server_member(*id, MemberStatus::Alive, &[])).unwrap().peer;
     let others = others.iter().map(|id| RaftPeer { is_voter: false, ..peer(id) });
     let peers: Vec<RaftPeer> = voters.iter().map(peer).chain(others).collect();
     let report = |peer: &RaftPeer| PeerReport {
@@ -53,19 +54,19 @@ fn cluster(voters: &[u64], others: &[u64]) -> ClusterStatus {
 }
 
 /// What changes at these seconds, one after the other, while nothing else does.
-fn check(
+fn check_peer_changes(
     cluster: &ClusterStatus,
     members: &[Member],
     seconds: &[u64],
     expected: &[Option<PeerChange>],
 ) {
-    let (own, dc) = (NodeName::new("n1").unwrap(), Datacenter::new("dc1").unwrap());
-    let mut clock = ServerClock::default();
+    let (local, dc) = (NodeName::new("n1").unwrap(), Datacenter::new("dc1").unwrap());
+    let mut planner = AutopilotPlanner::default();
     let changes = seconds.iter().map(|second| {
-        clock.sample(
+        planner.next_change(
             Now(second * 1_000),
             cluster,
-            (&own, &dc),
+            (&local, &dc),
             members,
             &AutopilotConfig::default(),
         )
@@ -77,201 +78,261 @@ const ALIVE: MemberStatus = MemberStatus::Alive;
 const FAILED: MemberStatus = MemberStatus::Failed;
 
 #[test]
-fn a_new_server_copies_first_and_votes_once_it_was_healthy_for_a_while() {
-    let members = [member(1, ALIVE, &[]), member(2, ALIVE, &[])];
-    let added = server(&members[1]).unwrap().peer;
-    check(&cluster(&[1], &[]), &members, &[0], &[Some(PeerChange::Add(added))]);
-    let grown = cluster(&[1], &[2]);
-    check(&grown, &members, &[0, 9, 10], &[None, None, Some(PeerChange::Promote(2))]);
+fn new_server_is_promoted_after_stabilization() {
+    let members = [server_member(1, ALIVE, &[]), server_member(2, ALIVE, &[])];
+    let added = parse_server_tags(&members[1]).unwrap().peer;
+    check_peer_changes(&cluster_status(&[1], &[]), &members, &[0], &[Some(PeerChange::Add(added))]);
+    let grown = cluster_status(&[1], &[2]);
+    check_peer_changes(&grown, &members, &[0, 9, 10], &[None, None, Some(PeerChange::Promote(2))]);
     let mut late = grown.clone();
     late.reports[1].last_log = 0;
     late.last_log = 1_000;
-    check(&late, &members, &[0, 100], &[None, None]);
-    let replica = [member(1, ALIVE, &[]), member(2, ALIVE, &["nonvoter=1"])];
-    check(&grown, &replica, &[0, 100], &[None, None]);
-    check(&cluster(&[1, 2], &[]), &replica, &[0], &[Some(PeerChange::Demote(2))]);
+    check_peer_changes(&late, &members, &[0, 100], &[None, None]);
+    let replica = [server_member(1, ALIVE, &[]), server_member(2, ALIVE, &["nonvoter=1"])];
+    check_peer_changes(&grown, &replica, &[0, 100], &[None, None]);
+    check_peer_changes(
+        &cluster_status(&[1, 2], &[]),
+        &replica,
+        &[0],
+        &[Some(PeerChange::Demote(2))],
+    );
 }
 
 #[test]
-fn servers_that_left_or_lost_their_data_are_removed_at_once() {
-    let left = [member(1, ALIVE, &[]), member(2, MemberStatus::Left, &[])];
-    check(&cluster(&[1, 2], &[]), &left, &[0], &[Some(PeerChange::Remove(2))]);
-    let wiped = [member(1, ALIVE, &[]), named("n2", 7, ALIVE, &[])];
-    check(&cluster(&[1, 2, 3], &[]), &wiped, &[0], &[Some(PeerChange::Remove(2))]);
-    let added = server(&wiped[1]).unwrap().peer;
-    check(&cluster(&[1, 3], &[]), &wiped, &[0], &[Some(PeerChange::Add(added))]);
+fn left_or_wiped_servers_are_removed_immediately() {
+    let left = [server_member(1, ALIVE, &[]), server_member(2, MemberStatus::Left, &[])];
+    check_peer_changes(&cluster_status(&[1, 2], &[]), &left, &[0], &[Some(PeerChange::Remove(2))]);
+    let wiped = [server_member(1, ALIVE, &[]), named_server("n2", 7, ALIVE, &[])];
+    check_peer_changes(
+        &cluster_status(&[1, 2, 3], &[]),
+        &wiped,
+        &[0],
+        &[Some(PeerChange::Remove(2))],
+    );
+    let added = parse_server_tags(&wiped[1]).unwrap().peer;
+    check_peer_changes(
+        &cluster_status(&[1, 3], &[]),
+        &wiped,
+        &[0],
+        &[Some(PeerChange::Add(added))],
+    );
 }
 
 #[test]
-fn a_server_that_does_not_fit_is_asked_again_later_and_holds_up_nothing() {
-    let (own, dc) = (NodeName::new("n1").unwrap(), Datacenter::new("dc1").unwrap());
-    let members = [member(1, ALIVE, &[]), member(2, ALIVE, &[]), member(3, ALIVE, &[])];
-    let grown = cluster(&[1], &[3]);
-    let mut clock = ServerClock::default();
-    let sample = |second: u64, clock: &mut ServerClock| {
-        clock.sample(
+fn refusing_server_is_retried_without_blocking_others() {
+    let (local, dc) = (NodeName::new("n1").unwrap(), Datacenter::new("dc1").unwrap());
+    let members =
+        [server_member(1, ALIVE, &[]), server_member(2, ALIVE, &[]), server_member(3, ALIVE, &[])];
+    let grown = cluster_status(&[1], &[3]);
+    let mut planner = AutopilotPlanner::default();
+    let sample = |second: u64, planner: &mut AutopilotPlanner| {
+        planner.next_change(
             Now(second * 1_000),
             &grown,
-            (&own, &dc),
+            (&local, &dc),
             &members,
             &AutopilotConfig::default(),
         )
     };
-    let added = Some(PeerChange::Add(server(&members[1]).unwrap().peer));
-    assert_eq!(sample(0, &mut clock), added);
-    assert!(clock.refuse(Now(0), 2));
-    assert_eq!(sample(4, &mut clock), None);
-    assert_eq!(sample(5, &mut clock), added);
+    let added = Some(PeerChange::Add(parse_server_tags(&members[1]).unwrap().peer));
+    assert_eq!(sample(0, &mut planner), added);
+    assert!(planner.record_refusal(Now(0), 2));
+    assert_eq!(sample(4, &mut planner), None);
+    assert_eq!(sample(5, &mut planner), added);
     // That is no news.
-    assert!(!clock.refuse(Now(6_000), 2));
-    assert_eq!(sample(10, &mut clock), Some(PeerChange::Promote(3)));
+    assert!(!planner.record_refusal(Now(6_000), 2));
+    assert_eq!(sample(10, &mut planner), Some(PeerChange::Promote(3)));
 }
 
 /// The clean-up of failed servers must cost nobody a server that was only cut off.
 #[test]
-fn a_server_that_was_removed_and_is_back_votes_again() {
-    let members = [member(1, ALIVE, &[]), member(2, ALIVE, &[])];
-    let back = server(&members[1]).unwrap().peer;
-    check(&cluster(&[1, 3, 4, 5], &[]), &members, &[0], &[Some(PeerChange::Add(back))]);
-    let added = cluster(&[1, 3, 4, 5], &[2]);
-    check(&added, &members, &[0, 10], &[None, Some(PeerChange::Promote(2))]);
+fn removed_server_is_promoted_again_after_return() {
+    let members = [server_member(1, ALIVE, &[]), server_member(2, ALIVE, &[])];
+    let back = parse_server_tags(&members[1]).unwrap().peer;
+    check_peer_changes(
+        &cluster_status(&[1, 3, 4, 5], &[]),
+        &members,
+        &[0],
+        &[Some(PeerChange::Add(back))],
+    );
+    let added = cluster_status(&[1, 3, 4, 5], &[2]);
+    check_peer_changes(&added, &members, &[0, 10], &[None, Some(PeerChange::Promote(2))]);
 }
 
 #[test]
 fn failed_servers_are_removed_while_fewer_than_half_failed() {
     let members = |failed: &[u64], all: u64| -> Vec<Member> {
         let status = |id| if failed.contains(&id) { FAILED } else { ALIVE };
-        (1..=all).map(|id| member(id, status(id), &[])).collect()
+        (1..=all).map(|id| server_member(id, status(id), &[])).collect()
     };
     let removed = Some(PeerChange::Remove(5));
-    check(&cluster(&[1, 2, 3, 4, 5], &[]), &members(&[5], 5), &[0, 9, 10], &[None, None, removed]);
-    check(&cluster(&[1, 2, 3, 4, 5], &[]), &members(&[4, 5], 5), &[0, 100], &[None, None]);
-    check(&cluster(&[1, 2, 3], &[]), &members(&[3], 3), &[0, 100], &[None, None]);
+    check_peer_changes(
+        &cluster_status(&[1, 2, 3, 4, 5], &[]),
+        &members(&[5], 5),
+        &[0, 9, 10],
+        &[None, None, removed],
+    );
+    check_peer_changes(
+        &cluster_status(&[1, 2, 3, 4, 5], &[]),
+        &members(&[4, 5], 5),
+        &[0, 100],
+        &[None, None],
+    );
+    check_peer_changes(
+        &cluster_status(&[1, 2, 3], &[]),
+        &members(&[3], 3),
+        &[0, 100],
+        &[None, None],
+    );
 }
 
 #[test]
-fn the_settings_say_how_many_servers_have_to_stay() {
+fn dead_server_cleanup_respects_min_quorum() {
     let members: Vec<Member> =
-        (1..=5).map(|id| member(id, if id == 5 { FAILED } else { ALIVE }, &[])).collect();
-    let (own, dc) = (NodeName::new("n1").unwrap(), Datacenter::new("dc1").unwrap());
+        (1..=5).map(|id| server_member(id, if id == 5 { FAILED } else { ALIVE }, &[])).collect();
+    let (local, dc) = (NodeName::new("n1").unwrap(), Datacenter::new("dc1").unwrap());
     for (min_quorum, expected) in [(4, Some(PeerChange::Remove(5))), (5, None)] {
         let settings = AutopilotConfig { min_quorum, ..AutopilotConfig::default() };
-        let (mut clock, cluster) = (ServerClock::default(), cluster(&[1, 2, 3, 4, 5], &[]));
-        let mut look = |now| clock.sample(Now(now), &cluster, (&own, &dc), &members, &settings);
-        assert_eq!((look(0), look(100_000)), (None, expected), "{min_quorum}");
+        let (mut planner, cluster) =
+            (AutopilotPlanner::default(), cluster_status(&[1, 2, 3, 4, 5], &[]));
+        let mut poll =
+            |now| planner.next_change(Now(now), &cluster, (&local, &dc), &members, &settings);
+        assert_eq!((poll(0), poll(100_000)), (None, expected), "{min_quorum}");
     }
 }
 
 #[test]
-fn a_server_that_moved_is_noted_and_others_are_let_be() {
-    let mut moved = member(2, ALIVE, &[]);
+fn moved_server_is_updated_and_others_are_ignored() {
+    let mut moved = server_member(2, ALIVE, &[]);
     moved.address = [10, 0, 0, 2].into();
-    let added = server(&moved).unwrap().peer;
-    check(
-        &cluster(&[1, 2], &[]),
-        &[member(1, ALIVE, &[]), moved],
+    let added = parse_server_tags(&moved).unwrap().peer;
+    check_peer_changes(
+        &cluster_status(&[1, 2], &[]),
+        &[server_member(1, ALIVE, &[]), moved],
         &[0],
         &[Some(PeerChange::Add(added))],
     );
-    let mut client = member(2, ALIVE, &[]);
+    let mut client = server_member(2, ALIVE, &[]);
     Arc::make_mut(&mut client.tags).insert("role".to_owned(), "node".to_owned());
-    let far = member(3, ALIVE, &["dc=dc2"]);
-    check(&cluster(&[1], &[]), &[member(1, ALIVE, &[]), client, far], &[0], &[None]);
+    let far = server_member(3, ALIVE, &["dc=dc2"]);
+    check_peer_changes(
+        &cluster_status(&[1], &[]),
+        &[server_member(1, ALIVE, &[]), client, far],
+        &[0],
+        &[None],
+    );
 }
 
 #[test]
-fn servers_found_a_cluster_once_as_many_as_expected_are_there() {
+fn bootstrap_is_ready_once_expected_servers_are_alive() {
     let dc = Datacenter::new("dc1").unwrap();
-    let waits = |id, expect: &str| member(id, ALIVE, &[&format!("expect={expect}")]);
-    let found = |members: &[Member]| founding(3, members, &dc);
-    assert_eq!(found(&[waits(3, "3"), waits(2, "3")]), Founding::Waiting(2));
-    let replica = member(4, ALIVE, &["nonvoter=1"]);
-    assert_eq!(found(&[waits(3, "3"), replica, waits(2, "3")]), Founding::Waiting(2));
-    let silent = |id| member(id, ALIVE, &[]);
+    let expecting = |id, expect: &str| server_member(id, ALIVE, &[&format!("expect={expect}")]);
+    let readiness = |members: &[Member]| bootstrap_readiness(3, members, &dc);
+    assert_eq!(readiness(&[expecting(3, "3"), expecting(2, "3")]), BootstrapReadiness::Waiting(2));
+    let replica = server_member(4, ALIVE, &["nonvoter=1"]);
+    assert_eq!(
+        readiness(&[expecting(3, "3"), replica, expecting(2, "3")]),
+        BootstrapReadiness::Waiting(2)
+    );
+    let without_expect = |id| server_member(id, ALIVE, &[]);
     for (members, ids) in [
-        ([waits(3, "3"), waits(2, "3"), waits(1, "3")], [1, 2, 3]),
+        ([expecting(3, "3"), expecting(2, "3"), expecting(1, "3")], [1, 2, 3]),
         // One that does not say for how many it waits cannot begin.
-        ([waits(3, "3"), silent(1), waits(2, "3")], [2, 3, 1]),
-        ([silent(2), silent(1), waits(3, "3")], [3, 1, 2]),
+        ([expecting(3, "3"), without_expect(1), expecting(2, "3")], [2, 3, 1]),
+        ([without_expect(2), without_expect(1), expecting(3, "3")], [3, 1, 2]),
     ] {
-        let Founding::Ready(peers) = found(&members) else { panic!("all are there") };
+        let BootstrapReadiness::Ready(peers) = readiness(&members) else { panic!("all are there") };
         assert_eq!(peers.iter().map(|peer| peer.id).collect::<Vec<_>>(), ids);
     }
     let node = NodeName::new("n2").unwrap();
-    let disagrees = Founding::Disagrees { node: node.clone(), expects: "5".to_owned() };
-    assert_eq!(found(&[waits(3, "3"), waits(2, "5")]), disagrees);
-    assert_eq!(found(&[waits(3, "3"), member(2, ALIVE, &["bootstrap=1"])]), Founding::Exists(node));
+    let mismatch =
+        BootstrapReadiness::ExpectMismatch { node: node.clone(), expects: "5".to_owned() };
+    assert_eq!(readiness(&[expecting(3, "3"), expecting(2, "5")]), mismatch);
+    assert_eq!(
+        readiness(&[expecting(3, "3"), server_member(2, ALIVE, &["bootstrap=1"])]),
+        BootstrapReadiness::ClusterExists(node)
+    );
 }
 
 #[test]
-fn a_removed_leader_does_not_add_itself_again() {
-    let members = [1, 2, 3].map(|id| member(id, ALIVE, &[]));
-    check(&cluster(&[2, 3], &[]), &members, &[0], &[None]);
+fn removed_leader_does_not_add_itself_again() {
+    let members = [1, 2, 3].map(|id| server_member(id, ALIVE, &[]));
+    check_peer_changes(&cluster_status(&[2, 3], &[]), &members, &[0], &[None]);
 }
 
-fn client(cluster: u64) -> Member {
-    named("c1", 0, ALIVE, &["role=node", &format!("cluster={cluster}")])
+fn client_member(cluster: u64) -> Member {
+    named_server("c1", 0, ALIVE, &["role=node", &format!("cluster={cluster}")])
 }
 
 /// The Raft IDs of the servers that a client agent calls after it has seen `members` at `second`.
-fn calls(binding: &mut ClusterBinding, second: u64, members: &[Member]) -> Vec<u64> {
+fn called_server_ids(binding: &mut ClusterBinding, second: u64, members: &[Member]) -> Vec<u64> {
     binding.update(members, Now(second * 1_000));
     binding.servers_to_call(members).unwrap().iter().map(|peer| peer.id).collect()
 }
 
 /// A server of another cluster, at another address.
-fn stranger() -> Member {
-    Member { address: [10, 0, 0, 9].into(), ..member(9, ALIVE, &["cluster=9"]) }
+fn foreign_server() -> Member {
+    Member { address: [10, 0, 0, 9].into(), ..server_member(9, ALIVE, &["cluster=9"]) }
 }
 
 fn bound_to_n1() -> ClusterBinding {
     let mut binding = ClusterBinding::default();
-    assert_eq!(calls(&mut binding, 0, &[member(1, ALIVE, &["cluster=1"])]), [1]);
+    assert_eq!(called_server_ids(&mut binding, 0, &[server_member(1, ALIVE, &["cluster=1"])]), [1]);
     binding
 }
 
 #[test]
-fn a_client_agent_leaves_its_cluster_only_when_that_cannot_return() {
-    let left = member(1, MemberStatus::Left, &["cluster=1"]);
+fn client_agent_rebinds_only_if_cluster_cannot_return() {
+    let left = server_member(1, MemberStatus::Left, &["cluster=1"]);
     for (members, expected) in [
-        (vec![member(1, ALIVE, &["cluster=1"]), stranger()], vec![1]),
-        (vec![member(1, FAILED, &["cluster=1"]), stranger()], vec![1]),
+        (vec![server_member(1, ALIVE, &["cluster=1"]), foreign_server()], vec![1]),
+        (vec![server_member(1, FAILED, &["cluster=1"]), foreign_server()], vec![1]),
         // Another machine has its address.
-        (vec![member(1, FAILED, &["cluster=1"]), member(9, ALIVE, &["cluster=9"])], vec![]),
+        (
+            vec![server_member(1, FAILED, &["cluster=1"]), server_member(9, ALIVE, &["cluster=9"])],
+            vec![],
+        ),
         // Rolled back to version 0.1.0.
-        (vec![member(1, ALIVE, &[]), stranger()], vec![1]),
-        (vec![left, stranger()], vec![9]),
+        (vec![server_member(1, ALIVE, &[]), foreign_server()], vec![1]),
+        (vec![left, foreign_server()], vec![9]),
         // Wiped.
-        (vec![named("n1", 5, ALIVE, &["cluster=5"])], vec![5]),
+        (vec![named_server("n1", 5, ALIVE, &["cluster=5"])], vec![5]),
         // Recovered, while a failed server still advertises the old cluster.
-        (vec![member(1, ALIVE, &["cluster=7"]), member(2, FAILED, &["cluster=1"])], vec![1]),
+        (
+            vec![server_member(1, ALIVE, &["cluster=7"]), server_member(2, FAILED, &["cluster=1"])],
+            vec![1],
+        ),
     ] {
-        assert_eq!(calls(&mut bound_to_n1(), 3_600, &members), expected, "{members:?}");
+        assert_eq!(called_server_ids(&mut bound_to_n1(), 3_600, &members), expected, "{members:?}");
     }
 }
 
 #[test]
-fn a_client_agent_that_is_restarted_in_another_pool_follows_its_cluster() {
+fn client_agent_restarted_in_another_pool_rebinds() {
     let mut binding = ClusterBinding::new(bound_to_n1().identity().cloned());
-    assert_eq!(calls(&mut binding, 0, &[member(9, ALIVE, &["cluster=none"])]), [0; 0]);
-    assert_eq!(calls(&mut binding, 60, &[stranger()]), [0; 0]);
+    assert_eq!(
+        called_server_ids(&mut binding, 0, &[server_member(9, ALIVE, &["cluster=none"])]),
+        [0; 0]
+    );
+    assert_eq!(called_server_ids(&mut binding, 60, &[foreign_server()]), [0; 0]);
     assert_eq!(binding.deadline(), Some(Now(65_000)));
-    assert_eq!(calls(&mut binding, 65, &[stranger()]), [9]);
+    assert_eq!(called_server_ids(&mut binding, 65, &[foreign_server()]), [9]);
 }
 
 #[test]
-fn only_a_cluster_that_may_return_is_waited_for() {
-    let (old, left) = (member(1, FAILED, &[]), member(1, MemberStatus::Left, &["cluster=1"]));
-    let failed = member(1, FAILED, &["cluster=1"]);
-    for (own, members, is_missing) in [
+fn cluster_is_missing_only_if_it_may_return() {
+    let (old, left) =
+        (server_member(1, FAILED, &[]), server_member(1, MemberStatus::Left, &["cluster=1"]));
+    let failed = server_member(1, FAILED, &["cluster=1"]);
+    for (local, members, is_missing) in [
         (None, vec![failed.clone()], true),
         (None, vec![old.clone()], true),
-        (None, vec![client(1)], true),
+        (None, vec![client_member(1)], true),
         (None, vec![left], false),
-        (None, vec![member(1, FAILED, &["cluster=none"])], false),
-        (Some(9), vec![stranger(), failed.clone(), client(1)], true),
-        (Some(9), vec![stranger(), failed, old, client(9)], false),
+        (None, vec![server_member(1, FAILED, &["cluster=none"])], false),
+        (Some(9), vec![foreign_server(), failed.clone(), client_member(1)], true),
+        (Some(9), vec![foreign_server(), failed, old, client_member(9)], false),
     ] {
-        assert_eq!(MissingCluster::find(own, &members).is_some(), is_missing, "{members:?}");
+        assert_eq!(MissingCluster::find(local, &members).is_some(), is_missing, "{members:?}");
     }
 }

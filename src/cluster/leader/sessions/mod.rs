@@ -17,25 +17,25 @@ use lictor_state::catalog::{Command, View};
 #[derive(Debug, Default)]
 pub struct SessionTimers {
     /// Each session with a TTL.
-    timers: BTreeMap<SessionId, Timer>,
+    timers: BTreeMap<SessionId, SessionTimer>,
     /// The same in the order in which they are due.
-    due: BTreeSet<(Now, SessionId)>,
+    deadlines: BTreeSet<(Now, SessionId)>,
     /// Up to when the sessions are known; nothing before the first look.
-    known: Option<Revision>,
+    synced_revision: Option<Revision>,
 }
 
 /// How long a session has.
 #[derive(Clone, Copy, Debug)]
-struct Timer {
+struct SessionTimer {
     /// From one renewal to the next.
     lifetime: Duration,
     /// When it is over.
-    due: Now,
+    expires_at: Now,
 }
 
 impl SessionTimers {
     /// Learns which sessions there are and which were renewed; what to propose for those that are over. To be
-    /// called when sessions begin or end, when some are renewed, and at [`SessionTimers::next`]; `now` is a
+    /// called when sessions begin or end, when some are renewed, and at [`SessionTimers::next_deadline`]; `now` is a
     /// clock that never goes back, counted from anywhere. What was proposed and comes to nothing is proposed
     /// again after ten seconds.
     #[must_use = "a session lives on until the Command is proposed"]
@@ -45,21 +45,21 @@ impl SessionTimers {
         view: &View,
         renewed: impl IntoIterator<Item = SessionId>,
     ) -> Vec<Command> {
-        if self.known != Some(view.tables().sessions) {
-            self.known = Some(view.tables().sessions);
-            self.learn(now, view);
+        if self.synced_revision != Some(view.tables().sessions) {
+            self.synced_revision = Some(view.tables().sessions);
+            self.sync_with_view(now, view);
         }
         for id in renewed {
             if let Some(lifetime) = self.timers.get(&id).map(|timer| timer.lifetime) {
-                self.start(id, Timer { lifetime, due: now.after(lifetime) });
+                self.set_timer(id, SessionTimer { lifetime, expires_at: now.after(lifetime) });
             }
         }
         let mut commands = Vec::new();
-        while let Some((due, id)) = self.due.first().copied()
+        while let Some((due, id)) = self.deadlines.first().copied()
             && due <= now
         {
-            let lifetime = self.timers.get(&id).map_or(RETRY, |timer| timer.lifetime);
-            self.start(id, Timer { lifetime, due: now.after(RETRY) });
+            let lifetime = self.timers.get(&id).map_or(RETRY_DELAY, |timer| timer.lifetime);
+            self.set_timer(id, SessionTimer { lifetime, expires_at: now.after(RETRY_DELAY) });
             commands.push(Command::SessionDestroy(SessionDestroy { id, is_expired: true }));
         }
         commands
@@ -67,8 +67,8 @@ impl SessionTimers {
 
     /// When to poll again, if nothing happens before.
     #[must_use]
-    pub fn next(&self) -> Option<Now> {
-        self.due.first().map(|(due, _)| *due)
+    pub fn next_deadline(&self) -> Option<Now> {
+        self.deadlines.first().map(|(due, _)| *due)
     }
 
     /// How many timers run.
@@ -78,29 +78,32 @@ impl SessionTimers {
     }
 
     /// Starts the timers of sessions that are new, and drops those of sessions that ended.
-    fn learn(&mut self, now: Now, view: &View) {
-        let due = &mut self.due;
+    fn sync_with_view(&mut self, now: Now, view: &View) {
+        let due = &mut self.deadlines;
         self.timers.retain(|id, timer| {
-            let is_there = view.session(*id).is_some();
-            if !is_there {
-                due.remove(&(timer.due, *id));
+            let exists = view.session(*id).is_some();
+            if !exists {
+                due.remove(&(timer.expires_at, *id));
             }
-            is_there
+            exists
         });
         for session in view.sessions() {
             let Some(ttl) = session.ttl() else { continue };
             if !self.timers.contains_key(&session.id) {
                 let lifetime = ttl * TTL_FACTOR;
-                self.start(session.id, Timer { lifetime, due: now.after(lifetime) });
+                self.set_timer(
+                    session.id,
+                    SessionTimer { lifetime, expires_at: now.after(lifetime) },
+                );
             }
         }
     }
 
-    fn start(&mut self, id: SessionId, timer: Timer) {
+    fn set_timer(&mut self, id: SessionId, timer: SessionTimer) {
         if let Some(before) = self.timers.insert(id, timer) {
-            self.due.remove(&(before.due, id));
+            self.deadlines.remove(&(before.expires_at, id));
         }
-        self.due.insert((timer.due, id));
+        self.deadlines.insert((timer.expires_at, id));
     }
 }
 
@@ -108,7 +111,7 @@ impl SessionTimers {
 const TTL_FACTOR: u32 = 2;
 
 /// After how long the end of a session is proposed again, if it is still there.
-const RETRY: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests;

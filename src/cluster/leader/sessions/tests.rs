@@ -10,17 +10,17 @@ use lictor_state::catalog::{Catalog, Command, Reply, View, apply};
 
 use super::SessionTimers;
 
-fn tell(catalog: &mut Catalog, command: &Command) {
+fn apply_command(catalog: &mut Catalog, command: &Command) {
     let revision = Revision(catalog.tables().applied.0 + 1);
     let (reply, _) = apply::apply(catalog, revision, Now(0), command);
     assert_eq!(reply, Reply::Done(revision));
 }
 
-fn node() -> NodeName {
+fn node_name() -> NodeName {
     NodeName::new("n").unwrap()
 }
 
-fn with_node() -> Catalog {
+fn catalog_with_node() -> Catalog {
     let mut catalog = Catalog::default();
     let machine = NodeAttributes {
         id: String::new(),
@@ -29,16 +29,16 @@ fn with_node() -> Catalog {
         meta: BTreeMap::new(),
     };
     let (machine, service, checks) = (Some(machine), None, Vec::new());
-    let registration = Registration { node: node(), node_info: machine, service, checks };
-    tell(&mut catalog, &Command::Register(Box::new(registration)));
+    let registration = Registration { node: node_name(), node_info: machine, service, checks };
+    apply_command(&mut catalog, &Command::Register(Box::new(registration)));
     catalog
 }
 
-fn create(catalog: &mut Catalog, number: u128, ttl: &str) {
+fn create_session(catalog: &mut Catalog, number: u128, ttl: &str) {
     let session = Session {
         id: SessionId::from_bits(number),
         name: String::new(),
-        node: node(),
+        node: node_name(),
         node_checks: Vec::new(),
         service_checks: Vec::new(),
         checks: Vec::new(),
@@ -48,19 +48,19 @@ fn create(catalog: &mut Catalog, number: u128, ttl: &str) {
         create_revision: Revision(0),
         modify_revision: Revision(0),
     };
-    tell(catalog, &Command::SessionCreate(Box::new(session)));
+    apply_command(catalog, &Command::SessionCreate(Box::new(session)));
 }
 
 /// Polls every second within `seconds`, renews the sessions of a second, and applies what is proposed unless
 /// nobody listens; which session was ended at which second.
-fn run(
+fn run_timers(
     timers: &mut SessionTimers,
     catalog: &mut Catalog,
     seconds: std::ops::Range<u64>,
     renew: impl Fn(u64) -> Option<u128>,
-    is_heard: bool,
+    should_apply: bool,
 ) -> Vec<(u64, SessionId)> {
-    let mut ended = Vec::new();
+    let mut expired = Vec::new();
     for second in seconds {
         let renewed = renew(second).map(SessionId::from_bits);
         let commands = timers.poll(Now(second * 1000), &View::new(catalog.clone()), renewed);
@@ -68,91 +68,100 @@ fn run(
             let Command::SessionDestroy(SessionDestroy { id, is_expired: true }) = command else {
                 panic!()
             };
-            ended.push((second, id));
-            if is_heard {
-                tell(catalog, &command);
+            expired.push((second, id));
+            if should_apply {
+                apply_command(catalog, &command);
             }
         }
     }
-    ended
+    expired
 }
 
-fn never(_: u64) -> Option<u128> {
+fn never_renew(_: u64) -> Option<u128> {
     None
 }
 
-fn id(number: u128) -> SessionId {
+fn session_id(number: u128) -> SessionId {
     SessionId::from_bits(number)
 }
 
 #[test]
-fn a_session_ends_after_twice_its_ttl_and_one_without_never() {
-    let (mut timers, mut catalog) = (SessionTimers::default(), with_node());
-    create(&mut catalog, 1, "10s");
-    create(&mut catalog, 2, "1m");
-    create(&mut catalog, 3, "");
-    create(&mut catalog, 4, "0s");
-    let ended = run(&mut timers, &mut catalog, 0..100_000, never, true);
-    assert_eq!(ended, [(20, id(1)), (120, id(2))]);
-    assert_eq!((timers.count(), timers.next()), (0, None));
+fn session_expires_after_twice_its_ttl_if_it_has_one() {
+    let (mut timers, mut catalog) = (SessionTimers::default(), catalog_with_node());
+    create_session(&mut catalog, 1, "10s");
+    create_session(&mut catalog, 2, "1m");
+    create_session(&mut catalog, 3, "");
+    create_session(&mut catalog, 4, "0s");
+    let expired = run_timers(&mut timers, &mut catalog, 0..100_000, never_renew, true);
+    assert_eq!(expired, [(20, session_id(1)), (120, session_id(2))]);
+    assert_eq!((timers.count(), timers.next_deadline()), (0, None));
 }
 
 #[test]
-fn a_renewed_session_lives_on() {
-    let (mut timers, mut catalog) = (SessionTimers::default(), with_node());
-    create(&mut catalog, 1, "10s");
-    create(&mut catalog, 2, "10s");
+fn renewal_extends_session() {
+    let (mut timers, mut catalog) = (SessionTimers::default(), catalog_with_node());
+    create_session(&mut catalog, 1, "10s");
+    create_session(&mut catalog, 2, "10s");
     let renew = |second: u64| (second <= 95 && second.is_multiple_of(19)).then_some(1);
-    let ended = run(&mut timers, &mut catalog, 0..200, renew, true);
-    assert_eq!(ended, [(20, id(2)), (115, id(1))]);
+    let expired = run_timers(&mut timers, &mut catalog, 0..200, renew, true);
+    assert_eq!(expired, [(20, session_id(2)), (115, session_id(1))]);
 }
 
 #[test]
-fn a_renewal_at_the_last_moment_counts() {
-    let (mut timers, mut catalog) = (SessionTimers::default(), with_node());
-    create(&mut catalog, 1, "10s");
+fn renewal_at_deadline_is_accepted() {
+    let (mut timers, mut catalog) = (SessionTimers::default(), catalog_with_node());
+    create_session(&mut catalog, 1, "10s");
     let renew = |second: u64| (second == 20).then_some(1);
-    let ended = run(&mut timers, &mut catalog, 0..100, renew, true);
-    assert_eq!(ended, [(40, id(1))]);
+    let expired = run_timers(&mut timers, &mut catalog, 0..100, renew, true);
+    assert_eq!(expired, [(40, session_id(1))]);
 }
 
 #[test]
-fn a_new_leader_gives_everybody_the_full_time() {
-    let mut catalog = with_node();
-    create(&mut catalog, 1, "10s");
+fn new_leader_restarts_all_timers() {
+    let mut catalog = catalog_with_node();
+    create_session(&mut catalog, 1, "10s");
     let mut first = SessionTimers::default();
-    assert_eq!(run(&mut first, &mut catalog, 0..20, never, true), []);
+    assert_eq!(run_timers(&mut first, &mut catalog, 0..20, never_renew, true), []);
     let mut second = SessionTimers::default();
-    assert_eq!(run(&mut second, &mut catalog, 19..100, never, true), [(39, id(1))]);
+    assert_eq!(
+        run_timers(&mut second, &mut catalog, 19..100, never_renew, true),
+        [(39, session_id(1))]
+    );
 }
 
 #[test]
-fn an_end_that_nobody_hears_of_is_told_again() {
-    let (mut timers, mut catalog) = (SessionTimers::default(), with_node());
-    create(&mut catalog, 1, "10s");
-    let ended = run(&mut timers, &mut catalog, 0..45, never, false);
-    assert_eq!(ended, [(20, id(1)), (30, id(1)), (40, id(1))]);
-    assert_eq!(run(&mut timers, &mut catalog, 45..100, never, true), [(50, id(1))]);
+fn unapplied_expiry_is_proposed_again() {
+    let (mut timers, mut catalog) = (SessionTimers::default(), catalog_with_node());
+    create_session(&mut catalog, 1, "10s");
+    let expired = run_timers(&mut timers, &mut catalog, 0..45, never_renew, false);
+    assert_eq!(expired, [(20, session_id(1)), (30, session_id(1)), (40, session_id(1))]);
+    assert_eq!(
+        run_timers(&mut timers, &mut catalog, 45..100, never_renew, true),
+        [(50, session_id(1))]
+    );
     assert_eq!(timers.count(), 0);
 }
 
 #[test]
-fn what_is_renewed_and_not_there_is_nobodys() {
-    let (mut timers, mut catalog) = (SessionTimers::default(), with_node());
+fn renewal_of_unknown_session_is_ignored() {
+    let (mut timers, mut catalog) = (SessionTimers::default(), catalog_with_node());
     let renew = |second: u64| Some(u128::from(second));
-    assert_eq!(run(&mut timers, &mut catalog, 0..10, renew, true), []);
+    assert_eq!(run_timers(&mut timers, &mut catalog, 0..10, renew, true), []);
     assert_eq!(timers.count(), 0);
 }
 
 #[test]
-fn the_next_poll_is_when_the_first_is_over() {
-    let (mut timers, mut catalog) = (SessionTimers::default(), with_node());
-    assert_eq!(timers.next(), None);
-    create(&mut catalog, 1, "1m");
-    create(&mut catalog, 2, "1500ms");
+fn next_deadline_is_earliest_expiry() {
+    let (mut timers, mut catalog) = (SessionTimers::default(), catalog_with_node());
+    assert_eq!(timers.next_deadline(), None);
+    create_session(&mut catalog, 1, "1m");
+    create_session(&mut catalog, 2, "1500ms");
     let _ = timers.poll(Now(7), &View::new(catalog.clone()), []);
-    assert_eq!((timers.count(), timers.next()), (2, Some(Now(3_007))));
-    tell(&mut catalog, &Command::SessionDestroy(SessionDestroy { id: id(2), is_expired: false }));
+    assert_eq!((timers.count(), timers.next_deadline()), (2, Some(Now(3_007))));
+    apply_command(
+        &mut catalog,
+        &Command::SessionDestroy(SessionDestroy { id: session_id(2), is_expired: false }),
+    );
     let _ = timers.poll(Now(8), &View::new(catalog), []);
-    assert_eq!((timers.count(), timers.next()), (1, Some(Now(120_007))));
+    assert_eq!((timers.count(), timers.next_deadline()), (1, Some(Now(120_007))));
 }

@@ -14,18 +14,18 @@ use lictor_state::catalog::{Command, View};
 /// Remembers which revision there was when. Starts anew with each leader: a tombstone then lives a little
 /// longer, which harms nobody.
 #[derive(Debug, Default)]
-pub struct TombstoneClock {
+pub struct TombstoneReaper {
     /// Oldest first, at least [`SAMPLE_INTERVAL`] apart: no more than [`SAMPLES_MAX`].
     samples: VecDeque<(Now, Revision)>,
     /// The newest revision that is old enough.
-    old: Revision,
+    reapable_revision: Revision,
 }
 
-impl TombstoneClock {
+impl TombstoneReaper {
     /// Takes a sample; what to propose, if deletions are old enough. To be called every
     /// [`SAMPLE_INTERVAL`]; more often does no harm.
     #[must_use = "nothing is forgotten until the Command is proposed"]
-    pub fn sample(&mut self, now: Now, view: &View) -> Option<Command> {
+    pub fn poll(&mut self, now: Now, view: &View) -> Option<Command> {
         let latest = self.samples.back().map(|(at, _)| *at);
         if latest.is_none_or(|latest| SAMPLE_INTERVAL <= now.since(latest)) {
             self.samples.push_back((now, view.tables().kv));
@@ -33,7 +33,7 @@ impl TombstoneClock {
         while let Some((at, revision)) = self.samples.front().copied()
             && TOMBSTONE_TTL <= now.since(at)
         {
-            self.old = revision;
+            self.reapable_revision = revision;
             self.samples.pop_front();
         }
         while SAMPLES_MAX < self.samples.len() {
@@ -41,7 +41,7 @@ impl TombstoneClock {
         }
         // Without a tombstone that old, a Command would only wake the disk.
         let oldest = view.oldest_tombstone()?;
-        let revision = self.old;
+        let revision = self.reapable_revision;
         (oldest <= revision).then_some(Command::ReapTombstones(ReapTombstones { revision }))
     }
 }

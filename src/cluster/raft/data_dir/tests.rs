@@ -6,26 +6,26 @@ use std::path::Path;
 use expect_test::{Expect, expect};
 use fs_err as fs;
 
-use crate::raft::data_dir::{DataDir, compare};
-use crate::raft::log::disk::{Extent, LogMeta};
-use crate::raft::log::journal::{CommitGroup, Journal};
-use crate::raft::machine::mirror::Mirror;
+use crate::raft::data_dir::{DataDir, verify_watermark};
+use crate::raft::log::backend::{CommitGroup, LogBackend};
+use crate::raft::log::disk::{LogExtent, LogMeta};
+use crate::raft::state_machine::mirror::CatalogMirror;
 use crate::raft::types::{LeaderId, LogId, Vote};
-use crate::raft::watermark::Marks;
+use crate::raft::watermark::DurableMarks;
 
 /// Opens a data dir that was opened once and then changed, and shows the fault with all its sources.
 fn check(change: impl FnOnce(&Path), expected: &Expect) {
     let dir = tempfile::tempdir().unwrap();
     drop(DataDir::open(dir.path()).unwrap().open_log().unwrap());
     change(dir.path());
-    expected.assert_eq(&open(dir.path()));
+    expected.assert_eq(&open_result(dir.path()));
 }
 
-fn open(path: &Path) -> String {
-    let opened = DataDir::open(path).and_then(|home| home.open_log());
-    let Err(fault) = opened else { return "opened".to_owned() };
-    let mut text = fault.to_string();
-    let mut source = std::error::Error::source(&fault);
+fn open_result(path: &Path) -> String {
+    let opened = DataDir::open(path).and_then(|data_dir| data_dir.open_log());
+    let Err(error) = opened else { return "opened".to_owned() };
+    let mut text = error.to_string();
+    let mut source = std::error::Error::source(&error);
     while let Some(cause) = source {
         text = format!("{text}: {cause}");
         source = cause.source();
@@ -35,40 +35,40 @@ fn open(path: &Path) -> String {
 }
 
 #[test]
-fn a_data_dir_opens_again() {
+fn data_dir_reopens() {
     check(|_| {}, &expect!["opened"]);
 }
 
 #[test]
-fn a_data_dir_has_one_owner() {
+fn locked_data_dir_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let owner = DataDir::open(dir.path()).unwrap();
     expect!["the data dir `DIR` is owned by another process (pid PID): stop that one, or choose another `-data-dir`"]
-        .assert_eq(&open(dir.path()));
+        .assert_eq(&open_result(dir.path()));
     drop(owner);
-    assert_eq!(open(dir.path()), "opened");
+    assert_eq!(open_result(dir.path()), "opened");
 }
 
 #[test]
-fn consuls_data_dir_stays_as_it_is() {
+fn consul_data_dir_is_rejected_unmodified() {
     for file in ["raft/raft.db", "serf/local.snapshot"] {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join(file);
         fs::create_dir(file.parent().unwrap()).unwrap();
         fs::write(&file, "").unwrap();
-        let shown = open(dir.path());
-        assert!(shown.starts_with("the data dir `DIR` is one of Consul's"), "{shown}");
+        let result = open_result(dir.path());
+        assert!(result.starts_with("the data dir `DIR` is one of Consul's"), "{result}");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "nothing was written");
     }
 }
 
 #[test]
-fn nobody_else_can_look_into_a_data_dir() {
+fn data_dir_is_private_to_its_owner() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("new");
-    let home = DataDir::open(&path).unwrap();
-    drop(home.open_log().unwrap());
-    drop(Mirror::open(&home.mirror_path()).unwrap());
+    let data_dir = DataDir::open(&path).unwrap();
+    drop(data_dir.open_log().unwrap());
+    drop(CatalogMirror::open(&data_dir.mirror_path()).unwrap());
     let names = ["", "raft", "state", "LOCK", "format", "watermark"];
     for (name, mode) in names.into_iter().zip([0o700, 0o700, 0o700, 0o600, 0o600, 0o600]) {
         let found = fs::metadata(path.join(name)).unwrap().permissions().mode() & 0o777;
@@ -77,7 +77,7 @@ fn nobody_else_can_look_into_a_data_dir() {
 }
 
 #[test]
-fn a_newer_format_is_refused() {
+fn newer_format_is_rejected() {
     let newer = |dir: &Path| fs::write(dir.join("format"), "lictor 2\n").unwrap();
     check(
         newer,
@@ -88,7 +88,7 @@ fn a_newer_format_is_refused() {
 }
 
 #[test]
-fn a_format_that_is_none_is_refused() {
+fn invalid_format_file_is_rejected() {
     let refuse = |change: &dyn Fn(&Path)| {
         check(
             change,
@@ -104,7 +104,7 @@ fn a_format_that_is_none_is_refused() {
 }
 
 #[test]
-fn a_log_without_its_watermark_is_refused() {
+fn log_without_watermark_is_rejected() {
     let remove = |dir: &Path| fs::remove_file(dir.join("watermark")).unwrap();
     check(
         remove,
@@ -115,21 +115,21 @@ fn a_log_without_its_watermark_is_refused() {
 }
 
 #[test]
-fn a_wiped_log_is_not_taken_for_the_old_one() {
+fn wiped_log_opens_if_nothing_was_acknowledged() {
     // No vote and no entry was ever acknowledged here, so nothing is lost and the number stays.
     check(|dir| fs::remove_dir_all(dir.join("raft")).unwrap(), &expect!["opened"]);
 }
 
 #[test]
-fn a_data_dir_that_is_a_file_is_refused() {
+fn file_as_data_dir_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
     fs::write(&path, "x").unwrap();
-    expect!["cannot create `DIR`: not a directory"].assert_eq(&open(&path));
+    expect!["cannot create `DIR`: not a directory"].assert_eq(&open_result(&path));
 }
 
 #[test]
-fn a_wiped_data_dir_is_a_new_peer() {
+fn wiped_data_dir_gets_new_node_id() {
     let dir = tempfile::tempdir().unwrap();
     let id = || DataDir::open(dir.path()).unwrap().open_log().unwrap().node_id;
     let first = id();
@@ -142,69 +142,69 @@ fn a_wiped_data_dir_is_a_new_peer() {
 }
 
 #[test]
-fn a_first_start_that_was_interrupted_is_no_damage() {
+fn interrupted_first_start_is_recoverable() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("format"), "lictor 1\n").unwrap();
     fs::write(dir.path().join("watermark.new"), "half").unwrap();
-    assert_eq!(open(dir.path()), "opened");
+    assert_eq!(open_result(dir.path()), "opened");
     assert!(!dir.path().join("watermark.new").exists());
 }
 
 /// After a restart openraft takes for acknowledged what the log holds, so a later start has to miss it.
 #[test]
-fn a_start_notes_what_it_finds() {
+fn open_advances_watermark_to_log() {
     let dir = tempfile::tempdir().unwrap();
     let open = || DataDir::open(dir.path()).unwrap().open_log().unwrap();
     let vote = Some(Vote::new(1, 1));
     let mut log = open();
     log.journal.write(&CommitGroup { vote, ..CommitGroup::default() }).unwrap();
-    assert_eq!(log.journal.marks().vote, None);
+    assert_eq!(log.journal.watermark().vote, None);
     drop(log);
-    assert_eq!(open().journal.marks().vote, vote);
+    assert_eq!(open().journal.watermark().vote, vote);
 }
 
 /// Compares what the watermark says with what the log holds.
-fn compared(marks: (u64, u64), log: (u64, u64), expected: &Expect) {
+fn check_watermark(marks: (u64, u64), log: (u64, u64), expected: &Expect) {
     let id = |(term, index)| LogId { leader_id: LeaderId { term, node_id: 1 }, index };
     let last = Some(id(marks)).filter(|id| 0 < id.index);
     let found = Some(id(log)).filter(|id| 0 < id.index);
-    let marks = Marks { node_id: 1, last, ..Marks::default() };
+    let marks = DurableMarks { node_id: 1, last, ..DurableMarks::default() };
     let meta = LogMeta { node_id: Some(1), ..LogMeta::default() };
     // An entry below the last one has the term of the last one here.
     let at = marks.last.map(|mark| id((log.0, mark.index)));
     let at_watermark = at.filter(|at| found.is_some_and(|found| at.index <= found.index));
-    let extent = Extent { first: Some(0), last: found, at_watermark, bytes: 0 };
-    let shown = match compare(&marks, &meta, &extent) {
+    let extent = LogExtent { first: Some(0), last: found, at_watermark, bytes: 0 };
+    let result = match verify_watermark(&marks, &meta, &extent) {
         Ok(()) => "whole".to_owned(),
-        Err(fault) => fault.to_string(),
+        Err(error) => error.to_string(),
     };
-    expected.assert_eq(&shown);
+    expected.assert_eq(&result);
 }
 
 #[test]
-fn a_log_may_hold_more_than_the_watermark_says() {
-    compared((1, 5), (1, 5), &expect!["whole"]);
-    compared((1, 5), (1, 9), &expect!["whole"]);
-    compared((0, 0), (1, 9), &expect!["whole"]);
+fn log_ahead_of_watermark_is_accepted() {
+    check_watermark((1, 5), (1, 5), &expect!["whole"]);
+    check_watermark((1, 5), (1, 9), &expect!["whole"]);
+    check_watermark((0, 0), (1, 9), &expect!["whole"]);
 }
 
 #[test]
-fn a_log_must_not_hold_less_than_the_watermark_says() {
-    compared(
+fn log_behind_watermark_is_rejected() {
+    check_watermark(
         (1, 5),
         (1, 4),
         &expect![
             "it lost acknowledged data: it ends at entry 4 of term 1, but entry 5 of term 1 was durable"
         ],
     );
-    compared(
+    check_watermark(
         (1, 5),
         (0, 0),
         &expect![
             "it lost acknowledged data: it ends at entry nothing, but entry 5 of term 1 was durable"
         ],
     );
-    compared(
+    check_watermark(
         (2, 5),
         (1, 6),
         &expect![
@@ -214,18 +214,18 @@ fn a_log_must_not_hold_less_than_the_watermark_says() {
 }
 
 #[test]
-fn a_vote_must_not_be_older_than_the_watermark_says() {
-    let shown = |noted: Option<Vote>, vote: Option<Vote>| {
-        let marks = Marks { node_id: 1, vote: noted, ..Marks::default() };
+fn vote_older_than_watermark_is_rejected() {
+    let result = |expected: Option<Vote>, vote: Option<Vote>| {
+        let marks = DurableMarks { node_id: 1, vote: expected, ..DurableMarks::default() };
         let meta = LogMeta { node_id: Some(1), vote, ..LogMeta::default() };
-        compare(&marks, &meta, &Extent::default()).map_err(|fault| fault.to_string())
+        verify_watermark(&marks, &meta, &LogExtent::default()).map_err(|error| error.to_string())
     };
     let (older, newer) = (Vote::new(1, 1), Vote::new_committed(2, 1));
-    assert_eq!(shown(None, None), Ok(()));
-    assert_eq!(shown(Some(older), Some(newer)), Ok(()));
-    assert_eq!(shown(Some(newer), Some(newer)), Ok(()));
+    assert_eq!(result(None, None), Ok(()));
+    assert_eq!(result(Some(older), Some(newer)), Ok(()));
+    assert_eq!(result(Some(newer), Some(newer)), Ok(()));
     expect!["it lost acknowledged data: it holds the vote <T1-N1:->, but <T2-N1:Q> was durable"]
-        .assert_eq(&shown(Some(newer), Some(older)).unwrap_err());
+        .assert_eq(&result(Some(newer), Some(older)).unwrap_err());
     expect!["it lost acknowledged data: it holds the vote nothing, but <T2-N1:Q> was durable"]
-        .assert_eq(&shown(Some(newer), None).unwrap_err());
+        .assert_eq(&result(Some(newer), None).unwrap_err());
 }

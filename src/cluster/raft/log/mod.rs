@@ -10,7 +10,7 @@
 
 pub(in crate::raft) mod entry;
 
-pub(in crate::raft) mod journal;
+pub(in crate::raft) mod backend;
 
 pub(in crate::raft) mod shared;
 
@@ -33,12 +33,12 @@ use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::raft::health::Health;
-use crate::raft::log::disk::{Extent, LogMeta, SharedDisk};
-use crate::raft::log::journal::Journal;
-use crate::raft::log::shared::{LogContent, SharedLog, TAIL_BYTES_MAX};
-use crate::raft::log::writer::{Done, Job, Writer, closed};
-use crate::raft::stall::STALL_MIN;
+use crate::raft::health::DiskHealth;
+use crate::raft::log::backend::LogBackend;
+use crate::raft::log::disk::{LogExtent, LogMeta, SharedLogDatabase};
+use crate::raft::log::shared::{SharedLog, SharedLogState, TAIL_BYTES_MAX};
+use crate::raft::log::writer::{CompletionSender, LogJob, LogWriter, log_closed_error};
+use crate::raft::stall::STALL_THRESHOLD_MIN;
 use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 
 /// The log; clones are the same one.
@@ -47,13 +47,13 @@ pub(in crate::raft) struct LogStore {
     /// The queue and the readable tail.
     shared: Arc<SharedLog>,
     /// Where entries are read that are not in the tail; nothing without a data dir.
-    disk: Option<SharedDisk>,
+    db: Option<SharedLogDatabase>,
     /// The bytes that may wait for the log thread.
-    room: Arc<Semaphore>,
+    queue_permits: Arc<Semaphore>,
     /// Ends when the log thread has closed the files; nothing without one, and once somebody waits for it.
-    end: Arc<Mutex<Option<oneshot::Receiver<()>>>>,
+    writer_exit: Arc<Mutex<Option<oneshot::Receiver<()>>>>,
     /// Who is told that the disk does not answer.
-    health: Arc<Health>,
+    health: Arc<DiskHealth>,
 }
 
 impl LogStore {
@@ -62,10 +62,10 @@ impl LogStore {
         let shared = Arc::new(SharedLog::default());
         {
             let mut state = shared.lock();
-            state.is_memory = true;
+            state.is_in_memory = true;
             state.tail_bytes_max = usize::MAX;
         }
-        Self::new(shared, None, Arc::new(Health::new(None, 0)))
+        Self::new(shared, None, Arc::new(DiskHealth::new(None, 0)))
     }
 
     /// A log on disk, with what was found there. Starts the log thread.
@@ -73,14 +73,14 @@ impl LogStore {
     /// # Errors
     /// The system's, where it gives no thread.
     pub(in crate::raft) fn on_disk(
-        disk: SharedDisk,
-        (meta, extent): (LogMeta, Extent),
-        journal: impl Journal,
-        health: Arc<Health>,
+        db: SharedLogDatabase,
+        (meta, extent): (LogMeta, LogExtent),
+        backend: impl LogBackend,
+        health: Arc<DiskHealth>,
     ) -> io::Result<Self> {
-        let (log, writer) = Self::with_writer(disk, (meta, extent), journal, health);
+        let (log, writer) = Self::with_writer(db, (meta, extent), backend, health);
         let (ended, end) = oneshot::channel();
-        *lock(&log.end) = Some(end);
+        *lock(&log.writer_exit) = Some(end);
         let run = move || {
             writer.run();
             // Dropped after the writer, whatever ends it.
@@ -91,12 +91,12 @@ impl LogStore {
     }
 
     /// The same log, and what its thread has to run.
-    pub(in crate::raft) fn with_writer<J: Journal>(
-        disk: SharedDisk,
-        (meta, extent): (LogMeta, Extent),
-        journal: J,
-        health: Arc<Health>,
-    ) -> (Self, Writer<J>) {
+    pub(in crate::raft) fn with_writer<J: LogBackend>(
+        db: SharedLogDatabase,
+        (meta, extent): (LogMeta, LogExtent),
+        backend: J,
+        health: Arc<DiskHealth>,
+    ) -> (Self, LogWriter<J>) {
         let shared = Arc::new(SharedLog::default());
         {
             let mut state = shared.lock();
@@ -108,28 +108,31 @@ impl LogStore {
         }
         let purged_end = meta.purged.map_or(0, |purged| purged.index + 1);
         let unswept = extent.first.unwrap_or(purged_end)..purged_end;
-        let writer = Writer::new(Arc::clone(&shared), journal, Arc::clone(&health), unswept);
-        (Self::new(shared, Some(disk), health), writer)
+        let writer = LogWriter::new(Arc::clone(&shared), backend, Arc::clone(&health), unswept);
+        (Self::new(shared, Some(db), health), writer)
     }
 
-    fn new(shared: Arc<SharedLog>, disk: Option<SharedDisk>, health: Arc<Health>) -> Self {
-        let room = Arc::new(Semaphore::new(PROPOSED_BYTES_MAX));
-        Self { shared, disk, room, end: Arc::default(), health }
+    fn new(shared: Arc<SharedLog>, db: Option<SharedLogDatabase>, health: Arc<DiskHealth>) -> Self {
+        let queue_permits = Arc::new(Semaphore::new(PROPOSED_BYTES_MAX));
+        Self { shared, db, queue_permits, writer_exit: Arc::default(), health }
     }
 
     /// Reports a stall while a write of the log thread is overdue. Works for as long as it is polled.
-    pub(in crate::raft) async fn watch(self) {
-        let working = || self.shared.at_work.load(Ordering::Acquire);
+    pub(in crate::raft) async fn monitor_stalls(self) {
+        let current_operation = || self.shared.current_operation.load(Ordering::Acquire);
         loop {
-            let work = working();
+            let operation = current_operation();
             let ended = async {
-                while work != 0 && working() == work {
-                    tokio::time::sleep(WATCH_EVERY).await;
+                while operation != 0 && current_operation() == operation {
+                    tokio::time::sleep(STALL_CHECK_INTERVAL).await;
                 }
             };
             // A disk that is always slow is not stalled.
-            self.health.stalls.observe(ended, STALL_MIN.max(4 * self.write_time())).await;
-            tokio::time::sleep(WATCH_EVERY).await;
+            self.health
+                .stalls
+                .track(ended, STALL_THRESHOLD_MIN.max(4 * self.write_latency()))
+                .await;
+            tokio::time::sleep(STALL_CHECK_INTERVAL).await;
         }
     }
 
@@ -137,8 +140,8 @@ impl LogStore {
     pub(in crate::raft) async fn close(&self) {
         let flushed = self.flush().await;
         self.shared.lock().is_closed = true;
-        self.shared.wake();
-        let end = lock(&self.end).take();
+        self.shared.wake_writer();
+        let end = lock(&self.writer_exit).take();
         if let Some(end) = end {
             // An error is all that it ever says.
             let _ = end.await;
@@ -150,15 +153,15 @@ impl LogStore {
 
     /// Waits until all that was asked for is durable.
     pub(in crate::raft) async fn flush(&self) -> io::Result<()> {
-        self.submit(Job::Flush).await
+        self.submit(LogJob::Flush).await
     }
 
     /// How long the disk takes for a group of entries or votes.
-    pub(in crate::raft) fn write_time(&self) -> Duration {
-        self.shared.lock().write_time()
+    pub(in crate::raft) fn write_latency(&self) -> Duration {
+        self.shared.lock().write_latency()
     }
 
-    pub(in crate::raft) fn last(&self) -> Option<LogId> {
+    pub(in crate::raft) fn last_log_id(&self) -> Option<LogId> {
         self.shared.lock().last
     }
 
@@ -167,38 +170,38 @@ impl LogStore {
     }
 
     /// Hands a job to the log thread and waits until it is durable.
-    async fn submit(&self, job: impl FnOnce(Done) -> Job) -> io::Result<()> {
-        let (done, told) = oneshot::channel();
+    async fn submit(&self, job: impl FnOnce(CompletionSender) -> LogJob) -> io::Result<()> {
+        let (done, completion) = oneshot::channel();
         {
             let mut state = self.shared.lock();
-            if state.is_memory {
+            if state.is_in_memory {
                 return Ok(());
             }
             enqueue(&mut state, job(done))?;
         }
-        self.shared.wake();
-        told.await.map_err(|_| closed())?
+        self.shared.wake_writer();
+        completion.await.map_err(|_| log_closed_error())?
     }
 
     /// Reads all entries of a range, or the first of them that have `bytes_max` bytes together, but at least
     /// one.
-    async fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
-        let (missing, recent) = self.shared.lock().read(range);
+    async fn read_entries(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
+        let (missing, recent) = self.shared.lock().read_tail(range);
         let mut entries = if missing.is_empty() {
             Vec::new()
         } else {
-            let disk = self.disk.clone().ok_or_else(closed)?;
+            let db = self.db.clone().ok_or_else(log_closed_error)?;
             let end = missing.end;
-            let read = move || disk.with(|disk| disk.read(missing, bytes_max));
+            let read = move || db.with_db(|db| db.read_entries(missing, bytes_max));
             let entries = spawn_blocking(read).await.map_err(io::Error::other)??;
             if entries.last().is_none_or(|entry| entry.log_id.index + 1 < end) {
                 return Ok(entries);
             }
             entries
         };
-        let mut bytes: usize = entries.iter().map(size).sum();
+        let mut bytes: usize = entries.iter().map(entry_size).sum();
         for entry in recent {
-            bytes = bytes.saturating_add(size(&entry));
+            bytes = bytes.saturating_add(entry_size(&entry));
             if bytes_max < bytes && !entries.is_empty() {
                 break;
             }
@@ -213,12 +216,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        self.read(bounds(&range), usize::MAX).await
+        self.read_entries(to_index_range(&range), usize::MAX).await
     }
 
     // Keeps replication within what one message may carry: openraft does not split what is too large.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.read(start..end, RAFT_APPEND_BYTES_MAX).await
+        self.read_entries(start..end, RAFT_APPEND_BYTES_MAX).await
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -233,14 +236,14 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let portions =
-            stream::try_unfold((self.clone(), bounds(&range)), |(log, range)| async move {
-                let entries = log.read(range.clone(), RAFT_APPEND_BYTES_MAX).await?;
+        let batches =
+            stream::try_unfold((self.clone(), to_index_range(&range)), |(log, range)| async move {
+                let entries = log.read_entries(range.clone(), RAFT_APPEND_BYTES_MAX).await?;
                 let Some(last) = entries.last() else { return Ok::<_, io::Error>(None) };
                 let rest = last.log_id.index + 1..range.end;
                 Ok(Some((stream::iter(entries.into_iter().map(Ok)), (log, rest))))
             });
-        Box::pin(futures_util::TryStreamExt::try_flatten(portions))
+        Box::pin(futures_util::TryStreamExt::try_flatten(batches))
     }
 }
 
@@ -258,7 +261,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = *vote;
-        self.submit(|done| Job::Vote(vote, done)).await?;
+        self.submit(|done| LogJob::Vote(vote, done)).await?;
         self.shared.lock().vote = Some(vote);
         Ok(())
     }
@@ -287,10 +290,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             flushed.io_completed(Ok(()));
             return Ok(());
         };
-        if self.shared.lock().is_memory {
+        if self.shared.lock().is_in_memory {
             let mut state = self.shared.lock();
             for entry in entries {
-                let bytes = size(&entry);
+                let bytes = entry_size(&entry);
                 state.push(entry, bytes);
             }
             drop(state);
@@ -300,17 +303,17 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let rows: Vec<_> =
             entries.iter().map(|found| (found.log_id.index, entry::encode(found))).collect();
         let bytes: usize = rows.iter().map(|(_, bytes)| bytes.len()).sum();
-        let share = u32::try_from(bytes.min(PROPOSED_BYTES_MAX)).unwrap_or(u32::MAX);
-        let room = Arc::clone(&self.room);
-        let permit = room.acquire_many_owned(share).await.map_err(io::Error::other)?;
+        let permits = u32::try_from(bytes.min(PROPOSED_BYTES_MAX)).unwrap_or(u32::MAX);
+        let queue_permits = Arc::clone(&self.queue_permits);
+        let permit = queue_permits.acquire_many_owned(permits).await.map_err(io::Error::other)?;
         {
             let mut state = self.shared.lock();
             for (entry, (_, bytes)) in entries.into_iter().zip(&rows) {
                 state.push(entry, bytes.len());
             }
-            enqueue(&mut state, Job::Append { rows, last, flushed, permit })?;
+            enqueue(&mut state, LogJob::Append { rows, last, flushed, permit })?;
         }
-        self.shared.wake();
+        self.shared.wake_writer();
         Ok(())
     }
 
@@ -323,33 +326,33 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
             state.truncate(from, last);
         }
-        self.submit(|done| Job::Truncate(from, last, done)).await
+        self.submit(|done| LogJob::Truncate(from, last, done)).await
     }
 
     async fn purge(&mut self, purged: LogId) -> io::Result<()> {
         self.shared.lock().purge(purged);
-        self.submit(|done| Job::Purge(purged, done)).await
+        self.submit(|done| LogJob::Purge(purged, done)).await
     }
 }
 
-fn enqueue(state: &mut LogContent, job: Job) -> io::Result<()> {
+fn enqueue(state: &mut SharedLogState, job: LogJob) -> io::Result<()> {
     if state.is_closed {
-        return Err(closed());
+        return Err(log_closed_error());
     }
     state.jobs.push_back(job);
     Ok(())
 }
 
 /// About what an entry takes, in bytes.
-fn size(entry: &Entry) -> usize {
+fn entry_size(entry: &Entry) -> usize {
     let command = match &entry.payload {
-        openraft::EntryPayload::Normal(proposal) => proposal.bytes().len(),
+        openraft::EntryPayload::Normal(encoded) => encoded.bytes().len(),
         openraft::EntryPayload::Blank | openraft::EntryPayload::Membership(_) => 0,
     };
-    command + ENTRY_BYTES
+    command + ENTRY_OVERHEAD_BYTES
 }
 
-fn bounds(range: &impl RangeBounds<u64>) -> Range<u64> {
+fn to_index_range(range: &impl RangeBounds<u64>) -> Range<u64> {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
         Bound::Excluded(start) => start.saturating_add(1),
@@ -364,10 +367,10 @@ fn bounds(range: &impl RangeBounds<u64>) -> Range<u64> {
 }
 
 /// How often to look whether the log thread still gets on.
-const WATCH_EVERY: Duration = Duration::from_secs(1);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What an entry takes besides its command, in bytes.
-const ENTRY_BYTES: usize = 64;
+const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 #[cfg(test)]
 mod tests;

@@ -7,13 +7,13 @@ use openraft::raft::{AppendEntriesRequest, VoteResponse};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::raft::log::entry::{self, EntryFault};
+use crate::raft::log::entry::{self, EntryDecodeError};
 use crate::raft::types::{LogId, StoredMembership, TypeConfig, Vote};
 
 /// A message, and for which server of which cluster it is. An address is not enough: after a data dir was wiped, another
 /// server of Raft answers there.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::raft) struct Envelope<T> {
+pub(in crate::raft) struct RaftEnvelope<T> {
     /// The sender's cluster; nothing before it has one.
     #[serde(default)]
     pub(in crate::raft) cluster: Option<u64>,
@@ -24,7 +24,7 @@ pub(in crate::raft) struct Envelope<T> {
 
 /// The answer to a candidate.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::raft) enum Ballot {
+pub(in crate::raft) enum VoteReply {
     /// The vote, granted or not.
     Counted(VoteResponse<TypeConfig>),
     /// The candidate does not belong to the cluster any more.
@@ -45,7 +45,7 @@ pub(in crate::raft) struct AppendMessage {
 
 /// A part of a whole state.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::raft) struct StateMessage {
+pub(in crate::raft) struct SnapshotChunk {
     pub(in crate::raft) vote: Vote,
     /// The last entry that the state contains.
     pub(in crate::raft) last: Option<LogId>,
@@ -58,7 +58,7 @@ pub(in crate::raft) struct StateMessage {
 }
 
 impl AppendMessage {
-    pub(in crate::raft) fn encode(request: &AppendEntriesRequest<TypeConfig>) -> Self {
+    pub(in crate::raft) fn from_request(request: &AppendEntriesRequest<TypeConfig>) -> Self {
         Self {
             vote: request.vote,
             previous: request.prev_log_id,
@@ -68,8 +68,10 @@ impl AppendMessage {
     }
 
     /// # Errors
-    /// [`EntryFault`], where an entry is damaged or of a newer format.
-    pub(in crate::raft) fn decode(self) -> Result<AppendEntriesRequest<TypeConfig>, EntryFault> {
+    /// [`EntryDecodeError`], where an entry is damaged or of a newer format.
+    pub(in crate::raft) fn into_request(
+        self,
+    ) -> Result<AppendEntriesRequest<TypeConfig>, EntryDecodeError> {
         let first = self.previous.map_or(0, |previous| previous.index.saturating_add(1));
         let entries = (first..).zip(&self.entries);
         Ok(AppendEntriesRequest {
@@ -87,7 +89,7 @@ pub(in crate::raft) fn encode<T: Serialize>(message: &T) -> Bytes {
     match rmp_serde::to_vec_named(message) {
         Ok(bytes) => Bytes::from(bytes),
         // Messages hold only text, numbers and lists, and a Vec takes every write.
-        Err(fault) => unreachable!("a message did not encode: {fault}"),
+        Err(error) => unreachable!("a message did not encode: {error}"),
     }
 }
 
@@ -108,54 +110,54 @@ mod tests {
     use openraft::raft::VoteRequest;
 
     use super::*;
-    use crate::raft::types::{Entry, LeaderId, Proposal};
+    use crate::raft::types::{EncodedCommand, Entry, LeaderId};
 
     /// The bytes of a message. Servers of two versions talk to each other while a cluster is brought up to date, so what
     /// is here may get more fields, and no other change.
     #[expect(clippy::needless_pass_by_value, reason = "a table of cases")]
-    fn check<T: Serialize>(body: T, expected: Expect) {
-        let envelope = Envelope { cluster: Some(7), from: 1, to: 2, body };
+    fn check_encoding<T: Serialize>(body: T, expected: Expect) {
+        let envelope = RaftEnvelope { cluster: Some(7), from: 1, to: 2, body };
         expected.assert_eq(&encode(&envelope).escape_ascii().to_string());
     }
 
-    fn id(index: u64) -> LogId {
+    fn log_id(index: u64) -> LogId {
         LogId { leader_id: LeaderId { term: 3, node_id: 1 }, index }
     }
 
     #[test]
-    fn messages_look_as_in_earlier_versions() {
+    fn wire_format_is_stable() {
         let vote = Vote::new_committed(3, 1);
-        check(
-            VoteRequest::<TypeConfig>::new(vote, Some(id(4))),
+        check_encoding(
+            VoteRequest::<TypeConfig>::new(vote, Some(log_id(4))),
             expect![[
                 r#"\x84\xa7cluster\x07\xa4from\x01\xa2to\x02\xa4body\x83\xa4vote\x82\xa9leader_id\x82\xa4term\x03\xa7node_id\x01\xa9committed\xc3\xablast_log_id\x82\xa9leader_id\x82\xa4term\x03\xa7node_id\x01\xa5index\x04\xb3leadership_transfer\xc2"#
             ]],
         );
-        check(
-            Ballot::Removed,
+        check_encoding(
+            VoteReply::Removed,
             expect![[r#"\x84\xa7cluster\x07\xa4from\x01\xa2to\x02\xa4body\xa7Removed"#]],
         );
-        let granted = VoteResponse::<TypeConfig>::new(vote, Some(id(4)), true);
-        check(
-            Ballot::Counted(granted),
+        let granted = VoteResponse::<TypeConfig>::new(vote, Some(log_id(4)), true);
+        check_encoding(
+            VoteReply::Counted(granted),
             expect![[
                 r#"\x84\xa7cluster\x07\xa4from\x01\xa2to\x02\xa4body\x81\xa7Counted\x83\xa4vote\x82\xa9leader_id\x82\xa4term\x03\xa7node_id\x01\xa9committed\xc3\xacvote_granted\xc3\xablast_log_id\x82\xa9leader_id\x82\xa4term\x03\xa7node_id\x01\xa5index\x04"#
             ]],
         );
-        let proposal = Proposal::new(Command::Unknown, Now(9)).unwrap();
+        let encoded = EncodedCommand::new(Command::Unknown, Now(9)).unwrap();
         let entries = vec![
-            Entry { log_id: id(5), payload: EntryPayload::Blank },
-            Entry { log_id: id(6), payload: EntryPayload::Normal(proposal) },
+            Entry { log_id: log_id(5), payload: EntryPayload::Blank },
+            Entry { log_id: log_id(6), payload: EntryPayload::Normal(encoded) },
         ];
-        let (prev_log_id, leader_commit) = (Some(id(4)), Some(id(3)));
+        let (prev_log_id, leader_commit) = (Some(log_id(4)), Some(log_id(3)));
         let request = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
-        check(
-            AppendMessage::encode(&request),
+        check_encoding(
+            AppendMessage::from_request(&request),
             expect![[
                 r#"\x84\xa7cluster\x07\xa4from\x01\xa2to\x02\xa4body\x84\xa4vote\x82\xa9leader_id\x82\xa4term\x03\xa7node_id\x01\xa9committed\xc3\xa8previous\x82\xa9leader_id\x82\xa4term\x03\xa7node_id\x01\xa5index\x04\xa7entries\x92\xc4-V\x03I{\x01\x85\xa5index\x05\xa4term\x03\xa6leader\x01\xa2at\x00\xa7payload\xa5blank\xc4>n\xf2\x82\x13\x01\x85\xa5index\x06\xa4term\x03\xa6leader\x01\xa2at\t\xa7payload\x81\xa7command\xc4\x0c\x81\xa2op\xa7unknown\xa9committed\x82\xa9leader_id\x82\xa4term\x03\xa7node_id\x01\xa5index\x03"#
             ]],
         );
-        let decoded = AppendMessage::encode(&request).decode().unwrap();
+        let decoded = AppendMessage::from_request(&request).into_request().unwrap();
         assert_eq!(decoded.entries, request.entries);
     }
 }

@@ -23,24 +23,24 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use crate::raft::cluster_id::ClusterId;
-use crate::raft::config::Pace;
+use crate::raft::cluster_id::ClusterIdStore;
+use crate::raft::config::RaftTiming;
 use crate::raft::log::LogStore;
-use crate::raft::machine::Saved;
 use crate::raft::network::message::{
-    AppendMessage, Ballot, Envelope, StateMessage, decode, encode,
+    AppendMessage, RaftEnvelope, SnapshotChunk, VoteReply, decode, encode,
 };
-use crate::raft::node::retention::Transfers;
+use crate::raft::node::retention::SnapshotTransfers;
+use crate::raft::state_machine::CatalogSnapshot;
 use crate::raft::types::{PeerNode, TypeConfig, Vote};
 
 /// The way to the other servers.
 #[derive(Clone)]
-pub(in crate::raft) struct Network {
+pub(in crate::raft) struct PeerNetwork {
     /// The number of this server.
-    pub(in crate::raft) own: u64,
-    pub(in crate::raft) cluster: Arc<ClusterId>,
+    pub(in crate::raft) local_id: u64,
+    pub(in crate::raft) cluster: Arc<ClusterIdStore>,
     transport: Arc<dyn RpcTransport>,
-    pace: Pace,
+    timing: RaftTiming,
     /// The log of the current run of the consensus, which has this server's latest vote.
     log: Option<LogStore>,
     /// Set by a server that refuses to vote, because this one was removed from the cluster.
@@ -48,21 +48,21 @@ pub(in crate::raft) struct Network {
     /// Where servers are now, by their numbers. The others are where the log says.
     pub(in crate::raft) addresses: Arc<watch::Sender<BTreeMap<u64, SocketAddr>>>,
     /// The states that are being sent.
-    pub(in crate::raft) transfers: Arc<Transfers>,
+    pub(in crate::raft) transfers: Arc<SnapshotTransfers>,
 }
 
-impl Network {
+impl PeerNetwork {
     pub(in crate::raft) fn new(
-        own: u64,
-        cluster: Arc<ClusterId>,
+        local_id: u64,
+        cluster: Arc<ClusterIdStore>,
         transport: Arc<dyn RpcTransport>,
     ) -> Self {
         let is_removed = Arc::new(watch::Sender::new(false));
         Self {
-            own,
+            local_id,
             cluster,
             transport,
-            pace: Pace::new(1),
+            timing: RaftTiming::new(1),
             log: None,
             is_removed,
             addresses: Arc::default(),
@@ -71,72 +71,74 @@ impl Network {
     }
 
     /// The same for a run of the consensus at this pace.
-    pub(in crate::raft) fn at(self, pace: Pace, log: LogStore) -> Self {
-        Self { pace, log: Some(log), ..self }
+    pub(in crate::raft) fn for_run(self, timing: RaftTiming, log: LogStore) -> Self {
+        Self { timing, log: Some(log), ..self }
     }
 
     /// Asks a server and waits for its answer, or until the server is somewhere else.
     ///
     /// # Errors
     /// [`RpcError`]. An answer that cannot be read counts as none.
-    pub(in crate::raft) async fn ask<Q: Serialize, A: DeserializeOwned>(
+    pub(in crate::raft) async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
         (to, address): (u64, SocketAddr),
         (method, timeout): (RpcMethod, Duration),
         body: Q,
     ) -> Result<A, RpcError> {
         let is_for_leader = method.lane() == RpcLane::Requests;
-        let now = |known: &BTreeMap<u64, SocketAddr>| known.get(&to).copied().unwrap_or(address);
-        let mut known = self.addresses.subscribe();
-        let address = now(&known.borrow_and_update());
-        let envelope = Envelope { cluster: self.cluster.known(), from: self.own, to, body };
+        let current_address =
+            |addresses: &BTreeMap<u64, SocketAddr>| addresses.get(&to).copied().unwrap_or(address);
+        let mut addresses = self.addresses.subscribe();
+        let address = current_address(&addresses.borrow_and_update());
+        let envelope = RaftEnvelope { cluster: self.cluster.id(), from: self.local_id, to, body };
         // Only what the leader is asked for may as well go to its successor.
-        let connect_timeout = if is_for_leader { timeout.min(CONNECT_MAX) } else { timeout };
+        let connect_timeout = if is_for_leader { timeout.min(CONNECT_TIMEOUT) } else { timeout };
         let call = RpcCall { method, body: encode(&envelope), timeout, connect_timeout };
         // The message may be large, and is encoded now.
         drop(envelope);
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = self.transport.call(address, call) => answer?,
+            response = self.transport.call(address, call) => response?,
             // What the leader works on ends with its connection; all else begins anew at the new address.
-            Ok(_) = known.wait_for(|known| now(known) != address), if !is_for_leader => {
+            Ok(_) = addresses.wait_for(|addresses| current_address(addresses) != address), if !is_for_leader => {
                 let reason = "the server is reached elsewhere now".to_owned();
                 return Err(RpcError::Unanswered { to: address, reason });
             }
         };
-        decode(&answer).map_err(|fault| RpcError::Unanswered {
+        decode(&response).map_err(|error| RpcError::Unanswered {
             to: address,
-            reason: format!("its answer cannot be read: {fault}"),
+            reason: format!("its answer cannot be read: {error}"),
         })
     }
 }
 
-impl RaftNetworkFactory<TypeConfig> for Network {
+impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
     type Network = PeerConnection;
 
     async fn new_client(&mut self, target: u64, node: &PeerNode) -> PeerConnection {
         let network = self.clone();
-        let append = (RpcMethod::Append, APPEND_MAX.max(self.pace.election_max()));
-        PeerConnection { network, target: (target, node.address), append }
+        let append_call =
+            (RpcMethod::Append, APPEND_TIMEOUT.max(self.timing.election_timeout_max()));
+        PeerConnection { network, target: (target, node.address), append_call }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &PeerNode) -> PeerConnection {
-        let append = (RpcMethod::Heartbeat, self.pace.heartbeat());
-        PeerConnection { append, ..self.new_client(target, node).await }
+        let append_call = (RpcMethod::Heartbeat, self.timing.heartbeat_interval());
+        PeerConnection { append_call, ..self.new_client(target, node).await }
     }
 }
 
 /// The way to one server.
 pub(in crate::raft) struct PeerConnection {
-    network: Network,
+    network: PeerNetwork,
     /// The server's number and address.
     target: (u64, SocketAddr),
     /// How entries are sent, and how long an answer may take.
-    append: (RpcMethod, Duration),
+    append_call: (RpcMethod, Duration),
 }
 
 impl RaftNetworkV2<TypeConfig> for PeerConnection {
-    type SnapshotData = Saved;
+    type SnapshotData = CatalogSnapshot;
 
     // openraft would wait for 100 ms only, which a follower's disk may need alone.
     async fn append_entries(
@@ -146,12 +148,15 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         // openraft#2245: a replication stream of an earlier term can pair its uncommitted entries with the commit index
         // of a later term. The later vote is stored before that index exists.
-        let own = self.network.log.as_ref().and_then(LogStore::vote);
-        if own.is_some_and(|own| request.vote.leader_id < own.leader_id) {
+        let local_id = self.network.log.as_ref().and_then(LogStore::vote);
+        if local_id.is_some_and(|local_id| request.vote.leader_id < local_id.leader_id) {
             return Err(RPCError::Unreachable(Unreachable::from_string("this term has ended")));
         }
-        let message = AppendMessage::encode(&request);
-        self.network.ask(self.target, self.append, message).await.map_err(|fault| explain(&fault))
+        let message = AppendMessage::from_request(&request);
+        self.network
+            .call(self.target, self.append_call, message)
+            .await
+            .map_err(|error| to_rpc_error(&error))
     }
 
     async fn vote(
@@ -159,7 +164,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_vote((RpcMethod::Vote, option.hard_ttl()), request).await
+        self.request_vote((RpcMethod::Vote, option.hard_ttl()), request).await
     }
 
     // The default grants without asking, which would defeat the pre-vote.
@@ -168,21 +173,21 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_vote((RpcMethod::PreVote, option.hard_ttl()), request).await
+        self.request_vote((RpcMethod::PreVote, option.hard_ttl()), request).await
     }
 
     // openraft would give all of the state 200 ms.
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: openraft::alias::SnapshotOf<TypeConfig, Saved>,
+        snapshot: openraft::alias::SnapshotOf<TypeConfig, CatalogSnapshot>,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = self.send_state(vote, snapshot) => sent,
+            sent = self.send_snapshot(vote, snapshot) => sent,
         }
     }
 
@@ -192,7 +197,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let call = (RpcMethod::TransferLeadership, option.hard_ttl());
-        self.network.ask(self.target, call, request).await.map_err(|fault| explain(&fault))
+        self.network.call(self.target, call, request).await.map_err(|error| to_rpc_error(&error))
     }
 
     // A server that is back should have the log soon: its lost messages cost less than its absence.
@@ -203,86 +208,86 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
 }
 
 impl PeerConnection {
-    async fn ask_vote(
+    async fn request_vote(
         &self,
         call: (RpcMethod, Duration),
         request: VoteRequest<TypeConfig>,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        match self.network.ask(self.target, call, request).await {
-            Ok(Ballot::Counted(answer)) => Ok(answer),
-            Ok(Ballot::Removed) => {
+        match self.network.call(self.target, call, request).await {
+            Ok(VoteReply::Counted(response)) => Ok(response),
+            Ok(VoteReply::Removed) => {
                 self.network.is_removed.send_replace(true);
-                let text = "this server was removed from the cluster";
-                Err(RPCError::Unreachable(Unreachable::from_string(text)))
+                let message = "this server was removed from the cluster";
+                Err(RPCError::Unreachable(Unreachable::from_string(message)))
             }
-            Err(fault) => Err(explain(&fault)),
+            Err(error) => Err(to_rpc_error(&error)),
         }
     }
 
     /// Sends a state part by part; only one part is encoded at a time.
-    async fn send_state(
+    async fn send_snapshot(
         &self,
         vote: Vote,
-        snapshot: openraft::alias::SnapshotOf<TypeConfig, Saved>,
+        snapshot: openraft::alias::SnapshotOf<TypeConfig, CatalogSnapshot>,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let Snapshot { meta, snapshot: saved } = snapshot;
+        let Snapshot { meta, snapshot: data } = snapshot;
         let last = meta.last_log_id.map_or(0, |last| last.index);
         lock(&self.network.transfers).insert(self.target.0, last);
-        let mut state = saved.reader();
+        let mut reader = data.reader();
         let mut number = 0;
         loop {
-            let bytes = next_part(&mut state);
-            let is_last = bytes.len() < STATE_PART_BYTES;
+            let bytes = read_chunk(&mut reader);
+            let is_last = bytes.len() < SNAPSHOT_CHUNK_BYTES;
             let (last, membership) = (meta.last_log_id, meta.last_membership.clone());
-            let message = StateMessage { vote, last, membership, number, is_last, bytes };
+            let message = SnapshotChunk { vote, last, membership, number, is_last, bytes };
             // After the last part the other server writes all of them to its disk, one in a second at worst.
-            let written = Duration::from_secs(if is_last { number } else { 0 });
-            let call = (RpcMethod::InstallSnapshot, STATE_PART_MAX + written);
-            let answer: SnapshotResponse<TypeConfig> = self
+            let write_allowance = Duration::from_secs(if is_last { number } else { 0 });
+            let call = (RpcMethod::InstallSnapshot, SNAPSHOT_CHUNK_TIMEOUT + write_allowance);
+            let response: SnapshotResponse<TypeConfig> = self
                 .network
-                .ask(self.target, call, message)
+                .call(self.target, call, message)
                 .await
-                .map_err(|fault| explain(&fault))?;
-            if is_last || vote < answer.vote {
-                return Ok(answer);
+                .map_err(|error| to_rpc_error(&error))?;
+            if is_last || vote < response.vote {
+                return Ok(response);
             }
             number += 1;
         }
     }
 }
 
-/// Reads [`STATE_PART_BYTES`], or what is left.
-fn next_part(state: &mut impl Read) -> Bytes {
-    let mut bytes = Vec::with_capacity(STATE_PART_BYTES);
-    if let Err(fault) = state.take(STATE_PART_BYTES as u64).read_to_end(&mut bytes) {
-        unreachable!("a state is in memory and a Vec takes every write: {fault}");
+/// Reads [`SNAPSHOT_CHUNK_BYTES`], or what is left.
+fn read_chunk(reader: &mut impl Read) -> Bytes {
+    let mut bytes = Vec::with_capacity(SNAPSHOT_CHUNK_BYTES);
+    if let Err(error) = reader.take(SNAPSHOT_CHUNK_BYTES as u64).read_to_end(&mut bytes) {
+        unreachable!("a state is in memory and a Vec takes every write: {error}");
     }
     Bytes::from(bytes)
 }
 
 /// What openraft should make of a failed call: whether to pause before the next one.
-fn explain(fault: &RpcError) -> RPCError<TypeConfig> {
-    match fault {
+fn to_rpc_error(error: &RpcError) -> RPCError<TypeConfig> {
+    match error {
         RpcError::Unsent { .. } | RpcError::Refused(_) => {
-            RPCError::Unreachable(Unreachable::new(fault))
+            RPCError::Unreachable(Unreachable::new(error))
         }
-        RpcError::Unanswered { .. } => RPCError::Network(NetworkError::new(fault)),
+        RpcError::Unanswered { .. } => RPCError::Network(NetworkError::new(error)),
     }
 }
 
 /// How long a leader waits for an answer to entries. A follower makes them durable first, and a slow disk takes long; but
 /// an answer that was lost is not to stop the log for longer.
-const APPEND_MAX: Duration = Duration::from_secs(2);
+const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long an order waits for a connection to the leader, before it looks whether another one leads. The connection is
 /// opened all the same, so that a later try finds it.
-const CONNECT_MAX: Duration = Duration::from_millis(25);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(25);
 
 /// How long another server may take to read a part of a state.
-const STATE_PART_MAX: Duration = Duration::from_secs(30);
+const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How much of a state is encoded and sent at a time.
-const STATE_PART_BYTES: usize = 1024 * 1024;
+const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
 
 #[cfg(test)]
 mod tests {
@@ -292,13 +297,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn entries_of_an_earlier_term_are_not_sent() {
+    async fn entries_of_earlier_term_are_not_sent() {
         let mut log = LogStore::in_memory();
         log.save_vote(&Vote::new_committed(5, 1)).await.unwrap();
-        let mut network =
-            Network::new(1, Arc::default(), Arc::new(NullTransport)).at(Pace::new(1), log);
+        let mut network = PeerNetwork::new(1, Arc::default(), Arc::new(NullTransport))
+            .for_run(RaftTiming::new(1), log);
         let mut follower = network.new_client(2, &PeerNode::default()).await;
-        for (term, is_held_back) in [(3, true), (5, false)] {
+        for (term, is_suppressed) in [(3, true), (5, false)] {
             let vote = Vote::new_committed(term, 1);
             let request = AppendEntriesRequest {
                 vote,
@@ -307,8 +312,8 @@ mod tests {
                 leader_commit: None,
             };
             let error =
-                follower.append_entries(request, RPCOption::new(APPEND_MAX)).await.unwrap_err();
-            assert_eq!(error.to_string().contains("this term has ended"), is_held_back, "{error}");
+                follower.append_entries(request, RPCOption::new(APPEND_TIMEOUT)).await.unwrap_err();
+            assert_eq!(error.to_string().contains("this term has ended"), is_suppressed, "{error}");
         }
     }
 }

@@ -11,49 +11,50 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::metrics::SerdeInstant;
 use openraft::{RaftMetrics, ServerState};
 
-use crate::raft::config::LEASE;
-use crate::raft::node::Inner;
+use crate::raft::config::LEADER_LEASE;
+use crate::raft::node::RaftNodeInner;
 use crate::raft::node::consensus::Consensus;
 use crate::raft::types::{LogId, TypeConfig};
 
-impl Inner {
+impl RaftNodeInner {
     /// Whether this peer leads, has a lease, and shows all that was agreed on before it led. What it acknowledged
     /// since then is published first, so what is published is then as fresh as the lease promises. Says no where it
     /// is not sure: then the consensus itself has to be asked.
     pub(super) fn holds_lease(&self) -> bool {
         let consensus = self.consensus.load();
-        self.holds_lease_by(&consensus, &consensus.watched.borrow_watched())
+        self.holds_lease_with(&consensus, &consensus.metrics_rx.borrow_watched())
     }
 
-    fn holds_lease_by(&self, consensus: &Consensus, metrics: &RaftMetrics<TypeConfig>) -> bool {
+    fn holds_lease_with(&self, consensus: &Consensus, metrics: &RaftMetrics<TypeConfig>) -> bool {
         if metrics.running_state.is_err() || metrics.state != ServerState::Leader {
             return false;
         }
-        if !shows_all(metrics, *consensus.shown.borrow()) {
+        if !has_published_current_term(metrics, *consensus.published_index.borrow()) {
             return false;
         }
-        match Voters::of(metrics, self.id) {
-            Voters::Own => true,
+        match VoterRole::from_metrics(metrics, self.id) {
+            VoterRole::SoleVoter => true,
             // The moment is that of sending what a quorum answered to, so nobody else was elected since, unless this
             // server hands over the leadership: its successor need not wait for the end of the lease.
-            Voters::Several => {
-                !self.hands_over(metrics.current_term) && quorum_silence(metrics) < LEASE
+            VoterRole::OneOfSeveral => {
+                !self.is_transferring_leadership(metrics.current_term)
+                    && time_since_quorum_ack(metrics) < LEADER_LEASE
             }
             // A removed leader hands over by itself.
-            Voters::Others => false,
+            VoterRole::NonVoter => false,
         }
     }
 
     /// Whether there is a leader, and whether this server may answer for it: part of every answer to a read.
     pub(super) fn leader_contact(&self) -> LeaderContact {
         let consensus = self.consensus.load();
-        let metrics = consensus.watched.borrow_watched();
+        let metrics = consensus.metrics_rx.borrow_watched();
         let last_contact = self.last_contact(&metrics);
         let is_running = self.is_running(&metrics);
-        let silence_max = consensus.pace.election_max();
+        let contact_timeout = consensus.timing.election_timeout_max();
         let has_leader =
-            is_running && metrics.current_leader.is_some() && last_contact < silence_max;
-        let has_lease = is_running && self.holds_lease_by(&consensus, &metrics);
+            is_running && metrics.current_leader.is_some() && last_contact < contact_timeout;
+        let has_lease = is_running && self.holds_lease_with(&consensus, &metrics);
         if metrics.state == ServerState::Leader {
             self.contact.record_quorum(last_contact);
         }
@@ -66,66 +67,67 @@ impl Inner {
         metrics.running_state.is_ok() && !self.health.has_failed() && !self.is_stopping()
     }
 
-    /// How long ago the catalog was last known to be current. Unlike [`Inner::last_contact`], it does not jump when this
+    /// How long ago the catalog was last known to be current. Unlike [`RaftNodeInner::last_contact`], it does not jump when this
     /// server changes its role: a new leader has no acknowledgement yet, and a deposed one has heard no other leader.
     fn catalog_age(&self, metrics: &RaftMetrics<TypeConfig>) -> Duration {
         let last_contact = self.last_contact(metrics);
         if self.health.has_failed() {
             return last_contact;
         }
-        let age = last_contact.min(self.contact.unconfirmed_for());
+        let age = last_contact.min(self.contact.time_since_confirmation());
         if self.shedding.is_active() {
             // Heartbeats still arrive, but the other servers commit entries that this one cannot store.
-            return age.max(self.health.stalls.longest().unwrap_or_default());
+            return age.max(self.health.stalls.longest_stall().unwrap_or_default());
         }
         age
     }
 
     /// Time since the leader was heard; on the leader, since a quorum of the others was.
     pub(super) fn last_contact(&self, metrics: &RaftMetrics<TypeConfig>) -> Duration {
-        if let Some(since) = self.health.failed_since() {
+        if let Some(since) = self.health.time_since_failure() {
             return since;
         }
-        match (metrics.state, Voters::of(metrics, self.id)) {
-            (ServerState::Leader, Voters::Own) => Duration::ZERO,
-            (ServerState::Leader, _) => quorum_silence(metrics),
-            _ => self.contact.silence(),
+        match (metrics.state, VoterRole::from_metrics(metrics, self.id)) {
+            (ServerState::Leader, VoterRole::SoleVoter) => Duration::ZERO,
+            (ServerState::Leader, _) => time_since_quorum_ack(metrics),
+            _ => self.contact.time_since_contact(),
         }
     }
 }
 
 /// Whether a leader that publishes everything up to `shown` shows all that was agreed on before it led. One that has just
 /// started may have applied more than it publishes yet.
-fn shows_all(metrics: &RaftMetrics<TypeConfig>, shown: u64) -> bool {
-    let is_shown = |id: LogId| id.leader_id.term == metrics.current_term && id.index <= shown;
-    metrics.last_applied.is_some_and(is_shown)
+fn has_published_current_term(metrics: &RaftMetrics<TypeConfig>, published_index: u64) -> bool {
+    let is_published =
+        |id: LogId| id.leader_id.term == metrics.current_term && id.index <= published_index;
+    metrics.last_applied.is_some_and(is_published)
 }
 
 /// Time since a leader sent what a quorum answered.
-fn quorum_silence(metrics: &RaftMetrics<TypeConfig>) -> Duration {
+fn time_since_quorum_ack(metrics: &RaftMetrics<TypeConfig>) -> Duration {
     let acked = metrics.last_quorum_acked.map(SerdeInstant::into_inner);
     acked.map_or(Duration::MAX, |acked| acked.elapsed())
 }
 
 /// Who votes, seen from one server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Voters {
+pub(super) enum VoterRole {
     /// Nobody else.
-    Own,
+    SoleVoter,
     /// This server and others.
-    Several,
+    OneOfSeveral,
     /// Only others, or nobody.
-    Others,
+    NonVoter,
 }
 
-impl Voters {
+impl VoterRole {
     /// Asked for every read: openraft's own list of voters is made anew each time.
-    pub(super) fn of(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Self {
+    pub(super) fn from_metrics(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Self {
         let voters = || metrics.membership_config.get_joint_config().iter().flatten();
         match (voters().any(|voter| *voter == id), voters().all(|voter| *voter == id)) {
-            (true, true) => Self::Own,
-            (true, false) => Self::Several,
-            (false, _) => Self::Others,
+            (true, true) => Self::SoleVoter,
+            (true, false) => Self::OneOfSeveral,
+            (false, _) => Self::NonVoter,
         }
     }
 }
@@ -136,14 +138,18 @@ mod tests {
     use crate::raft::types::LeaderId;
 
     #[test]
-    fn a_leader_shows_all_once_it_has_applied_an_entry_of_its_own() {
+    fn lease_requires_published_entry_of_current_term() {
         let mut metrics = RaftMetrics::new_initial(1);
         metrics.current_term = 3;
-        assert!(!shows_all(&metrics, 9));
-        for (term, shown, shows) in [(2, 5, false), (3, 4, false), (3, 5, true)] {
+        assert!(!has_published_current_term(&metrics, 9));
+        for (term, published_index, expected) in [(2, 5, false), (3, 4, false), (3, 5, true)] {
             metrics.last_applied =
                 Some(LogId { leader_id: LeaderId { term, node_id: 1 }, index: 5 });
-            assert_eq!(shows_all(&metrics, shown), shows, "term {term}, {shown} is shown");
+            assert_eq!(
+                has_published_current_term(&metrics, published_index),
+                expected,
+                "term {term}, {published_index} is shown"
+            );
         }
     }
 }

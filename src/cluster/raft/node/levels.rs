@@ -12,16 +12,16 @@ use lictor_base::model::name::NodeName;
 use lictor_state::catalog::CommandLevel;
 use lictor_state::cluster::{ProposeError, RpcError, RpcMethod};
 
-use crate::raft::network::Network;
-use crate::raft::types::{PeerNode, Proposal, StoredMembership};
+use crate::raft::network::PeerNetwork;
+use crate::raft::types::{EncodedCommand, PeerNode, StoredMembership};
 
 /// The level that each other server last reported, by its Raft ID; `None` if it was asked and has never answered.
 #[derive(Default)]
-pub(super) struct PeerLevels(Mutex<BTreeMap<u64, Option<CommandLevel>>>);
+pub(super) struct PeerCommandLevels(Mutex<BTreeMap<u64, Option<CommandLevel>>>);
 
-impl PeerLevels {
+impl PeerCommandLevels {
     /// Whether the server was asked for its level, with or without success.
-    pub(super) fn has_asked(&self, id: u64) -> bool {
+    pub(super) fn was_queried(&self, id: u64) -> bool {
         lock(&self.0).contains_key(&id)
     }
 
@@ -29,27 +29,30 @@ impl PeerLevels {
     pub(super) fn record(&self, id: u64, level: Option<CommandLevel>, members: &StoredMembership) {
         let mut levels = lock(&self.0);
         levels.retain(|id, _| members.get_node(id).is_some());
-        let known = levels.entry(id).or_default();
-        *known = level.or(*known);
+        let stored = levels.entry(id).or_default();
+        *stored = level.or(*stored);
     }
 
     /// Downgrades the proposal to the lowest level among `servers`, if necessary.
-    pub(super) fn fit<'a>(
+    pub(super) fn downgrade_for<'a>(
         &self,
-        proposal: Proposal,
+        encoded: EncodedCommand,
         servers: impl Iterator<Item = (&'a u64, &'a PeerNode)>,
-    ) -> Result<Proposal, ProposeError> {
+    ) -> Result<EncodedCommand, ProposeError> {
         let levels = lock(&self.0);
-        fit(proposal, servers.map(|(id, peer)| (&peer.name, levels.get(id).copied().flatten())))
+        downgrade_to_lowest_level(
+            encoded,
+            servers.map(|(id, peer)| (&peer.name, levels.get(id).copied().flatten())),
+        )
     }
 }
 
 /// The builds of version 0.1.0 differ in one RPC method, which was released together with dynamic zones.
-pub(super) async fn probe_level(
-    network: &Network,
+pub(super) async fn probe_command_level(
+    network: &PeerNetwork,
     server: (u64, SocketAddr),
 ) -> Option<CommandLevel> {
-    match network.ask(server, (RpcMethod::Recall, PROBE_TIMEOUT), ()).await {
+    match network.call(server, (RpcMethod::Recall, PROBE_TIMEOUT), ()).await {
         Err(RpcError::Refused(reason)) if reason.contains("knows no method") => {
             Some(CommandLevel::BASE)
         }
@@ -58,22 +61,23 @@ pub(super) async fn probe_level(
     }
 }
 
-fn fit<'a>(
-    proposal: Proposal,
+fn downgrade_to_lowest_level<'a>(
+    encoded: EncodedCommand,
     servers: impl Iterator<Item = (&'a NodeName, Option<CommandLevel>)>,
-) -> Result<Proposal, ProposeError> {
+) -> Result<EncodedCommand, ProposeError> {
     let levels = servers.map(|(name, level)| (level.unwrap_or(UNREACHED_LEVEL), name));
     match levels.min() {
-        Some((level, name)) if level < proposal.command().level() => {
-            let command = proposal.command().downgrade(level).ok_or_else(|| too_old(name))?;
-            Proposal::new(command, proposal.at())
+        Some((level, name)) if level < encoded.command().level() => {
+            let command =
+                encoded.command().downgrade(level).ok_or_else(|| outdated_server_error(name))?;
+            EncodedCommand::new(command, encoded.timestamp())
         }
-        Some(_) | None => Ok(proposal),
+        Some(_) | None => Ok(encoded),
     }
 }
 
 /// Uses an existing variant, so that older agents can decode the error.
-pub(super) fn too_old(server: &NodeName) -> ProposeError {
+pub(super) fn outdated_server_error(server: &NodeName) -> ProposeError {
     ProposeError::Peers(format!(
         "server `{server}` does not support this write: upgrade it, or remove it from the cluster"
     ))
@@ -93,8 +97,8 @@ mod tests {
 
     use super::*;
 
-    fn update(spelled: &[u8]) -> Command {
-        let record = ZoneRecord::new(12, 60, b"\x01a\0"[..].into(), spelled);
+    fn zone_update(original_case: &[u8]) -> Command {
+        let record = ZoneRecord::new(12, 60, b"\x01a\0"[..].into(), original_case);
         Command::ZoneUpdate(Box::new(ZoneUpdate {
             zone: "test.".to_owned(),
             seed: Vec::new(),
@@ -105,23 +109,26 @@ mod tests {
     }
 
     /// Proposes an update with an uppercase name while `n2` is current and `n3` has `level`.
-    fn propose(level: Option<CommandLevel>) -> Result<Command, String> {
+    fn downgrade_update(level: Option<CommandLevel>) -> Result<Command, String> {
         let [n2, n3] = ["n2", "n3"].map(|name| NodeName::new(name).unwrap());
         let servers = [(&n2, Some(CommandLevel::CURRENT)), (&n3, level)];
-        let fitted = fit(Proposal::new(update(b"\x01A\0"), Now(0)).unwrap(), servers.into_iter());
-        fitted.map(|it| it.command().clone()).map_err(|fault| fault.to_string())
+        let downgraded = downgrade_to_lowest_level(
+            EncodedCommand::new(zone_update(b"\x01A\0"), Now(0)).unwrap(),
+            servers.into_iter(),
+        );
+        downgraded.map(|it| it.command().clone()).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn a_field_is_proposed_only_when_every_server_supports_it() {
-        assert_eq!(propose(Some(CommandLevel::CURRENT)), Ok(update(b"\x01A\0")));
-        assert_eq!(propose(Some(CommandLevel::ZONES)), Ok(update(b"\x01a\0")));
-        assert_eq!(propose(None), Ok(update(b"\x01a\0")));
+    fn field_is_proposed_only_if_all_servers_support_it() {
+        assert_eq!(downgrade_update(Some(CommandLevel::CURRENT)), Ok(zone_update(b"\x01A\0")));
+        assert_eq!(downgrade_update(Some(CommandLevel::ZONES)), Ok(zone_update(b"\x01a\0")));
+        assert_eq!(downgrade_update(None), Ok(zone_update(b"\x01a\0")));
     }
 
     #[test]
-    fn a_command_is_refused_with_the_name_of_the_old_server() {
-        let refusal = propose(Some(CommandLevel::BASE)).unwrap_err();
-        assert!(refusal.starts_with("server `n3` does not support this write"), "{refusal}");
+    fn unsupported_command_error_names_old_server() {
+        let message = downgrade_update(Some(CommandLevel::BASE)).unwrap_err();
+        assert!(message.starts_with("server `n3` does not support this write"), "{message}");
     }
 }

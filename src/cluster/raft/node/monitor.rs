@@ -13,12 +13,12 @@ use lictor_state::cluster::{PeerReport, ProposeError, RpcError, RpcMethod};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::raft::config::Pace;
-use crate::raft::network::Network;
+use crate::raft::config::RaftTiming;
+use crate::raft::network::PeerNetwork;
 use crate::raft::node::consensus::Consensus;
-use crate::raft::node::levels::{PeerLevels, probe_level, too_old};
-use crate::raft::node::pace::PaceEstimator;
-use crate::raft::types::Proposal;
+use crate::raft::node::levels::{PeerCommandLevels, outdated_server_error, probe_command_level};
+use crate::raft::node::timing::TimingEstimator;
+use crate::raft::types::EncodedCommand;
 
 /// This server's knowledge of the other servers.
 ///
@@ -26,27 +26,34 @@ use crate::raft::types::Proposal;
 pub(super) struct PeerMonitor {
     /// The name of this server.
     name: NodeName,
-    network: Network,
+    network: PeerNetwork,
     /// The latest report of each other server and when it arrived, sorted by Raft ID.
     reports: Mutex<Vec<(PeerReport, Instant)>>,
-    levels: PeerLevels,
-    pace: PaceEstimator,
+    levels: PeerCommandLevels,
+    timing: TimingEstimator,
 }
 
 impl PeerMonitor {
-    pub(super) fn new(name: NodeName, network: Network, pace_min: Pace) -> Self {
-        let pace = PaceEstimator::new(network.own, pace_min);
-        Self { name, network, reports: Mutex::default(), levels: PeerLevels::default(), pace }
+    pub(super) fn new(name: NodeName, network: PeerNetwork, timing_min: RaftTiming) -> Self {
+        let timing = TimingEstimator::new(network.local_id, timing_min);
+        Self {
+            name,
+            network,
+            reports: Mutex::default(),
+            levels: PeerCommandLevels::default(),
+            timing,
+        }
     }
 
     /// Requests a report from every other server.
     pub(super) async fn poll(&self, consensus: &ArcSwap<Consensus>) {
         let metrics = consensus.load().metrics();
-        let others = metrics.membership_config.nodes().filter(|(id, _)| **id != self.network.own);
-        let asked = others.map(|(id, peer)| self.measure(consensus, (*id, peer.address)));
-        let answers = join_all(asked).await;
+        let others =
+            metrics.membership_config.nodes().filter(|(id, _)| **id != self.network.local_id);
+        let requests = others.map(|(id, peer)| self.poll_peer(consensus, (*id, peer.address)));
+        let responses = join_all(requests).await;
         let mut reports = lock(&self.reports);
-        for report in answers.into_iter().flatten() {
+        for report in responses.into_iter().flatten() {
             reports.retain(|(old, _)| old.id != report.id);
             reports.push((report, Instant::now()));
         }
@@ -62,58 +69,60 @@ impl PeerMonitor {
     }
 
     /// The pace that this server needs.
-    pub(super) fn own_pace(&self, consensus: &Consensus) -> Pace {
-        self.pace.estimate(consensus)
+    pub(super) fn local_timing(&self, consensus: &Consensus) -> RaftTiming {
+        self.timing.estimate(consensus)
     }
 
     /// The pace that all voters need.
-    pub(super) fn common_pace(&self, consensus: &Consensus) -> Pace {
+    pub(super) fn cluster_timing(&self, consensus: &Consensus) -> RaftTiming {
         let members = consensus.metrics().membership_config;
         let reports = lock(&self.reports);
         let voters = reports.iter().map(|(report, _)| report);
         let voters = voters.filter(|report| members.voter_ids().any(|voter| voter == report.id));
-        let others = voters.map(|report| Pace::new(report.pace)).max();
-        let own = self.own_pace(consensus);
-        others.map_or(own, |others| own.max(others))
+        let others = voters.map(|report| RaftTiming::new(report.pace)).max();
+        let local = self.local_timing(consensus);
+        others.map_or(local, |others| local.max(others))
     }
 
     /// The proposal in a form that every server supports.
     ///
     /// # Errors
     /// [`ProposeError::Peers`] with the name of the oldest server, if there is no such form.
-    pub(super) async fn fit_to_servers(
+    pub(super) async fn downgrade_for_peers(
         &self,
         consensus: &ArcSwap<Consensus>,
-        proposal: Proposal,
-    ) -> Result<Proposal, ProposeError> {
-        if !proposal.is_supported() {
-            return Err(too_old(&self.name));
+        encoded: EncodedCommand,
+    ) -> Result<EncodedCommand, ProposeError> {
+        if !encoded.is_supported() {
+            return Err(outdated_server_error(&self.name));
         }
-        if proposal.command().level() == CommandLevel::BASE {
-            return Ok(proposal);
+        if encoded.command().level() == CommandLevel::BASE {
+            return Ok(encoded);
         }
         let members = consensus.load().metrics().membership_config;
-        let others = || members.nodes().filter(|(id, _)| **id != self.network.own);
+        let others = || members.nodes().filter(|(id, _)| **id != self.network.local_id);
         // The periodic reports have not covered a server that has just been added, or any server of a new cluster.
-        let unasked = others().filter(|(id, _)| !self.levels.has_asked(**id));
-        let unasked: Vec<_> = unasked.map(|(id, peer)| (*id, peer.address)).collect();
-        join_all(unasked.into_iter().map(|server| self.measure(consensus, server))).await;
-        self.levels.fit(proposal, others())
+        let unqueried = others().filter(|(id, _)| !self.levels.was_queried(**id));
+        let unqueried: Vec<_> = unqueried.map(|(id, peer)| (*id, peer.address)).collect();
+        join_all(unqueried.into_iter().map(|server| self.poll_peer(consensus, server))).await;
+        self.levels.downgrade_for(encoded, others())
     }
 
     /// Requests a server's report, and records the round-trip time and the server's command level.
-    async fn measure(
+    async fn poll_peer(
         &self,
         consensus: &ArcSwap<Consensus>,
         server: (u64, SocketAddr),
     ) -> Result<PeerReport, RpcError> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let report = request_report(&self.network, server, REPORT_TIMEOUT).await;
         if report.is_ok() {
-            self.pace.record_round_trip(server.0, begun.elapsed());
+            self.timing.record_round_trip(server.0, started.elapsed());
         }
         let level = match report.as_ref().ok() {
-            Some(PeerReport { level: None, .. }) => probe_level(&self.network, server).await,
+            Some(PeerReport { level: None, .. }) => {
+                probe_command_level(&self.network, server).await
+            }
             report => report.and_then(|report| report.level),
         };
         let members = consensus.load().metrics().membership_config;
@@ -124,14 +133,14 @@ impl PeerMonitor {
 
 /// The request for a [`PeerReport`].
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct LogProgress {}
+pub(super) struct ReportRequest {}
 
 pub(super) async fn request_report(
-    network: &Network,
+    network: &PeerNetwork,
     server: (u64, SocketAddr),
     timeout: Duration,
 ) -> Result<PeerReport, RpcError> {
-    network.ask(server, (RpcMethod::Progress, timeout), LogProgress {}).await
+    network.call(server, (RpcMethod::Progress, timeout), ReportRequest {}).await
 }
 
 /// How long an answer may take.

@@ -13,12 +13,12 @@ use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 
 use crate::raft::RaftNode;
-use crate::raft::node::tests::{copy_dir, set, start_in, write};
+use crate::raft::node::tests::{copy_dir, kv_set, start_node, write_keys};
 
 /// A backup of a server that had done this much more than any here.
-async fn backup_of_another(index: u64) -> Vec<u8> {
-    let (node, reader) = start_in(None).await;
-    node.propose(&Principal::Agent, set("saved", "1")).await.unwrap();
+async fn backup_at_revision(index: u64) -> Vec<u8> {
+    let (node, reader) = start_node(None).await;
+    node.propose(&Principal::Agent, kv_set("saved", "1")).await.unwrap();
     let mut catalog = (**reader.load_full()).clone();
     node.shutdown().await.unwrap();
     let ahead = Command::Unknown;
@@ -26,7 +26,7 @@ async fn backup_of_another(index: u64) -> Vec<u8> {
     encode(&catalog)
 }
 
-async fn stage(node: &RaftNode, bytes: &[u8]) -> u32 {
+async fn stage_backup(node: &RaftNode, bytes: &[u8]) -> u32 {
     let mut count = 0;
     for (number, part) in (0..).zip(bytes.chunks(64)) {
         let bytes = Bytes::copy_from_slice(part);
@@ -38,8 +38,8 @@ async fn stage(node: &RaftNode, bytes: &[u8]) -> u32 {
     count
 }
 
-async fn restore(node: &RaftNode, parts: u32) -> Revision {
-    let restore = CommitRestore { restore: "r".to_owned(), parts, grace: None };
+async fn restore(node: &RaftNode, part_count: u32) -> Revision {
+    let restore = CommitRestore { restore: "r".to_owned(), parts: part_count, grace: None };
     match node.propose(&Principal::Agent, Command::Restore(restore)).await.unwrap() {
         Reply::Done(revision) => revision,
         other => panic!("{other:?}"),
@@ -47,9 +47,10 @@ async fn restore(node: &RaftNode, parts: u32) -> Revision {
 }
 
 /// Writes one more key; its revision.
-async fn next(node: &RaftNode, reader: &ViewReader) -> Revision {
+async fn write_next_key(node: &RaftNode, reader: &ViewReader) -> Revision {
     let value = format!("{}", reader.load().revision());
-    let Reply::Done(revision) = node.propose(&Principal::Agent, set("next", &value)).await.unwrap()
+    let Reply::Done(revision) =
+        node.propose(&Principal::Agent, kv_set("next", &value)).await.unwrap()
     else {
         panic!()
     };
@@ -65,53 +66,53 @@ fn keys(view: &View) -> Vec<String> {
 async fn start_copy(dir: &Path) -> (tempfile::TempDir, RaftNode, ViewReader) {
     let copy = tempfile::tempdir().unwrap();
     copy_dir(dir, copy.path());
-    let (node, reader) = start_in(Some(copy.path())).await;
+    let (node, reader) = start_node(Some(copy.path())).await;
     (copy, node, reader)
 }
 
 #[tokio::test]
-async fn a_restore_survives_kills_with_its_revisions() {
-    let bytes = backup_of_another(5_000).await;
+async fn restore_and_revisions_survive_crashes() {
+    let bytes = backup_at_revision(5_000).await;
     let dir = tempfile::tempdir().unwrap();
-    let (node, reader) = start_in(Some(dir.path())).await;
-    write(&node, 0..3).await;
-    let parts = stage(&node, &bytes).await;
-    assert!(1 < parts);
+    let (node, reader) = start_node(Some(dir.path())).await;
+    write_keys(&node, 0..3).await;
+    let part_count = stage_backup(&node, &bytes).await;
+    assert!(1 < part_count);
 
     // Killed before the last word: everything is as it was, and the restore can be ended.
     let (_copy, other, other_reader) = start_copy(dir.path()).await;
     assert_eq!(keys(&other_reader.load()), ["k0", "k1", "k2"]);
-    assert!(Revision(5_000) < restore(&other, parts).await);
+    assert!(Revision(5_000) < restore(&other, part_count).await);
     assert_eq!(keys(&other_reader.load()), ["saved"]);
     other.shutdown().await.unwrap();
 
-    let restored = restore(&node, parts).await;
+    let restored = restore(&node, part_count).await;
     assert_eq!(restored, Revision(5_001));
     assert_eq!(keys(&reader.load()), ["saved"]);
     assert!(reader.load().staged_restore().is_none());
-    assert_eq!(next(&node, &reader).await, Revision(5_002));
+    assert_eq!(write_next_key(&node, &reader).await, Revision(5_002));
 
     // Killed afterwards, twice: the numbers go on.
     let (copy, other, other_reader) = start_copy(dir.path()).await;
     assert_eq!(keys(&other_reader.load()), ["next", "saved"]);
-    let after = next(&other, &other_reader).await;
+    let after = write_next_key(&other, &other_reader).await;
     assert!(Revision(5_002) < after);
     other.shutdown().await.unwrap();
     let (_copy, other, other_reader) = start_copy(copy.path()).await;
-    assert!(after < next(&other, &other_reader).await);
+    assert!(after < write_next_key(&other, &other_reader).await);
     other.shutdown().await.unwrap();
     node.shutdown().await.unwrap();
 }
 
 #[tokio::test]
-async fn a_restore_in_memory_wakes_everybody() {
-    let bytes = backup_of_another(2).await;
-    let (node, reader) = start_in(None).await;
-    write(&node, 0..20).await;
+async fn in_memory_restore_wakes_waiters() {
+    let bytes = backup_at_revision(2).await;
+    let (node, reader) = start_node(None).await;
+    write_keys(&node, 0..20).await;
     let before = reader.load().revision();
     let mut waiter = reader.register_waiter(vec![lictor_state::catalog::reply::Topic::Restore]);
-    let parts = stage(&node, &bytes).await;
-    assert!(before < restore(&node, parts).await);
+    let part_count = stage_backup(&node, &bytes).await;
+    assert!(before < restore(&node, part_count).await);
     waiter.changed().await;
     assert_eq!(keys(&reader.load()), ["saved"]);
     node.shutdown().await.unwrap();

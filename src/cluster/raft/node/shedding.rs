@@ -7,8 +7,8 @@ use lictor_state::cluster::{ClusterStatus, PeerReport, ProposeError};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::raft::health::Health;
-use crate::raft::node::{Inner, RaftNode};
+use crate::raft::health::DiskHealth;
+use crate::raft::node::{RaftNode, RaftNodeInner};
 
 /// Whether client agents should use another server; see [`RaftNode::shedding`].
 pub(super) struct LoadShedding {
@@ -33,15 +33,15 @@ impl LoadShedding {
     }
 
     /// Waits until a request should stop waiting for openraft, which may be blocked on the disk: the disk hangs, or it is
-    /// stalled and the client can use another server. A request that needs no disk has [`REQUEST_POLL`] to finish first.
-    pub(super) async fn wait_for_disk_timeout(&self, health: &Health) -> ProposeError {
+    /// stalled and the client can use another server. A request that needs no disk has [`REQUEST_POLL_INTERVAL`] to finish first.
+    pub(super) async fn wait_for_disk_timeout(&self, health: &DiskHealth) -> ProposeError {
         loop {
-            sleep(REQUEST_POLL).await;
-            if health.stalls.longest().is_none() {
+            sleep(REQUEST_POLL_INTERVAL).await;
+            if health.stalls.longest_stall().is_none() {
                 continue;
             }
-            if let Some(refusal) = health.refusal() {
-                return refusal;
+            if let Some(error) = health.write_error() {
+                return error;
             }
             if self.is_active() {
                 let reason = "its disk is not responding; use another server";
@@ -52,25 +52,26 @@ impl LoadShedding {
 }
 
 /// Updates [`RaftNode::shedding`] and transfers the leadership, for as long as the server runs.
-pub(super) async fn shed_while_impaired(inner: Weak<Inner>) {
+pub(super) async fn shed_while_impaired(inner: Weak<RaftNodeInner>) {
     loop {
         let Some(health) = inner.upgrade().map(|inner| Arc::clone(&inner.health)) else { return };
         tokio::select! {
             biased;
-            () = health.failed() => {}
-            () = health.stalls.stalled() => {}
+            () = health.wait_for_failure() => {}
+            () = health.stalls.wait_for_stall() => {}
         }
-        let mut transfer_at = Instant::now() + TRANSFER_AFTER;
+        let mut transfer_at = Instant::now() + TRANSFER_DELAY;
         loop {
             let Some(node) = inner.upgrade().map(|inner| RaftNode { inner }) else { return };
             let is_impaired = health.is_impaired();
-            let is_shedding = is_impaired && working_voters(&node.describe()).next().is_some();
+            let is_shedding =
+                is_impaired && healthy_voters(&node.collect_status()).next().is_some();
             node.inner.shedding.set_active(is_shedding);
             if !is_impaired {
                 break;
             }
-            if transfer_at <= Instant::now() && node.shed_leadership(TRANSFER_AFTER).await {
-                transfer_at = Instant::now() + TRANSFER_AFTER;
+            if transfer_at <= Instant::now() && node.shed_leadership(TRANSFER_DELAY).await {
+                transfer_at = Instant::now() + TRANSFER_DELAY;
             }
             drop(node);
             sleep(CHECK_INTERVAL).await;
@@ -79,24 +80,24 @@ pub(super) async fn shed_while_impaired(inner: Weak<Inner>) {
 }
 
 /// The reports of the other voters that work.
-fn working_voters(cluster: &ClusterStatus) -> impl Iterator<Item = &PeerReport> {
+fn healthy_voters(cluster: &ClusterStatus) -> impl Iterator<Item = &PeerReport> {
     let is_voter = |id| cluster.peers.iter().any(|peer| peer.id == id && peer.is_voter);
     cluster.reports.iter().filter(move |report| report.is_sound && is_voter(report.id))
 }
 
 /// The voter that should take over, if this server leads and the others can elect a leader without it.
-pub(super) fn successor(cluster: &ClusterStatus) -> Option<u64> {
+pub(super) fn choose_successor(cluster: &ClusterStatus) -> Option<u64> {
     let voters = cluster.peers.iter().filter(|peer| peer.is_voter).count();
-    let has_quorum = voters / 2 < working_voters(cluster).count();
-    let best = working_voters(cluster).max_by_key(|report| report.last_log)?;
+    let has_quorum = voters / 2 < healthy_voters(cluster).count();
+    let best = healthy_voters(cluster).max_by_key(|report| report.last_log)?;
     (cluster.is_leader && has_quorum).then_some(best.id)
 }
 
 /// How long a leader stays after its stall was detected. If all servers share the stalled storage, their reports show it
 /// by then.
-const TRANSFER_AFTER: Duration = Duration::from_secs(3);
+const TRANSFER_DELAY: Duration = Duration::from_secs(3);
 
 /// How often a waiting request checks the disk.
-const REQUEST_POLL: Duration = Duration::from_secs(5);
+const REQUEST_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

@@ -5,10 +5,10 @@ use std::sync::Mutex;
 use lictor_base::model::lock::lock;
 use lictor_state::cluster::RpcError;
 
-use crate::raft::machine::Saved;
-use crate::raft::machine::state::SavedDecoder;
-use crate::raft::network::message::StateMessage;
-use crate::raft::node::answer::refuse;
+use crate::raft::network::message::SnapshotChunk;
+use crate::raft::node::rpc_handler::rejection;
+use crate::raft::state_machine::CatalogSnapshot;
+use crate::raft::state_machine::state::SnapshotDecoder;
 use crate::raft::types::{LogId, Vote};
 
 /// Receives one snapshot at a time, because a server has one leader.
@@ -19,19 +19,28 @@ pub(super) struct SnapshotReceiver {
 
 impl SnapshotReceiver {
     /// Decodes a part, and returns the snapshot after the last one. An error discards the parts received so far.
-    pub(super) fn receive(&self, part: &StateMessage) -> Result<Option<Saved>, RpcError> {
+    pub(super) fn receive(
+        &self,
+        chunk: &SnapshotChunk,
+    ) -> Result<Option<CatalogSnapshot>, RpcError> {
         let mut partial = lock(&self.partial);
         let mut snapshot = partial.take();
-        if part.number == 0 {
-            let (vote, last) = (part.vote, part.last);
-            snapshot = Some(PartialSnapshot { vote, last, next: 0, decoder: SavedDecoder::new() });
+        if chunk.number == 0 {
+            let (vote, last) = (chunk.vote, chunk.last);
+            snapshot = Some(PartialSnapshot {
+                vote,
+                last,
+                next_chunk: 0,
+                decoder: SnapshotDecoder::new(),
+            });
         }
-        let due = snapshot.filter(|snapshot| snapshot.is_due(part));
-        let mut snapshot = due.ok_or_else(|| refuse("the parts before this one are missing"))?;
-        snapshot.decoder.push(&part.bytes).map_err(refuse)?;
-        snapshot.next += 1;
-        if part.is_last {
-            return snapshot.decoder.finish().map(Some).map_err(refuse);
+        let matching = snapshot.filter(|snapshot| snapshot.is_next_chunk(chunk));
+        let mut snapshot =
+            matching.ok_or_else(|| rejection("the parts before this one are missing"))?;
+        snapshot.decoder.push(&chunk.bytes).map_err(rejection)?;
+        snapshot.next_chunk += 1;
+        if chunk.is_last {
+            return snapshot.decoder.finish().map(Some).map_err(rejection);
         }
         *partial = Some(snapshot);
         Ok(None)
@@ -42,12 +51,12 @@ struct PartialSnapshot {
     vote: Vote,
     last: Option<LogId>,
     /// The number of the part that comes next.
-    next: u64,
-    decoder: SavedDecoder,
+    next_chunk: u64,
+    decoder: SnapshotDecoder,
 }
 
 impl PartialSnapshot {
-    fn is_due(&self, part: &StateMessage) -> bool {
-        (self.vote, self.last, self.next) == (part.vote, part.last, part.number)
+    fn is_next_chunk(&self, chunk: &SnapshotChunk) -> bool {
+        (self.vote, self.last, self.next_chunk) == (chunk.vote, chunk.last, chunk.number)
     }
 }

@@ -20,12 +20,12 @@ use fs_err::{self as fs, File};
 
 use self::peers_file::KnownServer;
 pub use self::stopped::{LogPosition, LostEntries, LostEntry, StoppedServer};
-use crate::raft::cluster_id::ClusterId;
-use crate::raft::data_dir::{DataDir, OpenLog, sync_dir};
-use crate::raft::fault::RaftFault;
-use crate::raft::health::{FREE_BYTES_MIN, Health};
-use crate::raft::machine::mirror::{Mirror, Stale};
-use crate::raft::machine::state::Replica;
+use crate::raft::cluster_id::ClusterIdStore;
+use crate::raft::data_dir::{DataDir, OpenedLog, sync_dir};
+use crate::raft::error::RaftNodeError;
+use crate::raft::health::{DiskHealth, FREE_BYTES_MIN};
+use crate::raft::state_machine::mirror::{CatalogMirror, DirtyRows};
+use crate::raft::state_machine::state::Replica;
 use crate::raft::types::{Membership, PeerNode, StoredMembership};
 
 /// Obeys and removes `raft/peers.json`, if it is there. A crash on the way leaves the file, and the next start does all of
@@ -33,55 +33,57 @@ use crate::raft::types::{Membership, PeerNode, StoredMembership};
 ///
 /// # Errors
 /// The file makes no sense, or the data dir is damaged.
-pub(in crate::raft) async fn obey_peers_file(home: DataDir) -> Result<DataDir, RaftFault> {
-    let obey = move || obey(&home).map(|()| home);
-    tokio::task::spawn_blocking(obey).await.map_err(io::Error::other)?
+pub(in crate::raft) async fn apply_peers_file(data_dir: DataDir) -> Result<DataDir, RaftNodeError> {
+    let apply = move || apply_peers_file_blocking(&data_dir).map(|()| data_dir);
+    tokio::task::spawn_blocking(apply).await.map_err(io::Error::other)?
 }
 
-fn obey(home: &DataDir) -> Result<(), RaftFault> {
-    let path = home.path().join("raft").join(PEERS_FILE);
+fn apply_peers_file_blocking(data_dir: &DataDir) -> Result<(), RaftNodeError> {
+    let path = data_dir.path().join("raft").join(PEERS_FILE);
     let mut text = String::new();
-    match File::open(&path).and_then(|file| file.take(PEERS_BYTES_MAX).read_to_string(&mut text)) {
+    match File::open(&path)
+        .and_then(|file| file.take(PEERS_FILE_BYTES_MAX).read_to_string(&mut text))
+    {
         Ok(_) => {}
-        Err(fault) if fault.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(fault) => return Err(fault.into()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(error.into()),
     }
-    let remaining = replace_servers(home, |known, own| {
-        let refused = |reason| RaftFault::PeersFile { path: path.clone(), reason };
-        peers_file::read(&text, known, own).map_err(refused)
+    let remaining = replace_membership(data_dir, |known, local_id| {
+        let peers_file_error = |reason| RaftNodeError::PeersFile { path: path.clone(), reason };
+        peers_file::parse(&text, known, local_id).map_err(peers_file_error)
     })?;
     if remaining.nodes().count() == 1 {
-        ClusterId::renew(home.path())?;
+        ClusterIdStore::regenerate(data_dir.path())?;
     }
     fs::remove_file(&path)?;
-    sync_dir(&home.path().join("raft"))?;
-    let shown = |(_, node): (_, &PeerNode)| format!("{} ({})", node.name, node.address);
-    let servers = remaining.nodes().map(shown).collect::<Vec<_>>().join(", ");
+    sync_dir(&data_dir.path().join("raft"))?;
+    let format_node = |(_, node): (_, &PeerNode)| format!("{} ({})", node.name, node.address);
+    let servers = remaining.nodes().map(format_node).collect::<Vec<_>>().join(", ");
     tracing::warn!(servers, "the cluster consists of the servers in `peers.json` from now on");
     Ok(())
 }
 
 /// Has log and state name other servers wherever they name some. `choose` gets those that the data dir knows, and the
 /// number of its own.
-fn replace_servers(
-    home: &DataDir,
-    choose: impl FnOnce(&[KnownServer], u64) -> Result<Membership, RaftFault>,
-) -> Result<Membership, RaftFault> {
-    let OpenLog { journal: log, node_id, .. } = home.open_log()?;
-    let (mirror, mut state) = Mirror::open(&home.mirror_path())?;
-    let logged = log.disk.with(|disk| disk.servers().map_err(io::Error::other))?;
-    let known = known_servers(&newest(logged, &state), &state, home.path(), node_id);
+fn replace_membership(
+    data_dir: &DataDir,
+    choose: impl FnOnce(&[KnownServer], u64) -> Result<Membership, RaftNodeError>,
+) -> Result<Membership, RaftNodeError> {
+    let OpenedLog { journal: log, node_id, .. } = data_dir.open_log()?;
+    let (mirror, mut state) = CatalogMirror::open(&data_dir.mirror_path())?;
+    let logged = log.db.with_db(|disk| disk.last_membership().map_err(io::Error::other))?;
+    let known = known_servers(&latest_membership(logged, &state), &state, data_dir.path(), node_id);
     let chosen = choose(&known, node_id)?;
-    log.disk.with(|disk| disk.replace_servers(&chosen))?;
-    let said_at = *state.position.membership.log_id();
-    state.position.membership = StoredMembership::new(said_at, chosen.clone());
-    let health = Health::new(Some(home.path().to_owned()), FREE_BYTES_MIN);
-    mirror.write(&state, &Stale::default(), &health)?.sync()?;
+    log.db.with_db(|disk| disk.replace_membership(&chosen))?;
+    let log_id = *state.position.membership.log_id();
+    state.position.membership = StoredMembership::new(log_id, chosen.clone());
+    let health = DiskHealth::new(Some(data_dir.path().to_owned()), FREE_BYTES_MIN);
+    mirror.write(&state, &DirtyRows::default(), &health)?.sync()?;
     Ok(chosen)
 }
 
 /// The servers that the last entry about them names, in the log or in the state.
-fn newest(logged: Option<StoredMembership>, state: &Replica) -> Membership {
+fn latest_membership(logged: Option<StoredMembership>, state: &Replica) -> Membership {
     let applied = &state.position.membership;
     let logged = logged.filter(|logged| applied.log_id() < logged.log_id());
     logged.as_ref().unwrap_or(applied).membership().clone()
@@ -91,15 +93,18 @@ fn known_servers(
     servers: &Membership,
     state: &Replica,
     data_dir: &Path,
-    own: u64,
+    local_id: u64,
 ) -> Vec<KnownServer> {
     let view = state.view();
     // The catalog may not have the server itself yet.
-    let own_uuid = fs::read_to_string(data_dir.join("node-id")).unwrap_or_default();
+    let local_uuid = fs::read_to_string(data_dir.join("node-id")).unwrap_or_default();
     let server = |(id, node): (&u64, &PeerNode)| {
         let registered = view.node(node.name.folded()).map(|entry| entry.node.id.clone());
-        let uuid =
-            if *id == own { own_uuid.trim().to_owned() } else { registered.unwrap_or_default() };
+        let uuid = if *id == local_id {
+            local_uuid.trim().to_owned()
+        } else {
+            registered.unwrap_or_default()
+        };
         KnownServer { id: *id, uuid, node: node.clone() }
     };
     servers.nodes().map(server).collect()
@@ -109,7 +114,7 @@ fn known_servers(
 const PEERS_FILE: &str = "peers.json";
 
 /// What is read of it, in bytes: room for thousands of servers.
-const PEERS_BYTES_MAX: u64 = 1024 * 1024;
+const PEERS_FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 #[cfg(test)]
 mod tests;

@@ -19,8 +19,8 @@ pub(super) struct KnownServer {
 
 /// A server as the file states it.
 #[derive(Deserialize)]
-struct StatedServer {
-    id: Id,
+struct PeersFileEntry {
+    id: PeersFileId,
     address: SocketAddr,
     #[serde(default)]
     non_voter: bool,
@@ -29,7 +29,7 @@ struct StatedServer {
 /// A node's UUID, or a server's number in Raft.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Id {
+enum PeersFileId {
     Text(String),
     Number(u64),
 }
@@ -38,45 +38,53 @@ enum Id {
 ///
 /// # Errors
 /// What is wrong with it, as the end of a sentence that begins with its path.
-pub(super) fn read(text: &str, known: &[KnownServer], own: u64) -> Result<Membership, String> {
+pub(super) fn parse(
+    text: &str,
+    known: &[KnownServer],
+    local_id: u64,
+) -> Result<Membership, String> {
     let (mut voters, mut nodes) = (BTreeSet::new(), BTreeMap::new());
-    for (id, address, votes) in stated(text, known)? {
-        let found = known.iter().find(|server| server.is(&id));
+    for (id, address, is_voter) in parse_entries(text, known)? {
+        let found = known.iter().find(|server| server.has_id(&id));
         let Some(KnownServer { id: number, node, .. }) = found else {
             return Err(format!(
                 "names the server `{id}`, but this one knows only {}",
-                list(known)
+                format_servers(known)
             ));
         };
         let node = PeerNode { name: node.name.clone(), address };
         if nodes.insert(*number, node).is_some() {
             return Err(format!("names the server `{id}` twice"));
         }
-        if votes {
+        if is_voter {
             voters.insert(*number);
         }
     }
-    if !nodes.contains_key(&own) {
-        return Err(format!("does not name this server, whose id is {own}"));
+    if !nodes.contains_key(&local_id) {
+        return Err(format!("does not name this server, whose id is {local_id}"));
     }
     if voters.is_empty() {
         return Err("names no server that votes".to_owned());
     }
-    Membership::new(vec![voters], nodes).map_err(|fault| format!("is wrong: {fault}"))
+    Membership::new(vec![voters], nodes).map_err(|error| format!("is wrong: {error}"))
 }
 
 /// Id, address, and whether it votes, of each server. Consul's older form is a list of addresses.
-fn stated(text: &str, known: &[KnownServer]) -> Result<Vec<(String, SocketAddr, bool)>, String> {
-    let fault = match serde_json::from_str::<Vec<StatedServer>>(text) {
-        Ok(stated) => {
-            let server = |StatedServer { id, address, non_voter }| (id.text(), address, !non_voter);
-            return Ok(stated.into_iter().map(server).collect());
+fn parse_entries(
+    text: &str,
+    known: &[KnownServer],
+) -> Result<Vec<(String, SocketAddr, bool)>, String> {
+    let error = match serde_json::from_str::<Vec<PeersFileEntry>>(text) {
+        Ok(entries) => {
+            let server =
+                |PeersFileEntry { id, address, non_voter }| (id.into_string(), address, !non_voter);
+            return Ok(entries.into_iter().map(server).collect());
         }
-        Err(fault) => fault,
+        Err(error) => error,
     };
     let Ok(addresses) = serde_json::from_str::<Vec<SocketAddr>>(text) else {
         let form = r#"[{"id": "…", "address": "ip:port", "non_voter": false}, …]"#;
-        return Err(format!("is not of the form `{form}`: {fault}"));
+        return Err(format!("is not of the form `{form}`: {error}"));
     };
     let server = |address: SocketAddr| {
         let id = known.iter().find(|server| server.node.address == address).map(|found| found.id);
@@ -85,8 +93,8 @@ fn stated(text: &str, known: &[KnownServer]) -> Result<Vec<(String, SocketAddr, 
     Ok(addresses.into_iter().map(server).collect())
 }
 
-impl Id {
-    fn text(self) -> String {
+impl PeersFileId {
+    fn into_string(self) -> String {
         match self {
             Self::Text(text) => text,
             Self::Number(number) => number.to_string(),
@@ -95,15 +103,15 @@ impl Id {
 }
 
 impl KnownServer {
-    fn is(&self, id: &str) -> bool {
+    fn has_id(&self, id: &str) -> bool {
         self.id.to_string() == id || !id.is_empty() && self.uuid.eq_ignore_ascii_case(id)
     }
 }
 
-fn list(known: &[KnownServer]) -> String {
-    let shown = known.iter().map(|KnownServer { id, uuid, node }| {
+fn format_servers(known: &[KnownServer]) -> String {
+    let formatted = known.iter().map(|KnownServer { id, uuid, node }| {
         let id = if uuid.is_empty() { id.to_string() } else { uuid.clone() };
         format!("`{id}` ({} at {})", node.name, node.address)
     });
-    shown.collect::<Vec<_>>().join(", ")
+    formatted.collect::<Vec<_>>().join(", ")
 }

@@ -15,26 +15,26 @@ use openraft::EntryPayload;
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::raft::cluster_id::ClusterId;
-use crate::raft::data_dir::{DataDir, OpenLog, write_file};
-use crate::raft::fault::RaftFault;
-use crate::raft::log::disk::DiskJournal;
-use crate::raft::machine::mirror::Mirror;
-use crate::raft::recovery::{PEERS_FILE, newest};
+use crate::raft::cluster_id::ClusterIdStore;
+use crate::raft::data_dir::{DataDir, OpenedLog, write_file_atomic};
+use crate::raft::error::RaftNodeError;
+use crate::raft::log::disk::DiskLogBackend;
+use crate::raft::recovery::{PEERS_FILE, latest_membership};
+use crate::raft::state_machine::mirror::CatalogMirror;
 use crate::raft::types::{Entry, LogId};
 
 /// A server that does not run. Its data dir stays locked, and is read in a copy: opening a database changes it.
 pub struct StoppedServer {
     data_dir: PathBuf,
     id: u64,
-    cluster: Option<u64>,
+    cluster_id: Option<u64>,
     servers: Vec<RaftPeer>,
     /// The last entry that the log forgot, because it is in the state.
     purged: Option<LogId>,
     /// The entries of the log, in their order.
     entries: Vec<LogId>,
-    log: DiskJournal,
-    _copy: Copy,
+    log: DiskLogBackend,
+    _copy: TempDataDir,
     _lock: Flock<std::fs::File>,
 }
 
@@ -59,26 +59,26 @@ pub struct LostEntries {
 /// An entry, as people are told of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostEntry {
-    pub position: LogPosition,
+    pub to_log_position: LogPosition,
     /// When it was proposed; zero for entries of Raft itself.
-    pub at: Now,
+    pub proposed_at: Now,
     /// What it does, without values.
-    pub what: String,
+    pub description: String,
 }
 
 impl StoppedServer {
     /// Reads a data dir.
     ///
     /// # Errors
-    /// [`RaftFault`], where the server runs, or the data dir is damaged or none.
-    pub fn read(data_dir: &Path) -> Result<Self, RaftFault> {
-        let lock = lock_stopped(data_dir)?;
-        let copy = Copy::of(data_dir)?;
+    /// [`RaftNodeError`], where the server runs, or the data dir is damaged or none.
+    pub fn open(data_dir: &Path) -> Result<Self, RaftNodeError> {
+        let lock = lock_stopped_data_dir(data_dir)?;
+        let copy = TempDataDir::copy_from(data_dir)?;
         let home = DataDir::open(&copy.0)?;
-        let OpenLog { journal: log, meta, extent, node_id, .. } = home.open_log()?;
-        let (_, state) = Mirror::open(&home.mirror_path())?;
-        let logged = log.disk.with(|disk| disk.servers().map_err(io::Error::other))?;
-        let membership = newest(logged, &state);
+        let OpenedLog { journal: log, meta, extent, node_id, .. } = home.open_log()?;
+        let (_, state) = CatalogMirror::open(&home.mirror_path())?;
+        let logged = log.db.with_db(|db| db.last_membership().map_err(io::Error::other))?;
+        let membership = latest_membership(logged, &state);
         let voters: Vec<u64> = membership.voter_ids().collect();
         let servers = membership.nodes().map(|(id, node)| RaftPeer {
             id: *id,
@@ -89,7 +89,7 @@ impl StoppedServer {
         let mut stopped = Self {
             data_dir: data_dir.to_owned(),
             id: node_id,
-            cluster: ClusterId::open(data_dir.to_owned())?.known(),
+            cluster_id: ClusterIdStore::open(data_dir.to_owned())?.id(),
             servers: servers.collect(),
             purged: meta.purged,
             entries: Vec::new(),
@@ -99,7 +99,7 @@ impl StoppedServer {
         };
         let mut entries = Vec::new();
         let end = extent.last.map_or(0, |last| last.index + 1);
-        stopped.read_entries(stopped.first()..end, |entry| entries.push(entry.log_id))?;
+        stopped.read_entries(stopped.first_index()..end, |entry| entries.push(entry.log_id))?;
         stopped.entries = entries;
         Ok(stopped)
     }
@@ -112,8 +112,8 @@ impl StoppedServer {
 
     /// The cluster that it belongs to, if it does.
     #[must_use]
-    pub fn cluster(&self) -> Option<u64> {
-        self.cluster
+    pub fn cluster_id(&self) -> Option<u64> {
+        self.cluster_id
     }
 
     /// The servers of its cluster.
@@ -124,66 +124,70 @@ impl StoppedServer {
 
     /// The server itself, unless it was removed from its cluster or never had one.
     #[must_use]
-    pub fn own(&self) -> Option<&RaftPeer> {
+    pub fn local_peer(&self) -> Option<&RaftPeer> {
         self.servers.iter().find(|server| server.id == self.id)
     }
 
     /// The last entry of its log.
     #[must_use]
-    pub fn last(&self) -> Option<LogPosition> {
-        self.entries.last().copied().or(self.purged).map(position)
+    pub fn last_position(&self) -> Option<LogPosition> {
+        self.entries.last().copied().or(self.purged).map(to_log_position)
     }
 
     /// The entries that this server has and `other` lacks.
     ///
     /// # Errors
     /// The log cannot be read.
-    pub fn beyond(&self, other: &Self) -> io::Result<LostEntries> {
+    pub fn entries_missing_from(&self, other: &Self) -> io::Result<LostEntries> {
         // Two logs that agree on an entry agree on all before it, and what a log forgot was agreed on by a majority.
-        let settled = self.first().max(other.first());
-        let mut common = self.end().min(other.end());
-        while settled < common && self.at(common - 1) != other.at(common - 1) {
+        let settled = self.first_index().max(other.first_index());
+        let mut common = self.end_index().min(other.end_index());
+        while settled < common && self.log_id_at(common - 1) != other.log_id_at(common - 1) {
             common -= 1;
         }
-        let shown = common.max(self.first()).max(self.end().saturating_sub(ENTRIES_SHOWN_MAX));
+        let first_listed =
+            common.max(self.first_index()).max(self.end_index().saturating_sub(LISTED_ENTRIES_MAX));
         let mut last = Vec::new();
-        self.read_entries(shown..self.end(), |entry| last.push(LostEntry::new(&entry)))?;
-        Ok(LostEntries { count: self.end() - common, last })
+        self.read_entries(first_listed..self.end_index(), |entry| {
+            last.push(LostEntry::new(&entry))
+        })?;
+        Ok(LostEntries { count: self.end_index() - common, last })
     }
 
     /// Has the next start of this server go on alone: writes its `raft/peers.json`.
     ///
     /// # Errors
     /// The file system's.
-    pub fn go_on_alone(&self) -> io::Result<()> {
-        let address = self.own().map(|own| own.address);
+    pub fn write_single_peer_file(&self) -> io::Result<()> {
+        let address = self.local_peer().map(|peer| peer.address);
         let text = json!([{ "id": self.id.to_string(), "address": address, "non_voter": false }]);
-        write_file(&self.data_dir.join("raft"), PEERS_FILE, &text.to_string())
+        write_file_atomic(&self.data_dir.join("raft"), PEERS_FILE, &text.to_string())
     }
 
     /// The index of the first entry that the log has not forgotten.
     #[must_use]
-    pub fn first(&self) -> u64 {
+    pub fn first_index(&self) -> u64 {
         self.purged.map_or(0, |purged| purged.index + 1)
     }
 
     /// The index after the last entry.
     #[must_use]
-    pub fn end(&self) -> u64 {
-        self.last().map_or(0, |last| last.index + 1)
+    pub fn end_index(&self) -> u64 {
+        self.last_position().map_or(0, |last| last.index + 1)
     }
 
-    fn at(&self, index: u64) -> Option<LogId> {
-        let place = usize::try_from(index.checked_sub(self.first())?).ok()?;
-        self.entries.get(place).copied()
+    fn log_id_at(&self, index: u64) -> Option<LogId> {
+        let offset = usize::try_from(index.checked_sub(self.first_index())?).ok()?;
+        self.entries.get(offset).copied()
     }
 
-    fn read_entries(&self, range: Range<u64>, mut take: impl FnMut(Entry)) -> io::Result<()> {
+    fn read_entries(&self, range: Range<u64>, mut visit: impl FnMut(Entry)) -> io::Result<()> {
         let mut start = range.start;
         while start < range.end {
-            let read = self.log.disk.with(|disk| disk.read(start..range.end, READ_BYTES))?;
+            let read =
+                self.log.db.with_db(|db| db.read_entries(start..range.end, READ_BATCH_BYTES))?;
             start += read.len() as u64;
-            read.into_iter().for_each(&mut take);
+            read.into_iter().for_each(&mut visit);
         }
         Ok(())
     }
@@ -191,71 +195,71 @@ impl StoppedServer {
 
 impl LostEntry {
     fn new(entry: &Entry) -> Self {
-        let (at, what) = match &entry.payload {
+        let (proposed_at, description) = match &entry.payload {
             EntryPayload::Blank => (Now::default(), "a new leader".to_owned()),
             EntryPayload::Membership(servers) => (Now::default(), format!("servers {servers}")),
-            EntryPayload::Normal(proposal) => (proposal.at(), proposal.command().describe()),
+            EntryPayload::Normal(encoded) => (encoded.timestamp(), encoded.command().describe()),
         };
-        Self { position: position(entry.log_id), at, what }
+        Self { to_log_position: to_log_position(entry.log_id), proposed_at, description }
     }
 }
 
-fn position(id: LogId) -> LogPosition {
+fn to_log_position(id: LogId) -> LogPosition {
     LogPosition { term: id.leader_id.term, index: id.index }
 }
 
 /// Locks the data dir of a server that does not run, without changing it.
-fn lock_stopped(data_dir: &Path) -> Result<Flock<std::fs::File>, RaftFault> {
+fn lock_stopped_data_dir(data_dir: &Path) -> Result<Flock<std::fs::File>, RaftNodeError> {
     let path = data_dir.join("LOCK");
     let file = match File::open(&path) {
         Ok(file) => file,
-        Err(fault) if fault.kind() == io::ErrorKind::NotFound => {
-            return Err(RaftFault::Format(data_dir.join("format")));
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return Err(RaftNodeError::InvalidFormat(data_dir.join("format")));
         }
-        Err(fault) => return Err(fault.into()),
+        Err(error) => return Err(error.into()),
     };
     Flock::lock(file.into_file(), FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| match errno
     {
         Errno::EWOULDBLOCK => {
             let pid = fs::read_to_string(&path).unwrap_or_default();
-            RaftFault::Owned { path: data_dir.into(), pid: pid.trim().to_owned() }
+            RaftNodeError::Locked { path: data_dir.into(), pid: pid.trim().to_owned() }
         }
         errno => io::Error::from(errno).into(),
     })
 }
 
 /// A private copy of a data dir, which lasts as long as this.
-struct Copy(PathBuf);
+struct TempDataDir(PathBuf);
 
-impl Copy {
-    fn of(data_dir: &Path) -> io::Result<Self> {
+impl TempDataDir {
+    fn copy_from(data_dir: &Path) -> io::Result<Self> {
         let copy = Self(std::env::temp_dir().join(format!("lictor-recover-{}", Uuid::new_v4())));
-        make_private_dir(&copy.0)?;
+        create_private_dir(&copy.0)?;
         for name in ["format", "watermark"] {
             fs::copy(data_dir.join(name), copy.0.join(name))?;
         }
         for name in ["raft", "state"] {
-            copy_folder(&data_dir.join(name), &copy.0.join(name))?;
+            copy_dir(&data_dir.join(name), &copy.0.join(name))?;
         }
         Ok(copy)
     }
 }
 
-impl Drop for Copy {
+impl Drop for TempDataDir {
     fn drop(&mut self) {
-        if let Err(fault) = fs::remove_dir_all(&self.0) {
-            tracing::warn!(error = %fault, "a temporary copy of a data dir stays");
+        if let Err(error) = fs::remove_dir_all(&self.0) {
+            tracing::warn!(error = %error, "a temporary copy of a data dir stays");
         }
     }
 }
 
-pub(super) fn copy_folder(source: &Path, target: &Path) -> io::Result<()> {
-    make_private_dir(target)?;
+pub(super) fn copy_dir(source: &Path, target: &Path) -> io::Result<()> {
+    create_private_dir(target)?;
     for entry in fs::read_dir(source)? {
         let entry = entry?;
         let (path, target) = (entry.path(), target.join(entry.file_name()));
         if entry.file_type()?.is_dir() {
-            copy_folder(&path, &target)?;
+            copy_dir(&path, &target)?;
         } else {
             fs::copy(path, target)?;
         }
@@ -263,12 +267,12 @@ pub(super) fn copy_folder(source: &Path, target: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn make_private_dir(path: &Path) -> io::Result<()> {
+fn create_private_dir(path: &Path) -> io::Result<()> {
     DirBuilder::new().mode(0o700).create(path)
 }
 
 /// Lost entries that are told one by one.
-const ENTRIES_SHOWN_MAX: u64 = 10;
+const LISTED_ENTRIES_MAX: u64 = 10;
 
 /// What is read of a log at one time, in bytes.
-const READ_BYTES: usize = 4 * 1024 * 1024;
+const READ_BATCH_BYTES: usize = 4 * 1024 * 1024;

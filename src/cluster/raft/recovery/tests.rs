@@ -18,20 +18,22 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::raft::{RaftNode, RaftOptions, start};
-use crate::rpc::fixture::Memory;
-use crate::rpc::{CLIENT_METRICS, Client, ClientOptions, ServeOptions, serve_streams};
+use crate::rpc::fixture::MemoryDialer;
+use crate::rpc::{
+    RPC_CONNECTION_METRICS, RpcClient, RpcClientOptions, RpcServerOptions, serve_streams,
+};
 
-fn node(number: u64) -> PeerNode {
+fn peer_node(number: u64) -> PeerNode {
     let (name, last) =
         (NodeName::new(&format!("n{number}")).unwrap(), u8::try_from(number).unwrap());
     PeerNode { name, address: SocketAddr::from(([10, 0, 0, last], 8300)) }
 }
 
 /// What server 1 of three makes of a file.
-fn check(text: &str, expected: &str) {
+fn check_peers_file(text: &str, expected: &str) {
     let uuid = |id| format!("5b4a7f0c-6c1d-4a53-9d0e-00000000000{id}");
-    let known = [1, 2, 3].map(|id| KnownServer { id, uuid: uuid(id), node: node(id) });
-    let found = match peers_file::read(text, &known, 1) {
+    let known = [1, 2, 3].map(|id| KnownServer { id, uuid: uuid(id), node: peer_node(id) });
+    let found = match peers_file::parse(text, &known, 1) {
         Err(reason) => reason,
         Ok(servers) => {
             let voters: Vec<_> = servers.voter_ids().collect();
@@ -46,14 +48,14 @@ fn check(text: &str, expected: &str) {
 }
 
 #[test]
-fn the_file_names_servers_by_uuid_number_or_address() {
+fn peers_file_accepts_uuid_raft_id_or_address() {
     let uuid = "5B4A7F0C-6c1d-4a53-9d0e-000000000001";
     let one = format!(r#"{{"id": "{uuid}", "address": "10.0.0.1:8300"}}"#);
-    check(&format!("[{one}]"), "1 10.0.0.1:8300 voters [1]");
-    check(r#"[{"id": "1", "address": "10.9.9.9:1"}]"#, "1 10.9.9.9:1 voters [1]");
+    check_peers_file(&format!("[{one}]"), "1 10.0.0.1:8300 voters [1]");
+    check_peers_file(r#"[{"id": "1", "address": "10.9.9.9:1"}]"#, "1 10.9.9.9:1 voters [1]");
     let learner = r#"{"id": 3, "address": "10.0.0.3:8300", "non_voter": true}"#;
-    check(&format!("[{one}, {learner}]"), "1 10.0.0.1:8300, 3 10.0.0.3:8300 voters [1]");
-    check(
+    check_peers_file(&format!("[{one}, {learner}]"), "1 10.0.0.1:8300, 3 10.0.0.3:8300 voters [1]");
+    check_peers_file(
         r#"["10.0.0.2:8300", "10.0.0.1:8300"]"#,
         "1 10.0.0.1:8300, 2 10.0.0.2:8300 voters [1, 2]",
     );
@@ -71,45 +73,46 @@ fn the_file_names_servers_by_uuid_number_or_address() {
             "names no server that votes",
         ),
     ] {
-        check(text, reason);
+        check_peers_file(text, reason);
     }
 }
 
 /// A network, and the servers that answer on it.
 #[derive(Default)]
-struct Net {
-    network: Memory,
-    answering: Mutex<JoinSet<()>>,
+struct TestNetwork {
+    network: MemoryDialer,
+    server_tasks: Mutex<JoinSet<()>>,
 }
 
-impl Net {
-    fn listen(&self, address: SocketAddr, answer: Arc<dyn RpcHandler>) {
-        let clients = Arc::new(ConnectionLimiter::new(CLIENT_METRICS, 100, 0));
-        let options = ServeOptions { clients, lost: Arc::new(|_| {}), http: None };
+impl TestNetwork {
+    fn listen(&self, address: SocketAddr, handler: Arc<dyn RpcHandler>) {
+        let clients = Arc::new(ConnectionLimiter::new(RPC_CONNECTION_METRICS, 100, 0));
+        let options =
+            RpcServerOptions { limiter: clients, on_disconnect: Arc::new(|_| {}), http: None };
         let serving =
-            serve_streams(self.network.listen(address), answer, options, CancellationToken::new());
-        self.answering.lock().unwrap().spawn(serving);
+            serve_streams(self.network.listen(address), handler, options, CancellationToken::new());
+        self.server_tasks.lock().unwrap().spawn(serving);
     }
 }
 
 /// Starts server `number` of a network.
-async fn start_on(
-    net: &Net,
+async fn start_server(
+    net: &TestNetwork,
     number: u64,
     data_dir: &Path,
     bootstrap: bool,
-) -> Result<(RaftNode, ViewReader), RaftFault> {
+) -> Result<(RaftNode, ViewReader), RaftNodeError> {
     let (publisher, reader) = view_channel();
-    let PeerNode { name, address } = node(number);
-    let calls = ClientOptions { own: None, lost: Arc::new(|_| {}) };
+    let PeerNode { name, address } = peer_node(number);
+    let calls = RpcClientOptions { local_addr: None, on_disconnect: Arc::new(|_| {}) };
     let options = RaftOptions {
         data_dir: Some(DataDir::open(data_dir)?),
         node: name,
-        transport: Arc::new(Client::with(net.network.clone(), calls)),
+        transport: Arc::new(RpcClient::with_dialer(net.network.clone(), calls)),
         address,
         bootstrap,
-        leader_hold: Duration::from_millis(if bootstrap { 300 } else { 20_000 }),
-        pace_min: 1,
+        leader_timeout: Duration::from_millis(if bootstrap { 300 } else { 20_000 }),
+        multiplier_min: 1,
         clock: || Now(7),
     };
     let node = start(options, publisher).await?;
@@ -118,34 +121,35 @@ async fn start_on(
 }
 
 /// Starts a server that may found a cluster of its own.
-async fn start_in(data_dir: &Path) -> Result<(RaftNode, ViewReader), RaftFault> {
-    start_on(&Net::default(), 1, data_dir, true).await
+async fn start_bootstrap_server(data_dir: &Path) -> Result<(RaftNode, ViewReader), RaftNodeError> {
+    start_server(&TestNetwork::default(), 1, data_dir, true).await
 }
 
-async fn write(node: &RaftNode, key: &str) -> Result<(), ProposeError> {
+async fn write_key(node: &RaftNode, key: &str) -> Result<(), ProposeError> {
     let key = KvKey::new(key).unwrap();
     let command = Command::KvSet(KvSet { key, value: "v".into(), flags: 0, cas: None });
     node.propose(&Principal::Agent, command).await.map(|_| ())
 }
 
 /// Makes servers that never answer part of a cluster.
-fn add(data_dir: &Path, absent: &[u64]) {
+fn add_absent_servers(data_dir: &Path, absent: &[u64]) {
     let home = DataDir::open(data_dir).unwrap();
     let choose = |known: &[KnownServer], _| {
         let known = known.iter().map(|server| (server.id, server.node.clone()));
-        let nodes: BTreeMap<_, _> = known.chain(absent.iter().map(|id| (*id, node(*id)))).collect();
+        let nodes: BTreeMap<_, _> =
+            known.chain(absent.iter().map(|id| (*id, peer_node(*id)))).collect();
         Ok(Membership::new(vec![nodes.keys().copied().collect()], nodes).unwrap())
     };
-    replace_servers(&home, choose).unwrap();
+    replace_membership(&home, choose).unwrap();
 }
 
 /// Every file with what is in it.
-fn files(folder: &Path) -> BTreeMap<PathBuf, u32> {
+fn file_checksums(dir: &Path) -> BTreeMap<PathBuf, u32> {
     let mut found = BTreeMap::new();
-    for entry in fs::read_dir(folder).unwrap() {
+    for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            found.append(&mut files(&path));
+            found.append(&mut file_checksums(&path));
         } else {
             let checksum = crc32fast::hash(&fs::read(&path).unwrap());
             found.insert(path, checksum);
@@ -155,27 +159,27 @@ fn files(folder: &Path) -> BTreeMap<PathBuf, u32> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_of_three_servers_goes_on_alone_with_everything() {
+async fn last_of_three_servers_recovers_with_all_data() {
     let dir = tempfile::tempdir().unwrap();
-    let (node, _reader) = start_in(dir.path()).await.unwrap();
-    write(&node, "a").await.unwrap();
+    let (node, _reader) = start_bootstrap_server(dir.path()).await.unwrap();
+    write_key(&node, "a").await.unwrap();
     node.shutdown().await.unwrap();
-    add(dir.path(), &[2, 3]);
-    let (node, _reader) = start_in(dir.path()).await.unwrap();
-    assert_eq!(write(&node, "b").await, Err(ProposeError::NoLeader));
+    add_absent_servers(dir.path(), &[2, 3]);
+    let (node, _reader) = start_bootstrap_server(dir.path()).await.unwrap();
+    assert_eq!(write_key(&node, "b").await, Err(ProposeError::NoLeader));
     node.shutdown().await.unwrap();
 
     let cluster = || fs::read_to_string(dir.path().join("cluster")).unwrap();
-    let (before, content) = (cluster(), files(dir.path()));
-    let stopped = StoppedServer::read(dir.path()).unwrap();
-    assert_eq!(files(dir.path()), content);
+    let (before, content) = (cluster(), file_checksums(dir.path()));
+    let stopped = StoppedServer::open(dir.path()).unwrap();
+    assert_eq!(file_checksums(dir.path()), content);
     let names = stopped.servers().iter().map(|server| server.node.to_string());
     assert_eq!(names.collect::<BTreeSet<_>>(), ["n1", "n2", "n3"].map(str::to_owned).into());
-    stopped.go_on_alone().unwrap();
+    stopped.write_single_peer_file().unwrap();
     drop(stopped);
 
-    let (node, reader) = start_in(dir.path()).await.unwrap();
-    write(&node, "b").await.unwrap();
+    let (node, reader) = start_bootstrap_server(dir.path()).await.unwrap();
+    write_key(&node, "b").await.unwrap();
     assert!(["a", "b"].iter().all(|key| reader.load().kv_pair(key).is_some()));
     assert_eq!(node.cluster_status().peers.len(), 1);
     node.shutdown().await.unwrap();
@@ -184,33 +188,36 @@ async fn the_last_of_three_servers_goes_on_alone_with_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_of_five_servers_go_on_together() {
-    let (dirs, net) = ([1, 2].map(|_| tempfile::tempdir().unwrap()), Net::default());
+async fn two_of_five_servers_recover_together() {
+    let (dirs, net) = ([1, 2].map(|_| tempfile::tempdir().unwrap()), TestNetwork::default());
     let start = async || {
         let [one, two] = dirs.each_ref().map(tempfile::TempDir::path);
-        [start_on(&net, 1, one, false).await.unwrap(), start_on(&net, 2, two, false).await.unwrap()]
+        [
+            start_server(&net, 1, one, false).await.unwrap(),
+            start_server(&net, 2, two, false).await.unwrap(),
+        ]
     };
     let nodes = start().await;
     let peers = nodes.iter().zip(1..).map(|((server, _), number)| {
-        let PeerNode { name, address } = node(number);
+        let PeerNode { name, address } = peer_node(number);
         RaftPeer { id: server.id(), node: name, address, is_voter: true }
     });
     let peers: Vec<_> = peers.collect();
     for (node, _) in &nodes {
-        node.found(peers.clone()).await.unwrap();
+        node.bootstrap_cluster(peers.clone()).await.unwrap();
     }
-    write(&nodes[0].0, "a").await.unwrap();
+    write_key(&nodes[0].0, "a").await.unwrap();
     for (node, _) in nodes {
         node.shutdown().await.unwrap();
     }
-    let stated = peers.iter().map(|peer| json!({ "id": peer.id, "address": peer.address }));
-    let text = json!(stated.collect::<Vec<_>>()).to_string();
+    let entries = peers.iter().map(|peer| json!({ "id": peer.id, "address": peer.address }));
+    let text = json!(entries.collect::<Vec<_>>()).to_string();
     for dir in &dirs {
-        add(dir.path(), &[3, 4, 5]);
+        add_absent_servers(dir.path(), &[3, 4, 5]);
         fs::write(dir.path().join("raft/peers.json"), &text).unwrap();
     }
     let nodes = start().await;
-    write(&nodes[1].0, "b").await.unwrap();
+    write_key(&nodes[1].0, "b").await.unwrap();
     assert!(["a", "b"].iter().all(|key| nodes[1].1.load().kv_pair(key).is_some()));
     for (node, _) in nodes {
         assert_eq!(node.cluster_status().peers.len(), 2);
@@ -219,50 +226,50 @@ async fn two_of_five_servers_go_on_together() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_that_makes_no_sense_stops_the_start_and_changes_nothing() {
+async fn invalid_peers_file_fails_startup_without_changes() {
     let dir = tempfile::tempdir().unwrap();
-    let (node, _reader) = start_in(dir.path()).await.unwrap();
+    let (node, _reader) = start_bootstrap_server(dir.path()).await.unwrap();
     node.shutdown().await.unwrap();
     let path = dir.path().join("raft/peers.json");
     fs::write(&path, "nonsense").unwrap();
-    let Err(fault) = start_in(dir.path()).await else { panic!("it started") };
-    let text = fault.to_string();
+    let Err(error) = start_bootstrap_server(dir.path()).await else { panic!("it started") };
+    let text = error.to_string();
     assert!(
         text.contains("peers.json` is not of the form") && text.contains("or remove it"),
         "{text}"
     );
     fs::remove_file(&path).unwrap();
-    let (node, _reader) = start_in(dir.path()).await.unwrap();
-    write(&node, "a").await.unwrap();
+    let (node, _reader) = start_bootstrap_server(dir.path()).await.unwrap();
+    write_key(&node, "a").await.unwrap();
     node.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_one_server_has_and_another_lacks_is_told() {
+async fn entries_missing_from_other_server_are_listed() {
     let (ahead, behind) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (node, _reader) = start_in(ahead.path()).await.unwrap();
-    write(&node, "a").await.unwrap();
-    let Err(fault) = StoppedServer::read(ahead.path()) else { panic!("it runs") };
-    assert!(matches!(fault, RaftFault::Owned { .. }), "{fault}");
+    let (node, _reader) = start_bootstrap_server(ahead.path()).await.unwrap();
+    write_key(&node, "a").await.unwrap();
+    let Err(error) = StoppedServer::open(ahead.path()) else { panic!("it runs") };
+    assert!(matches!(error, RaftNodeError::Locked { .. }), "{error}");
     node.shutdown().await.unwrap();
-    stopped::copy_folder(ahead.path(), &behind.path().join("copy")).unwrap();
-    let (node, _reader) = start_in(ahead.path()).await.unwrap();
-    write(&node, "b").await.unwrap();
+    stopped::copy_dir(ahead.path(), &behind.path().join("copy")).unwrap();
+    let (node, _reader) = start_bootstrap_server(ahead.path()).await.unwrap();
+    write_key(&node, "b").await.unwrap();
     node.shutdown().await.unwrap();
 
-    let read = |path: &Path| StoppedServer::read(path).unwrap();
+    let read = |path: &Path| StoppedServer::open(path).unwrap();
     let (ahead, behind) = (read(ahead.path()), read(&behind.path().join("copy")));
-    assert!(behind.last() < ahead.last());
-    assert_eq!(behind.beyond(&ahead).unwrap(), LostEntries::default());
-    let lost = ahead.beyond(&behind).unwrap();
-    let told: Vec<_> = lost.last.iter().map(|entry| entry.what.as_str()).collect();
-    assert_eq!((lost.count, &told[..]), (2, &["a new leader", "set key `b`"][..]));
+    assert!(behind.last_position() < ahead.last_position());
+    assert_eq!(behind.entries_missing_from(&ahead).unwrap(), LostEntries::default());
+    let lost = ahead.entries_missing_from(&behind).unwrap();
+    let descriptions: Vec<_> = lost.last.iter().map(|entry| entry.description.as_str()).collect();
+    assert_eq!((lost.count, &descriptions[..]), (2, &["a new leader", "set key `b`"][..]));
 }
 
 #[test]
-fn a_folder_that_is_no_data_dir_is_refused() {
+fn non_data_dir_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
-    let Err(fault) = StoppedServer::read(dir.path()) else { panic!("it is empty") };
-    assert!(matches!(fault, RaftFault::Format(_)), "{fault}");
+    let Err(error) = StoppedServer::open(dir.path()) else { panic!("it is empty") };
+    assert!(matches!(error, RaftNodeError::InvalidFormat(_)), "{error}");
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
 }

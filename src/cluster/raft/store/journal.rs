@@ -15,41 +15,41 @@ use fs_err::{self as fs, File, OpenOptions};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::raft::data_dir::sync_dir;
-use crate::raft::health::is_full;
+use crate::raft::health::is_storage_full;
 
 /// The whole batches at the beginning of a journal.
 #[derive(Default)]
-pub(in crate::raft) struct Survey {
+pub(in crate::raft) struct JournalScan {
     /// The number of the last one, if there is one.
-    pub(super) last: Option<u64>,
-    pub(in crate::raft) end: u64,
+    pub(super) last_seqno: Option<u64>,
+    pub(in crate::raft) end_offset: u64,
 }
 
 /// Cuts a torn batch off, with all that follows it. Returns the whole batches of the newest journal.
-pub(super) fn cut_torn_end(database: &Path) -> io::Result<Survey> {
-    let Some(path) = newest(database)? else { return Ok(Survey::default()) };
-    let Survey { last, end } = survey(&path, u64::MAX)?;
+pub(super) fn truncate_torn_write(database: &Path) -> io::Result<JournalScan> {
+    let Some(path) = newest_path(database)? else { return Ok(JournalScan::default()) };
+    let JournalScan { last_seqno, end_offset } = scan(&path, u64::MAX)?;
     let mut journal = File::open(&path)?;
-    journal.seek(io::SeekFrom::Start(end))?;
+    journal.seek(io::SeekFrom::Start(end_offset))?;
     // Zeros are what was not written yet.
     let is_torn = BufReader::new(journal).bytes().next().transpose()?.is_some_and(|byte| byte != 0);
     if is_torn {
-        tracing::info!(journal = %path.display(), end, "cut off a write that was not finished");
+        tracing::info!(journal = %path.display(), end = end_offset, "cut off a write that was not finished");
         let file = OpenOptions::new().write(true).open(&path)?;
-        file.set_len(end)?;
+        file.set_len(end_offset)?;
         file.sync_all()?;
     }
-    Ok(Survey { last, end })
+    Ok(JournalScan { last_seqno, end_offset })
 }
 
 /// Writes all journals to disk again. Only the first `end` bytes of the newest one are in use.
 ///
 /// Linux marks the pages of a failed sync as clean: reads still return them, but no later sync writes them (Rebello et al.,
 /// USENIX ATC 2020). Tables need no rewrite, because fjall refers to a table only after its sync has succeeded.
-pub(super) fn rewrite(database: &Path, end: u64) -> io::Result<()> {
-    let mut journals = list(database)?;
+pub(super) fn rewrite_all(database: &Path, end_offset: u64) -> io::Result<()> {
+    let mut journals = list_journals(database)?;
     if let Some(newest) = journals.pop() {
-        rewrite_file(&newest, end)?;
+        rewrite_file(&newest, end_offset)?;
     }
     for sealed in journals {
         rewrite_file(&sealed, fs::metadata(&sealed)?.len())?;
@@ -61,7 +61,7 @@ pub(super) fn rewrite(database: &Path, end: u64) -> io::Result<()> {
 /// blocks of the failed write.
 fn rewrite_file(path: &Path, length: u64) -> io::Result<()> {
     let temporary = path.with_extension("new");
-    let copied = File::create(&temporary).and_then(|file| copy(path, length, file));
+    let copied = File::create(&temporary).and_then(|file| copy_prefix(path, length, file));
     let replaced = match copied {
         Ok(file) => {
             // `operator recover` may run as root. Any other user owns the copy anyway.
@@ -70,19 +70,20 @@ fn rewrite_file(path: &Path, length: u64) -> io::Result<()> {
             file.sync_all().and_then(|()| fs::rename(&temporary, path))
         }
         // A server must start on a full disk to answer reads. Overwriting needs no space.
-        Err(fault) if is_full(&fault) => {
+        Err(error) if is_storage_full(&error) => {
             let _ = fs::remove_file(&temporary);
-            return copy(path, length, OpenOptions::new().write(true).open(path)?)?.sync_all();
+            return copy_prefix(path, length, OpenOptions::new().write(true).open(path)?)?
+                .sync_all();
         }
-        Err(fault) => Err(fault),
+        Err(error) => Err(error),
     };
     replaced.inspect_err(|_| drop(fs::remove_file(&temporary)))
 }
 
 /// Copies through user space: `copy_file_range` may share the blocks of the source instead of writing them.
-fn copy(source: &Path, length: u64, mut target: File) -> io::Result<File> {
+fn copy_prefix(source: &Path, length: u64, mut target: File) -> io::Result<File> {
     let mut source = File::open(source)?.take(length);
-    let mut buffer = vec![0; COPY_BYTES];
+    let mut buffer = vec![0; COPY_BUFFER_BYTES];
     loop {
         let count = source.read(&mut buffer)?;
         if count == 0 {
@@ -93,32 +94,32 @@ fn copy(source: &Path, length: u64, mut target: File) -> io::Result<File> {
 }
 
 /// Reads a journal up to the first batch that is not whole, or has this number or a higher one.
-pub(in crate::raft) fn survey(path: &Path, below: u64) -> io::Result<Survey> {
+pub(in crate::raft) fn scan(path: &Path, seqno_limit: u64) -> io::Result<JournalScan> {
     let mut journal = BufReader::new(File::open(path)?);
-    let mut survey = Survey::default();
+    let mut result = JournalScan::default();
     loop {
         match read_batch(&mut journal) {
-            Ok(Some(number)) if number < below => survey.last = Some(number),
-            Ok(_) => return Ok(survey),
-            Err(fault) if fault.kind() == io::ErrorKind::UnexpectedEof => return Ok(survey),
+            Ok(Some(number)) if number < seqno_limit => result.last_seqno = Some(number),
+            Ok(_) => return Ok(result),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(result),
             // Of what cannot be read, nobody knows whether it is whole.
-            Err(fault) => return Err(fault),
+            Err(error) => return Err(error),
         }
-        survey.end = journal.stream_position()?;
+        result.end_offset = journal.stream_position()?;
     }
 }
 
 /// The journal that is written to.
-pub(in crate::raft) fn newest(database: &Path) -> io::Result<Option<PathBuf>> {
-    Ok(list(database)?.pop())
+pub(in crate::raft) fn newest_path(database: &Path) -> io::Result<Option<PathBuf>> {
+    Ok(list_journals(database)?.pop())
 }
 
 /// All journals, oldest first. Their names are numbers.
-fn list(database: &Path) -> io::Result<Vec<PathBuf>> {
+fn list_journals(database: &Path) -> io::Result<Vec<PathBuf>> {
     let mut journals = Vec::new();
     for entry in fs::read_dir(database)? {
         let path = entry?.path();
-        let is_journal = path.extension().is_some_and(|ending| ending == "jnl");
+        let is_journal = path.extension().is_some_and(|extension| extension == "jnl");
         let number = path.file_stem().and_then(|name| name.to_str()?.parse::<u64>().ok());
         journals.extend(number.filter(|_| is_journal).map(|number| (number, path)));
     }
@@ -128,20 +129,20 @@ fn list(database: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Reads a batch and returns its number; nothing, where it is not whole.
 fn read_batch(journal: &mut impl Read) -> io::Result<Option<u64>> {
-    if read::<1>(journal)? != [START] {
+    if read_array::<1>(journal)? != [TAG_START] {
         return Ok(None);
     }
-    let _count: [u8; 4] = read(journal)?;
-    let number = u64::from_le_bytes(read(journal)?);
+    let _count: [u8; 4] = read_array(journal)?;
+    let number = u64::from_le_bytes(read_array(journal)?);
     let mut checksum = Xxh3::new();
     let mut item = Vec::new();
     loop {
-        let [tag] = read(journal)?;
+        let [tag] = read_array(journal)?;
         item.clear();
         item.push(tag);
         match tag {
-            ITEM => {
-                let head: [u8; 20] = read(journal)?;
+            TAG_ITEM => {
+                let head: [u8; 20] = read_array(journal)?;
                 item.extend(head);
                 let [.., k0, k1, _, _, _, _, v0, v1, v2, v3] = head;
                 let length = u64::from(u16::from_le_bytes([k0, k1]))
@@ -150,12 +151,12 @@ fn read_batch(journal: &mut impl Read) -> io::Result<Option<u64>> {
                     return Ok(None);
                 }
             }
-            CLEAR => item.extend(read::<8>(journal)?),
-            END => {
-                let noted = u64::from_le_bytes(read(journal)?);
-                let magic: [u8; 4] = read(journal)?;
-                let is_whole = magic == MAGIC && noted == checksum.digest();
-                return Ok(is_whole.then_some(number));
+            TAG_CLEAR => item.extend(read_array::<8>(journal)?),
+            TAG_END => {
+                let expected = u64::from_le_bytes(read_array(journal)?);
+                let magic: [u8; 4] = read_array(journal)?;
+                let is_intact = magic == MAGIC && expected == checksum.digest();
+                return Ok(is_intact.then_some(number));
             }
             _ => return Ok(None),
         }
@@ -163,27 +164,27 @@ fn read_batch(journal: &mut impl Read) -> io::Result<Option<u64>> {
     }
 }
 
-fn read<const LENGTH: usize>(journal: &mut impl Read) -> io::Result<[u8; LENGTH]> {
+fn read_array<const LENGTH: usize>(journal: &mut impl Read) -> io::Result<[u8; LENGTH]> {
     let mut bytes = [0; LENGTH];
     journal.read_exact(&mut bytes)?;
     Ok(bytes)
 }
 
 /// The size of the buffer for copying a journal.
-const COPY_BYTES: usize = 256 * 1024;
+const COPY_BUFFER_BYTES: usize = 256 * 1024;
 
 /// What a batch begins with: then come the count of its items and its number (u32 and u64, little endian).
-const START: u8 = 1;
+const TAG_START: u8 = 1;
 
 /// Then come the kind of change, the compression, the keyspace (u64), the lengths of key (u16) and value (u32, plain and as
 /// stored), key and value.
-const ITEM: u8 = 2;
+const TAG_ITEM: u8 = 2;
 
 /// Then come the checksum of all items (u64) and [`MAGIC`].
-const END: u8 = 3;
+const TAG_END: u8 = 3;
 
 /// Then comes a keyspace (u64), of which all is gone.
-const CLEAR: u8 = 4;
+const TAG_CLEAR: u8 = 4;
 
 /// What a whole batch ends with.
 const MAGIC: [u8; 4] = *b"FJL\x03";

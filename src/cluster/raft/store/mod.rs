@@ -6,7 +6,7 @@
 //! - A compaction writes all rows anew that lie between those that were removed: most of a log each time. Large values
 //!   are therefore kept apart, in files that go once most of them is out of date.
 //! - A journal is freed only after 64 MB of writes, and removed rows stay in their tables until a compaction passes by:
-//!   an idle database does not shrink by itself, so a new one takes its place ([`Store::replace`]).
+//!   an idle database does not shrink by itself, so a new one takes its place ([`FjallStore::replace`]).
 //! - It refuses a journal with a torn write in it, so that is cut off before ([`journal`]).
 //! - After a failed sync it reads its journal from the page cache, and appends behind pages that are not on disk. A failure
 //!   cannot be recorded on the disk that failed, so success is: a database without the file `closed` has its journals
@@ -26,21 +26,21 @@ use fjall::{
 use fs_err as fs;
 use lictor_base::model::limits::STORE_TABLES_OPEN_MAX;
 
-use crate::raft::data_dir::{make_private_dir, sync_dir};
-use crate::raft::replacement;
-use crate::raft::store::journal::Survey;
+use crate::raft::data_dir::{create_private_dir, sync_dir};
+use crate::raft::dir_swap;
+use crate::raft::store::journal::JournalScan;
 
 /// Which database it is.
 #[derive(Clone, Debug)]
 pub(in crate::raft) struct StoreOptions {
     pub(in crate::raft) path: PathBuf,
     /// The name of the keyspace with the rows.
-    pub(in crate::raft) rows: &'static str,
+    pub(in crate::raft) rows_keyspace: &'static str,
     /// Blocks that are kept in memory, in bytes.
     pub(in crate::raft) cache_bytes: u64,
 }
 
-pub(in crate::raft) struct Store {
+pub(in crate::raft) struct FjallStore {
     pub(in crate::raft) database: Database,
     pub(in crate::raft) rows: Keyspace,
     /// What is known beside the rows.
@@ -49,17 +49,18 @@ pub(in crate::raft) struct Store {
     options: StoreOptions,
 }
 
-impl Store {
+impl FjallStore {
     /// Opens or creates the database.
     pub(in crate::raft) fn open(options: StoreOptions) -> Result<Self, fjall::Error> {
-        replacement::recover(&options.path)?;
+        dir_swap::recover(&options.path)?;
         if !options.path.exists() {
             Self::create(&options, |_new| Ok(()))?;
-            replacement::finish(&options.path)?;
+            dir_swap::commit(&options.path)?;
         }
-        let Survey { last, end } = journal::cut_torn_end(&options.path)?;
+        let JournalScan { last_seqno: last, end_offset: end } =
+            journal::truncate_torn_write(&options.path)?;
         if !options.path.join(CLOSED_FILE).exists() {
-            journal::rewrite(&options.path, end)?;
+            journal::rewrite_all(&options.path, end)?;
         }
         // A replacement may have failed between its rename and its sync.
         options.path.parent().map_or(Ok(()), sync_dir)?;
@@ -82,10 +83,10 @@ impl Store {
         let options = self.options.clone();
         Self::create(&options, |new| fill(&self, new)).inspect_err(|_| {
             // Half a database takes room that others may wait for.
-            let _ = replacement::begin(&options.path);
+            let _ = dir_swap::prepare(&options.path);
         })?;
         drop(self);
-        replacement::finish(&options.path)?;
+        dir_swap::commit(&options.path)?;
         Self::open_database(options)
     }
 
@@ -110,8 +111,8 @@ impl Store {
         options: &StoreOptions,
         fill: impl FnOnce(&Self) -> Result<(), fjall::Error>,
     ) -> Result<(), fjall::Error> {
-        let path = replacement::begin(&options.path)?;
-        make_private_dir(&path).map_err(io::Error::other)?;
+        let path = dir_swap::prepare(&options.path)?;
+        create_private_dir(&path).map_err(io::Error::other)?;
         let new = Self::open_database(StoreOptions { path: path.clone(), ..options.clone() })?;
         fill(&new)?;
         new.database.persist(PersistMode::SyncAll)?;
@@ -122,22 +123,22 @@ impl Store {
     fn open_database(options: StoreOptions) -> Result<Self, fjall::Error> {
         // Needs no sync: a restart of the machine, which could undo it, also empties the page cache.
         match fs::remove_file(options.path.join(CLOSED_FILE)) {
-            Err(fault) if fault.kind() != io::ErrorKind::NotFound => return Err(fault.into()),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
             Ok(()) | Err(_) => {}
         }
         let database = Database::builder(&options.path)
             .cache_size(options.cache_bytes)
             .max_cached_files(Some(STORE_TABLES_OPEN_MAX))
             .worker_threads(1)
-            .max_journaling_size(JOURNALS_BYTES)
+            .max_journaling_size(JOURNAL_BYTES_MAX)
             .journal_compression(CompressionType::None)
             .manual_journal_persist(true)
             .open()?;
         let keyspace = || KeyspaceCreateOptions::default().max_memtable_size(MEMTABLE_BYTES);
         // A database of an earlier version goes on without it until it is rewritten.
-        let large = KvSeparationOptions::default().file_target_size(VALUES_BYTES);
+        let large = KvSeparationOptions::default().file_target_size(BLOB_FILE_BYTES);
         let separate = || keyspace().with_kv_separation(Some(large));
-        let rows = database.keyspace(options.rows, separate)?;
+        let rows = database.keyspace(options.rows_keyspace, separate)?;
         let meta = database.keyspace("meta", keyspace)?;
         Ok(Self { database, rows, meta, options })
     }
@@ -148,7 +149,7 @@ impl Store {
     }
 }
 
-impl Drop for Store {
+impl Drop for FjallStore {
     fn drop(&mut self) {
         // fjall refuses this after any failed write or sync.
         if !std::thread::panicking() && self.database.persist(PersistMode::SyncAll).is_ok() {
@@ -159,10 +160,10 @@ impl Drop for Store {
 }
 
 /// What the file system said, where it was that. It may have said so to a thread of the database.
-pub(in crate::raft) fn plain(fault: fjall::Error) -> io::Error {
+pub(in crate::raft) fn to_io_error(fault: fjall::Error) -> io::Error {
     match fault {
         fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error)) => error,
-        fjall::Error::Poisoned => io::Error::other(GaveUp),
+        fjall::Error::Poisoned => io::Error::other(DatabasePoisonedError),
         other => io::Error::other(other),
     }
 }
@@ -170,20 +171,21 @@ pub(in crate::raft) fn plain(fault: fjall::Error) -> io::Error {
 /// The database takes no writes any more, because an earlier one or a thread of its own failed. Only its own log says why.
 #[derive(Debug, thiserror::Error)]
 #[error("the database gave up after an earlier failure")]
-pub(in crate::raft) struct GaveUp;
+pub(in crate::raft) struct DatabasePoisonedError;
 
 /// What the files of a folder take on disk, which is less than their length where they have holes.
-pub(in crate::raft) fn bytes_on_disk(folder: &Path) -> io::Result<u64> {
+pub(in crate::raft) fn bytes_on_disk(dir: &Path) -> io::Result<u64> {
     let mut bytes = 0;
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        let about = match entry.metadata() {
-            Ok(about) => about,
+        let metadata = match entry.metadata() {
+            Ok(metadata) => metadata,
             // The database removes files at any time.
-            Err(fault) if fault.kind() == io::ErrorKind::NotFound => continue,
-            Err(fault) => return Err(fault),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            Err(error) => return Err(error),
         };
-        bytes += if about.is_dir() { bytes_on_disk(&entry.path())? } else { about.blocks() * 512 };
+        bytes +=
+            if metadata.is_dir() { bytes_on_disk(&entry.path())? } else { metadata.blocks() * 512 };
     }
     Ok(bytes)
 }
@@ -195,10 +197,10 @@ const CLOSED_FILE: &str = "closed";
 const MEMTABLE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// A file of large values, in bytes.
-const VALUES_BYTES: u64 = 8 * 1024 * 1024;
+const BLOB_FILE_BYTES: u64 = 8 * 1024 * 1024;
 
 /// Journals on disk, which a start reads through, in bytes; fjall's least.
-const JOURNALS_BYTES: u64 = 64 * 1024 * 1024;
+const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 #[cfg(test)]
 mod tests;

@@ -9,13 +9,17 @@ use expect_test::expect;
 use fjall::PersistMode;
 use fs_err as fs;
 
-use crate::raft::store::{CLOSED_FILE, Store, StoreOptions, journal};
+use crate::raft::store::{CLOSED_FILE, FjallStore, StoreOptions, journal};
 
-fn open(dir: &Path) -> Result<Store, fjall::Error> {
-    Store::open(StoreOptions { path: dir.join("store"), rows: "rows", cache_bytes: 1024 * 1024 })
+fn open_store(dir: &Path) -> Result<FjallStore, fjall::Error> {
+    FjallStore::open(StoreOptions {
+        path: dir.join("store"),
+        rows_keyspace: "rows",
+        cache_bytes: 1024 * 1024,
+    })
 }
 
-fn write(store: &Store, keys: impl IntoIterator<Item = u8>, value: &[u8]) {
+fn write_keys(store: &FjallStore, keys: impl IntoIterator<Item = u8>, value: &[u8]) {
     for key in keys {
         let mut batch = store.database.batch().durability(Some(PersistMode::Buffer));
         batch.insert(&store.rows, [key], value);
@@ -34,16 +38,16 @@ fn edit_journal(dir: &Path, edit: impl FnOnce(&mut Vec<u8>)) {
 }
 
 /// The keys of all rows, and the one that was written last.
-fn read(store: &Store) -> (Vec<u8>, u8) {
+fn read_keys(store: &FjallStore) -> (Vec<u8>, u8) {
     let keys = store.rows.iter().map(|row| row.key().unwrap()[0]).collect();
     (keys, store.meta.get("last").unwrap().unwrap()[0])
 }
 
 #[test]
-fn a_database_gives_back_what_removed_rows_took() {
+fn rewrite_reclaims_space_of_removed_rows() {
     let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path()).unwrap();
-    write(&store, 0..24, &vec![7; 1024 * 1024]);
+    let store = open_store(dir.path()).unwrap();
+    write_keys(&store, 0..24, &vec![7; 1024 * 1024]);
     let mut batch = store.database.batch();
     (1..24).for_each(|key| batch.remove(&store.rows, [key]));
     batch.commit().unwrap();
@@ -51,74 +55,74 @@ fn a_database_gives_back_what_removed_rows_took() {
     let store = store.rewrite().unwrap();
     let after = store.bytes_on_disk().unwrap();
     assert!(24 * 1024 * 1024 <= before && after < 2 * 1024 * 1024, "{before} became {after}");
-    assert_eq!(read(&store), (vec![0], 23));
+    assert_eq!(read_keys(&store), (vec![0], 23));
     // What is written now has to count as newer than what was there, also after a start.
-    write(&store, [0, 5], b"new");
+    write_keys(&store, [0, 5], b"new");
     drop(store);
-    let store = open(dir.path()).unwrap();
-    assert_eq!(read(&store), (vec![0, 5], 5));
+    let store = open_store(dir.path()).unwrap();
+    assert_eq!(read_keys(&store), (vec![0, 5], 5));
     assert_eq!(*store.rows.get([0]).unwrap().unwrap(), *b"new");
 }
 
 #[test]
-fn a_database_is_rewritten_as_often_as_one_likes() {
+fn store_can_be_rewritten_repeatedly() {
     let dir = tempfile::tempdir().unwrap();
-    let mut store = open(dir.path()).unwrap();
+    let mut store = open_store(dir.path()).unwrap();
     for key in 0..4 {
         store = store.rewrite().unwrap();
-        write(&store, [key], b"x");
+        write_keys(&store, [key], b"x");
     }
-    assert_eq!(read(&store.rewrite().unwrap()), (vec![0, 1, 2, 3], 3));
+    assert_eq!(read_keys(&store.rewrite().unwrap()), (vec![0, 1, 2, 3], 3));
 }
 
 /// fjall neither finishes nor opens such a database.
 #[test]
-fn a_creation_that_was_interrupted_is_begun_anew() {
+fn interrupted_creation_is_restarted() {
     let dir = tempfile::tempdir().unwrap();
     let half = dir.path().join("store.new");
     fs::create_dir(&half).unwrap();
     fs::write(half.join("0.jnl"), "").unwrap();
-    write(&open(dir.path()).unwrap(), [1], b"x");
-    assert_eq!(read(&open(dir.path()).unwrap()), (vec![1], 1));
+    write_keys(&open_store(dir.path()).unwrap(), [1], b"x");
+    assert_eq!(read_keys(&open_store(dir.path()).unwrap()), (vec![1], 1));
     assert!(!half.exists());
 }
 
 #[test]
-fn a_write_of_which_a_page_is_missing_is_cut_off() {
+fn torn_write_is_truncated() {
     let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path()).unwrap();
-    write(&store, 0..3, &[7; 16 * 1024]);
+    let store = open_store(dir.path()).unwrap();
+    write_keys(&store, 0..3, &[7; 16 * 1024]);
     drop(store);
     edit_journal(dir.path(), |bytes| {
         let end = bytes.len() - 1024;
         bytes[end - 4096..end].fill(0);
     });
-    let store = open(dir.path()).unwrap();
-    assert_eq!(read(&store), (vec![0, 1], 1));
-    write(&store, [9], b"x");
+    let store = open_store(dir.path()).unwrap();
+    assert_eq!(read_keys(&store), (vec![0, 1], 1));
+    write_keys(&store, [9], b"x");
     drop(store);
-    assert_eq!(read(&open(dir.path()).unwrap()), (vec![0, 1, 9], 9));
+    assert_eq!(read_keys(&open_store(dir.path()).unwrap()), (vec![0, 1, 9], 9));
 }
 
 /// What is gone was synced before its rows went to a table: no crash does that.
 #[test]
-fn a_journal_that_ends_before_its_tables_is_damage() {
+fn journal_behind_tables_is_corruption() {
     let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path()).unwrap();
-    write(&store, 0..9, b"x");
+    let store = open_store(dir.path()).unwrap();
+    write_keys(&store, 0..9, b"x");
     store.rows.rotate_memtable_and_wait().unwrap();
     drop(store);
     edit_journal(dir.path(), |bytes| bytes.truncate(bytes.len() / 2));
-    assert!(open(dir.path()).is_err());
+    assert!(open_store(dir.path()).is_err());
 }
 
 #[test]
-fn a_database_that_was_closed_is_not_rewritten() {
+fn cleanly_closed_store_is_not_rewritten() {
     let dir = tempfile::tempdir().unwrap();
     let inode = || fs::metadata(dir.path().join("store/0.jnl")).unwrap().ino();
-    write(&open(dir.path()).unwrap(), 0..3, b"x");
+    write_keys(&open_store(dir.path()).unwrap(), 0..3, b"x");
     let before = inode();
-    let _store = open(dir.path()).unwrap();
+    let _store = open_store(dir.path()).unwrap();
     assert_eq!(inode(), before);
     assert!(!dir.path().join("store").join(CLOSED_FILE).exists(), "a crash would go unnoticed");
 }
@@ -128,16 +132,16 @@ fn a_database_that_was_closed_is_not_rewritten() {
 fn check_old_pages_are_not_needed(dir: &Path) {
     let old = dir.join("old");
     fs::hard_link(dir.join("store/0.jnl"), &old).unwrap();
-    write(&open(dir).unwrap(), [9], b"x");
+    write_keys(&open_store(dir).unwrap(), [9], b"x");
     fs::write(old, [0; 4096]).unwrap();
-    assert_eq!(read(&open(dir).unwrap()), (vec![0, 1, 2, 9], 9));
+    assert_eq!(read_keys(&open_store(dir).unwrap()), (vec![0, 1, 2, 9], 9));
 }
 
 /// The process may have been killed between a failed sync and any reaction to it.
 #[test]
-fn the_journal_is_rewritten_after_a_crash() {
+fn journal_is_rewritten_after_crash() {
     let dir = tempfile::tempdir().unwrap();
-    write(&open(dir.path()).unwrap(), 0..3, b"x");
+    write_keys(&open_store(dir.path()).unwrap(), 0..3, b"x");
     fs::remove_file(dir.path().join("store").join(CLOSED_FILE)).unwrap();
     // The remains of an interrupted rewrite.
     fs::write(dir.path().join("store/0.new"), [7; 4096]).unwrap();
@@ -145,10 +149,10 @@ fn the_journal_is_rewritten_after_a_crash() {
 }
 
 #[tokio::test]
-async fn the_journal_is_rewritten_after_a_failure_of_the_database() {
+async fn journal_is_rewritten_after_database_failure() {
     let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path()).unwrap();
-    write(&store, 0..3, b"x");
+    let store = open_store(dir.path()).unwrap();
+    write_keys(&store, 0..3, b"x");
     // The next table cannot be created.
     let (tables, aside) = (store.rows.path().join("tables"), dir.path().join("aside"));
     fs::rename(&tables, &aside).unwrap();
@@ -165,13 +169,13 @@ async fn the_journal_is_rewritten_after_a_failure_of_the_database() {
 }
 
 #[test]
-fn a_sealed_journal_is_rewritten_whole() {
+fn sealed_journal_is_rewritten_completely() {
     let dir = tempfile::tempdir().unwrap();
     let [sealed, newest, old] = ["9.jnl", "10.jnl", "old"].map(|name| dir.path().join(name));
     fs::write(&sealed, "sealed").unwrap();
     fs::write(&newest, "newest").unwrap();
     fs::hard_link(&sealed, &old).unwrap();
-    journal::rewrite(dir.path(), 3).unwrap();
+    journal::rewrite_all(dir.path(), 3).unwrap();
     fs::write(old, "lost").unwrap();
     assert_eq!([sealed, newest].map(|path| fs::read_to_string(path).unwrap()), ["sealed", "new"]);
 }
@@ -179,24 +183,25 @@ fn a_sealed_journal_is_rewritten_whole() {
 /// A start truncates the journal at the first record that [`journal`] cannot parse. If this test fails after an update of
 /// fjall, adapt the parser, and keep it able to read the bytes below: existing data dirs contain them.
 #[test]
-fn fjall_writes_the_journal_format_that_is_parsed_here() {
+fn fjall_journal_format_matches_parser() {
     let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path()).unwrap();
-    let path = journal::newest(&dir.path().join("store")).unwrap().unwrap();
+    let store = open_store(dir.path()).unwrap();
+    let path = journal::newest_path(&dir.path().join("store")).unwrap().unwrap();
     let (mut start, mut batches) = (0, Vec::new());
     let mut parse = |name: &str, write: &dyn Fn()| {
         let number = store.database.seqno();
         write();
         store.database.persist(PersistMode::Buffer).unwrap();
-        let survey = journal::survey(&path, u64::MAX).unwrap();
-        assert_eq!(survey.last, Some(number), "{name}");
-        let (bytes, end) = (fs::read(&path).unwrap(), usize::try_from(survey.end).unwrap());
+        let scan = journal::scan(&path, u64::MAX).unwrap();
+        assert_eq!(scan.last_seqno, Some(number), "{name}");
+        let (bytes, end) = (fs::read(&path).unwrap(), usize::try_from(scan.end_offset).unwrap());
         assert!(bytes[end..].iter().take(4096).all(|byte| *byte == 0), "{name} has more records");
-        let shown = bytes[start..end].escape_ascii().to_string().replace(&"L".repeat(70_000), "…");
-        batches.push(format!("{name}: {}", shown.replace("\\x", " ")));
+        let escaped =
+            bytes[start..end].escape_ascii().to_string().replace(&"L".repeat(70_000), "…");
+        batches.push(format!("{name}: {}", escaped.replace("\\x", " ")));
         start = end;
     };
-    parse("batch", &|| write(&store, *b"K", b"VALUE"));
+    parse("batch", &|| write_keys(&store, *b"K", b"VALUE"));
     parse("insert", &|| store.meta.insert("KEY", "").unwrap());
     // Long enough for compression, for a separate file, and for a length of three bytes.
     parse("large", &|| store.rows.insert("KEY", "L".repeat(70_000)).unwrap());

@@ -20,7 +20,7 @@ use crate::raft::types::{LogId, Vote};
 
 /// What is known to be durable.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(in crate::raft) struct Marks {
+pub(in crate::raft) struct DurableMarks {
     /// The number of this peer.
     pub(in crate::raft) node_id: u64,
     /// The last entry, or the last one that was purged.
@@ -38,33 +38,36 @@ pub(in crate::raft) struct Marks {
 
 /// Why a watermark cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum WatermarkFault {
+pub enum WatermarkError {
     /// The file system refuses.
     #[error(transparent)]
     Io(#[from] io::Error),
     /// Neither slot holds what was written there.
     #[error("`{}` is damaged: neither of its two slots is whole", .0.display())]
-    Damaged(PathBuf),
+    Corrupt(PathBuf),
 }
 
-pub(in crate::raft) struct Watermark {
+pub(in crate::raft) struct WatermarkFile {
     file: File,
     /// How often it was written: even numbers go to the first slot.
     sequence: u64,
     /// What the newest slot holds.
-    marks: Marks,
+    marks: DurableMarks,
 }
 
 #[derive(Serialize, Deserialize)]
 struct WatermarkSlot {
     /// The higher one is the newer.
     sequence: u64,
-    marks: Marks,
+    marks: DurableMarks,
 }
 
-impl Watermark {
+impl WatermarkFile {
     /// Creates the file, whole or not at all: half a file would be taken for a damaged one.
-    pub(in crate::raft) fn create(path: &Path, marks: Marks) -> Result<Self, WatermarkFault> {
+    pub(in crate::raft) fn create(
+        path: &Path,
+        marks: DurableMarks,
+    ) -> Result<Self, WatermarkError> {
         let temporary = path.with_extension("new");
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(true).mode(0o600);
@@ -81,7 +84,7 @@ impl Watermark {
     }
 
     /// Opens the file; nothing where there is none.
-    pub(in crate::raft) fn open(path: &Path) -> Result<Option<Self>, WatermarkFault> {
+    pub(in crate::raft) fn open(path: &Path) -> Result<Option<Self>, WatermarkError> {
         let file = match OpenOptions::new().read(true).write(true).open(path) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -90,16 +93,16 @@ impl Watermark {
         let slots = [0, SLOT_BYTES].map(|offset| read_slot(&file, offset));
         let newest = slots.into_iter().flatten().max_by_key(|slot| slot.sequence);
         let WatermarkSlot { sequence, marks } =
-            newest.ok_or_else(|| WatermarkFault::Damaged(path.into()))?;
+            newest.ok_or_else(|| WatermarkError::Corrupt(path.into()))?;
         Ok(Some(Self { file, sequence, marks }))
     }
 
-    pub(in crate::raft) fn marks(&self) -> &Marks {
+    pub(in crate::raft) fn marks(&self) -> &DurableMarks {
         &self.marks
     }
 
     /// Hands new marks to the kernel.
-    pub(in crate::raft) fn write(&mut self, marks: Marks) -> io::Result<()> {
+    pub(in crate::raft) fn write(&mut self, marks: DurableMarks) -> io::Result<()> {
         let sequence = self.sequence + 1;
         let mut bytes = vec![0; 8];
         rmp_serde::encode::write_named(
@@ -109,10 +112,10 @@ impl Watermark {
         .map_err(io::Error::other)?;
         let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
         let checksum = crc32fast::hash(bytes.get(8..).unwrap_or_default());
-        for (place, byte) in
+        for (target, byte) in
             bytes.iter_mut().zip(length.to_le_bytes().into_iter().chain(checksum.to_le_bytes()))
         {
-            *place = byte;
+            *target = byte;
         }
         self.file.write_all_at(&bytes, (sequence % 2) * SLOT_BYTES)?;
         self.sequence = sequence;

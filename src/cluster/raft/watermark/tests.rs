@@ -6,53 +6,53 @@ use expect_test::{Expect, expect};
 use fs_err as fs;
 
 use crate::raft::types::{LeaderId, LogId};
-use crate::raft::watermark::{Marks, Watermark};
+use crate::raft::watermark::{DurableMarks, WatermarkFile};
 
 /// Writes marks up to entries 1, 2 and 3, does something to the file, and shows what an open finds.
-fn check(damage: impl FnOnce(&mut Vec<u8>), expected: &Expect) {
+fn check(corrupt: impl FnOnce(&mut Vec<u8>), expected: &Expect) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("watermark");
-    let mut watermark = Watermark::create(&path, marks(0)).unwrap();
+    let mut watermark = WatermarkFile::create(&path, marks_at(0)).unwrap();
     for index in 1..=3 {
-        watermark.write(marks(index)).unwrap();
+        watermark.write(marks_at(index)).unwrap();
     }
     watermark.sync().unwrap();
     let mut bytes = fs::read(&path).unwrap();
-    damage(&mut bytes);
+    corrupt(&mut bytes);
     fs::write(&path, bytes).unwrap();
-    expected.assert_eq(&show(&path));
+    expected.assert_eq(&describe_file(&path));
 }
 
-fn show(path: &Path) -> String {
-    match Watermark::open(path) {
+fn describe_file(path: &Path) -> String {
+    match WatermarkFile::open(path) {
         Ok(None) => "no file".to_owned(),
         Ok(Some(watermark)) => format!("entry {}", watermark.marks().last.unwrap().index),
-        Err(fault) => fault.to_string().replace(&path.display().to_string(), "FILE"),
+        Err(error) => error.to_string().replace(&path.display().to_string(), "FILE"),
     }
 }
 
-fn marks(index: u64) -> Marks {
+fn marks_at(index: u64) -> DurableMarks {
     let leader_id = LeaderId { term: 1, node_id: 7 };
-    Marks { node_id: 7, last: Some(LogId { leader_id, index }), ..Marks::default() }
+    DurableMarks { node_id: 7, last: Some(LogId { leader_id, index }), ..DurableMarks::default() }
 }
 
 #[test]
-fn the_newest_slot_counts() {
+fn newest_slot_wins() {
     check(|_| {}, &expect!["entry 3"]);
 }
 
 #[test]
-fn a_torn_newest_slot_leaves_the_one_before() {
+fn torn_newest_slot_falls_back_to_previous() {
     check(|bytes| bytes[20] ^= 1, &expect!["entry 2"]);
 }
 
 #[test]
-fn a_torn_older_slot_does_not_matter() {
+fn torn_older_slot_is_ignored() {
     check(|bytes| bytes[4096 + 20] ^= 1, &expect!["entry 3"]);
 }
 
 #[test]
-fn two_torn_slots_are_refused() {
+fn two_torn_slots_are_rejected() {
     let both = |bytes: &mut Vec<u8>| {
         bytes[20] ^= 1;
         bytes[4096 + 20] ^= 1;
@@ -61,27 +61,27 @@ fn two_torn_slots_are_refused() {
 }
 
 #[test]
-fn an_empty_file_is_refused() {
+fn empty_file_is_rejected() {
     check(Vec::clear, &expect!["`FILE` is damaged: neither of its two slots is whole"]);
 }
 
 #[test]
-fn a_length_beyond_the_slot_is_torn() {
+fn oversized_length_counts_as_torn() {
     check(|bytes| bytes[..4].fill(0xff), &expect!["entry 2"]);
 }
 
 #[test]
-fn no_file_is_no_fault() {
-    expect!["no file"].assert_eq(&show(Path::new("/nonexistent/watermark")));
+fn missing_file_is_not_an_error() {
+    expect!["no file"].assert_eq(&describe_file(Path::new("/nonexistent/watermark")));
 }
 
 #[test]
-fn an_opened_watermark_goes_on_where_it_was() {
+fn reopened_watermark_continues_sequence() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("watermark");
-    drop(Watermark::create(&path, marks(0)).unwrap());
+    drop(WatermarkFile::create(&path, marks_at(0)).unwrap());
     for index in 1..=5 {
-        Watermark::open(&path).unwrap().unwrap().write(marks(index)).unwrap();
-        assert_eq!(show(&path), format!("entry {index}"));
+        WatermarkFile::open(&path).unwrap().unwrap().write(marks_at(index)).unwrap();
+        assert_eq!(describe_file(&path), format!("entry {index}"));
     }
 }

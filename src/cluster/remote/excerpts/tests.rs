@@ -7,16 +7,16 @@ use lictor_state::catalog::fixture::random_command;
 
 use super::*;
 
-fn service(name: &str) -> ExcerptKey {
+fn service_key(name: &str) -> ExcerptKey {
     ExcerptKey::Service(ServiceName::new(name).unwrap())
 }
 
-fn node(name: &str) -> ExcerptKey {
+fn node_key(name: &str) -> ExcerptKey {
     ExcerptKey::Node(NodeName::new(name).unwrap())
 }
 
 /// Has a server tell what the agent does not know, unless the server is behind.
-fn tell(excerpts: &mut Excerpts, server: &Catalog, key: &ExcerptKey) {
+fn sync_excerpt(excerpts: &mut ExcerptStore, server: &Catalog, key: &ExcerptKey) {
     let newest = excerpts.revisions().map(|(_, known)| known).max().unwrap_or_default();
     let known = excerpts.revision(key);
     if newest <= server.tables().applied && known != server.excerpt_revision(key) {
@@ -25,13 +25,13 @@ fn tell(excerpts: &mut Excerpts, server: &Catalog, key: &ExcerptKey) {
 }
 
 #[test]
-fn excerpts_come_to_say_what_the_servers_say() {
-    let keys = [service("web"), service("db"), node("n1"), node("n2")];
+fn excerpts_converge_to_server_catalog() {
+    let keys = [service_key("web"), service_key("db"), node_key("n1"), node_key("n2")];
     for seed in 0..200 {
         let mut rng = Rng::with_seed(seed);
         let (mut leader, mut follower) = (Catalog::default(), Catalog::default());
-        let mut excerpts = Excerpts::default();
-        let followed = &keys[..rng.usize(1..=keys.len())];
+        let mut excerpts = ExcerptStore::default();
+        let subscribed = &keys[..rng.usize(1..=keys.len())];
         for step in 1..200 {
             let revision = Revision(leader.tables().applied.0.max(1) + 1);
             apply(&mut leader, revision, Now(step), &random_command(&mut rng));
@@ -39,21 +39,21 @@ fn excerpts_come_to_say_what_the_servers_say() {
                 follower = leader.clone();
             }
             let server = if rng.bool() { &leader } else { &follower };
-            tell(&mut excerpts, server, rng.choice(followed).unwrap());
+            sync_excerpt(&mut excerpts, server, rng.choice(subscribed).unwrap());
             assert_eq!(excerpts.catalog.audit(), Vec::<String>::new(), "seed {seed}, step {step}");
             if rng.u8(0..10) != 0 {
                 continue;
             }
-            for key in followed {
-                tell(&mut excerpts, &leader, key);
+            for key in subscribed {
+                sync_excerpt(&mut excerpts, &leader, key);
             }
-            for key in followed {
-                let held = excerpts.catalog.excerpt(key, Revision(0)).nodes;
-                let told = leader.excerpt(key, Revision(0)).nodes;
-                assert_eq!(held, told, "seed {seed}, step {step}: {key:?}");
+            for key in subscribed {
+                let cached = excerpts.catalog.excerpt(key, Revision(0)).nodes;
+                let expected = leader.excerpt(key, Revision(0)).nodes;
+                assert_eq!(cached, expected, "seed {seed}, step {step}: {key:?}");
             }
         }
-        for key in followed {
+        for key in subscribed {
             excerpts.remove(key);
         }
         assert_eq!(excerpts.catalog.object_count(), 0, "seed {seed}");

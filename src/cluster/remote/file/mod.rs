@@ -22,12 +22,12 @@ use lictor_state::catalog::{Excerpt, ExcerptKey};
 use lictor_state::cluster::ClusterIdentity;
 use serde::{Deserialize, Serialize};
 
-use crate::remote::message::{decode, encode};
+use crate::remote::message::{decode_message, encode_message};
 use crate::remote::prefetch::{PrefetchPage, PrefetchStore};
 
 /// What an agent held.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct KeptExcerpts {
+pub(super) struct CacheSnapshot {
     /// When a server last confirmed them.
     #[serde(default)]
     pub(super) confirmed: Now,
@@ -45,12 +45,12 @@ pub(super) struct KeptExcerpts {
 
 /// What is new since the last write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct KeptNews {
+pub(super) struct CacheLogEntry {
     #[serde(default)]
     pub(super) confirmed: Now,
     /// The oldest first: each goes on from the one before.
     #[serde(default)]
-    pub(super) changes: Vec<KeptChange>,
+    pub(super) changes: Vec<ExcerptChange>,
     #[serde(default)]
     pub(super) servers: Vec<SocketAddr>,
     /// Changes of the prefetched services, the oldest first.
@@ -60,7 +60,7 @@ pub(super) struct KeptNews {
 
 /// What a server said of one excerpt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct KeptChange {
+pub(super) struct ExcerptChange {
     pub(super) key: ExcerptKey,
     /// The revision of the excerpt that it goes on from; zero for none.
     #[serde(default)]
@@ -72,122 +72,126 @@ pub(super) struct KeptChange {
 
 /// What is to be written.
 #[derive(Debug)]
-pub(super) enum Unwritten {
-    Everything(KeptExcerpts),
-    News(KeptNews),
+pub(super) enum CacheWrite {
+    Snapshot(CacheSnapshot),
+    Append(CacheLogEntry),
 }
 
 /// The file and its log.
-pub(super) struct ExcerptFile {
+pub(super) struct CacheFile {
     path: PathBuf,
     /// The checksum and the length of the file; nothing where it has to be written first.
-    whole: Option<(u32, u64)>,
+    snapshot: Option<(u32, u64)>,
     /// The log, if it goes on from the file, and its length.
     log: Option<(File, u64)>,
 }
 
-impl ExcerptFile {
+impl CacheFile {
     /// Opens the files, and returns what they have. What cannot be read costs a warning.
-    pub(super) fn open(path: PathBuf) -> (Self, KeptExcerpts, Vec<KeptNews>) {
-        let mut file = Self { path, whole: None, log: None };
-        let opened = file.read().and_then(|kept| Ok((kept, file.read_log()?)));
-        let (kept, news) = opened.unwrap_or_else(|fault| {
-            tracing::warn!(error = %fault, "what was known of the catalog before the start is lost");
-            (file.whole, file.log) = (None, None);
-            (KeptExcerpts::default(), Vec::new())
+    pub(super) fn open(path: PathBuf) -> (Self, CacheSnapshot, Vec<CacheLogEntry>) {
+        let mut file = Self { path, snapshot: None, log: None };
+        let opened = file.read_snapshot().and_then(|snapshot| Ok((snapshot, file.read_log()?)));
+        let (snapshot, updates) = opened.unwrap_or_else(|error| {
+            tracing::warn!(error = %error, "what was known of the catalog before the start is lost");
+            (file.snapshot, file.log) = (None, None);
+            (CacheSnapshot::default(), Vec::new())
         });
-        (file, kept, news)
+        (file, snapshot, updates)
     }
 
     /// Whether the next write has to be of everything.
-    pub(super) fn is_outgrown(&self) -> bool {
+    pub(super) fn needs_snapshot(&self) -> bool {
         let log_bytes = self.log.as_ref().map_or(0, |(_, bytes)| *bytes);
-        self.whole.is_none_or(|(_, bytes)| bytes.max(EXCERPT_LOG_COMPACT_BYTES_MIN) < log_bytes)
+        self.snapshot.is_none_or(|(_, bytes)| bytes.max(EXCERPT_LOG_COMPACT_BYTES_MIN) < log_bytes)
     }
 
     /// Writes, and returns once that is on disk. After a fault, everything has to be written.
-    pub(super) fn write(&mut self, unwritten: &Unwritten) -> io::Result<()> {
-        let written = match unwritten {
-            Unwritten::Everything(kept) => self.replace(kept),
-            Unwritten::News(news) => self.append(news),
+    pub(super) fn write(&mut self, pending: &CacheWrite) -> io::Result<()> {
+        let written = match pending {
+            CacheWrite::Snapshot(snapshot) => self.write_snapshot(snapshot),
+            CacheWrite::Append(updates) => self.append(updates),
         };
         if written.is_err() {
-            (self.whole, self.log) = (None, None);
+            (self.snapshot, self.log) = (None, None);
         }
         written
     }
 
     /// Reads the file; nothing where there is none.
-    fn read(&mut self) -> io::Result<KeptExcerpts> {
-        let Some(bytes) = read_all(&self.path)? else { return Ok(KeptExcerpts::default()) };
-        let damaged = |why: &str| io::Error::other(format!("`{}` {why}", self.path.display()));
-        let rest = bytes.strip_prefix(MAGIC).ok_or_else(|| damaged("has an unknown format"))?;
-        let (kept, sum) = match rest.split_first_chunk() {
-            Some((sum, rest)) if crc32fast::hash(rest) == u32::from_le_bytes(*sum) => {
-                let kept =
-                    decode(rest).map_err(|fault| damaged(&format!("cannot be read: {fault}")));
-                (kept?, u32::from_le_bytes(*sum))
+    fn read_snapshot(&mut self) -> io::Result<CacheSnapshot> {
+        let Some(bytes) = read_if_exists(&self.path)? else { return Ok(CacheSnapshot::default()) };
+        let damaged =
+            |reason: &str| io::Error::other(format!("`{}` {reason}", self.path.display()));
+        let rest =
+            bytes.strip_prefix(SNAPSHOT_MAGIC).ok_or_else(|| damaged("has an unknown format"))?;
+        let (snapshot, checksum) = match rest.split_first_chunk() {
+            Some((checksum, rest)) if crc32fast::hash(rest) == u32::from_le_bytes(*checksum) => {
+                let snapshot = decode_message(rest)
+                    .map_err(|error| damaged(&format!("cannot be read: {error}")));
+                (snapshot?, u32::from_le_bytes(*checksum))
             }
             Some(_) | None => return Err(damaged("is damaged: its checksum does not match")),
         };
-        self.whole = Some((sum, length(&bytes)));
-        Ok(kept)
+        self.snapshot = Some((checksum, len_u64(&bytes)));
+        Ok(snapshot)
     }
 
     /// Reads the log as far as it is whole, and opens it for what is to come.
-    fn read_log(&mut self) -> io::Result<Vec<KeptNews>> {
-        let Some((sum, _)) = self.whole else { return Ok(Vec::new()) };
+    fn read_log(&mut self) -> io::Result<Vec<CacheLogEntry>> {
+        let Some((checksum, _)) = self.snapshot else { return Ok(Vec::new()) };
         let path = self.log_path();
-        let Some(bytes) = read_all(&path)? else { return Ok(Vec::new()) };
-        let Some(mut rest) = bytes.strip_prefix(&*log_head(sum)) else { return Ok(Vec::new()) };
-        let mut news = Vec::new();
-        while let Some((next, after)) = read_entry(rest) {
-            news.push(next);
+        let Some(bytes) = read_if_exists(&path)? else { return Ok(Vec::new()) };
+        let Some(mut rest) = bytes.strip_prefix(&*log_header(checksum)) else {
+            return Ok(Vec::new());
+        };
+        let mut updates = Vec::new();
+        while let Some((next, after)) = parse_log_entry(rest) {
+            updates.push(next);
             rest = after;
         }
-        let whole = length(&bytes) - length(rest);
+        let valid_len = len_u64(&bytes) - len_u64(rest);
         let file = OpenOptions::new().append(true).open(path)?;
-        file.set_len(whole)?;
-        self.log = Some((file, whole));
-        Ok(news)
+        file.set_len(valid_len)?;
+        self.log = Some((file, valid_len));
+        Ok(updates)
     }
 
-    fn replace(&mut self, kept: &KeptExcerpts) -> io::Result<()> {
+    fn write_snapshot(&mut self, snapshot: &CacheSnapshot) -> io::Result<()> {
         // One buffer: with the prefetched services, a second copy would be a fifth of the agent's memory.
-        let mut bytes = [MAGIC, &[0; 4]].concat();
+        let mut bytes = [SNAPSHOT_MAGIC, &[0; 4]].concat();
         let header = bytes.len();
-        rmp_serde::encode::write_named(&mut bytes, kept).map_err(io::Error::other)?;
-        let sum = crc32fast::hash(bytes.split_at(header).1);
-        bytes.splice(MAGIC.len()..header, sum.to_le_bytes());
+        rmp_serde::encode::write_named(&mut bytes, snapshot).map_err(io::Error::other)?;
+        let checksum = crc32fast::hash(bytes.split_at(header).1);
+        bytes.splice(SNAPSHOT_MAGIC.len()..header, checksum.to_le_bytes());
         durable::write_atomically(&self.path, &bytes)?;
-        (self.whole, self.log) = (Some((sum, length(&bytes))), None);
+        (self.snapshot, self.log) = (Some((checksum, len_u64(&bytes))), None);
         Ok(())
     }
 
-    fn append(&mut self, news: &KeptNews) -> io::Result<()> {
-        let body = encode(news);
+    fn append(&mut self, updates: &CacheLogEntry) -> io::Result<()> {
+        let body = encode_message(updates);
         let count = u32::try_from(body.len()).map_err(io::Error::other)?;
         let entry = [&count.to_le_bytes(), &crc32fast::hash(&body).to_le_bytes(), &*body].concat();
         let (mut log, before) = match self.log.take() {
             Some(log) => log,
-            None => self.begin_log()?,
+            None => self.create_log()?,
         };
         log.write_all(&entry)?;
         log.sync_data()?;
-        self.log = Some((log, before + length(&entry)));
+        self.log = Some((log, before + len_u64(&entry)));
         Ok(())
     }
 
     /// Begins a log in the place of that of the file before.
-    fn begin_log(&self) -> io::Result<(File, u64)> {
-        let (sum, _) =
-            self.whole.ok_or_else(|| io::Error::other("there is nothing to go on from"))?;
+    fn create_log(&self) -> io::Result<(File, u64)> {
+        let (checksum, _) =
+            self.snapshot.ok_or_else(|| io::Error::other("there is nothing to go on from"))?;
         let mut options = OpenOptions::new();
         let options = options.write(true).create(true).truncate(true).mode(0o600);
         let mut file = options.open(self.log_path())?;
-        let head = log_head(sum);
-        file.write_all(&head)?;
-        Ok((file, length(&head)))
+        let header = log_header(checksum);
+        file.write_all(&header)?;
+        Ok((file, len_u64(&header)))
     }
 
     fn log_path(&self) -> PathBuf {
@@ -195,11 +199,11 @@ impl ExcerptFile {
     }
 }
 
-fn read_all(path: &Path) -> io::Result<Option<Vec<u8>>> {
+fn read_if_exists(path: &Path) -> io::Result<Option<Vec<u8>>> {
     let file = match File::open(path) {
         Ok(file) => file,
-        Err(fault) if fault.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(fault) => return Err(fault),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(error),
     };
     let mut bytes = Vec::new();
     file.take(EXCERPT_FILE_BYTES_MAX).read_to_end(&mut bytes)?;
@@ -207,24 +211,24 @@ fn read_all(path: &Path) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// The next entry of a log and what comes behind it; nothing where it is not whole.
-fn read_entry(bytes: &[u8]) -> Option<(KeptNews, &[u8])> {
+fn parse_log_entry(bytes: &[u8]) -> Option<(CacheLogEntry, &[u8])> {
     let (count, rest) = bytes.split_first_chunk()?;
-    let (sum, rest) = rest.split_first_chunk()?;
+    let (checksum, rest) = rest.split_first_chunk()?;
     let (body, rest) = rest.split_at_checked(u32::from_le_bytes(*count).try_into().ok()?)?;
-    let is_whole = crc32fast::hash(body) == u32::from_le_bytes(*sum);
-    is_whole.then(|| decode(body).ok()).flatten().map(|entry| (entry, rest))
+    let is_valid = crc32fast::hash(body) == u32::from_le_bytes(*checksum);
+    is_valid.then(|| decode_message(body).ok()).flatten().map(|entry| (entry, rest))
 }
 
-fn log_head(sum: u32) -> Vec<u8> {
-    [LOG_MAGIC, &sum.to_le_bytes()].concat()
+fn log_header(checksum: u32) -> Vec<u8> {
+    [LOG_MAGIC, &checksum.to_le_bytes()].concat()
 }
 
-fn length(bytes: &[u8]) -> u64 {
+fn len_u64(bytes: &[u8]) -> u64 {
     u64::try_from(bytes.len()).unwrap_or(u64::MAX)
 }
 
 /// How a file of this format begins.
-const MAGIC: &[u8] = b"LICTORH1";
+const SNAPSHOT_MAGIC: &[u8] = b"LICTORH1";
 
 /// How its log begins.
 const LOG_MAGIC: &[u8] = b"LICTORL1";

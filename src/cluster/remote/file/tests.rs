@@ -3,113 +3,117 @@ use tempfile::TempDir;
 
 use super::*;
 
-fn change(name: &str, revision: u64) -> KeptChange {
+fn excerpt_change(name: &str, revision: u64) -> ExcerptChange {
     let excerpt = Excerpt { revision: Revision(revision), ..Excerpt::default() };
     let key = ExcerptKey::Service(ServiceName::new(name).unwrap());
-    KeptChange { key, known: Revision(0), excerpt: Some(excerpt) }
+    ExcerptChange { key, known: Revision(0), excerpt: Some(excerpt) }
 }
 
-fn news(revision: u64) -> KeptNews {
+fn log_entry(revision: u64) -> CacheLogEntry {
     let servers = vec![([10, 0, 0, 1], 8300).into()];
-    KeptNews {
+    CacheLogEntry {
         confirmed: Now(revision),
-        changes: vec![change("web", revision)],
+        changes: vec![excerpt_change("web", revision)],
         servers,
         pages: Vec::new(),
     }
 }
 
-fn everything(revision: u64) -> KeptExcerpts {
-    let KeptChange { key, excerpt, .. } = change("db", revision);
+fn cache_snapshot(revision: u64) -> CacheSnapshot {
+    let ExcerptChange { key, excerpt, .. } = excerpt_change("db", revision);
     let excerpts = vec![(key, excerpt.unwrap())];
-    KeptExcerpts { confirmed: Now(revision), excerpts, ..KeptExcerpts::default() }
+    CacheSnapshot { confirmed: Now(revision), excerpts, ..CacheSnapshot::default() }
 }
 
 /// A folder with a file of revision 1, and the news of 2 and 3 behind it.
-fn written() -> (TempDir, PathBuf) {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("held");
-    let (mut file, kept, log) = ExcerptFile::open(path.clone());
-    assert_eq!((kept, log), (KeptExcerpts::default(), Vec::new()));
-    assert!(file.is_outgrown(), "there is nothing that news could follow on");
-    file.write(&Unwritten::Everything(everything(1))).unwrap();
+fn create_cache_files() -> (TempDir, PathBuf) {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("held");
+    let (mut file, snapshot, log) = CacheFile::open(path.clone());
+    assert_eq!((snapshot, log), (CacheSnapshot::default(), Vec::new()));
+    assert!(file.needs_snapshot(), "there is nothing that news could follow on");
+    file.write(&CacheWrite::Snapshot(cache_snapshot(1))).unwrap();
     for revision in [2, 3] {
-        assert!(!file.is_outgrown());
-        file.write(&Unwritten::News(news(revision))).unwrap();
+        assert!(!file.needs_snapshot());
+        file.write(&CacheWrite::Append(log_entry(revision))).unwrap();
     }
-    (folder, path)
+    (dir, path)
 }
 
 #[test]
-fn news_stand_behind_the_whole() {
-    let (_folder, path) = written();
-    let (mut file, kept, log) = ExcerptFile::open(path.clone());
-    assert_eq!((kept, log), (everything(1), vec![news(2), news(3)]));
-    file.write(&Unwritten::News(news(4))).unwrap();
-    assert_eq!(ExcerptFile::open(path).2, [news(2), news(3), news(4)]);
+fn log_entries_are_read_after_snapshot() {
+    let (_dir, path) = create_cache_files();
+    let (mut file, snapshot, log) = CacheFile::open(path.clone());
+    assert_eq!((snapshot, log), (cache_snapshot(1), vec![log_entry(2), log_entry(3)]));
+    file.write(&CacheWrite::Append(log_entry(4))).unwrap();
+    assert_eq!(CacheFile::open(path).2, [log_entry(2), log_entry(3), log_entry(4)]);
 }
 
 #[test]
-fn half_a_write_is_as_good_as_none() {
-    let (_folder, path) = written();
+fn torn_log_entry_is_discarded() {
+    let (_dir, path) = create_cache_files();
     let log_path = path.with_extension("log");
-    let whole = fs_err::read(&log_path).unwrap();
-    let is_read = |bytes: &[u8]| {
+    let full_log = fs_err::read(&log_path).unwrap();
+    let count_entries = |bytes: &[u8]| {
         fs_err::write(&log_path, bytes).unwrap();
-        ExcerptFile::open(path.clone()).2.len()
+        CacheFile::open(path.clone()).2.len()
     };
-    let counts: Vec<usize> = (0..=whole.len()).map(|end| is_read(&whole[..end])).collect();
-    assert!(counts.is_sorted() && counts[whole.len() - 1] == 1 && counts[whole.len()] == 2);
+    let counts: Vec<usize> =
+        (0..=full_log.len()).map(|end| count_entries(&full_log[..end])).collect();
+    assert!(counts.is_sorted() && counts[full_log.len() - 1] == 1 && counts[full_log.len()] == 2);
     // What comes next stands behind what is whole.
-    fs_err::write(&log_path, &whole[..whole.len() - 1]).unwrap();
-    let (mut file, _, _) = ExcerptFile::open(path.clone());
-    file.write(&Unwritten::News(news(4))).unwrap();
-    assert_eq!(ExcerptFile::open(path).2, [news(2), news(4)]);
+    fs_err::write(&log_path, &full_log[..full_log.len() - 1]).unwrap();
+    let (mut file, _, _) = CacheFile::open(path.clone());
+    file.write(&CacheWrite::Append(log_entry(4))).unwrap();
+    assert_eq!(CacheFile::open(path).2, [log_entry(2), log_entry(4)]);
 }
 
 #[test]
-fn the_log_of_an_earlier_file_is_not_read() {
-    let (_folder, path) = written();
-    let (mut file, _, _) = ExcerptFile::open(path.clone());
-    file.write(&Unwritten::Everything(everything(5))).unwrap();
-    let (_, kept, log) = ExcerptFile::open(path);
-    assert_eq!((kept, log), (everything(5), Vec::new()));
+fn log_of_older_snapshot_is_ignored() {
+    let (_dir, path) = create_cache_files();
+    let (mut file, _, _) = CacheFile::open(path.clone());
+    file.write(&CacheWrite::Snapshot(cache_snapshot(5))).unwrap();
+    let (_, snapshot, log) = CacheFile::open(path);
+    assert_eq!((snapshot, log), (cache_snapshot(5), Vec::new()));
 }
 
 #[test]
-fn what_is_written_grows_with_what_changes() {
-    let (_folder, path) = written();
-    let (mut file, _, _) = ExcerptFile::open(path);
-    let large = KeptNews { changes: vec![change("web", 1); 10_000], ..KeptNews::default() };
+fn snapshot_is_needed_once_log_outgrows_it() {
+    let (_dir, path) = create_cache_files();
+    let (mut file, _, _) = CacheFile::open(path);
+    let large = CacheLogEntry {
+        changes: vec![excerpt_change("web", 1); 10_000],
+        ..CacheLogEntry::default()
+    };
     let mut writes = 0;
-    while !file.is_outgrown() {
-        file.write(&Unwritten::News(large.clone())).unwrap();
+    while !file.needs_snapshot() {
+        file.write(&CacheWrite::Append(large.clone())).unwrap();
         writes += 1;
     }
     assert_eq!(writes, 1, "the log is longer than the file now");
     let excerpts = large.changes.into_iter().map(|change| (change.key, change.excerpt.unwrap()));
     let excerpts = excerpts.collect::<Vec<_>>();
-    file.write(&Unwritten::Everything(KeptExcerpts { excerpts, ..KeptExcerpts::default() }))
+    file.write(&CacheWrite::Snapshot(CacheSnapshot { excerpts, ..CacheSnapshot::default() }))
         .unwrap();
     for revision in 0..100 {
-        assert!(!file.is_outgrown());
-        file.write(&Unwritten::News(news(revision))).unwrap();
+        assert!(!file.needs_snapshot());
+        file.write(&CacheWrite::Append(log_entry(revision))).unwrap();
     }
 }
 
 #[test]
-fn after_a_fault_everything_is_written() {
-    let (folder, path) = written();
-    let (mut file, _, _) = ExcerptFile::open(path.clone());
-    file.write(&Unwritten::Everything(everything(6))).unwrap();
+fn write_error_forces_snapshot() {
+    let (dir, path) = create_cache_files();
+    let (mut file, _, _) = CacheFile::open(path.clone());
+    file.write(&CacheWrite::Snapshot(cache_snapshot(6))).unwrap();
     // Nothing can take the place of a folder.
     fs_err::remove_file(path.with_extension("log")).unwrap();
     fs_err::create_dir(path.with_extension("log")).unwrap();
-    file.write(&Unwritten::News(news(7))).unwrap_err();
-    assert!(file.is_outgrown());
+    file.write(&CacheWrite::Append(log_entry(7))).unwrap_err();
+    assert!(file.needs_snapshot());
     fs_err::remove_dir(path.with_extension("log")).unwrap();
-    file.write(&Unwritten::Everything(everything(7))).unwrap();
-    file.write(&Unwritten::News(news(8))).unwrap();
-    assert_eq!(ExcerptFile::open(path).2, [news(8)]);
-    drop(folder);
+    file.write(&CacheWrite::Snapshot(cache_snapshot(7))).unwrap();
+    file.write(&CacheWrite::Append(log_entry(8))).unwrap();
+    assert_eq!(CacheFile::open(path).2, [log_entry(8)]);
+    drop(dir);
 }

@@ -20,7 +20,7 @@ use lictor_base::model::number::Revision;
 use lictor_state::acl::CatalogRules;
 use tokio::time::Instant;
 
-pub(super) use self::page::{PrefetchPage, PrefetchRequest, last_change, page};
+pub(super) use self::page::{PrefetchPage, PrefetchRequest, build_page, last_change_revision};
 pub(super) use self::store::PrefetchStore;
 
 /// What a client agent prefetches.
@@ -93,7 +93,7 @@ pub(super) struct Prefetcher {
 }
 
 /// How a page changed the store, so that the file can follow.
-pub(super) enum StoreChange {
+pub(super) enum PrefetchChange {
     None,
     /// The page has to be appended.
     Page(PrefetchPage),
@@ -113,7 +113,7 @@ impl Prefetcher {
     }
 
     /// Returns `None` if the current request is still valid.
-    pub(super) fn set_scope(&mut self, scope: PrefetchScope) -> Option<StoreChange> {
+    pub(super) fn set_scope(&mut self, scope: PrefetchScope) -> Option<PrefetchChange> {
         let before = self.scope.replace(scope.clone());
         if before
             .is_some_and(|it| it.rules == scope.rules && it.instances_max == scope.instances_max)
@@ -125,11 +125,15 @@ impl Prefetcher {
             return Some(self.suspend(PrefetchState::Off, Duration::ZERO));
         }
         self.state = PrefetchState::Loading;
-        Some(if self.store.set_rules(scope.rules) { StoreChange::Reset } else { StoreChange::None })
+        Some(if self.store.set_rules(scope.rules) {
+            PrefetchChange::Reset
+        } else {
+            PrefetchChange::None
+        })
     }
 
     /// The request to add to the next call if one is due, and how long the server may hold that call.
-    pub(super) fn request(&self) -> (Option<PrefetchRequest>, Duration) {
+    pub(super) fn next_request(&self) -> (Option<PrefetchRequest>, Duration) {
         let Some(scope) = self.scope.as_ref().filter(|scope| scope.instances_max != 0) else {
             return (None, Duration::MAX);
         };
@@ -149,14 +153,14 @@ impl Prefetcher {
     }
 
     /// Applies the server's answer to `request`.
-    pub(super) fn apply(
+    pub(super) fn apply_page(
         &mut self,
         request: &PrefetchRequest,
         page: Option<PrefetchPage>,
-    ) -> StoreChange {
-        let Some(scope) = &self.scope else { return StoreChange::None };
+    ) -> PrefetchChange {
+        let Some(scope) = &self.scope else { return PrefetchChange::None };
         if scope.rules != request.rules || scope.instances_max != request.instances_max {
-            return StoreChange::None;
+            return PrefetchChange::None;
         }
         let agent_count = scope.agent_count;
         let retry = RETRY_MIN.max(RETRY_PER_AGENT.saturating_mul(agent_count));
@@ -164,59 +168,59 @@ impl Prefetcher {
         if page.is_over_limit {
             return self.suspend(PrefetchState::TooManyInstances, retry);
         }
-        let is_news = self.store.is_changed_by(&page);
+        let has_changes = self.store.is_changed_by(&page);
         let is_incremental = self.store.known != Revision(0);
-        self.pass_bytes += if is_incremental { page.bytes() } else { 0 };
-        if !self.store.apply(page.clone()) {
+        self.pass_bytes += if is_incremental { page.size_bytes() } else { 0 };
+        if !self.store.apply_page(page.clone()) {
             tracing::debug!("the prefetched services differ from the catalog; fetching all again");
             return self.restart();
         }
-        if PREFETCH_BYTES_MAX < self.store.bytes() {
+        if PREFETCH_BYTES_MAX < self.store.size_bytes() {
             return self.suspend(PrefetchState::TooManyBytes, TOO_MANY_BYTES_RETRY);
         }
         if page.next.is_none() {
             self.state = PrefetchState::Complete;
             let bytes = std::mem::take(&mut self.pass_bytes);
-            if is_news {
-                self.due = Instant::now() + pause(agent_count, bytes);
+            if has_changes {
+                self.due = Instant::now() + delay_after_pass(agent_count, bytes);
             }
         }
-        if is_news { StoreChange::Page(page) } else { StoreChange::None }
+        if has_changes { PrefetchChange::Page(page) } else { PrefetchChange::None }
     }
 
     /// Fetches all services again. The old copies stay until they are replaced.
-    pub(super) fn restart(&mut self) -> StoreChange {
-        if self.store.newest() == Revision(0) {
-            return StoreChange::None;
+    pub(super) fn restart(&mut self) -> PrefetchChange {
+        if self.store.newest_revision() == Revision(0) {
+            return PrefetchChange::None;
         }
         self.store.restart();
         self.pass_bytes = 0;
-        StoreChange::Reset
+        PrefetchChange::Reset
     }
 
     /// Drops the copy, which would grow old unnoticed.
-    fn suspend(&mut self, state: PrefetchState, retry: Duration) -> StoreChange {
+    fn suspend(&mut self, state: PrefetchState, retry: Duration) -> PrefetchChange {
         let is_new = std::mem::replace(&mut self.state, state) != state;
         if is_new && let Some(notice) = state.notice() {
             tracing::warn!("{notice}");
         }
         (self.due, self.pass_bytes) = (Instant::now() + retry, 0);
-        if self.store.clear() { StoreChange::Reset } else { StoreChange::None }
+        if self.store.clear() { PrefetchChange::Reset } else { PrefetchChange::None }
     }
 }
 
 /// The pause after a pass. It bounds the calls and bytes per second of all agents together.
-fn pause(agent_count: u32, bytes: usize) -> Duration {
+fn delay_after_pass(agent_count: u32, bytes: usize) -> Duration {
     let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-    let cost = PAUSE_PER_CALL + PAUSE_PER_BYTE * bytes;
+    let cost = DELAY_PER_CALL + DELAY_PER_BYTE * bytes;
     cost.saturating_mul(agent_count).min(PREFETCH_PAUSE_MAX)
 }
 
 /// 500 calls per second in a pool.
-const PAUSE_PER_CALL: Duration = Duration::from_millis(2);
+const DELAY_PER_CALL: Duration = Duration::from_millis(2);
 
 /// About 32 MiB per second in a pool.
-const PAUSE_PER_BYTE: Duration = Duration::from_nanos(30);
+const DELAY_PER_BYTE: Duration = Duration::from_nanos(30);
 
 /// How often an agent asks again while the catalog is too large or the server too old.
 const RETRY_MIN: Duration = Duration::from_secs(5);

@@ -9,7 +9,7 @@ use lictor_state::catalog::View;
 use lictor_state::catalog::state::ServiceEntry;
 use serde::{Deserialize, Serialize};
 
-use crate::remote::message::encode;
+use crate::remote::message::encode_message;
 
 /// Asks for the next page of a pass.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -19,23 +19,23 @@ pub(in crate::remote) struct PrefetchRequest {
     /// The revision of the last complete pass; zero for all services.
     pub(in crate::remote) known: Revision,
     /// [`PrefetchPage::next`] of the page before.
-    pub(in crate::remote) after: Option<Cursor>,
+    pub(in crate::remote) after: Option<PrefetchCursor>,
 }
 
 /// The last service and node that a page contains.
-pub(super) type Cursor = (ServiceName, NodeName);
+pub(super) type PrefetchCursor = (ServiceName, NodeName);
 
 /// A part of the changes since a revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(in crate::remote) struct PrefetchPage {
-    /// [`last_change`] of the server's catalog.
+    /// [`last_change_revision`] of the server's catalog.
     pub(super) revision: Revision,
     /// Whether there are more instances than the agent accepts. The page is empty then.
     pub(super) is_over_limit: bool,
-    pub(super) services: Vec<ServiceChange>,
+    pub(super) services: Vec<ServiceDelta>,
     /// Where the pass continues; `None` on its last page.
-    pub(super) next: Option<Cursor>,
+    pub(super) next: Option<PrefetchCursor>,
     /// All visible services, on the last page of a pass during which one may have been removed.
     pub(super) all: Option<Vec<ServiceName>>,
     /// [`checksum`] of the visible services.
@@ -44,7 +44,7 @@ pub(in crate::remote) struct PrefetchPage {
 
 /// The changes of one service, or a part of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ServiceChange {
+pub(super) struct ServiceDelta {
     pub(super) name: ServiceName,
     pub(super) revision: Revision,
     /// A serialized `NodeExcerpt` for each node that changed.
@@ -55,21 +55,21 @@ pub(super) struct ServiceChange {
 
 impl PrefetchPage {
     /// Its approximate size in a message.
-    pub(in crate::remote) fn bytes(&self) -> usize {
+    pub(in crate::remote) fn size_bytes(&self) -> usize {
         let names = self.all.iter().flatten().map(|name| name.as_str().len());
-        names.chain(self.services.iter().map(ServiceChange::bytes)).sum()
+        names.chain(self.services.iter().map(ServiceDelta::size_bytes)).sum()
     }
 }
 
-impl ServiceChange {
-    fn bytes(&self) -> usize {
+impl ServiceDelta {
+    fn size_bytes(&self) -> usize {
         let names = self.all.iter().flatten().map(|name| name.as_str().len());
         names.chain(self.changed.iter().map(|(_, row)| row.len())).sum()
     }
 }
 
 /// The revision of the last change of any node, service or check. At least 1, since zero stands for no copy.
-pub(in crate::remote) fn last_change(view: &View) -> Revision {
+pub(in crate::remote) fn last_change_revision(view: &View) -> Revision {
     let tables = view.tables();
     tables.nodes.max(tables.services).max(tables.checks).max(tables.restored).max(Revision(1))
 }
@@ -80,8 +80,8 @@ pub(super) fn checksum(revisions: impl Iterator<Item = Revision>) -> u64 {
 }
 
 /// Builds the page that `request` asks for.
-pub(in crate::remote) fn page(view: &View, request: &PrefetchRequest) -> PrefetchPage {
-    let mut page = PrefetchPage { revision: last_change(view), ..PrefetchPage::default() };
+pub(in crate::remote) fn build_page(view: &View, request: &PrefetchRequest) -> PrefetchPage {
+    let mut page = PrefetchPage { revision: last_change_revision(view), ..PrefetchPage::default() };
     let Some(visible) = visible_services(view, request) else {
         return PrefetchPage { is_over_limit: true, ..page };
     };
@@ -98,9 +98,9 @@ pub(in crate::remote) fn page(view: &View, request: &PrefetchRequest) -> Prefetc
         let is_wanted =
             |node: &NodeName| sent_until < Some(node) && view.has_node_changed(node, known);
         let (name, revision) = (service.name.clone(), revision_of(service));
-        let mut change = ServiceChange { name, revision, changed: Vec::new(), all: None };
+        let mut change = ServiceDelta { name, revision, changed: Vec::new(), all: None };
         for excerpt in service.node_excerpts(is_wanted) {
-            let (node, row) = (excerpt.node.name.clone(), encode(&excerpt));
+            let (node, row) = (excerpt.node.name.clone(), encode_message(&excerpt));
             // It fits into no message. The other nodes of the service are still useful.
             if ROW_BYTES_MAX < row.len() {
                 continue;

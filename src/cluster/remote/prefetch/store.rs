@@ -10,8 +10,8 @@ use lictor_state::catalog::Excerpt;
 use lictor_state::catalog::excerpt::NodeExcerpt;
 use serde::{Deserialize, Serialize};
 
-use crate::remote::message::decode;
-use crate::remote::prefetch::page::{Cursor, PrefetchPage, ServiceChange, checksum};
+use crate::remote::message::decode_message;
+use crate::remote::prefetch::page::{PrefetchCursor, PrefetchPage, ServiceDelta, checksum};
 
 /// All prefetched services. This is also their format in the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,12 +22,12 @@ pub(in crate::remote) struct PrefetchStore {
     /// Every change up to this revision is included; zero until a pass is complete.
     pub(in crate::remote) known: Revision,
     /// The revision of the first page of an unfinished pass, and where that pass continues.
-    pass: Option<(Revision, Cursor)>,
-    services: BTreeMap<ServiceName, StoredService>,
+    pass: Option<(Revision, PrefetchCursor)>,
+    services: BTreeMap<ServiceName, PrefetchedService>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct StoredService {
+struct PrefetchedService {
     revision: Revision,
     /// A serialized [`NodeExcerpt`] for each node, sorted. A map would take more memory than a service with one instance.
     nodes: Vec<(NodeName, Bytes)>,
@@ -56,16 +56,16 @@ impl PrefetchStore {
         was_used
     }
 
-    pub(super) fn cursor(&self) -> Option<&Cursor> {
+    pub(super) fn cursor(&self) -> Option<&PrefetchCursor> {
         self.pass.as_ref().map(|(_, cursor)| cursor)
     }
 
     /// The newest revision that a server must have to continue this copy.
-    pub(in crate::remote) fn newest(&self) -> Revision {
-        self.pass.as_ref().map_or(self.known, |(begun, _)| *begun)
+    pub(in crate::remote) fn newest_revision(&self) -> Revision {
+        self.pass.as_ref().map_or(self.known, |(pass_revision, _)| *pass_revision)
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn size_bytes(&self) -> usize {
         self.services.values().flat_map(|service| &service.nodes).map(|(_, row)| row.len()).sum()
     }
 
@@ -74,9 +74,10 @@ impl PrefetchStore {
     }
 
     /// Applies the next page. Returns `false` if the result is not what the server has.
-    pub(in crate::remote) fn apply(&mut self, page: PrefetchPage) -> bool {
+    pub(in crate::remote) fn apply_page(&mut self, page: PrefetchPage) -> bool {
         let is_only_page = self.pass.is_none() && page.next.is_none();
-        let begun = self.pass.take().map_or(page.revision, |(begun, _)| begun);
+        let pass_revision =
+            self.pass.take().map_or(page.revision, |(pass_revision, _)| pass_revision);
         for change in page.services {
             self.services.entry(change.name.clone()).or_default().apply(change);
         }
@@ -85,36 +86,36 @@ impl PrefetchStore {
             self.services.retain(|name, _| all.contains(name));
         }
         match page.next {
-            Some(cursor) => self.pass = Some((begun, cursor)),
-            None => self.known = begun,
+            Some(cursor) => self.pass = Some((pass_revision, cursor)),
+            None => self.known = pass_revision,
         }
         !is_only_page || checksum(self.services.values().map(|it| it.revision)) == page.checksum
     }
 
     /// A revision up to which the copy of a service includes every change.
-    pub(in crate::remote) fn revision(&self, name: &ServiceName) -> Option<Revision> {
+    pub(in crate::remote) fn service_revision(&self, name: &ServiceName) -> Option<Revision> {
         Some(self.services.get(name)?.revision.min(self.known).max(Revision(1)))
     }
 
     /// A service, as a server would send it.
-    pub(in crate::remote) fn excerpt(&self, name: &ServiceName) -> Option<Excerpt> {
+    pub(in crate::remote) fn service_excerpt(&self, name: &ServiceName) -> Option<Excerpt> {
         let rows = self.services.get(name)?.nodes.iter();
-        let nodes = rows.map(|(_, row)| decode(row).ok()).collect::<Option<Vec<_>>>()?;
-        let revision = self.revision(name)?;
+        let nodes = rows.map(|(_, row)| decode_message(row).ok()).collect::<Option<Vec<_>>>()?;
+        let revision = self.service_revision(name)?;
         (!nodes.is_empty()).then(|| Excerpt { revision, nodes, ..Excerpt::default() })
     }
 
     /// A node, with the instances of one of its services.
-    pub(in crate::remote) fn node(&self, name: &NodeName) -> Option<NodeExcerpt> {
+    pub(in crate::remote) fn node_excerpt(&self, name: &NodeName) -> Option<NodeExcerpt> {
         self.services.values().find_map(|service| {
-            let at = service.nodes.binary_search_by(|(node, _)| node.cmp(name)).ok()?;
-            decode(&service.nodes.get(at)?.1).ok()
+            let index = service.nodes.binary_search_by(|(node, _)| node.cmp(name)).ok()?;
+            decode_message(&service.nodes.get(index)?.1).ok()
         })
     }
 }
 
-impl StoredService {
-    fn apply(&mut self, change: ServiceChange) {
+impl PrefetchedService {
+    fn apply(&mut self, change: ServiceDelta) {
         let mut nodes: BTreeMap<NodeName, Bytes> = self.nodes.drain(..).collect();
         nodes.extend(change.changed);
         self.revision = change.revision;

@@ -11,7 +11,7 @@ use lictor_state::cluster::{RpcCall, RpcError, RpcMethod, RpcTransport};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::remote::held::FollowFault;
+use crate::remote::cache::RemoteQueryError;
 
 /// The server that this agent's calls go to. Each agent has an order of its own, so that the agents of a pool spread
 /// over its servers. Clones are the same one.
@@ -19,21 +19,21 @@ use crate::remote::held::FollowFault;
 /// It also knows whether any of them can be reached: while none can, questions end soon.
 #[derive(Clone)]
 pub struct ServerRoute {
-    shared: Arc<RouteInner>,
+    shared: Arc<ServerRouteInner>,
 }
 
-struct RouteInner {
-    order: Mutex<RouteOrder>,
+struct ServerRouteInner {
+    state: Mutex<RouteState>,
     current: watch::Sender<Option<SocketAddr>>,
 }
 
 /// The servers' RPC addresses; calls go to the first.
-struct RouteOrder {
+struct RouteState {
     servers: Vec<SocketAddr>,
     /// Those that could not be reached, and have not answered since.
-    lost: BTreeMap<SocketAddr, Loss>,
+    lost: BTreeMap<SocketAddr, ConnectionFailure>,
     /// When the last try failed.
-    tried: Instant,
+    last_failure: Instant,
     /// Since when all are lost, or there is none.
     all_lost_since: Option<Instant>,
     rng: fastrand::Rng,
@@ -41,11 +41,11 @@ struct RouteOrder {
 
 /// How a server was lost.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Loss {
+enum ConnectionFailure {
     /// Its machine lets nobody in.
-    Closed,
+    Refused,
     /// Nothing was heard: it may be far away.
-    Silent,
+    TimedOut,
 }
 
 impl ServerRoute {
@@ -53,33 +53,33 @@ impl ServerRoute {
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let now = Instant::now();
-        let order = RouteOrder {
+        let state = RouteState {
             servers: Vec::new(),
             lost: BTreeMap::new(),
-            tried: now,
+            last_failure: now,
             all_lost_since: Some(now),
             rng: fastrand::Rng::with_seed(seed),
         };
-        let shared = RouteInner { order: Mutex::new(order), current: watch::channel(None).0 };
+        let shared = ServerRouteInner { state: Mutex::new(state), current: watch::channel(None).0 };
         Self { shared: Arc::new(shared) }
     }
 
     /// The servers that calls may go to. They go on to the same one as long as it is among them.
     pub fn set_servers(&self, servers: &[SocketAddr]) {
-        self.change(|order| {
-            order.servers.retain(|server| servers.contains(server));
-            order.lost.retain(|server, _| servers.contains(server));
+        self.update_state(|state| {
+            state.servers.retain(|server| servers.contains(server));
+            state.lost.retain(|server, _| servers.contains(server));
             let mut new: Vec<SocketAddr> = servers.to_vec();
-            new.retain(|server| !order.servers.contains(server));
-            order.rng.shuffle(&mut new);
-            order.servers.extend(new);
+            new.retain(|server| !state.servers.contains(server));
+            state.rng.shuffle(&mut new);
+            state.servers.extend(new);
         });
     }
 
     /// The servers that calls may go to, in the order of their addresses.
     #[must_use]
     pub(super) fn servers(&self) -> Vec<SocketAddr> {
-        let mut servers = lock(&self.shared.order).servers.clone();
+        let mut servers = lock(&self.shared.state).servers.clone();
         servers.sort_unstable();
         servers
     }
@@ -94,97 +94,99 @@ impl ServerRoute {
         timeout: Duration,
     ) -> Result<Bytes, RpcError> {
         let call = RpcCall { method, body, timeout, connect_timeout: CONNECT_TIMEOUT };
-        let begun = Instant::now();
-        let answered = transport.call(server, call).await;
-        match &answered {
-            Ok(_) | Err(RpcError::Refused(_)) => self.hear(server),
+        let started = Instant::now();
+        let result = transport.call(server, call).await;
+        match &result {
+            Ok(_) | Err(RpcError::Refused(_)) => self.mark_reachable(server),
             // Its connection lasted all the time: the server is slow, and not gone.
-            Err(RpcError::Unanswered { .. }) if timeout <= begun.elapsed() => self.hear(server),
-            Err(RpcError::Unsent { .. }) if begun.elapsed() < CONNECT_TIMEOUT => {
-                self.lose(server, Loss::Closed);
+            Err(RpcError::Unanswered { .. }) if timeout <= started.elapsed() => {
+                self.mark_reachable(server)
+            }
+            Err(RpcError::Unsent { .. }) if started.elapsed() < CONNECT_TIMEOUT => {
+                self.mark_lost(server, ConnectionFailure::Refused);
             }
             Err(RpcError::Unsent { .. } | RpcError::Unanswered { .. }) => {
-                self.lose(server, Loss::Silent);
+                self.mark_lost(server, ConnectionFailure::TimedOut);
             }
         }
-        answered.inspect_err(|_| self.fail(server))
+        result.inspect_err(|_| self.fail_over(server))
     }
 
     /// Notes that a server is there.
-    fn hear(&self, server: SocketAddr) {
-        self.change(|order| {
-            order.lost.remove(&server);
+    fn mark_reachable(&self, server: SocketAddr) {
+        self.update_state(|state| {
+            state.lost.remove(&server);
         });
     }
 
-    fn lose(&self, server: SocketAddr, loss: Loss) {
-        self.change(|order| {
-            if order.servers.contains(&server) {
-                order.lost.insert(server, loss);
-                order.tried = Instant::now();
+    fn mark_lost(&self, server: SocketAddr, failure: ConnectionFailure) {
+        self.update_state(|state| {
+            if state.servers.contains(&server) {
+                state.lost.insert(server, failure);
+                state.last_failure = Instant::now();
             }
         });
     }
 
     /// Notes that a server does not do what it should: calls go to the next one. A server that is not the current one
     /// changes nothing, because calls that failed at one time report it one after the other.
-    pub fn fail(&self, server: SocketAddr) {
-        self.change(|order| {
-            if order.servers.first() == Some(&server) {
-                order.servers.rotate_left(1);
+    pub fn fail_over(&self, server: SocketAddr) {
+        self.update_state(|state| {
+            if state.servers.first() == Some(&server) {
+                state.servers.rotate_left(1);
             }
         });
     }
 
-    pub(super) fn are_all_lost(&self) -> bool {
-        lock(&self.shared.order).all_lost_since.is_some()
+    pub(super) fn has_lost_all_servers(&self) -> bool {
+        lock(&self.shared.state).all_lost_since.is_some()
     }
 
     /// How long a request may wait for a server that would wait for `usual` at best. That counts from when the last server
     /// was lost, since it bridges a restart; there is always time to find one that is back.
     #[must_use]
-    pub fn patience(&self, usual: Duration) -> Duration {
-        let lost_for = lock(&self.shared.order).lost_for().unwrap_or_default();
-        usual.saturating_sub(lost_for).max(usual.min(PATIENCE_MIN))
+    pub fn effective_timeout(&self, normal_timeout: Duration) -> Duration {
+        let outage = lock(&self.shared.state).outage_duration().unwrap_or_default();
+        normal_timeout.saturating_sub(outage).max(normal_timeout.min(OUTAGE_TIMEOUT))
     }
 
     /// Repeats a question until a server answers it.
     ///
     /// # Errors
-    /// [`FollowFault`], where none does within `patience`, or while none can be reached if `is_hasty`.
+    /// [`RemoteQueryError`], where none does within `patience`, or while none can be reached if `is_hasty`.
     pub(super) async fn retry<T, F: Future<Output = Result<T, String>>>(
         &self,
-        (patience, is_hasty): (Duration, bool),
-        ask: impl Fn() -> F,
-    ) -> Result<T, FollowFault> {
-        let begun = Instant::now();
+        (time_limit, fail_fast): (Duration, bool),
+        attempt: impl Fn() -> F,
+    ) -> Result<T, RemoteQueryError> {
+        let started = Instant::now();
         let mut reason = "none is known".to_owned();
-        let mut pause = RETRY_PAUSE;
+        let mut delay = RETRY_DELAY;
         loop {
-            let is_lost = is_hasty && lock(&self.shared.order).is_lost();
-            let patience = if is_lost { patience.min(PATIENCE_MIN) } else { patience };
-            let give_up = begun + patience;
-            match timeout_at(give_up, ask()).await {
+            let is_lost = fail_fast && lock(&self.shared.state).should_fail_fast();
+            let time_limit = if is_lost { time_limit.min(OUTAGE_TIMEOUT) } else { time_limit };
+            let deadline = started + time_limit;
+            match timeout_at(deadline, attempt()).await {
                 Ok(Ok(answer)) => return Ok(answer),
-                Ok(Err(fault)) => reason = fault,
+                Ok(Err(error)) => reason = error,
                 Err(_elapsed) => {}
             }
-            if give_up <= Instant::now() {
-                return Err(FollowFault::Unreachable(reason));
+            if deadline <= Instant::now() {
+                return Err(RemoteQueryError::Unreachable(reason));
             }
-            sleep_until(give_up.min(Instant::now() + pause)).await;
+            sleep_until(deadline.min(Instant::now() + delay)).await;
             // Servers that all refuse are not asked a hundred times.
-            pause = (pause * 2).min(RETRY_PAUSE_MAX);
+            delay = (delay * 2).min(RETRY_DELAY_MAX);
         }
     }
 
     /// Chooses again among all servers, so that those that started lately get their share.
     pub fn rebalance(&self) {
-        self.change(|order| order.rng.shuffle(&mut order.servers));
+        self.update_state(|state| state.rng.shuffle(&mut state.servers));
     }
 
     /// Where calls go, as soon as a server is known.
-    pub async fn known(&self) -> SocketAddr {
+    pub async fn wait_for_server(&self) -> SocketAddr {
         let mut current = self.shared.current.subscribe();
         let known = current.wait_for(Option::is_some).await.ok().and_then(|server| *server);
         match known {
@@ -200,31 +202,31 @@ impl ServerRoute {
         *self.shared.current.borrow()
     }
 
-    fn change(&self, change: impl FnOnce(&mut RouteOrder)) {
-        let mut order = lock(&self.shared.order);
-        change(&mut order);
-        if order.servers.iter().any(|server| !order.lost.contains_key(server)) {
-            order.all_lost_since = None;
+    fn update_state(&self, update: impl FnOnce(&mut RouteState)) {
+        let mut state = lock(&self.shared.state);
+        update(&mut state);
+        if state.servers.iter().any(|server| !state.lost.contains_key(server)) {
+            state.all_lost_since = None;
         } else {
-            order.all_lost_since.get_or_insert_with(Instant::now);
+            state.all_lost_since.get_or_insert_with(Instant::now);
         }
-        let first = order.servers.first().copied();
+        let first = state.servers.first().copied();
         self.shared.current.send_if_modified(|current| std::mem::replace(current, first) != first);
     }
 }
 
-impl RouteOrder {
+impl RouteState {
     /// For how long no server could be reached. Where nobody has tried lately, they may be back.
-    fn lost_for(&self) -> Option<Duration> {
-        let is_known = self.servers.is_empty() || self.tried.elapsed() < LOSS_COUNTS;
-        self.all_lost_since.filter(|_| is_known).map(|since| since.elapsed())
+    fn outage_duration(&self) -> Option<Duration> {
+        let is_recent = self.servers.is_empty() || self.last_failure.elapsed() < FAILURE_TTL;
+        self.all_lost_since.filter(|_| is_recent).map(|since| since.elapsed())
     }
 
     /// Whether a question is not worth a wait: each server lets nobody in, or would have answered by now from far away.
-    fn is_lost(&self) -> bool {
-        let is_closed = |server| self.lost.get(server) == Some(&Loss::Closed);
-        let are_closed = !self.servers.is_empty() && self.servers.iter().all(is_closed);
-        self.lost_for().is_some_and(|lost_for| are_closed || FAR_AWAY <= lost_for)
+    fn should_fail_fast(&self) -> bool {
+        let is_refused = |server| self.lost.get(server) == Some(&ConnectionFailure::Refused);
+        let all_refused = !self.servers.is_empty() && self.servers.iter().all(is_refused);
+        self.outage_duration().is_some_and(|outage| all_refused || SLOW_LINK_GRACE <= outage)
     }
 }
 
@@ -233,20 +235,20 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The time in which a server answers to which a round trip takes 600 ms: its connection was begun before it counted as
 /// lost.
-const FAR_AWAY: Duration = Duration::from_millis(1_500);
+const SLOW_LINK_GRACE: Duration = Duration::from_millis(1_500);
 
 /// How long a failed try says something. An agent that follows servers tries more often than that.
-const LOSS_COUNTS: Duration = Duration::from_secs(3);
+const FAILURE_TTL: Duration = Duration::from_secs(3);
 
 /// Time to find a server that is back, for each question while none can be reached. DNS may need two: one about its token
 /// comes first.
-const PATIENCE_MIN: Duration = Duration::from_millis(100);
+const OUTAGE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The pause before another server is asked.
-pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(20);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// The longest pause before another server is asked.
-const RETRY_PAUSE_MAX: Duration = Duration::from_millis(160);
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(160);
 
 #[cfg(test)]
 mod tests;

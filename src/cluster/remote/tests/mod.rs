@@ -1,6 +1,6 @@
 //! Servers and an agent in one process, on virtual time.
 
-mod old_servers;
+mod stale_servers;
 
 mod prefetch;
 
@@ -34,50 +34,50 @@ use tokio_util::sync::CancellationToken;
 use super::*;
 
 /// Two servers of one cluster, and the network to them.
-struct World {
+struct FakeCluster {
     catalog: Mutex<Catalog>,
-    servers: BTreeMap<SocketAddr, Server>,
+    servers: BTreeMap<SocketAddr, FakeServer>,
     calls: AtomicUsize,
     /// How long ago the servers heard a leader.
     age: Mutex<Duration>,
     /// What servers say of writes that they do not take.
-    orders: Mutex<BTreeMap<SocketAddr, Result<ProposeError, RpcError>>>,
+    write_errors: Mutex<BTreeMap<SocketAddr, Result<ProposeError, RpcError>>>,
     /// Whether the servers have a version without prefetching.
     ignores_prefetch: AtomicBool,
-    answer_bytes: AtomicUsize,
+    response_bytes: AtomicUsize,
 }
 
-struct Server {
+struct FakeServer {
     publisher: ViewPublisher,
     reader: ViewReader,
     is_up: watch::Sender<bool>,
 }
 
 /// An agent that runs.
-struct Agent {
-    held: HeldCatalog,
+struct TestClientAgent {
+    cache: CatalogCache,
     stop: CancellationToken,
     tasks: JoinSet<()>,
 }
 
-fn address(number: u8) -> SocketAddr {
+fn server_address(number: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, number], 8300))
 }
 
-fn service(name: &str) -> ExcerptKey {
+fn service_key(name: &str) -> ExcerptKey {
     ExcerptKey::Service(ServiceName::new(name).unwrap())
 }
 
-fn node(name: &str) -> ExcerptKey {
+fn node_key(name: &str) -> ExcerptKey {
     ExcerptKey::Node(NodeName::new(name).unwrap())
 }
 
-impl World {
+impl FakeCluster {
     fn new() -> Arc<Self> {
         let server = |number| {
             let ((publisher, reader), is_up) = (view_channel(), watch::Sender::new(true));
             publisher.replace(View::new(Catalog::default()));
-            (address(number), Server { publisher, reader, is_up })
+            (server_address(number), FakeServer { publisher, reader, is_up })
         };
         let servers = BTreeMap::from([server(1), server(2)]);
         Arc::new(Self {
@@ -85,9 +85,9 @@ impl World {
             servers,
             calls: AtomicUsize::new(0),
             age: Mutex::default(),
-            orders: Mutex::default(),
+            write_errors: Mutex::default(),
             ignores_prefetch: AtomicBool::new(false),
-            answer_bytes: AtomicUsize::new(0),
+            response_bytes: AtomicUsize::new(0),
         })
     }
 
@@ -106,7 +106,7 @@ impl World {
     }
 
     /// Puts a token in place, whose secret is `secret`.
-    fn token(&self, secret: &str, is_local: bool) {
+    fn set_token(&self, secret: &str, is_local: bool) {
         self.apply(serde_json::json!({
             "op": "acl_token_set", "accessor": format!("{secret:0>8}-0000-0000-0000-000000000001"),
             "secret": secret, "is_local": is_local,
@@ -127,7 +127,7 @@ impl World {
         self.apply(serde_json::json!({"op": "deregister", "node": node, "target": target}))
     }
 
-    fn set_up(&self, is_up: bool) {
+    fn set_servers_up(&self, is_up: bool) {
         for server in self.servers.values() {
             server.is_up.send_replace(is_up);
         }
@@ -138,54 +138,56 @@ impl World {
     }
 
     /// Starts an agent that knows both servers.
-    fn agent(self: &Arc<Self>, file: Option<PathBuf>, now: Now) -> Agent {
-        self.agent_by(RpcMethod::Subscribe, vec![node("own")], file, now)
+    fn start_agent(self: &Arc<Self>, file: Option<PathBuf>, now: Now) -> TestClientAgent {
+        self.start_agent_with(RpcMethod::Subscribe, vec![node_key("own")], file, now)
     }
 
-    fn agent_by(
+    fn start_agent_with(
         self: &Arc<Self>,
         method: RpcMethod,
-        always: Vec<ExcerptKey>,
+        pinned: Vec<ExcerptKey>,
         file: Option<PathBuf>,
         now: Now,
-    ) -> Agent {
+    ) -> TestClientAgent {
         let route = ServerRoute::new(1);
-        route.set_servers(&[address(1), address(2)]);
-        let options = HeldOptions { always, file, method, now };
-        let held = HeldCatalog::new(Arc::new(Network(Arc::clone(self))), route, options);
+        route.set_servers(&[server_address(1), server_address(2)]);
+        let options = CatalogCacheOptions { pinned, file, method, now };
+        let cache = CatalogCache::new(Arc::new(FakeTransport(Arc::clone(self))), route, options);
         let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
-        tasks.spawn(held.clone().run(stop.clone()));
-        Agent { held, stop, tasks }
+        tasks.spawn(cache.clone().run(stop.clone()));
+        TestClientAgent { cache, stop, tasks }
     }
 }
 
-struct Network(Arc<World>);
+struct FakeTransport(Arc<FakeCluster>);
 
-impl Network {
+impl FakeTransport {
     /// What a server makes of a write.
-    fn order(&self, to: SocketAddr) -> Result<Bytes, RpcError> {
-        let said = match self.0.orders.lock().unwrap().get(&to).cloned() {
+    fn respond_to_write(&self, to: SocketAddr) -> Result<Bytes, RpcError> {
+        let result = match self.0.write_errors.lock().unwrap().get(&to).cloned() {
             Some(refused) => Err(refused?),
             None => Ok(serde_json::json!({"reply": {"Done": 2}, "revision": 0})),
         };
-        Ok(rmp_serde::to_vec_named(&said).unwrap().into())
+        Ok(rmp_serde::to_vec_named(&result).unwrap().into())
     }
 }
 
-impl RpcTransport for Network {
+impl RpcTransport for FakeTransport {
     fn call(&self, to: SocketAddr, call: RpcCall) -> RpcFuture<'_> {
-        let audience = match call.method {
-            RpcMethod::Subscribe => Audience::Datacenter,
-            RpcMethod::SubscribeCrossDc => Audience::Abroad,
-            RpcMethod::ClientRequest => return Box::pin(std::future::ready(self.order(to))),
+        let subscriber = match call.method {
+            RpcMethod::Subscribe => SubscriberKind::LocalDc,
+            RpcMethod::SubscribeCrossDc => SubscriberKind::RemoteDc,
+            RpcMethod::ClientRequest => {
+                return Box::pin(std::future::ready(self.respond_to_write(to)));
+            }
             other => panic!("{other:?}"),
         };
         self.0.calls.fetch_add(1, Ordering::Relaxed);
         let server = &self.0.servers[&to];
         let age = || *self.0.age.lock().unwrap();
-        let mut request: message::FollowRequest = decode(&call.body).unwrap();
+        let mut request: message::SubscribeRequest = decode_message(&call.body).unwrap();
         request.prefetch.take_if(|_| self.0.ignores_prefetch.load(Ordering::Relaxed));
-        let body = encode(&request);
+        let body = encode_message(&request);
         Box::pin(async move {
             let mut is_up = server.is_up.subscribe();
             let gone = async { drop(is_up.wait_for(|is_up| !is_up).await) };
@@ -195,10 +197,10 @@ impl RpcTransport for Network {
                     let reason = "it is gone".to_owned();
                     Err(RpcError::Unanswered { to, reason })
                 }
-                answer = answer_follower(&server.reader, audience, &body, age) => {
+                answer = handle_subscription(&server.reader, subscriber, &body, age) => {
                     let bytes = answer.as_ref().map_or(0, Bytes::len);
                     assert!(bytes <= RPC_BODY_BYTES_MAX);
-                    self.0.answer_bytes.fetch_add(bytes, Ordering::Relaxed);
+                    self.0.response_bytes.fetch_add(bytes, Ordering::Relaxed);
                     answer
                 }
                 () = sleep(call.timeout) => panic!("a server answers in time"),
@@ -207,24 +209,24 @@ impl RpcTransport for Network {
     }
 }
 
-impl Agent {
-    fn show(&self) -> String {
-        let view = self.held.reader().load_full();
-        let mut shown = String::new();
+impl TestClientAgent {
+    fn format_services(&self) -> String {
+        let view = self.cache.reader().load_full();
+        let mut output = String::new();
         for entry in view.services() {
             let covered = if view.covers_service(entry.name.folded()) { "" } else { " (in part)" };
-            write!(shown, "{}{covered}:", entry.name).unwrap();
+            write!(output, "{}{covered}:", entry.name).unwrap();
             for ((node, _), instance) in &entry.instances {
-                write!(shown, " {node} {}", instance.status()).unwrap();
+                write!(output, " {node} {}", instance.status()).unwrap();
             }
-            shown.push('\n');
+            output.push('\n');
         }
-        shown
+        output
     }
 
     #[expect(clippy::needless_pass_by_value, reason = "a table of cases")]
-    fn check(&self, expected: Expect) {
-        expected.assert_eq(&self.show());
+    fn assert_services(&self, expected: Expect) {
+        expected.assert_eq(&self.format_services());
     }
 
     /// Ends it without a last word.
@@ -241,298 +243,305 @@ impl Agent {
 }
 
 /// Time enough for news to arrive. The clock is virtual.
-async fn settle() {
+async fn wait_for_updates() {
     sleep(Duration::from_secs(1)).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_asked_for_once_is_kept_up_to_date() {
-    let world = World::new();
-    world.register("n1", "web", "passing");
-    let agent = world.agent(None, Now(0));
-    assert_eq!(agent.held.follow(&service("web")).await, Ok(Followed::Held));
-    agent.check(expect![[r#"
+async fn subscribed_service_stays_up_to_date() {
+    let cluster = FakeCluster::new();
+    cluster.register("n1", "web", "passing");
+    let agent = cluster.start_agent(None, Now(0));
+    assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
+    agent.assert_services(expect![[r#"
         web: n1 passing
     "#]]);
-    world.register("n1", "web", "critical");
-    world.register("n2", "web", "passing");
-    world.register("n2", "db", "passing");
-    settle().await;
-    agent.check(expect![[r#"
+    cluster.register("n1", "web", "critical");
+    cluster.register("n2", "web", "passing");
+    cluster.register("n2", "db", "passing");
+    wait_for_updates().await;
+    agent.assert_services(expect![[r#"
         web: n1 critical n2 passing
     "#]]);
-    world.deregister("n1", "web");
-    world.deregister("n2", "web");
-    settle().await;
-    agent.check(expect![]);
+    cluster.deregister("n1", "web");
+    cluster.deregister("n2", "web");
+    wait_for_updates().await;
+    agent.assert_services(expect![]);
     // That it is gone is known too.
-    assert!(agent.held.is_held(&service("web")));
-    let calls = world.call_count();
+    assert!(agent.cache.is_cached(&service_key("web")));
+    let calls = cluster.call_count();
     sleep(Duration::from_secs(250)).await;
-    assert_eq!(world.call_count(), calls, "nobody polls");
+    assert_eq!(cluster.call_count(), calls, "nobody polls");
     agent.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_and_a_service_on_it_are_followed_together() {
-    let world = World::new();
-    world.register("own", "web", "passing");
-    world.register("own", "db", "passing");
-    let agent = world.agent(None, Now(0));
-    settle().await;
-    agent.check(expect![[r#"
+async fn overlapping_node_and_service_excerpts_are_merged() {
+    let cluster = FakeCluster::new();
+    cluster.register("own", "web", "passing");
+    cluster.register("own", "db", "passing");
+    let agent = cluster.start_agent(None, Now(0));
+    wait_for_updates().await;
+    agent.assert_services(expect![[r#"
         db (in part): own passing
         web (in part): own passing
     "#]]);
-    assert_eq!(agent.held.follow(&service("web")).await, Ok(Followed::Held));
-    world.register("own", "web", "warning");
-    world.register("n1", "web", "passing");
-    settle().await;
-    agent.check(expect![[r#"
+    assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
+    cluster.register("own", "web", "warning");
+    cluster.register("n1", "web", "passing");
+    wait_for_updates().await;
+    agent.assert_services(expect![[r#"
         db (in part): own passing
         web: n1 passing own warning
     "#]]);
     // The agent compares its own checks with these.
-    let view = agent.held.reader().load_full();
+    let view = agent.cache.reader().load_full();
     assert!(view.node("own").unwrap().checks.values().all(|check| check.output == "as ever"));
     agent.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn names_that_do_not_exist_leave_nothing_behind() {
-    let world = World::new();
-    let agent = world.agent(None, Now(0));
-    settle().await;
+async fn nonexistent_names_are_not_cached() {
+    let cluster = FakeCluster::new();
+    let agent = cluster.start_agent(None, Now(0));
+    wait_for_updates().await;
     for number in 0..10_000 {
-        let key = service(&format!("made-up-{number}"));
-        assert_eq!(agent.held.follow(&key).await, Ok(Followed::Absent));
-        assert!(!agent.held.is_held(&key));
+        let key = service_key(&format!("made-up-{number}"));
+        assert_eq!(agent.cache.subscribe(&key).await, Ok(SubscribeOutcome::Absent));
+        assert!(!agent.cache.is_cached(&key));
     }
-    assert_eq!(agent.held.shared.state.lock().unwrap().excerpts.revisions().count(), 1);
-    assert_eq!(agent.held.asked_count(), 0);
+    assert_eq!(agent.cache.shared.state.lock().unwrap().excerpts.revisions().count(), 1);
+    assert_eq!(agent.cache.in_flight_count(), 0);
     agent.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_servers_what_is_held_ages_and_stays() {
-    let world = World::new();
-    world.register("n1", "web", "passing");
-    let agent = world.agent(None, Now(0));
-    assert_eq!(agent.held.follow(&service("web")).await, Ok(Followed::Held));
-    settle().await;
-    assert_eq!(agent.held.age(), Duration::ZERO);
-    world.set_up(false);
+async fn cache_ages_but_survives_outage() {
+    let cluster = FakeCluster::new();
+    cluster.register("n1", "web", "passing");
+    let agent = cluster.start_agent(None, Now(0));
+    assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
+    wait_for_updates().await;
+    assert_eq!(agent.cache.age(), Duration::ZERO);
+    cluster.set_servers_up(false);
     sleep(Duration::from_secs(60)).await;
-    assert_eq!(agent.held.age().as_secs(), 60);
-    let unknown = agent.held.follow(&service("db")).await.unwrap_err();
+    assert_eq!(agent.cache.age().as_secs(), 60);
+    let unknown = agent.cache.subscribe(&service_key("db")).await.unwrap_err();
     expect!["no server answers: no answer from 10.0.0.2:8300: it is gone"]
         .assert_eq(&unknown.to_string());
-    world.register("n2", "web", "passing");
-    agent.check(expect![[r#"
+    cluster.register("n2", "web", "passing");
+    agent.assert_services(expect![[r#"
         web: n1 passing
     "#]]);
-    world.set_up(true);
+    cluster.set_servers_up(true);
     sleep(Duration::from_secs(2)).await;
-    assert_eq!(agent.held.age(), Duration::ZERO);
-    agent.check(expect![[r#"
+    assert_eq!(agent.cache.age(), Duration::ZERO);
+    agent.assert_services(expect![[r#"
         web: n1 passing n2 passing
     "#]]);
-    world.set_up(false);
+    cluster.set_servers_up(false);
     sleep(Duration::from_secs(10)).await;
-    world.set_up(true);
+    cluster.set_servers_up(true);
     sleep(Duration::from_secs(2)).await;
-    assert_eq!(agent.held.age(), Duration::ZERO, "they say so, though nothing changed");
+    assert_eq!(agent.cache.age(), Duration::ZERO, "they say so, though nothing changed");
     agent.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_agent_that_holds_nothing_holds_nothing_old() {
-    let world = World::new();
-    world.set_up(false);
-    let agent = world.agent(None, Now(1_797_971_206_000));
+async fn empty_cache_starts_with_zero_age() {
+    let cluster = FakeCluster::new();
+    cluster.set_servers_up(false);
+    let agent = cluster.start_agent(None, Now(1_797_971_206_000));
     sleep(Duration::from_secs(3)).await;
-    assert_eq!(agent.held.age().as_secs(), 3);
+    assert_eq!(agent.cache.age().as_secs(), 3);
     agent.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_agent_that_starts_without_servers_knows_what_it_knew() {
-    let (world, folder) = (World::new(), tempfile::tempdir().unwrap());
-    let file = Some(folder.path().join("catalog"));
-    world.register("n1", "web", "passing");
-    let agent = world.agent(file.clone(), Now(1_000_000));
-    assert_eq!(agent.held.follow(&service("web")).await, Ok(Followed::Held));
-    settle().await;
+async fn cache_is_restored_from_file_without_servers() {
+    let (cluster, dir) = (FakeCluster::new(), tempfile::tempdir().unwrap());
+    let file = Some(dir.path().join("catalog"));
+    cluster.register("n1", "web", "passing");
+    let agent = cluster.start_agent(file.clone(), Now(1_000_000));
+    assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
+    wait_for_updates().await;
     agent.stop().await;
-    world.set_up(false);
-    let agent = world.agent(file.clone(), Now(1_061_000));
-    assert_eq!(agent.held.follow(&service("web")).await, Ok(Followed::Held));
-    assert_eq!(agent.held.age().as_secs(), 60);
-    agent.check(expect![[r#"
+    cluster.set_servers_up(false);
+    let agent = cluster.start_agent(file.clone(), Now(1_061_000));
+    assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
+    assert_eq!(agent.cache.age().as_secs(), 60);
+    agent.assert_services(expect![[r#"
         web: n1 passing
     "#]]);
     agent.stop().await;
     // An agent that was killed knows what it had heard a second before, and how old it is.
-    world.set_up(true);
-    let agent = world.agent(file.clone(), Now(1_070_000));
-    world.register("n2", "web", "warning");
-    assert_eq!(agent.held.follow(&service("db")).await, Ok(Followed::Absent));
-    settle().await;
-    world.set_up(false);
-    settle().await;
+    cluster.set_servers_up(true);
+    let agent = cluster.start_agent(file.clone(), Now(1_070_000));
+    cluster.register("n2", "web", "warning");
+    assert_eq!(agent.cache.subscribe(&service_key("db")).await, Ok(SubscribeOutcome::Absent));
+    wait_for_updates().await;
+    cluster.set_servers_up(false);
+    wait_for_updates().await;
     agent.kill().await;
-    let agent = world.agent(file.clone(), Now(1_101_000));
-    agent.check(expect![[r#"
+    let agent = cluster.start_agent(file.clone(), Now(1_101_000));
+    agent.assert_services(expect![[r#"
         web: n1 passing n2 warning
     "#]]);
-    assert_eq!(agent.held.age().as_secs(), 30);
+    assert_eq!(agent.cache.age().as_secs(), 30);
     agent.stop().await;
     // A damaged file is as good as none.
     let path = file.clone().unwrap();
     let mut bytes = fs_err::read(&path).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     fs_err::write(&path, bytes).unwrap();
-    let agent = world.agent(file, Now(1_061_000));
-    assert!(!agent.held.is_held(&service("web")));
+    let agent = cluster.start_agent(file, Now(1_061_000));
+    assert!(!agent.cache.is_cached(&service_key("web")));
     agent.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_nobody_asks_for_is_let_go() {
-    let world = World::new();
-    world.register("own", "web", "passing");
-    world.register("own", "db", "passing");
-    let agent = world.agent(None, Now(0));
-    for key in [service("web"), service("db")] {
-        assert_eq!(agent.held.follow(&key).await, Ok(Followed::Held));
+async fn idle_excerpts_are_evicted() {
+    let cluster = FakeCluster::new();
+    cluster.register("own", "web", "passing");
+    cluster.register("own", "db", "passing");
+    let agent = cluster.start_agent(None, Now(0));
+    for key in [service_key("web"), service_key("db")] {
+        assert_eq!(agent.cache.subscribe(&key).await, Ok(SubscribeOutcome::Cached));
     }
     for _ in 0..10 {
         sleep(Duration::from_secs(3_600)).await;
-        assert!(agent.held.is_held(&service("web")));
+        assert!(agent.cache.is_cached(&service_key("web")));
     }
-    assert!(!agent.held.is_held(&service("db")));
-    assert!(agent.held.is_held(&node("own")));
+    assert!(!agent.cache.is_cached(&service_key("db")));
+    assert!(agent.cache.is_cached(&node_key("own")));
     agent.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_is_seen_by_who_made_it() {
-    let world = World::new();
-    let agent = world.agent(None, Now(0));
-    settle().await;
-    let revision = world.register("own", "web", "passing");
-    assert_eq!(agent.held.refresh(&node("own"), revision).await, Ok(Followed::Held));
-    agent.check(expect![[r#"
+async fn refresh_gives_read_your_writes() {
+    let cluster = FakeCluster::new();
+    let agent = cluster.start_agent(None, Now(0));
+    wait_for_updates().await;
+    let revision = cluster.register("own", "web", "passing");
+    assert_eq!(agent.cache.refresh(&node_key("own"), revision).await, Ok(SubscribeOutcome::Cached));
+    agent.assert_services(expect![[r#"
         web (in part): own passing
     "#]]);
     // One that changes nothing is as good as any.
-    let revision = world.register("own", "web", "passing");
-    assert_eq!(agent.held.refresh(&node("own"), revision).await, Ok(Followed::Held));
+    let revision = cluster.register("own", "web", "passing");
+    assert_eq!(agent.cache.refresh(&node_key("own"), revision).await, Ok(SubscribeOutcome::Cached));
     agent.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn agent_that_sees_an_instance_go_sees_the_one_that_took_its_place() {
-    let world = World::new();
-    world.register("own", "web", "passing");
-    let agent = world.agent(None, Now(0));
-    assert_eq!(agent.held.follow(&service("web")).await, Ok(Followed::Held));
-    settle().await;
+async fn node_refresh_includes_moved_instance() {
+    let cluster = FakeCluster::new();
+    cluster.register("own", "web", "passing");
+    let agent = cluster.start_agent(None, Now(0));
+    assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
+    wait_for_updates().await;
     // The news of the others is late.
     agent.stop.cancel();
-    world.register("n1", "web", "passing");
-    let revision = world.deregister("own", "web");
-    assert_eq!(agent.held.refresh(&node("own"), revision).await, Ok(Followed::Held));
-    agent.check(expect![[r#"
+    cluster.register("n1", "web", "passing");
+    let revision = cluster.deregister("own", "web");
+    assert_eq!(agent.cache.refresh(&node_key("own"), revision).await, Ok(SubscribeOutcome::Cached));
+    agent.assert_services(expect![[r#"
         web: n1 passing
     "#]]);
     agent.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_datacenter_learns_of_tokens_that_count_in_all_and_of_nothing_else() {
-    let world = World::new();
-    world.register("n1", "web", "passing");
-    world.token("a1", false);
-    world.token("b1", true);
-    let other = world.agent_by(RpcMethod::SubscribeCrossDc, Vec::new(), None, Now(0));
-    settle().await;
-    assert_eq!(world.call_count(), 0, "nobody asked about anything");
+async fn remote_datacenter_sees_only_global_tokens() {
+    let cluster = FakeCluster::new();
+    cluster.register("n1", "web", "passing");
+    cluster.set_token("a1", false);
+    cluster.set_token("b1", true);
+    let other = cluster.start_agent_with(RpcMethod::SubscribeCrossDc, Vec::new(), None, Now(0));
+    wait_for_updates().await;
+    assert_eq!(cluster.call_count(), 0, "nobody asked about anything");
     let token = |secret: &str| ExcerptKey::Token(SecretHash::from_secret(secret));
     let grants = |secret: &str| {
-        other.held.reader().load().grants_for_secret(SecretHash::from_secret(secret)).is_some()
+        other.cache.reader().load().grants_for_secret(SecretHash::from_secret(secret)).is_some()
     };
-    assert_eq!(other.held.follow(&token("a1")).await, Ok(Followed::Held));
+    assert_eq!(other.cache.subscribe(&token("a1")).await, Ok(SubscribeOutcome::Cached));
     assert!(grants("a1"));
-    for hidden in [token("b1"), token("c1"), token("anonymous"), service("web"), node("n1")] {
-        assert_eq!(other.held.follow(&hidden).await, Ok(Followed::Absent), "{hidden:?}");
+    for hidden in [token("b1"), token("c1"), token("anonymous"), service_key("web"), node_key("n1")]
+    {
+        assert_eq!(
+            other.cache.subscribe(&hidden).await,
+            Ok(SubscribeOutcome::Absent),
+            "{hidden:?}"
+        );
     }
-    world.set_up(false);
-    settle().await;
+    cluster.set_servers_up(false);
+    wait_for_updates().await;
     assert!(grants("a1"), "what is known goes on");
-    world.set_up(true);
-    settle().await;
-    world.apply(serde_json::json!({
+    cluster.set_servers_up(true);
+    wait_for_updates().await;
+    cluster.apply(serde_json::json!({
         "op": "acl_token_delete", "id": "000000a1-0000-0000-0000-000000000001",
     }));
-    settle().await;
+    wait_for_updates().await;
     assert!(!grants("a1"));
     other.stop().await;
 }
 
 /// The proof that a restarted agent needs no pool: its route knows no server.
 #[tokio::test(start_paused = true)]
-async fn an_agent_that_starts_again_knows_where_servers_were() {
-    let (world, folder) = (World::new(), tempfile::tempdir().unwrap());
-    let file = Some(folder.path().join("held"));
-    let agent = world.agent(file.clone(), Now(0));
-    settle().await;
+async fn server_addresses_survive_restart() {
+    let (cluster, dir) = (FakeCluster::new(), tempfile::tempdir().unwrap());
+    let file = Some(dir.path().join("held"));
+    let agent = cluster.start_agent(file.clone(), Now(0));
+    wait_for_updates().await;
     agent.kill().await;
     let route = ServerRoute::new(2);
-    let options = HeldOptions {
-        always: vec![node("own")],
+    let options = CatalogCacheOptions {
+        pinned: vec![node_key("own")],
         file,
         method: RpcMethod::Subscribe,
         now: Now(1_000),
     };
-    let held = HeldCatalog::new(Arc::new(Network(Arc::clone(&world))), route.clone(), options);
-    assert_eq!(route.servers(), [address(1), address(2)]);
-    world.register("n1", "web", "passing");
-    assert_eq!(held.follow(&service("web")).await, Ok(Followed::Held));
+    let cache =
+        CatalogCache::new(Arc::new(FakeTransport(Arc::clone(&cluster))), route.clone(), options);
+    assert_eq!(route.servers(), [server_address(1), server_address(2)]);
+    cluster.register("n1", "web", "passing");
+    assert_eq!(cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
 }
 
 /// Whatever an agent holds, a change costs what it says.
 #[tokio::test(start_paused = true)]
-async fn a_change_writes_no_more_than_it_says() {
-    let (world, folder) = (World::new(), tempfile::tempdir().unwrap());
-    let path = folder.path().join("held");
+async fn small_change_appends_small_log_entry() {
+    let (cluster, dir) = (FakeCluster::new(), tempfile::tempdir().unwrap());
+    let path = dir.path().join("held");
     for number in 0..1_000 {
-        world.register(&format!("n{number}"), "web", "passing");
+        cluster.register(&format!("n{number}"), "web", "passing");
     }
-    let agent = world.agent(Some(path.clone()), Now(0));
-    assert_eq!(agent.held.follow(&service("web")).await, Ok(Followed::Held));
-    settle().await;
+    let agent = cluster.start_agent(Some(path.clone()), Now(0));
+    assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
+    wait_for_updates().await;
     let sizes = || {
         let size = |path: PathBuf| fs_err::metadata(path).map_or(0, |file| file.len());
         (size(path.clone()), size(path.with_extension("log")))
     };
     let before = sizes();
     assert!(100_000 < before.0 + before.1, "{before:?}");
-    world.register("n7", "web", "warning");
-    settle().await;
+    cluster.register("n7", "web", "warning");
+    wait_for_updates().await;
     let after = sizes();
     assert!(after.0 == before.0 && after.1 < before.1 + 30_000, "{before:?} {after:?}");
     agent.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_one_server_does_not_take_another_one_does() {
-    let world = World::new();
-    world.register("own", "web", "passing");
-    let agent = world.agent(None, Now(0));
-    settle().await;
-    let own = NodeName::new("own").unwrap();
-    let servers = RemoteServers::new(agent.held.clone(), own, Vec::new, Duration::from_secs(7));
+async fn refused_write_is_retried_on_another_server() {
+    let cluster = FakeCluster::new();
+    cluster.register("own", "web", "passing");
+    let agent = cluster.start_agent(None, Now(0));
+    wait_for_updates().await;
+    let local_node = NodeName::new("own").unwrap();
+    let servers =
+        RemoteProposer::new(agent.cache.clone(), local_node, Vec::new, Duration::from_secs(7));
     let write = || async {
         let command = serde_json::json!({"op": "kv_set", "key": "a", "value": [49]});
         let command = serde_json::from_value(command).unwrap();
@@ -544,23 +553,23 @@ async fn what_one_server_does_not_take_another_one_does() {
     ] {
         // Whichever is asked first.
         for server in [1, 2] {
-            world.orders.lock().unwrap().insert(address(server), refusal.clone());
-            let begun = Instant::now();
+            cluster.write_errors.lock().unwrap().insert(server_address(server), refusal.clone());
+            let started = Instant::now();
             assert!(matches!(write().await, Ok(Reply::Done(_))), "{refusal:?}");
-            assert!(begun.elapsed() < Duration::from_secs(1));
-            world.orders.lock().unwrap().clear();
+            assert!(started.elapsed() < Duration::from_secs(1));
+            cluster.write_errors.lock().unwrap().clear();
         }
     }
     // A write that may have been taken is nobody's to repeat.
-    let lost = RpcError::Unanswered { to: address(1), reason: "it is gone".to_owned() };
-    let fates = [1, 2].map(|server| (address(server), Err(lost.clone())));
-    world.orders.lock().unwrap().extend(fates);
+    let lost = RpcError::Unanswered { to: server_address(1), reason: "it is gone".to_owned() };
+    let errors = [1, 2].map(|server| (server_address(server), Err(lost.clone())));
+    cluster.write_errors.lock().unwrap().extend(errors);
     assert_eq!(write().await, Err(ProposeError::Unknown));
     // Both refuse: the reason is told once the time is over.
-    let stops = [1, 2].map(|server| (address(server), Ok(ProposeError::Stopping)));
-    world.orders.lock().unwrap().extend(stops);
-    let begun = Instant::now();
+    let stops = [1, 2].map(|server| (server_address(server), Ok(ProposeError::Stopping)));
+    cluster.write_errors.lock().unwrap().extend(stops);
+    let started = Instant::now();
     assert_eq!(write().await, Err(ProposeError::Stopping));
-    assert_eq!(begun.elapsed().as_secs(), 7);
+    assert_eq!(started.elapsed().as_secs(), 7);
     agent.stop().await;
 }

@@ -3,7 +3,7 @@
 //! A connection opens at the first call and stays open. If it breaks, the calls that it had sent fail, and the others wait
 //! for the next one until their time is over.
 
-mod link;
+mod queue;
 
 mod dial;
 
@@ -22,84 +22,87 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-pub(in crate::rpc) use self::dial::prepare;
-pub use self::dial::{Dial, Tcp, open_http};
-use self::link::{CallLink, PendingCall};
-use crate::rpc::frame::Frame;
-use crate::rpc::hello::Hello;
-use crate::rpc::wire::Wire;
-use crate::rpc::{ALIVE_TICK, LogThrottle, Lost};
+pub(in crate::rpc) use self::dial::configure_socket;
+pub use self::dial::{Dialer, TcpDialer, connect_http};
+use self::queue::{CallQueue, PendingCall};
+use crate::rpc::frame::RpcFrame;
+use crate::rpc::framed::FramedStream;
+use crate::rpc::handshake::RpcHello;
+use crate::rpc::{DisconnectCallback, LIVENESS_TICK, LogThrottle};
 
-pub struct Client<D = Tcp> {
-    shared: Arc<ClientInner<D>>,
+pub struct RpcClient<D = TcpDialer> {
+    shared: Arc<RpcClientInner<D>>,
     /// One for each connection. They end with the client.
     tasks: Mutex<JoinSet<()>>,
 }
 
 /// What a client says of this agent, and to whom.
 #[derive(Clone)]
-pub struct ClientOptions {
+pub struct RpcClientOptions {
     /// Where this agent's own RPC is reached, if it serves one. The other side reports this address when it loses the
     /// connection.
-    pub own: Option<SocketAddr>,
+    pub local_addr: Option<SocketAddr>,
     /// Hears of each connection that breaks.
-    pub lost: Lost,
+    pub on_disconnect: DisconnectCallback,
 }
 
-struct ClientInner<D> {
-    dial: D,
-    options: ClientOptions,
+struct RpcClientInner<D> {
+    dialer: D,
+    options: RpcClientOptions,
     /// Links with a connection, and those with calls that wait for one.
-    links: Mutex<HashMap<(SocketAddr, RpcLane), Arc<CallLink>>>,
+    queues: Mutex<HashMap<(SocketAddr, RpcLane), Arc<CallQueue>>>,
     /// Throttles the warning about a server's connection limit.
-    over_limit: LogThrottle,
+    limit_warning: LogThrottle,
 }
 
 /// Why a connection ended.
-type Broken = Box<dyn std::error::Error + Send + Sync>;
+type ConnectionError = Box<dyn std::error::Error + Send + Sync>;
 
-impl Client {
+impl RpcClient {
     /// A client over TCP, without encryption. Calls need a Tokio runtime.
     #[must_use]
-    pub fn new(options: ClientOptions) -> Self {
-        Self::with(Tcp::default(), options)
+    pub fn new(options: RpcClientOptions) -> Self {
+        Self::with_dialer(TcpDialer::default(), options)
     }
 }
 
-impl<D: Dial> Client<D> {
+impl<D: Dialer> RpcClient<D> {
     /// A client over other streams.
     #[must_use]
-    pub fn with(dial: D, options: ClientOptions) -> Self {
-        let (links, over_limit) = (Mutex::default(), LogThrottle::default());
-        let shared = Arc::new(ClientInner { dial, options, links, over_limit });
+    pub fn with_dialer(dialer: D, options: RpcClientOptions) -> Self {
+        let (queues, limit_warning) = (Mutex::default(), LogThrottle::default());
+        let shared = Arc::new(RpcClientInner { dialer, options, queues, limit_warning });
         Self { shared, tasks: Mutex::default() }
     }
 
     /// Queues a call, for a new connection if there is none.
-    fn begin(&self, to: SocketAddr, call: RpcCall, deadline: Instant) -> PendingCall {
+    fn enqueue(&self, to: SocketAddr, call: RpcCall, deadline: Instant) -> PendingCall {
         let lane = call.method.lane();
-        let mut links = lock(&self.shared.links);
-        if let Some(link) = links.get(&(to, lane)) {
-            return link.begin(call, deadline);
+        let mut queues = lock(&self.shared.queues);
+        if let Some(queue) = queues.get(&(to, lane)) {
+            return queue.enqueue(call, deadline);
         }
-        let link = Arc::new(CallLink::new(to));
-        let pending = link.begin(call, deadline);
-        links.insert((to, lane), Arc::clone(&link));
-        drop(links);
+        let queue = Arc::new(CallQueue::new(to));
+        let pending = queue.enqueue(call, deadline);
+        queues.insert((to, lane), Arc::clone(&queue));
+        drop(queues);
         let shared = Arc::clone(&self.shared);
         let mut tasks = lock(&self.tasks);
         while tasks.try_join_next().is_some() {}
         tasks.spawn(in_current_process(async move {
-            let mut part = TaskSupervisor::new("RPC client", &CancellationToken::new());
-            while part.should_restart_after(shared.keep(to, lane, &link)).await {
-                link.lose("the connection met a bug");
+            let mut supervisor = TaskSupervisor::new("RPC client", &CancellationToken::new());
+            while supervisor
+                .should_restart_after(shared.maintain_connection(to, lane, &queue))
+                .await
+            {
+                queue.fail_sent_calls("the connection met a bug");
             }
         }));
         pending
     }
 }
 
-impl<D: Dial> RpcTransport for Client<D> {
+impl<D: Dialer> RpcTransport for RpcClient<D> {
     fn call(&self, to: SocketAddr, call: RpcCall) -> RpcFuture<'_> {
         Box::pin(async move {
             let bytes = call.body.len();
@@ -107,17 +110,17 @@ impl<D: Dial> RpcTransport for Client<D> {
                 let reason = format!("a call of {bytes} bytes is more than {RPC_BODY_BYTES_MAX}");
                 return Err(RpcError::Refused(reason));
             }
-            let begun = Instant::now();
-            let deadline = begun + call.timeout.min(TIMEOUT_MAX);
-            let sent_by = deadline.min(begun + call.connect_timeout.min(TIMEOUT_MAX));
-            let mut pending = self.begin(to, call, deadline);
-            match timeout_at(sent_by, &mut pending.answer).await {
-                Ok(Ok(answer)) => return answer,
+            let started = Instant::now();
+            let deadline = started + call.timeout.min(TIMEOUT_MAX);
+            let send_deadline = deadline.min(started + call.connect_timeout.min(TIMEOUT_MAX));
+            let mut pending = self.enqueue(to, call, deadline);
+            match timeout_at(send_deadline, &mut pending.response).await {
+                Ok(Ok(response)) => return response,
                 Err(_) if pending.has_connection() => {}
                 Ok(Err(_)) | Err(_) => return Err(pending.expire()),
             }
-            match timeout_at(deadline, &mut pending.answer).await {
-                Ok(Ok(answer)) => answer,
+            match timeout_at(deadline, &mut pending.response).await {
+                Ok(Ok(response)) => response,
                 // Nobody drops the other half without an answer, unless the program ends.
                 Ok(Err(_)) | Err(_) => Err(pending.expire()),
             }
@@ -125,21 +128,23 @@ impl<D: Dial> RpcTransport for Client<D> {
     }
 }
 
-impl<D: Dial> ClientInner<D> {
+impl<D: Dialer> RpcClientInner<D> {
     /// Keeps a link connected for as long as it has a connection or calls.
-    async fn keep(&self, to: SocketAddr, lane: RpcLane, link: &Arc<CallLink>) {
+    async fn maintain_connection(&self, to: SocketAddr, lane: RpcLane, queue: &Arc<CallQueue>) {
         loop {
-            let hello = Hello::new(lane, self.options.own);
-            if let Some(stream) = dial::reach(&self.dial, to, hello, &self.over_limit, link).await {
-                let Err(broken) = converse(Wire::new(stream), link).await;
-                tracing::debug!(%to, ?lane, reason = %broken, "lost an RPC connection");
-                link.lose(&broken.to_string());
-                (self.options.lost)(to);
+            let hello = RpcHello::new(lane, self.options.local_addr);
+            if let Some(stream) =
+                dial::connect_with_retry(&self.dialer, to, hello, &self.limit_warning, queue).await
+            {
+                let Err(cause) = drive_connection(FramedStream::new(stream), queue).await;
+                tracing::debug!(%to, ?lane, reason = %cause, "lost an RPC connection");
+                queue.fail_sent_calls(&cause.to_string());
+                (self.options.on_disconnect)(to);
             }
             // Under this lock, so that no call is queued for a link that nobody serves any more.
-            let mut links = lock(&self.links);
-            if link.is_empty() {
-                links.remove(&(to, lane));
+            let mut queues = lock(&self.queues);
+            if queue.is_empty() {
+                queues.remove(&(to, lane));
                 return;
             }
         }
@@ -147,29 +152,32 @@ impl<D: Dial> ClientInner<D> {
 }
 
 /// Sends calls and takes answers until the connection breaks.
-async fn converse<S>(mut wire: Wire<S>, link: &CallLink) -> Result<std::convert::Infallible, Broken>
+async fn drive_connection<S>(
+    mut framed: FramedStream<S>,
+    queue: &CallQueue,
+) -> Result<std::convert::Infallible, ConnectionError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     // Ticks are counted instead of time: an agent that was paused itself must not take the others for dead.
-    let mut ticks = interval(ALIVE_TICK);
+    let mut ticks = interval(LIVENESS_TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut silent_ticks = 0;
     loop {
-        while let Some(frame) = wire.next()? {
-            take(frame, link)?;
+        while let Some(frame) = framed.next_frame()? {
+            dispatch_frame(frame, queue)?;
         }
-        let is_waited_for = link.send(&mut wire);
+        let has_pending = queue.write_frames(&mut framed);
         tokio::select! {
             // What is there is read before silence is counted.
             biased;
-            exchanged = wire.exchange(true) => {
-                if exchanged?.has_read {
+            progress = framed.drive_io(true) => {
+                if progress?.has_read {
                     silent_ticks = 0;
                 }
             }
-            () = link.filled(), if wire.has_room() => {}
-            _ = ticks.tick(), if is_waited_for => {
+            () = queue.wait_for_outgoing(), if framed.has_capacity() => {}
+            _ = ticks.tick(), if has_pending => {
                 silent_ticks += 1;
                 if SILENT_TICKS_MAX < silent_ticks {
                     return Err("it stopped answering".into());
@@ -180,14 +188,18 @@ where
 }
 
 /// Hands an answer to its caller.
-fn take(frame: Frame, link: &CallLink) -> Result<(), Broken> {
-    let text = |reason: Bytes| String::from_utf8_lossy(&reason).into_owned();
+fn dispatch_frame(frame: RpcFrame, queue: &CallQueue) -> Result<(), ConnectionError> {
+    let to_string = |reason: Bytes| String::from_utf8_lossy(&reason).into_owned();
     match frame {
-        Frame::Answer { id, body } => link.settle(id, Ok(body)),
-        Frame::Refusal { id, reason } => link.settle(id, Err(RpcError::Refused(text(reason)))),
-        Frame::Failure { id, reason } => link.settle(id, Err(link.unanswered(text(reason)))),
-        Frame::Alive => {}
-        Frame::Call { .. } | Frame::Cancel { .. } => {
+        RpcFrame::Answer { id, body } => queue.complete_call(id, Ok(body)),
+        RpcFrame::Refusal { id, reason } => {
+            queue.complete_call(id, Err(RpcError::Refused(to_string(reason))))
+        }
+        RpcFrame::Failure { id, reason } => {
+            queue.complete_call(id, Err(queue.unanswered_error(to_string(reason))))
+        }
+        RpcFrame::Alive => {}
+        RpcFrame::Call { .. } | RpcFrame::Cancel { .. } => {
             return Err("it sent a call where answers are expected".into());
         }
     }

@@ -14,7 +14,7 @@ use lictor_base::model::limits::{RPC_BODY_BYTES_MAX, RPC_REASON_BYTES_MAX};
 
 /// A message on an open connection. The client chooses the ids of its calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::rpc) enum Frame {
+pub(in crate::rpc) enum RpcFrame {
     /// Client → server: a call. The client waits no longer than `timeout`.
     Call { id: u64, method: u8, timeout: Duration, body: Bytes },
     /// Client → server: the client no longer waits for an answer to this call.
@@ -31,7 +31,7 @@ pub(in crate::rpc) enum Frame {
 
 /// What precedes the body of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::rpc) struct Head {
+pub(in crate::rpc) struct FrameHeader {
     pub(in crate::rpc) kind: FrameKind,
     /// The length of the body.
     pub(in crate::rpc) body_bytes: usize,
@@ -53,23 +53,26 @@ pub(in crate::rpc) enum FrameKind {
 
 /// Bytes that are no frame. The connection cannot go on: nobody knows where the next frame begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(in crate::rpc) enum CallFrameFault {
+pub(in crate::rpc) enum RpcFrameError {
     #[error("a frame of the unknown kind {0}")]
-    Kind(u8),
+    UnknownKind(u8),
     #[error(
         "a frame of kind {kind:?} with {bytes} bytes, more than the {bytes_max} that are allowed"
     )]
     TooLarge { kind: FrameKind, bytes: u32, bytes_max: usize },
 }
 
-impl Frame {
+impl RpcFrame {
     /// The head and the body.
-    pub(in crate::rpc) fn split(self) -> (Head, Bytes) {
+    pub(in crate::rpc) fn into_parts(self) -> (FrameHeader, Bytes) {
         let (kind, id, body) = match self {
             Self::Call { id, method, timeout, body } => {
                 let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
                 let body_bytes = body.len();
-                return (Head { kind: FrameKind::Call, body_bytes, method, timeout_ms, id }, body);
+                return (
+                    FrameHeader { kind: FrameKind::Call, body_bytes, method, timeout_ms, id },
+                    body,
+                );
             }
             Self::Cancel { id } => (FrameKind::Cancel, id, Bytes::new()),
             Self::Answer { id, body } => (FrameKind::Answer, id, body),
@@ -77,31 +80,31 @@ impl Frame {
             Self::Failure { id, reason } => (FrameKind::Failure, id, reason),
             Self::Alive => (FrameKind::Alive, 0, Bytes::new()),
         };
-        (Head { kind, body_bytes: body.len(), method: 0, timeout_ms: 0, id }, body)
+        (FrameHeader { kind, body_bytes: body.len(), method: 0, timeout_ms: 0, id }, body)
     }
 }
 
-impl Head {
+impl FrameHeader {
     /// Reads the head of a frame; nothing while some of it is missing.
     ///
     /// # Errors
     /// The bytes are no head, or announce more than the kind allows.
-    pub(in crate::rpc) fn read(mut bytes: &[u8]) -> Result<Option<Self>, CallFrameFault> {
-        if bytes.len() < HEAD_BYTES {
+    pub(in crate::rpc) fn parse(mut bytes: &[u8]) -> Result<Option<Self>, RpcFrameError> {
+        if bytes.len() < HEADER_BYTES {
             return Ok(None);
         }
         let (length, kind) = (bytes.get_u32(), bytes.get_u8());
-        let kind = FrameKind::of(kind).ok_or(CallFrameFault::Kind(kind))?;
+        let kind = FrameKind::from_u8(kind).ok_or(RpcFrameError::UnknownKind(kind))?;
         let bytes_max = kind.body_bytes_max();
         let body_bytes = usize::try_from(length).unwrap_or(usize::MAX);
         if bytes_max < body_bytes {
-            return Err(CallFrameFault::TooLarge { kind, bytes: length, bytes_max });
+            return Err(RpcFrameError::TooLarge { kind, bytes: length, bytes_max });
         }
         let (method, timeout_ms, id) = (bytes.get_u8(), bytes.get_u32(), bytes.get_u64());
         Ok(Some(Self { kind, body_bytes, method, timeout_ms, id }))
     }
 
-    pub(in crate::rpc) fn write(self, out: &mut BytesMut) {
+    pub(in crate::rpc) fn encode(self, out: &mut BytesMut) {
         let Self { kind, body_bytes, method, timeout_ms, id } = self;
         // Whoever makes a frame keeps to the limits, which are far below this one.
         out.put_u32(u32::try_from(body_bytes).unwrap_or(u32::MAX));
@@ -112,18 +115,18 @@ impl Head {
     }
 
     /// The frame with this head and this body.
-    pub(in crate::rpc) fn join(self, body: Bytes) -> Frame {
+    pub(in crate::rpc) fn into_frame(self, body: Bytes) -> RpcFrame {
         let Self { id, method, .. } = self;
         match self.kind {
             FrameKind::Call => {
                 let timeout = Duration::from_millis(self.timeout_ms.into());
-                Frame::Call { id, method, timeout, body }
+                RpcFrame::Call { id, method, timeout, body }
             }
-            FrameKind::Cancel => Frame::Cancel { id },
-            FrameKind::Answer => Frame::Answer { id, body },
-            FrameKind::Refusal => Frame::Refusal { id, reason: body },
-            FrameKind::Failure => Frame::Failure { id, reason: body },
-            FrameKind::Alive => Frame::Alive,
+            FrameKind::Cancel => RpcFrame::Cancel { id },
+            FrameKind::Answer => RpcFrame::Answer { id, body },
+            FrameKind::Refusal => RpcFrame::Refusal { id, reason: body },
+            FrameKind::Failure => RpcFrame::Failure { id, reason: body },
+            FrameKind::Alive => RpcFrame::Alive,
         }
     }
 }
@@ -132,7 +135,7 @@ impl FrameKind {
     const ALL: [Self; 6] =
         [Self::Call, Self::Cancel, Self::Answer, Self::Refusal, Self::Failure, Self::Alive];
 
-    fn of(number: u8) -> Option<Self> {
+    fn from_u8(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| *kind as u8 == number)
     }
 
@@ -147,7 +150,7 @@ impl FrameKind {
 }
 
 /// The length of a head, in bytes.
-pub(in crate::rpc) const HEAD_BYTES: usize = 18;
+pub(in crate::rpc) const HEADER_BYTES: usize = 18;
 
 #[cfg(test)]
 pub(in crate::rpc) mod tests;

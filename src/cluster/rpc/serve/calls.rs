@@ -16,111 +16,115 @@ use lictor_state::cluster::{RpcError, RpcFuture, RpcHandler, RpcMethod};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use crate::rpc::frame::Frame;
+use crate::rpc::frame::RpcFrame;
 
 /// The calls that are being answered. All run in the task of the connection, and begin in the order in which they came.
-pub(super) struct Calls<'a> {
-    answer: &'a dyn RpcHandler,
+pub(super) struct ActiveCalls<'a> {
+    handler: &'a dyn RpcHandler,
     /// Which calls this connection may carry.
-    may_call: Box<dyn Fn(RpcMethod) -> bool + Send + Sync + 'a>,
+    is_allowed: Box<dyn Fn(RpcMethod) -> bool + Send + Sync + 'a>,
     running: FuturesUnordered<Abortable<RunningCall<'a>>>,
-    known: HashMap<u64, KnownCall, RandomState>,
+    handles: HashMap<u64, CallHandle, RandomState>,
     /// What the calls take of the connection's share.
-    bytes: usize,
+    reserved_bytes: usize,
 }
 
 struct RunningCall<'a> {
     id: u64,
-    answered: RpcFuture<'a>,
+    future: RpcFuture<'a>,
 }
 
-struct KnownCall {
+struct CallHandle {
     abort: AbortHandle,
     /// When the caller stops waiting.
     deadline: Instant,
     /// What the call takes of the lane's share.
-    room: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 }
 
-impl<'a> Calls<'a> {
+impl<'a> ActiveCalls<'a> {
     pub(super) fn new(
-        answer: &'a dyn RpcHandler,
-        may_call: impl Fn(RpcMethod) -> bool + Send + Sync + 'a,
+        handler: &'a dyn RpcHandler,
+        is_allowed: impl Fn(RpcMethod) -> bool + Send + Sync + 'a,
     ) -> Self {
-        let (running, known) = (FuturesUnordered::new(), HashMap::default());
-        Self { answer, may_call: Box::new(may_call), running, known, bytes: 0 }
+        let (running, handles) = (FuturesUnordered::new(), HashMap::default());
+        Self { handler, is_allowed: Box::new(is_allowed), running, handles, reserved_bytes: 0 }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.known.is_empty()
+        self.handles.is_empty()
     }
 
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
+    pub(super) fn reserved_bytes(&self) -> usize {
+        self.reserved_bytes
     }
 
     /// Begins a call; returns the answer if there is one without doing anything.
-    pub(super) fn begin(
+    pub(super) fn start(
         &mut self,
         id: u64,
         method: u8,
         timeout: Duration,
         body: Bytes,
-        room: OwnedSemaphorePermit,
-    ) -> Option<Frame> {
+        permit: OwnedSemaphorePermit,
+    ) -> Option<RpcFrame> {
         let Some(method) = RpcMethod::from_u8(method) else {
-            return Some(refusal(id, &format!("this agent knows no method {method}: update it")));
+            return Some(refusal_frame(
+                id,
+                &format!("this agent knows no method {method}: update it"),
+            ));
         };
-        if !(self.may_call)(method) {
-            return Some(refusal(id, "this connection may not carry such a call"));
+        if !(self.is_allowed)(method) {
+            return Some(refusal_frame(id, "this connection may not carry such a call"));
         }
-        if self.known.contains_key(&id) {
-            return Some(refusal(id, "the id of this call is in use"));
+        if self.handles.contains_key(&id) {
+            return Some(refusal_frame(id, "the id of this call is in use"));
         }
-        let answered = match catch_panic(|| self.answer.handle(method, body)) {
-            Ok(answered) => answered,
-            Err(panic) => return Some(bug(id, &panic)),
+        let future = match catch_panic(|| self.handler.handle(method, body)) {
+            Ok(future) => future,
+            Err(panic) => return Some(panic_frame(id, &panic)),
         };
         let (abort, registration) = AbortHandle::new_pair();
-        self.running.push(Abortable::new(RunningCall { id, answered }, registration));
-        self.bytes += room.num_permits();
-        self.known.insert(id, KnownCall { abort, deadline: Instant::now() + timeout, room });
+        self.running.push(Abortable::new(RunningCall { id, future }, registration));
+        self.reserved_bytes += permit.num_permits();
+        self.handles.insert(id, CallHandle { abort, deadline: Instant::now() + timeout, permit });
         None
     }
 
     /// Waits for the next answer; nothing if no call is under way.
-    pub(super) async fn next(&mut self) -> Option<Frame> {
+    pub(super) async fn next_response(&mut self) -> Option<RpcFrame> {
         loop {
             // Those that were cancelled end too, and have no answer.
             let Ok((id, result)) = self.running.next().await? else { continue };
-            self.forget(id);
+            self.remove(id);
             return Some(match result {
-                Ok(result) => frame(id, result),
-                Err(panic) => bug(id, &panic),
+                Ok(result) => response_frame(id, result),
+                Err(panic) => panic_frame(id, &panic),
             });
         }
     }
 
     /// Drops a call that its caller gave up.
     pub(super) fn cancel(&mut self, id: u64) {
-        if let Some(known) = self.forget(id) {
-            known.abort.abort();
+        if let Some(handles) = self.remove(id) {
+            handles.abort.abort();
         }
     }
 
     /// Drops those whose time is over. Callers cancel them too; this is for callers that cannot.
-    pub(super) fn expire(&mut self) {
+    pub(super) fn cancel_expired(&mut self) {
         let now = Instant::now();
-        let is_over = |(id, known): (&u64, &KnownCall)| (known.deadline <= now).then_some(*id);
-        for id in self.known.iter().filter_map(is_over).collect::<Vec<_>>() {
+        let is_expired =
+            |(id, handles): (&u64, &CallHandle)| (handles.deadline <= now).then_some(*id);
+        for id in self.handles.iter().filter_map(is_expired).collect::<Vec<_>>() {
             self.cancel(id);
         }
     }
 
-    fn forget(&mut self, id: u64) -> Option<KnownCall> {
-        let known = self.known.remove(&id)?;
-        self.bytes -= known.room.num_permits();
-        Some(known)
+    fn remove(&mut self, id: u64) -> Option<CallHandle> {
+        let handles = self.handles.remove(&id)?;
+        self.reserved_bytes -= handles.permit.num_permits();
+        Some(handles)
     }
 }
 
@@ -128,7 +132,7 @@ impl Future for RunningCall<'_> {
     type Output = (u64, Result<Result<Bytes, RpcError>, CaughtPanic>);
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let result = match catch_panic(|| self.answered.as_mut().poll(context)) {
+        let result = match catch_panic(|| self.future.as_mut().poll(context)) {
             Ok(Poll::Pending) => return Poll::Pending,
             Ok(Poll::Ready(result)) => Ok(result),
             Err(panic) => Err(panic),
@@ -137,35 +141,35 @@ impl Future for RunningCall<'_> {
     }
 }
 
-pub(super) fn refusal(id: u64, reason: &str) -> Frame {
-    frame(id, Err(RpcError::Refused(reason.to_owned())))
+pub(super) fn refusal_frame(id: u64, reason: &str) -> RpcFrame {
+    response_frame(id, Err(RpcError::Refused(reason.to_owned())))
 }
 
-fn bug(id: u64, panic: &CaughtPanic) -> Frame {
+fn panic_frame(id: u64, panic: &CaughtPanic) -> RpcFrame {
     tracing::error!(%panic, "a call of another agent met a bug; please report it with this line");
-    Frame::Failure { id, reason: reason(format!("a bug ended it: {panic}")) }
+    RpcFrame::Failure { id, reason: truncate_reason(format!("a bug ended it: {panic}")) }
 }
 
-fn frame(id: u64, result: Result<Bytes, RpcError>) -> Frame {
+fn response_frame(id: u64, result: Result<Bytes, RpcError>) -> RpcFrame {
     match result {
         Ok(body) if RPC_BODY_BYTES_MAX < body.len() => {
-            let text =
+            let message =
                 format!("its answer has {} bytes, more than {RPC_BODY_BYTES_MAX}", body.len());
-            Frame::Failure { id, reason: reason(text) }
+            RpcFrame::Failure { id, reason: truncate_reason(message) }
         }
-        Ok(body) => Frame::Answer { id, body },
+        Ok(body) => RpcFrame::Answer { id, body },
         // A call that this agent could not pass on was carried out by nobody.
-        Err(fault @ (RpcError::Refused(_) | RpcError::Unsent { .. })) => {
-            Frame::Refusal { id, reason: reason(fault.to_string()) }
+        Err(error @ (RpcError::Refused(_) | RpcError::Unsent { .. })) => {
+            RpcFrame::Refusal { id, reason: truncate_reason(error.to_string()) }
         }
-        Err(fault @ RpcError::Unanswered { .. }) => {
-            Frame::Failure { id, reason: reason(fault.to_string()) }
+        Err(error @ RpcError::Unanswered { .. }) => {
+            RpcFrame::Failure { id, reason: truncate_reason(error.to_string()) }
         }
     }
 }
 
-fn reason(text: String) -> Bytes {
-    let mut reason = Bytes::from(text);
+fn truncate_reason(message: String) -> Bytes {
+    let mut reason = Bytes::from(message);
     reason.truncate(RPC_REASON_BYTES_MAX);
     reason
 }

@@ -2,7 +2,7 @@
 
 mod calls;
 
-mod conversation;
+mod connection;
 
 use std::io;
 use std::net::SocketAddr;
@@ -24,26 +24,26 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use self::conversation::CallConversation;
-use crate::rpc::client::prepare;
-use crate::rpc::hello::{self, Hello, HelloFault, TOO_MANY_CONNECTIONS};
-use crate::rpc::{LogThrottle, Lost};
+use self::connection::RpcServerConnection;
+use crate::rpc::client::configure_socket;
+use crate::rpc::handshake::{self, HandshakeError, RpcHello, TOO_MANY_CONNECTIONS};
+use crate::rpc::{DisconnectCallback, LogThrottle};
 
 /// What a server bounds, and to whom it reports.
 #[derive(Clone)]
-pub struct ServeOptions {
-    /// Open connections, bounded per address and in all. Made with [`CLIENT_METRICS`].
-    pub clients: Arc<ConnectionLimiter>,
+pub struct RpcServerOptions {
+    /// Open connections, bounded per address and in all. Made with [`RPC_CONNECTION_METRICS`].
+    pub limiter: Arc<ConnectionLimiter>,
     /// Hears of each connection that breaks, if the agent at its other end serves an RPC too.
-    pub lost: Lost,
+    pub on_disconnect: DisconnectCallback,
     /// Answers the requests that agents pass on for their clients; nothing at an agent that is no server.
-    pub http: Option<Arc<dyn HttpHandler>>,
+    pub http: Option<Arc<dyn HttpConnectionHandler>>,
 }
 
 /// Speaks HTTP/2 with other agents.
-pub trait HttpHandler: Send + Sync {
+pub trait HttpConnectionHandler: Send + Sync {
     /// Whether it answers now. Agents hear of it before they send anything, and ask another server.
-    fn is_open(&self) -> bool;
+    fn is_accepting(&self) -> bool;
 
     /// Serves the connection of an agent to its end. At the stop it finishes what is under way.
     fn serve<'a>(
@@ -55,67 +55,68 @@ pub trait HttpHandler: Send + Sync {
 }
 
 /// What all connections of a listener share.
-struct ListenerContext {
-    answer: Arc<dyn RpcHandler>,
-    options: ServeOptions,
+struct RpcListenerContext {
+    handler: Arc<dyn RpcHandler>,
+    options: RpcServerOptions,
     /// Bytes that calls may hold, for each lane that carries some.
-    lanes: [Arc<Semaphore>; 4],
-    refusals: LogThrottle,
+    lane_budgets: [Arc<Semaphore>; 4],
+    refusal_warning: LogThrottle,
     stop: CancellationToken,
 }
 
 /// A connection that came in, and of which nothing was read.
-pub trait Arrival: Send + 'static {
+pub trait IncomingStream: Send + 'static {
     /// What calls travel on.
     type Stream: ByteStream + 'static;
 
     /// Encrypts it, if the client does, and finds out what the client may not do.
-    fn open(self) -> impl Future<Output = io::Result<(Self::Stream, PeerRestriction)>> + Send;
+    fn accept_tls(self)
+    -> impl Future<Output = io::Result<(Self::Stream, PeerRestriction)>> + Send;
 }
 
-/// A listener whose connections are [prepared](prepare).
-struct PreparedListener<L>(L, AgentTls);
+/// A listener whose connections are [prepared](configure_socket).
+struct RpcTcpListener<L>(L, AgentTls);
 
 /// Answers the calls of other agents until the stop, then finishes those that are under way.
 pub async fn serve(
     listener: impl Accept<Stream = TcpStream, Peer = SocketAddr> + Sync,
     tls: AgentTls,
-    answer: Arc<dyn RpcHandler>,
-    options: ServeOptions,
+    handler: Arc<dyn RpcHandler>,
+    options: RpcServerOptions,
     stop: CancellationToken,
 ) {
-    serve_streams(PreparedListener(listener, tls), answer, options, stop).await;
+    serve_streams(RpcTcpListener(listener, tls), handler, options, stop).await;
 }
 
 /// The same over any streams.
 pub async fn serve_streams<L>(
     listener: L,
-    answer: Arc<dyn RpcHandler>,
-    options: ServeOptions,
+    handler: Arc<dyn RpcHandler>,
+    options: RpcServerOptions,
     stop: CancellationToken,
 ) where
-    L: Accept<Stream: Arrival, Peer = SocketAddr>,
+    L: Accept<Stream: IncomingStream, Peer = SocketAddr>,
 {
-    let shared = Arc::new(ListenerContext::new(answer, options, stop.clone()));
-    let (mut connections, over_limit) = (JoinSet::new(), LogThrottle::default());
+    let shared = Arc::new(RpcListenerContext::new(handler, options, stop.clone()));
+    let (mut connections, limit_warning) = (JoinSet::new(), LogThrottle::default());
     accept_until_stopped(&listener, "RPC", &mut connections, &stop, |connections, stream, peer| {
         let shared = Arc::clone(&shared);
-        let clients = &shared.options.clients;
-        if let Some(admission) = clients.try_acquire(PeerAddress::Ip(peer.ip())) {
+        let limiter = &shared.options.limiter;
+        if let Some(connection_permit) = limiter.try_acquire(PeerAddress::Ip(peer.ip())) {
             connections.spawn(in_current_process(async move {
-                shared.open(stream, peer).await;
-                drop(admission);
+                shared.handle_connection(stream, peer).await;
+                drop(connection_permit);
             }));
             return;
         }
-        if over_limit.admit() {
+        if limit_warning.should_log() {
             tracing::warn!(
                 %peer,
                 "refused an RPC connection: too many are open from this address (limits.rpc_max_conns_per_client), or in total (the limit of open files)"
             );
         }
-        if let Some(place) = clients.try_acquire_refusal() {
-            connections.spawn(in_current_process(turn_away(stream, place, stop.clone())));
+        if let Some(permit) = limiter.try_acquire_refusal() {
+            connections.spawn(in_current_process(refuse_over_limit(stream, permit, stop.clone())));
         }
     })
     .await;
@@ -126,48 +127,58 @@ pub async fn serve_streams<L>(
 }
 
 /// Refuses a client that has too many connections. A client that uses TLS can read the reason only after the handshake.
-async fn turn_away(arrival: impl Arrival, _place: OwnedSemaphorePermit, stop: CancellationToken) {
+async fn refuse_over_limit(
+    incoming: impl IncomingStream,
+    _permit: OwnedSemaphorePermit,
+    stop: CancellationToken,
+) {
     let refuse = timeout(RPC_HANDSHAKE_TIMEOUT, async {
-        let (mut stream, _) = arrival.open().await?;
-        hello::refuse(&mut stream, TOO_MANY_CONNECTIONS).await.map(|()| stream)
+        let (mut stream, _) = incoming.accept_tls().await?;
+        handshake::send_refusal(&mut stream, TOO_MANY_CONNECTIONS).await.map(|()| stream)
     });
     if let Some(Ok(Ok(stream))) = stop.run_until_cancelled(refuse).await {
         lingering_close(stream, LINGER_TIMEOUT, &stop).await;
     }
 }
 
-impl<L: Accept<Stream = TcpStream, Peer = SocketAddr> + Sync> Accept for PreparedListener<L> {
+impl<L: Accept<Stream = TcpStream, Peer = SocketAddr> + Sync> Accept for RpcTcpListener<L> {
     type Stream = (TcpStream, AgentTls);
     type Peer = SocketAddr;
 
     async fn accept(&self) -> io::Result<((TcpStream, AgentTls), SocketAddr)> {
         let (stream, peer) = self.0.accept().await?;
-        prepare(&stream)?;
+        configure_socket(&stream)?;
         Ok(((stream, self.1.clone()), peer))
     }
 }
 
-impl Arrival for (TcpStream, AgentTls) {
+impl IncomingStream for (TcpStream, AgentTls) {
     type Stream = AgentConnection;
 
-    async fn open(self) -> io::Result<(AgentConnection, PeerRestriction)> {
+    async fn accept_tls(self) -> io::Result<(AgentConnection, PeerRestriction)> {
         self.1.accept(self.0).await
     }
 }
 
-impl ListenerContext {
-    fn new(answer: Arc<dyn RpcHandler>, options: ServeOptions, stop: CancellationToken) -> Self {
-        let lanes = [(); 4].map(|()| Arc::new(Semaphore::new(RPC_LANE_BYTES_MAX)));
-        Self { answer, options, lanes, refusals: LogThrottle::default(), stop }
+impl RpcListenerContext {
+    fn new(
+        handler: Arc<dyn RpcHandler>,
+        options: RpcServerOptions,
+        stop: CancellationToken,
+    ) -> Self {
+        let lane_budgets = [(); 4].map(|()| Arc::new(Semaphore::new(RPC_LANE_BYTES_MAX)));
+        Self { handler, options, lane_budgets, refusal_warning: LogThrottle::default(), stop }
     }
 
     /// Serves one connection, from its first byte to its end.
-    async fn open(&self, arrival: impl Arrival, peer: SocketAddr) {
-        let opening = timeout(RPC_HANDSHAKE_TIMEOUT, arrival.open());
+    async fn handle_connection(&self, incoming: impl IncomingStream, peer: SocketAddr) {
+        let opening = timeout(RPC_HANDSHAKE_TIMEOUT, incoming.accept_tls());
         match self.stop.run_until_cancelled(opening).await {
-            Some(Ok(Ok((stream, restriction)))) => self.converse(stream, &restriction, peer).await,
-            Some(Ok(Err(fault))) if tls::is_tls_error(&fault) => {
-                self.tell(peer, &HelloFault::Refused(format!("TLS: {fault}")));
+            Some(Ok(Ok((stream, restriction)))) => {
+                self.serve_connection(stream, &restriction, peer).await
+            }
+            Some(Ok(Err(error))) if tls::is_tls_error(&error) => {
+                self.log_refusal(peer, &HandshakeError::Refused(format!("TLS: {error}")));
             }
             Some(Ok(Err(_)) | Err(_)) | None => {
                 tracing::debug!(%peer, "an RPC connection was closed before it was open");
@@ -176,24 +187,24 @@ impl ListenerContext {
     }
 
     /// Serves one connection, from its first message to its end.
-    async fn converse(
+    async fn serve_connection(
         &self,
         mut stream: impl ByteStream + 'static,
         restriction: &PeerRestriction,
         peer: SocketAddr,
     ) {
-        let answers_http = self.options.http.as_ref().is_some_and(|http| http.is_open());
-        let accept = Hello::accept(&mut stream, |lane| {
+        let accepts_http = self.options.http.as_ref().is_some_and(|http| http.is_accepting());
+        let accept = RpcHello::server_handshake(&mut stream, |lane| {
             let is_for_servers = matches!(lane, RpcLane::Urgent | RpcLane::Log | RpcLane::State);
-            let has_none = (lane == RpcLane::Http && !answers_http).then_some(NO_HTTP);
-            restriction.refusal_reason(is_for_servers).or(has_none).map(str::to_owned)
+            let http_refusal = (lane == RpcLane::Http && !accepts_http).then_some(NO_HTTP_MESSAGE);
+            restriction.refusal_reason(is_for_servers).or(http_refusal).map(str::to_owned)
         });
         let accept = timeout(RPC_HANDSHAKE_TIMEOUT, accept);
         let hello = match self.stop.run_until_cancelled(accept).await {
             None => return,
             Some(Ok(Ok(hello))) => hello,
-            Some(Ok(Err(fault))) => {
-                self.tell(peer, &fault);
+            Some(Ok(Err(error))) => {
+                self.log_refusal(peer, &error);
                 return lingering_close(stream, LINGER_TIMEOUT, &self.stop).await;
             }
             Some(Err(_)) => {
@@ -201,7 +212,7 @@ impl ListenerContext {
                 return;
             }
         };
-        let [urgent, log, state, requests] = &self.lanes;
+        let [urgent, log, state, requests] = &self.lane_budgets;
         let lane = match hello.lane {
             RpcLane::Urgent => urgent,
             RpcLane::Log => log,
@@ -215,36 +226,36 @@ impl ListenerContext {
             }
         };
         let is_restricted = restriction.refusal_reason(true).is_some();
-        let may_call = |method: RpcMethod| {
+        let is_allowed = |method: RpcMethod| {
             method.lane() == hello.lane && (!is_restricted || method.is_open_to_clients())
         };
-        let mut conversation = CallConversation::new(stream, &*self.answer, may_call, lane);
-        if let Err(broken) = conversation.run(&self.stop).await {
-            tracing::debug!(%peer, lane = ?hello.lane, reason = %broken, "an RPC connection ended");
-            if let Some(own) = hello.own {
-                (self.options.lost)(own);
+        let mut connection = RpcServerConnection::new(stream, &*self.handler, is_allowed, lane);
+        if let Err(cause) = connection.run(&self.stop).await {
+            tracing::debug!(%peer, lane = ?hello.lane, reason = %cause, "an RPC connection ended");
+            if let Some(client_addr) = hello.client_addr {
+                (self.options.on_disconnect)(client_addr);
             }
         }
     }
 
     /// Logs a refused client, at a limited rate.
-    fn tell(&self, peer: SocketAddr, fault: &HelloFault) {
-        if let HelloFault::Io(fault) = fault {
-            tracing::debug!(%peer, error = %fault, "an RPC connection broke before it was open");
+    fn log_refusal(&self, peer: SocketAddr, error: &HandshakeError) {
+        if let HandshakeError::Io(error) = error {
+            tracing::debug!(%peer, error = %error, "an RPC connection broke before it was open");
             return;
         }
-        if self.refusals.admit() {
-            tracing::warn!(%peer, reason = %fault, "refused a connection to the RPC port");
+        if self.refusal_warning.should_log() {
+            tracing::warn!(%peer, reason = %error, "refused a connection to the RPC port");
         }
     }
 }
 
 /// What metrics call the connections.
-pub const CLIENT_METRICS: ConnectionMetrics =
+pub const RPC_CONNECTION_METRICS: ConnectionMetrics =
     ConnectionMetrics { connections: "lictor.rpc.connections", refused: "lictor.rpc.refused" };
 
 /// How long a client that was refused may take to read why.
 const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The refusal of a client that wants HTTP where nothing answers it.
-const NO_HTTP: &str = "this agent is no server, or one that is about to start or to stop, or whose disk does not work";
+const NO_HTTP_MESSAGE: &str = "this agent is no server, or one that is about to start or to stop, or whose disk does not work";

@@ -12,15 +12,16 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::rpc::fixture::{Log, call, text};
-use crate::rpc::hello::Hello;
-use crate::rpc::{CLIENT_METRICS, Client, ClientOptions, ServeOptions, serve};
+use crate::rpc::fixture::{ScriptedHandler, format_response, test_call};
+use crate::rpc::handshake::RpcHello;
+use crate::rpc::{RPC_CONNECTION_METRICS, RpcClient, RpcClientOptions, RpcServerOptions, serve};
 
 #[tokio::test]
-async fn an_agent_that_restarts_is_found_again() {
-    let (heard, mut lost) = mpsc::unbounded_channel();
-    let heard = Arc::new(move |address| heard.send(address).unwrap());
-    let client = Client::new(ClientOptions { own: None, lost: heard.clone() });
+async fn client_reconnects_after_server_restart() {
+    let (on_disconnect, mut disconnects) = mpsc::unbounded_channel();
+    let on_disconnect = Arc::new(move |address| on_disconnect.send(address).unwrap());
+    let client =
+        RpcClient::new(RpcClientOptions { local_addr: None, on_disconnect: on_disconnect.clone() });
     let mut address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     for body in ["echo", "echo again"] {
         let socket = TcpSocket::new_v4().unwrap();
@@ -28,40 +29,42 @@ async fn an_agent_that_restarts_is_found_again() {
         socket.bind(address).unwrap();
         let listener = socket.listen(16).unwrap();
         address = listener.local_addr().unwrap();
-        let clients = Arc::new(ConnectionLimiter::new(CLIENT_METRICS, 10, 10));
-        let options = ServeOptions { clients, lost: heard.clone(), http: None };
+        let limiter = Arc::new(ConnectionLimiter::new(RPC_CONNECTION_METRICS, 10, 10));
+        let options =
+            RpcServerOptions { limiter, on_disconnect: on_disconnect.clone(), http: None };
         let (stop, mut server) = (CancellationToken::new(), JoinSet::new());
         server.spawn(serve(
             listener,
             AgentTls::default(),
-            Arc::new(Log::default()),
+            Arc::new(ScriptedHandler::default()),
             options,
             stop.clone(),
         ));
-        assert_eq!(text(client.call(address, call(body)).await), body);
+        assert_eq!(format_response(client.call(address, test_call(body)).await), body);
         stop.cancel();
         server.join_next().await.unwrap().unwrap();
-        assert_eq!(lost.recv().await, Some(address));
+        assert_eq!(disconnects.recv().await, Some(address));
     }
 }
 
 /// Otherwise the system would deliver it once a dead link works again, over what was written meanwhile.
 #[tokio::test]
-async fn what_was_not_delivered_is_taken_back() {
+async fn dropped_client_resets_connection() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
-    let client = Client::new(ClientOptions { own: None, lost: Arc::new(|_| {}) });
+    let client =
+        RpcClient::new(RpcClientOptions { local_addr: None, on_disconnect: Arc::new(|_| {}) });
     let accept = async {
         let (mut stream, _) = listener.accept().await.unwrap();
-        Hello::accept(&mut stream, |_| None).await.unwrap();
+        RpcHello::server_handshake(&mut stream, |_| None).await.unwrap();
         stream.peek(&mut [0]).await.unwrap();
         stream
     };
     let mut stream = tokio::select! {
         stream = accept => stream,
-        answer = client.call(address, call("echo")) => panic!("{answer:?}"),
+        response = client.call(address, test_call("echo")) => panic!("{response:?}"),
     };
     drop(client);
-    let ended = stream.read_to_end(&mut Vec::new()).await;
-    assert_eq!(ended.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
+    let result = stream.read_to_end(&mut Vec::new()).await;
+    assert_eq!(result.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
 }

@@ -13,36 +13,38 @@ use lictor_base::model::limits::{RPC_BODY_BYTES_MAX, RPC_CONNECTION_BYTES_MAX};
 use lictor_state::cluster::{RpcCall, RpcError, RpcMethod, RpcTransport as _};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::rpc::fixture::{Agent, Network, address, call, text};
+use crate::rpc::fixture::{
+    RpcTestNetwork, TestRpcServer, format_response, server_address, test_call,
+};
 
 #[tokio::test(start_paused = true)]
-async fn answers_come_in_any_order_and_each_to_its_caller() {
-    let network = Network::default();
-    let agent = network.agent(1);
+async fn responses_reach_callers_out_of_order() {
+    let network = RpcTestNetwork::default();
+    let server = network.start_server(1);
     let mut calls: FuturesUnordered<_> = ["wait 300", "wait 100", "wait 200", "echo"]
-        .map(|body| agent.ask(body))
+        .map(|body| server.request(body))
         .into_iter()
         .collect();
-    let begun = Instant::now();
+    let started = Instant::now();
     for (body, ms) in [("echo", 0), ("wait 100", 100), ("wait 200", 200), ("wait 300", 300)] {
         assert_eq!(calls.next().await.unwrap(), body);
-        assert_eq!(begun.elapsed(), Duration::from_millis(ms));
+        assert_eq!(started.elapsed(), Duration::from_millis(ms));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_of_a_lane_begin_in_their_order() {
-    let network = Network::default();
-    let agent = network.agent(1);
+async fn calls_in_one_lane_start_in_order() {
+    let network = RpcTestNetwork::default();
+    let server = network.start_server(1);
     let bodies: Vec<_> = (0..500).map(|number| format!("echo {number}")).collect();
-    join_all(bodies.iter().map(|body| agent.ask(body))).await;
-    assert_eq!(agent.begun(), bodies);
+    join_all(bodies.iter().map(|body| server.request(body))).await;
+    assert_eq!(server.started_calls(), bodies);
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_kind_of_answer_reaches_the_caller() {
-    let network = Network::default();
-    let agent = network.agent(1);
+async fn every_handler_outcome_reaches_caller() {
+    let network = RpcTestNetwork::default();
+    let server = network.start_server(1);
     let cases = [
         ("echo", "echo"),
         ("refuse", "not now"),
@@ -57,171 +59,183 @@ async fn every_kind_of_answer_reaches_the_caller() {
         // The connection outlives all of them.
         ("echo", "echo"),
     ];
-    for (body, answer) in cases {
-        assert_eq!(agent.ask(body).await, answer);
+    for (body, response) in cases {
+        assert_eq!(server.request(body).await, response);
     }
-    assert_eq!((network.dialled(), network.lost()), (1, Vec::new()));
+    assert_eq!((network.dial_count(), network.take_disconnects()), (1, Vec::new()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_ends_at_the_other_agent_when_its_caller_leaves() {
-    let network = Network::default();
-    let agent = network.agent(1);
-    let begun = Instant::now();
-    assert!(timeout(Duration::from_millis(50), agent.ask("wait 60000")).await.is_err());
-    agent.ended(1).await;
-    assert!(begun.elapsed() < Duration::from_secs(1), "its time limit ended it");
+async fn dropped_call_is_cancelled_on_server() {
+    let network = RpcTestNetwork::default();
+    let server = network.start_server(1);
+    let started = Instant::now();
+    assert!(timeout(Duration::from_millis(50), server.request("wait 60000")).await.is_err());
+    server.wait_until_finished(1).await;
+    assert!(started.elapsed() < Duration::from_secs(1), "its time limit ended it");
     // Nothing else suffers.
-    assert_eq!(agent.ask("echo").await, "echo");
-    assert_eq!(agent.ended(1).now_or_never(), Some(()));
+    assert_eq!(server.request("echo").await, "echo");
+    assert_eq!(server.wait_until_finished(1).now_or_never(), Some(()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_waits_no_longer_than_its_time() {
-    let network = Network::default();
-    let agent = network.agent(1);
-    let begun = Instant::now();
-    let call = RpcCall { timeout: Duration::from_millis(700), ..call("wait 60000") };
-    let answer = text(network.client.call(agent.address, call).await);
-    assert_eq!(answer, "no answer from 10.0.0.1:8300: its time is over");
-    assert_eq!(begun.elapsed(), Duration::from_millis(700));
-    agent.ended(1).await;
+async fn call_times_out() {
+    let network = RpcTestNetwork::default();
+    let server = network.start_server(1);
+    let started = Instant::now();
+    let call = RpcCall { timeout: Duration::from_millis(700), ..test_call("wait 60000") };
+    let response = format_response(network.client.call(server.address, call).await);
+    assert_eq!(response, "no answer from 10.0.0.1:8300: its time is over");
+    assert_eq!(started.elapsed(), Duration::from_millis(700));
+    server.wait_until_finished(1).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_reaches_an_agent_that_starts_later() {
-    let network = Network::default();
-    let to = address(1);
+async fn call_reaches_server_that_starts_later() {
+    let network = RpcTestNetwork::default();
+    let to = server_address(1);
     for down in [Duration::from_millis(30), Duration::from_secs(10)] {
-        let asked = network.client.call(to, call("echo"));
+        let request = network.client.call(to, test_call("echo"));
         let started = async {
             sleep(down).await;
-            (network.agent(1), Instant::now())
+            (network.start_server(1), Instant::now())
         };
-        let (answer, (agent, started)) = tokio::join!(asked, started);
-        assert_eq!(text(answer), "echo");
+        let (response, (server, started)) = tokio::join!(request, started);
+        assert_eq!(format_response(response), "echo");
         assert!(started.elapsed() <= Duration::from_millis(100), "{:?}", started.elapsed());
-        agent.stop().await;
+        server.stop().await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_waits_for_a_connection_only_as_long_as_it_says() {
-    let network = Network::default();
-    let call = |body| RpcCall { connect_timeout: Duration::from_millis(200), ..call(body) };
-    let begun = Instant::now();
+async fn connect_timeout_limits_only_connecting() {
+    let network = RpcTestNetwork::default();
+    let call = |body| RpcCall { connect_timeout: Duration::from_millis(200), ..test_call(body) };
+    let started = Instant::now();
     let refused = "cannot reach 10.0.0.1:8300: connection refused";
-    assert_eq!(text(network.client.call(address(1), call("echo")).await), refused);
-    assert_eq!(begun.elapsed(), Duration::from_millis(200));
+    assert_eq!(
+        format_response(network.client.call(server_address(1), call("echo")).await),
+        refused
+    );
+    assert_eq!(started.elapsed(), Duration::from_millis(200));
     // Once it is sent, it may take longer.
-    let agent = network.agent(2);
-    assert_eq!(text(network.client.call(agent.address, call("wait 300")).await), "wait 300");
+    let server = network.start_server(2);
+    assert_eq!(
+        format_response(network.client.call(server.address, call("wait 300")).await),
+        "wait 300"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_nobody_got_is_unsent() {
-    let network = Network::default();
+async fn undelivered_call_is_reported_as_unsent() {
+    let network = RpcTestNetwork::default();
     let refused = "cannot reach 10.0.0.1:8300: connection refused";
-    assert_eq!(text(network.client.call(address(1), call("echo")).await), refused);
+    assert_eq!(
+        format_response(network.client.call(server_address(1), test_call("echo")).await),
+        refused
+    );
     network.cut(2);
     let silent = "cannot reach 10.0.0.2:8300: the host does not answer";
-    assert_eq!(text(network.client.call(address(2), call("echo")).await), silent);
+    assert_eq!(
+        format_response(network.client.call(server_address(2), test_call("echo")).await),
+        silent
+    );
     // Nobody dials for callers that left.
-    let dialled = network.dialled();
+    let dial_count = network.dial_count();
     sleep(Duration::from_secs(60)).await;
-    assert!(network.dialled() <= dialled + 1);
+    assert!(network.dial_count() <= dial_count + 1);
     let body = vec![0; RPC_BODY_BYTES_MAX + 1].into();
-    let large = RpcCall { body, ..call("") };
-    let answer = network.client.call(address(1), large).await;
-    assert!(matches!(answer, Err(RpcError::Refused(_))), "{answer:?}");
+    let large = RpcCall { body, ..test_call("") };
+    let response = network.client.call(server_address(1), large).await;
+    assert!(matches!(response, Err(RpcError::Refused(_))), "{response:?}");
 }
 
 /// Ways around the world, and some that are worse.
 #[tokio::test(start_paused = true)]
-async fn an_agent_that_is_far_away_is_reached() {
+async fn high_latency_server_is_reached() {
     for ms in [350, 700, 3_000] {
-        let network = Network::default();
-        let agent = network.agent(1);
-        network.memory.delay(Duration::from_millis(ms));
-        let call = || RpcCall { connect_timeout: Duration::from_millis(500), ..call("echo") };
-        let begun = Instant::now();
+        let network = RpcTestNetwork::default();
+        let server = network.start_server(1);
+        network.dialer.set_dial_delay(Duration::from_millis(ms));
+        let call = || RpcCall { connect_timeout: Duration::from_millis(500), ..test_call("echo") };
+        let started = Instant::now();
         // Callers come and go while the connection opens.
-        while network.client.call(agent.address, call()).await.is_err() {
+        while network.client.call(server.address, call()).await.is_err() {
             sleep(Duration::from_millis(50)).await;
         }
-        let took = begun.elapsed().as_millis();
+        let took = started.elapsed().as_millis();
         assert!((u128::from(ms)..=u128::from(ms) + 600).contains(&took), "{took} ms for {ms} ms");
-        assert!(network.dialled() < 50);
+        assert!(network.dial_count() < 50);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_that_breaks_costs_only_the_calls_that_it_had() {
-    let network = Network::default();
-    let agent = network.agent(1);
-    let waits = agent.ask("wait 60000");
+async fn disconnect_fails_only_sent_calls() {
+    let network = RpcTestNetwork::default();
+    let server = network.start_server(1);
+    let waits = server.request("wait 60000");
     let breaks = async {
-        agent.begun_with("wait 60000").await;
+        server.wait_until_started("wait 60000").await;
         network.cut(1);
-        let queued = agent.ask("echo");
-        let mended = async {
+        let queued = server.request("echo");
+        let healed = async {
             sleep(Duration::from_secs(1)).await;
-            network.mend(1);
+            network.heal(1);
         };
-        tokio::join!(queued, mended).0
+        tokio::join!(queued, healed).0
     };
-    let (lost, kept) = tokio::join!(waits, breaks);
+    let (lost, retried) = tokio::join!(waits, breaks);
     assert_eq!(lost, "no answer from 10.0.0.1:8300: unexpected end of file");
-    assert_eq!(kept, "echo");
+    assert_eq!(retried, "echo");
     // Each side tells of the other.
-    assert_eq!(network.lost(), [agent.address, network.own]);
+    assert_eq!(network.take_disconnects(), [server.address, network.client_addr]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_agent_that_stops_answering_is_noticed_and_one_that_works_is_not() {
-    let network = Network::default();
-    let agent = network.agent(1);
-    let begun = Instant::now();
-    assert_eq!(agent.ask("wait 25000").await, "wait 25000");
-    assert_eq!(begun.elapsed(), Duration::from_secs(25));
-    assert_eq!(network.lost(), []);
-    let begun = Instant::now();
+async fn frozen_server_is_detected_but_slow_call_is_not() {
+    let network = RpcTestNetwork::default();
+    let server = network.start_server(1);
+    let started = Instant::now();
+    assert_eq!(server.request("wait 25000").await, "wait 25000");
+    assert_eq!(started.elapsed(), Duration::from_secs(25));
+    assert_eq!(network.take_disconnects(), []);
+    let started = Instant::now();
     network.freeze(1);
-    let answer = agent.ask("echo").await;
-    assert_eq!(answer, "no answer from 10.0.0.1:8300: it stopped answering");
-    let waited = begun.elapsed();
+    let response = server.request("echo").await;
+    assert_eq!(response, "no answer from 10.0.0.1:8300: it stopped answering");
+    let waited = started.elapsed();
     assert!((1_900..2_600).contains(&waited.as_millis()), "{waited:?}");
-    assert_eq!(network.lost(), [agent.address]);
+    assert_eq!(network.take_disconnects(), [server.address]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_without_room_wait_and_delay_only_their_own_connection() {
-    let network = Network::default();
-    let agent = network.agent(1);
+async fn backpressure_delays_only_its_own_connection() {
+    let network = RpcTestNetwork::default();
+    let server = network.start_server(1);
     // Two at a time have room.
     let body = format!("wait 1000{}", " ".repeat(RPC_CONNECTION_BYTES_MAX / 5 * 2));
-    let begun = Instant::now();
-    let large = join_all((0..4).map(|_| agent.ask(&body)));
+    let started = Instant::now();
+    let large = join_all((0..4).map(|_| server.request(&body)));
     let small = async {
         sleep(Duration::from_millis(500)).await;
-        let heartbeat = RpcCall { method: RpcMethod::Heartbeat, ..call("echo") };
-        assert_eq!(text(network.client.call(agent.address, heartbeat).await), "echo");
-        begun.elapsed()
+        let heartbeat = RpcCall { method: RpcMethod::Heartbeat, ..test_call("echo") };
+        assert_eq!(format_response(network.client.call(server.address, heartbeat).await), "echo");
+        started.elapsed()
     };
-    let (answers, small) = tokio::join!(large, small);
-    assert!(answers.iter().all(|answer| *answer == body));
+    let (responses, small) = tokio::join!(large, small);
+    assert!(responses.iter().all(|response| *response == body));
     assert_eq!(small, Duration::from_millis(500));
-    assert_eq!(begun.elapsed(), Duration::from_secs(2));
+    assert_eq!(started.elapsed(), Duration::from_secs(2));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_lets_calls_finish_and_refuses_new_ones() {
-    let network = Network::default();
-    let agent = network.agent(1);
-    let waits = agent.ask("wait 1000");
+async fn shutdown_drains_calls_and_refuses_new_ones() {
+    let network = RpcTestNetwork::default();
+    let server = network.start_server(1);
+    let waits = server.request("wait 1000");
     let stops = async {
-        agent.begun_with("wait 1000").await;
-        tokio::join!(agent.stop(), agent.ask("echo")).1
+        server.wait_until_started("wait 1000").await;
+        tokio::join!(server.stop(), server.request("echo")).1
     };
     let (finished, refused) = tokio::join!(waits, stops);
     assert_eq!(finished, "wait 1000");
@@ -229,26 +243,26 @@ async fn a_stop_lets_calls_finish_and_refuses_new_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ten_thousand_calls_at_once_are_all_answered() {
-    let network = Network::default();
-    let agent = network.agent(1);
-    agent.ask("echo").await;
+async fn ten_thousand_concurrent_calls_succeed() {
+    let network = RpcTestNetwork::default();
+    let server = network.start_server(1);
+    server.request("echo").await;
     let bodies: Vec<_> = (0..10_000).map(|number| format!("echo {number}")).collect();
-    let answers = join_all(bodies.iter().map(|body| agent.ask(body))).await;
-    assert_eq!(answers, bodies);
+    let responses = join_all(bodies.iter().map(|body| server.request(body))).await;
+    assert_eq!(responses, bodies);
 }
 
 #[test]
-fn a_call_makes_few_allocations() {
+fn call_makes_few_allocations() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-    let network = runtime.block_on(async { Network::default() });
-    let agent: Agent = runtime.block_on(async { network.agent(1) });
+    let network = runtime.block_on(async { RpcTestNetwork::default() });
+    let server: TestRpcServer = runtime.block_on(async { network.start_server(1) });
     let calls = |count| {
-        let calls = (0..count).map(|_| network.client.call(agent.address, call("fixed")));
+        let calls = (0..count).map(|_| network.client.call(server.address, test_call("fixed")));
         assert!(runtime.block_on(join_all(calls)).iter().all(Result::is_ok));
     };
     // Buffers and tables grow once.
     calls(1_000);
-    let made = allocation_counter::measure(|| calls(1_000)).count_total;
-    assert!(made < 10 * 1_000, "{made}");
+    let allocations = allocation_counter::measure(|| calls(1_000)).count_total;
+    assert!(allocations < 10 * 1_000, "{allocations}");
 }

@@ -13,8 +13,8 @@ use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::tls::AgentTls;
 use lictor_cluster::leader::alive_servers;
-use lictor_cluster::remote::{FollowFault, ResolveRequest, ServerRoute};
-use lictor_cluster::rpc::Tcp;
+use lictor_cluster::remote::{RemoteQueryError, ResolveRequest, ServerRoute};
+use lictor_cluster::rpc::TcpDialer;
 use lictor_config::{Config, JoinSettings};
 use lictor_state::cluster::{RpcError, RpcTransport};
 use tokio::time::MissedTickBehavior;
@@ -83,7 +83,7 @@ impl KnownDatacenters {
         body: Bytes,
     ) -> Option<Result<Bytes, RpcError>> {
         let route = self.route_to_primary()?;
-        Some(route.follow_abroad(&*self.0.transport, body).await)
+        Some(route.forward_subscription(&*self.0.transport, body).await)
     }
 
     /// The way to the primary datacenter, if that is another one.
@@ -114,16 +114,16 @@ impl KnownDatacenters {
     /// Has a server of another datacenter answer a DNS query.
     ///
     /// # Errors
-    /// [`FollowFault`], where none does in time.
+    /// [`RemoteQueryError`], where none does in time.
     pub(in crate::server) async fn resolve(
         &self,
         folded: &str,
         request: &ResolveRequest,
         patience: Duration,
-    ) -> Result<Bytes, FollowFault> {
+    ) -> Result<Bytes, RemoteQueryError> {
         let place = self.0.places.load().iter().find(|place| place.is(folded)).cloned();
         let route = place.map(|place| place.route).filter(|route| route.current().is_some());
-        let none = || FollowFault::Unreachable(format!("no server of `{folded}` is alive"));
+        let none = || RemoteQueryError::Unreachable(format!("no server of `{folded}` is alive"));
         let route = route.ok_or_else(none)?;
         route.resolve(&*self.0.transport, request, patience).await
     }
@@ -187,7 +187,7 @@ impl KnownDatacenters {
         let DatacentersInner { tls, bind_addr, hold, stop, primary, .. } = &*self.0;
         let known = primary.as_ref().filter(|(name, _)| name == datacenter);
         let route = known.map_or_else(new_route, |(_, route)| route.clone());
-        let dial = Tcp { tls: tls.clone(), bound: Some(*bind_addr) };
+        let dial = TcpDialer { tls: tls.clone(), bind_addr: Some(*bind_addr) };
         let relay = ServerRelay::new(dial, route.clone(), *hold, stop.clone());
         (route, Arc::new(relay))
     }

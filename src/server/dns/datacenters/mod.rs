@@ -6,7 +6,7 @@ use std::time::Duration;
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::prepared_query::PreparedQuery;
-use lictor_cluster::remote::{FollowFault, Visit};
+use lictor_cluster::remote::{CrossDcQuery, RemoteQueryError};
 use lictor_dns::forward::ServerQuery;
 use lictor_dns::responder::upstream::{UpstreamError, UpstreamQuery, UpstreamResult};
 
@@ -20,7 +20,7 @@ pub(super) async fn ask(
     question: &UpstreamQuery,
     caller: &ForwardedCaller,
 ) -> UpstreamResult {
-    let visit = Visit { wants_wan: caller.wants_wan, query: None };
+    let visit = CrossDcQuery { wants_wan: caller.wants_wan, query: None };
     let said = resolve(datacenters, (folded, OTHERS_TIMEOUT), question, caller, visit);
     said.await.unwrap_or_else(|fault| {
         tracing::debug!(name = %question.name, error = %fault, "another datacenter does not answer a DNS question");
@@ -40,7 +40,7 @@ pub(super) async fn fail_over(
     // One that is silent must not use up the time of the next.
     let patience = OTHERS_TIMEOUT / u32::try_from(candidates.len()).unwrap_or(u32::MAX).max(1);
     for datacenter in candidates {
-        let visit = Visit { wants_wan: caller.wants_wan, query: Some(query.clone()) };
+        let visit = CrossDcQuery { wants_wan: caller.wants_wan, query: Some(query.clone()) };
         let said = resolve(datacenters, (datacenter.folded(), patience), question, caller, visit);
         let said = said.await;
         match said {
@@ -62,8 +62,8 @@ async fn resolve(
     (folded, patience): (&str, Duration),
     question: &UpstreamQuery,
     caller: &ForwardedCaller,
-    visit: Visit,
-) -> Result<UpstreamResult, FollowFault> {
+    visit: CrossDcQuery,
+) -> Result<UpstreamResult, RemoteQueryError> {
     let Ok(query) = ServerQuery::new(question) else {
         return Ok(UpstreamResult::Failed(UpstreamError::Useless));
     };

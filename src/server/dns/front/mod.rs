@@ -180,7 +180,7 @@ impl Front {
         body: &[u8],
     ) -> Result<Bytes, RpcError> {
         let refused = || RpcError::Refused("such a query is not answered".to_owned());
-        let request = ResolveRequest::read(body)?;
+        let request = ResolveRequest::from_body(body)?;
         let (query, nonce) = (request.query.clone(), request.nonce);
         self.token.look_up().await;
         let caller = Caller::of_request(request, self.token.tokens()).await;

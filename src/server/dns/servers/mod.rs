@@ -12,7 +12,7 @@ use hickory_proto::rr::Record;
 use lictor_base::model::dns_config::STALE_AGE_MIN;
 use lictor_base::model::limits::{FIRST_EXCERPT_TIMEOUT, SERVER_ANSWER_CACHE_BYTES_MAX};
 use lictor_base::model::number::Revision;
-use lictor_cluster::remote::{Followed, HeldCatalog, ResolveRequest, encode};
+use lictor_cluster::remote::{CatalogCache, ResolveRequest, SubscribeOutcome, encode_message};
 use lictor_dns::forward::ServerQuery;
 use lictor_dns::responder::upstream::{
     ExcerptMiss, UpstreamAnswer, UpstreamError, UpstreamQuery, UpstreamResult,
@@ -26,7 +26,7 @@ use crate::server::dns::caller::ForwardedCaller;
 
 /// The servers, as DNS asks them.
 pub(in crate::server::dns) struct DnsServers {
-    pub(in crate::server::dns) held: HeldCatalog,
+    pub(in crate::server::dns) held: CatalogCache,
     /// The last reply to each question that a server answered, for times without servers.
     kept: Cache<UpstreamQuery, KeptReply, ReplyWeight>,
 }
@@ -43,7 +43,7 @@ struct KeptReply {
 struct ReplyWeight;
 
 impl DnsServers {
-    pub(in crate::server::dns) fn new(held: HeldCatalog) -> Self {
+    pub(in crate::server::dns) fn new(held: CatalogCache) -> Self {
         let usual = SERVER_ANSWER_CACHE_BYTES_MAX / REPLY_BYTES_USUAL;
         let weight = u64::try_from(SERVER_ANSWER_CACHE_BYTES_MAX).unwrap_or(u64::MAX);
         Self { held, kept: Cache::with_weighter(usual, weight, ReplyWeight) }
@@ -56,10 +56,10 @@ impl DnsServers {
 
     /// Has a part of the catalog held; says why, where it is not.
     pub(in crate::server::dns) async fn follow(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
-        match self.held.follow(key).await {
-            Ok(Followed::Held) => None,
-            Ok(Followed::Absent) => Some(ExcerptMiss::NotFound),
-            Ok(Followed::TooLarge) => Some(ExcerptMiss::TooLarge),
+        match self.held.subscribe(key).await {
+            Ok(SubscribeOutcome::Cached) => None,
+            Ok(SubscribeOutcome::Absent) => Some(ExcerptMiss::NotFound),
+            Ok(SubscribeOutcome::TooLarge) => Some(ExcerptMiss::TooLarge),
             Err(fault) => {
                 tracing::debug!(?key, error = %fault, "a DNS question cannot be answered");
                 Some(ExcerptMiss::Failed)
@@ -102,7 +102,7 @@ impl DnsServers {
             return UpstreamResult::Failed(UpstreamError::Useless);
         };
         let request = caller.request(query.bytes(), None);
-        let rights_hash = FixedState::default().hash_one(encode(&caller.rights));
+        let rights_hash = FixedState::default().hash_one(encode_message(&caller.rights));
         let kept = || self.kept.get(ask).filter(|kept| kept.rights_hash == rights_hash);
         // While all servers are gone, there is no point in waiting for them with an answer at hand.
         let is_lost = STALE_AGE_MIN <= self.held.age() && kept().is_some();

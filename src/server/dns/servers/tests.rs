@@ -14,7 +14,9 @@ use lictor_base::model::limits::EXCERPT_INSTANCES_MAX;
 use lictor_base::model::name::{Datacenter, NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
-use lictor_cluster::remote::{Audience, HeldCatalog, HeldOptions, ServerRoute, answer_follower};
+use lictor_cluster::remote::{
+    CatalogCache, CatalogCacheOptions, ServerRoute, SubscriberKind, handle_subscription,
+};
 use lictor_dns::forward::Forwarder;
 use lictor_dns::responder::{
     self, DnsTransport, IncomingQuery, QueryDisposition, QueryOptions, text,
@@ -102,7 +104,7 @@ impl Calls for Network {
         let answer = async move {
             match call.method {
                 RpcMethod::Subscribe => {
-                    answer_follower(&server.reader, Audience::Datacenter, &call.body, || {
+                    handle_subscription(&server.reader, SubscriberKind::LocalDc, &call.body, || {
                         Duration::ZERO
                     })
                     .await
@@ -142,8 +144,13 @@ impl Agent {
             ExcerptKey::Node(NodeName::new("own").unwrap()),
             ExcerptKey::Service(ServiceName::new("consul").unwrap()),
         ];
-        let options = HeldOptions { always, file: None, method: RpcMethod::Subscribe, now: Now(0) };
-        let held = HeldCatalog::new(Arc::new(Network(Arc::clone(server))), route, options);
+        let options = CatalogCacheOptions {
+            pinned: always,
+            file: None,
+            method: RpcMethod::Subscribe,
+            now: Now(0),
+        };
+        let held = CatalogCache::new(Arc::new(Network(Arc::clone(server))), route, options);
         let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
         tasks.spawn(held.clone().run(stop.clone()));
         let front = front(DnsCatalog::Held(held), config);

@@ -1,0 +1,399 @@
+//! Sockets and time → calls of [`Membership`]; what it wants done → datagrams, streams and lines of the log.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use lictor_base::model::limits::{GOSSIP_DATAGRAM_BYTES_MAX, GOSSIP_STREAM_TIMEOUT};
+use lictor_base::model::member::Member;
+use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::supervise::{self, in_current_process};
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::gossip::GossipError;
+use crate::gossip::clock::GossipClock;
+use crate::gossip::coordinates::{CoordinateTracker, PoolCoordinates};
+use crate::gossip::fallback::FallbackStreams;
+use crate::gossip::identity::MemberIdentity;
+use crate::gossip::inbound::FrameResponse;
+use crate::gossip::keyring::Keyring;
+use crate::gossip::log::GossipLogger;
+use crate::gossip::member_file::MemberFileWriter;
+use crate::gossip::membership::{ExchangeOutcome, ExchangePurpose, GossipAction, Membership};
+use crate::gossip::pool::is_source_allowed;
+use crate::gossip::sockets::{DatagramSocket, StreamDialer};
+use crate::gossip::stream::{self, ExchangeError, StateMessage};
+use crate::gossip::wire::{
+    DatagramError, MemberFilter, MemberRecord, StreamFrame, WireFormatError, WireUserEvent,
+};
+
+/// What others want of the pool's task.
+pub(in crate::gossip) enum PoolRequest {
+    Join {
+        address: SocketAddr,
+        reply: JoinReplySender,
+    },
+    SetTags(BTreeMap<String, String>),
+    ForceLeave {
+        name: NodeName,
+        is_pruned: bool,
+        reply: oneshot::Sender<Result<(), GossipError>>,
+    },
+    Probe(NodeName),
+    /// Answered with the Lamport time of the event.
+    FireEvent {
+        event: WireUserEvent,
+        reply: oneshot::Sender<Result<u64, GossipError>>,
+    },
+    /// Answered when the agent has left.
+    Leave(oneshot::Sender<()>),
+    /// Another agent told a part of its state over a stream.
+    HandleFrame {
+        frame: StreamFrame,
+        source: IpAddr,
+        reply: oneshot::Sender<FrameResponse>,
+    },
+    /// Somebody sent over a stream what cannot be understood.
+    LogRejected {
+        source: IpAddr,
+        reason: String,
+    },
+}
+
+/// Takes the name of the agent that answered.
+pub(in crate::gossip) type JoinReplySender = oneshot::Sender<Result<NodeName, GossipError>>;
+
+/// The task that owns the pool's state.
+pub(in crate::gossip) struct PoolDriver {
+    pub(in crate::gossip) membership: Membership,
+    pub(in crate::gossip) datacenter: Datacenter,
+    /// The networks that other agents may speak from.
+    pub(in crate::gossip) allowed: Arc<[IpNet]>,
+    pub(in crate::gossip) clock: GossipClock,
+    pub(in crate::gossip) socket: Box<dyn DatagramSocket>,
+    pub(in crate::gossip) keyring: Keyring,
+    pub(in crate::gossip) requests: mpsc::Receiver<PoolRequest>,
+    pub(in crate::gossip) members: watch::Sender<Arc<Vec<Member>>>,
+    /// User events of other agents.
+    pub(in crate::gossip) events: mpsc::Sender<WireUserEvent>,
+    /// Nothing where this agent tells nobody where it is.
+    pub(in crate::gossip) coordinate_tracker: Option<CoordinateTracker>,
+    pub(in crate::gossip) coordinates: watch::Sender<PoolCoordinates>,
+    pub(in crate::gossip) exchanges: StateExchanges,
+    pub(in crate::gossip) fallback: FallbackStreams,
+    pub(in crate::gossip) log: GossipLogger,
+    pub(in crate::gossip) file: Option<MemberFileWriter>,
+}
+
+/// Exchanges of states that are under way.
+pub(in crate::gossip) struct StateExchanges {
+    running: JoinSet<FinishedExchange>,
+    dialer: Arc<dyn StreamDialer>,
+    /// Lets so many run at one time.
+    permits: Arc<Semaphore>,
+    /// Joins that wait until it is known whether this agent may take part.
+    pub(in crate::gossip) deferred_joins: Vec<(SocketAddr, JoinReplySender)>,
+}
+
+/// How an exchange ended.
+struct FinishedExchange {
+    to: SocketAddr,
+    origin: ExchangeOrigin,
+    result: Result<(MemberIdentity, Vec<MemberRecord>), ExchangeError>,
+}
+
+/// Who wanted an exchange.
+pub(in crate::gossip) enum ExchangeOrigin {
+    Membership(ExchangePurpose),
+    /// `is_last` says whether the other one then knows this agent.
+    Join {
+        reply: JoinReplySender,
+        is_last: bool,
+    },
+}
+
+impl StateExchanges {
+    pub(in crate::gossip) fn new(dialer: Arc<dyn StreamDialer>) -> Self {
+        let permits = Arc::new(Semaphore::new(EXCHANGES_MAX));
+        Self { running: JoinSet::new(), dialer, permits, deferred_joins: Vec::new() }
+    }
+
+    pub(in crate::gossip) fn start(
+        &mut self,
+        to: SocketAddr,
+        message: StateMessage,
+        origin: ExchangeOrigin,
+        keyring: &Keyring,
+    ) {
+        let (permits, dialer) = (Arc::clone(&self.permits), Arc::clone(&self.dialer));
+        let keyring = keyring.clone();
+        let time_limit = match origin {
+            ExchangeOrigin::Membership(
+                ExchangePurpose::LivenessCheck(_) | ExchangePurpose::DeathInquiry,
+            ) => CHECK_TIMEOUT,
+            ExchangeOrigin::Membership(ExchangePurpose::Rival(_) | ExchangePurpose::Witness) => {
+                RIVAL_TIMEOUT
+            }
+            ExchangeOrigin::Membership(ExchangePurpose::Sync) | ExchangeOrigin::Join { .. } => {
+                GOSSIP_STREAM_TIMEOUT
+            }
+        };
+        self.running.spawn(in_current_process(async move {
+            // Nobody closes it.
+            let _permit = permits.acquire().await;
+            let exchange = stream::exchange_state(to, message, time_limit, &*dialer, &keyring);
+            let result = supervise::catch_panic_async(exchange).await;
+            let result = result.unwrap_or(Err(ExchangeError::TimedOut));
+            FinishedExchange { to, origin, result }
+        }));
+    }
+}
+
+impl PoolDriver {
+    /// Runs until `stop`, or until the agent has left.
+    pub(in crate::gossip) async fn run(&mut self, stop: &CancellationToken) {
+        let mut buffer = [0; GOSSIP_DATAGRAM_BYTES_MAX + 1];
+        loop {
+            self.execute_actions();
+            self.resume_joins();
+            tokio::select! {
+                // Datagrams go last, since anybody can send any number of them.
+                biased;
+                () = stop.cancelled() => return,
+                () = self.clock.wait_until(self.membership.next_deadline()) => {
+                    // What has arrived counts before silence does.
+                    self.receive_batch(&mut buffer, DATAGRAMS_BEFORE_TICK_MAX);
+                    self.membership.tick(self.clock.now());
+                }
+                Some(Ok(finished)) = self.exchanges.running.join_next() => self.finish_exchange(finished),
+                Some(Ok((to, reply))) = self.fallback.running.join_next() => {
+                    self.membership.finish_tcp_send(to, reply, self.clock.now());
+                }
+                request = self.requests.recv() => match request {
+                    Some(PoolRequest::Leave(answer)) => {
+                        self.leave(stop).await;
+                        self.flush_member_file().await;
+                        let _ = answer.send(());
+                        return;
+                    }
+                    Some(request) => self.handle_request(request),
+                    None => return,
+                },
+                // Several at once: where many agents join, each datagram has news, and the list of members is made anew
+                // after each step.
+                () = wait_readable(&*self.socket) => self.receive_batch(&mut buffer, DATAGRAM_BATCH_MAX),
+            }
+        }
+    }
+
+    /// Takes datagrams that have arrived, up to so many.
+    fn receive_batch(&mut self, buffer: &mut [u8], count_max: usize) {
+        for _ in 0..count_max {
+            // What befell a datagram that was sent says nothing about the next one.
+            let Ok((length, source)) = self.socket.try_receive(buffer) else { return };
+            self.handle_datagram(buffer.get(..length).unwrap_or_default(), source);
+        }
+    }
+
+    fn handle_datagram(&mut self, datagram: &[u8], source: SocketAddr) {
+        if !is_source_allowed(&self.allowed, source.ip()) {
+            return;
+        }
+        let datagram = match self.keyring.decrypt_datagram(datagram) {
+            Ok(datagram) => datagram,
+            Err(error) => return self.log.log_rejected(source.ip(), &error, self.clock.now()),
+        };
+        if let Some(tracker) = &mut self.coordinate_tracker
+            && tracker.on_receive(&datagram, self.clock.elapsed())
+        {
+            self.coordinates.send_replace(tracker.coordinates());
+        }
+        // An empty one only asks whether the port is open.
+        if !datagram.is_empty()
+            && let Err(error) = self.membership.receive(&datagram, self.clock.now())
+        {
+            match error {
+                // While agents are brought up to date, or encryption is introduced, many of them come.
+                DatagramError::Version(WireFormatError::UnsupportedVersion(_)) => {
+                    tracing::debug!(%source, reason = %error, "ignored a datagram");
+                }
+                error => self.log.log_rejected(source.ip(), &error, self.clock.now()),
+            }
+        }
+    }
+
+    /// Does what the membership wants done, and shows the members if they changed.
+    fn execute_actions(&mut self) {
+        // First, so that whoever hears from this agent finds the same in its list.
+        if let Some(members) = self.membership.take_members() {
+            GossipLogger::log_status_changes(&self.members.borrow(), &members);
+            if let Some(tracker) = &mut self.coordinate_tracker {
+                tracker.retain_members(&members);
+            }
+            self.members.send_replace(Arc::new(members));
+        }
+        for action in self.membership.take_actions() {
+            match action {
+                GossipAction::Send { to, mut datagram } => {
+                    if let Some(tracker) = &mut self.coordinate_tracker {
+                        tracker.on_send(to, &mut datagram, self.clock.elapsed());
+                    }
+                    self.socket.send(&self.keyring.encrypt_datagram(datagram), to);
+                }
+                GossipAction::SendOverTcp { to, datagram } => self.send_over_tcp(to, datagram),
+                GossipAction::UdpBlocked(members) => self.report_blocked_udp(members),
+                GossipAction::Exchange { to, filter, records, purpose } => {
+                    let message = self.build_state_message(filter, records);
+                    self.exchanges.start(
+                        to,
+                        message,
+                        ExchangeOrigin::Membership(purpose),
+                        &self.keyring,
+                    );
+                }
+                GossipAction::DeliverEvent(event) => {
+                    if let Err(TrySendError::Full(_)) = self.events.try_send(event) {
+                        self.log.log_lost_events(self.clock.now());
+                    }
+                }
+                GossipAction::LogConflict(conflict) => {
+                    self.log.log_conflict(&conflict, self.clock.now())
+                }
+                GossipAction::SaveMembers(members) => {
+                    if let Some(file) = &mut self.file {
+                        file.write(members);
+                    }
+                }
+            }
+        }
+    }
+
+    pub(in crate::gossip) fn build_state_message(
+        &self,
+        filter: MemberFilter,
+        records: Vec<MemberRecord>,
+    ) -> StateMessage {
+        let sender = self.membership.identity().clone();
+        StateMessage { sender, datacenter: self.datacenter.clone(), filter, records }
+    }
+
+    fn finish_exchange(&mut self, finished: FinishedExchange) {
+        let FinishedExchange { to, origin, result } = finished;
+        let now = self.clock.now();
+        let result = match result {
+            Ok((sender, records)) => match self.membership.merge(records, now) {
+                Ok(()) => Ok(sender.name),
+                Err(error) => Err(ExchangeError::Refused(error.to_string())),
+            },
+            Err(error) => Err(error),
+        };
+        match origin {
+            ExchangeOrigin::Membership(purpose) => {
+                let outcome = match &result {
+                    Ok(name) if purpose.is_wrong_responder(name) => ExchangeOutcome::Replaced,
+                    Ok(_) => ExchangeOutcome::Answered,
+                    Err(ExchangeError::Closed) => ExchangeOutcome::Refused,
+                    Err(ExchangeError::HalfClosed) => ExchangeOutcome::HalfClosed,
+                    Err(_) => ExchangeOutcome::Silent,
+                };
+                self.membership.finish_exchange(&purpose, outcome, now);
+            }
+            ExchangeOrigin::Join { reply, is_last } => {
+                let result = match result {
+                    Ok(_) if !is_last => return self.exchanges.deferred_joins.push((to, reply)),
+                    Ok(name) => Ok(name),
+                    Err(ExchangeError::Refused(reason)) => {
+                        Err(GossipError::Refused { address: to, reason })
+                    }
+                    Err(error) => {
+                        Err(GossipError::Unreachable { address: to, reason: error.to_string() })
+                    }
+                };
+                let _ = reply.send(result);
+            }
+        }
+    }
+
+    fn handle_request(&mut self, request: PoolRequest) {
+        let now = self.clock.now();
+        match request {
+            PoolRequest::Join { address, reply } => self.join(address, reply, false),
+            PoolRequest::SetTags(tags) => self.membership.set_tags(tags, now),
+            PoolRequest::ForceLeave { name, is_pruned, reply } => {
+                let _ = reply.send(self.membership.force_leave(&name, is_pruned, now));
+            }
+            PoolRequest::Probe(name) => self.membership.probe(&name, now),
+            PoolRequest::FireEvent { event, reply } => {
+                let _ = reply.send(self.membership.fire_event(event, now));
+            }
+            PoolRequest::HandleFrame { frame, source, reply } => {
+                let _ = reply.send(self.handle_frame(frame, source));
+            }
+            PoolRequest::LogRejected { source, reason } => {
+                self.log.log_rejected(source, &reason, now)
+            }
+            // `run` does that itself.
+            PoolRequest::Leave(_) => {}
+        }
+    }
+
+    /// Writes down what the next run has to know.
+    pub(in crate::gossip) async fn flush_member_file(&mut self) {
+        let (members, has_left) = (self.membership.members_to_save(), self.membership.has_left());
+        if let Some(file) = &mut self.file {
+            file.finish(members, has_left).await;
+        }
+    }
+
+    /// Says goodbye, and goes once others have heard it.
+    async fn leave(&mut self, stop: &CancellationToken) {
+        let now = self.clock.now();
+        self.membership.start_leave(now);
+        let deadline = now.after(LEAVE_TIMEOUT);
+        let mut buffer = [0; GOSSIP_DATAGRAM_BYTES_MAX + 1];
+        while !self.membership.is_leave_acknowledged() && self.clock.now() < deadline {
+            self.execute_actions();
+            let next = self.membership.next_deadline().map_or(deadline, |next| next.min(deadline));
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                () = self.clock.wait_until(Some(next)) => self.membership.tick(self.clock.now()),
+                Some(Ok((to, reply))) = self.fallback.running.join_next() => {
+                    self.membership.finish_tcp_send(to, reply, self.clock.now());
+                }
+                () = wait_readable(&*self.socket) => self.receive_batch(&mut buffer, DATAGRAM_BATCH_MAX),
+            }
+        }
+        self.membership.finish_leave(self.clock.now());
+        self.execute_actions();
+    }
+}
+
+/// Waits until a datagram has arrived.
+async fn wait_readable(socket: &dyn DatagramSocket) {
+    poll_fn(|context| socket.poll_readable(context)).await;
+}
+
+/// Exchanges that run at one time; others wait.
+const EXCHANGES_MAX: usize = 128;
+
+/// How long a member may take that is asked whether it is alive.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The same for one that has the name or node id of this agent, which may be far away.
+const RIVAL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a goodbye may take to spread.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Datagrams that are taken before others have their turn.
+const DATAGRAM_BATCH_MAX: usize = 64;
+
+/// Datagrams that are taken before a timer has its turn.
+const DATAGRAMS_BEFORE_TICK_MAX: usize = 1_024;

@@ -1,0 +1,191 @@
+//! Streams that other agents open → what they tell, and the answer.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use lictor_base::accept::{
+    ConnectionLimiter, ConnectionMetrics, PeerAddress, accept_until_stopped, lingering_close,
+};
+use lictor_base::model::limits::{
+    GOSSIP_STREAM_TIMEOUT, GOSSIP_STREAMS_MAX, GOSSIP_STREAMS_PER_ADDRESS_MAX,
+};
+use lictor_base::model::name::Datacenter;
+use lictor_base::supervise::in_current_process;
+use tokio::io::AsyncWriteExt as _;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use crate::gossip::driver::{PoolDriver, PoolRequest};
+use crate::gossip::keyring::Keyring;
+use crate::gossip::pool::is_source_allowed;
+use crate::gossip::sockets::{GossipStream, IncomingStreams};
+use crate::gossip::stream::{self, StateMessage};
+use crate::gossip::wire::{
+    self, ENCRYPTED_BYTE, FrameError, MemberFilter, StreamFrame, VERSION_BYTE, WireFormatError,
+};
+
+/// Serves streams until `stop`. One beyond the limits is closed at once: its agent comes again.
+pub(in crate::gossip) async fn serve_streams(
+    incoming: IncomingStreams,
+    allowed: Arc<[IpNet]>,
+    requests: mpsc::Sender<PoolRequest>,
+    keyring: Keyring,
+    stop: CancellationToken,
+) {
+    let limiter = Arc::new(ConnectionLimiter::new(
+        METRICS,
+        GOSSIP_STREAMS_MAX,
+        GOSSIP_STREAMS_PER_ADDRESS_MAX,
+    ));
+    let mut streams = JoinSet::new();
+    let on_accept = |streams: &mut JoinSet<()>, stream: GossipStream, source: SocketAddr| {
+        if !is_source_allowed(&allowed, source.ip()) {
+            return;
+        }
+        let Some(permit) = limiter.try_acquire(PeerAddress::Ip(source.ip())) else { return };
+        let (requests, keyring, stop) = (requests.clone(), keyring.clone(), stop.clone());
+        streams.spawn(in_current_process(async move {
+            handle_stream(stream, source, requests, &keyring, stop).await;
+            drop(permit);
+        }));
+    };
+    accept_until_stopped(&incoming, "gossip", &mut streams, &stop, on_accept).await;
+}
+
+async fn handle_stream(
+    mut stream: GossipStream,
+    source: SocketAddr,
+    requests: mpsc::Sender<PoolRequest>,
+    keyring: &Keyring,
+    stop: CancellationToken,
+) {
+    let processing = process_frames(&mut stream, source, &requests, keyring);
+    let timed = timeout(GOSSIP_STREAM_TIMEOUT, processing);
+    match timed.await {
+        Ok(Ok(()) | Err(FrameError::Io(_))) | Err(_) => {}
+        Ok(Err(FrameError::Version(WireFormatError::UnsupportedVersion(_)))) => {
+            // The other agent learns the version from it, and says to its user what is wrong.
+            let _ = stream.write_u8(VERSION_BYTE).await;
+            lingering_close(stream, LINGER_TIME, &stop).await;
+        }
+        Ok(Err(error)) => {
+            let (source, reason) = (source.ip(), error.to_string());
+            let _ = requests.send(PoolRequest::LogRejected { source, reason }).await;
+            // So it learns that it lacks the key.
+            let first = match error {
+                FrameError::Version(WireFormatError::MissingKey) => VERSION_BYTE,
+                FrameError::Version(WireFormatError::Unencrypted | WireFormatError::WrongKey) => {
+                    ENCRYPTED_BYTE
+                }
+                _ => return,
+            };
+            let _ = stream.write_all(&[first, 0, 0, 0, 0]).await;
+            lingering_close(stream, LINGER_TIME, &stop).await;
+        }
+    }
+}
+
+/// Merges each part as it comes, so that a large state takes no memory here, then answers.
+async fn process_frames(
+    stream: &mut GossipStream,
+    source: SocketAddr,
+    requests: &mpsc::Sender<PoolRequest>,
+    keyring: &Keyring,
+) -> Result<(), FrameError> {
+    loop {
+        let frame = wire::read_frame(stream, keyring).await?;
+        if let Some(operation) = &frame.keyring_operation {
+            let key_report = Some(keyring.execute(operation));
+            let reply =
+                StreamFrame { key_report, ..StreamFrame::new(frame.sender, frame.datacenter) };
+            return wire::write_frame(stream, &reply, keyring).await;
+        }
+        let (reply, response) = oneshot::channel();
+        let _ = requests.send(PoolRequest::HandleFrame { frame, source: source.ip(), reply }).await;
+        match response.await {
+            Ok(FrameResponse::Continue) => {}
+            Ok(FrameResponse::State(message)) => {
+                return stream::write_state(stream, message, keyring).await;
+            }
+            Ok(FrameResponse::Refused(frame) | FrameResponse::Datagrams(frame)) => {
+                return wire::write_frame(stream, &frame, keyring).await;
+            }
+            // The pool stops.
+            Err(_) => return Ok(()),
+        }
+    }
+}
+
+impl PoolDriver {
+    /// Merges a part of another agent's state.
+    pub(in crate::gossip) fn handle_frame(
+        &mut self,
+        frame: StreamFrame,
+        source: IpAddr,
+    ) -> FrameResponse {
+        if let Some(datagrams) = &frame.datagrams {
+            return FrameResponse::Datagrams(self.receive_over_tcp(
+                frame.sender.address,
+                datagrams,
+                source,
+            ));
+        }
+        let now = self.clock.now();
+        let reason = if frame.datacenter == self.datacenter {
+            let response = if frame.continues {
+                self.membership.merge_partial(frame.records, now).map(|()| FrameResponse::Continue)
+            } else {
+                let reply = self.membership.answer_exchange(
+                    &frame.sender,
+                    frame.records,
+                    &frame.filter,
+                    now,
+                );
+                reply.map(|records| {
+                    FrameResponse::State(self.build_state_message(MemberFilter::All, records))
+                })
+            };
+            match response {
+                Ok(response) => return response,
+                Err(error) => error.to_string(),
+            }
+        } else {
+            let (remote_pool, local_pool) =
+                (describe_pool(&frame.datacenter), describe_pool(&self.datacenter));
+            format!("it belongs to {local_pool}, and `{}` to {remote_pool}", frame.sender.name)
+        };
+        self.log.log_rejected(source, &reason, now);
+        let frame = StreamFrame::new(self.membership.identity().clone(), self.datacenter.clone());
+        FrameResponse::Refused(StreamFrame { refusal: Some(reason), ..frame })
+    }
+}
+
+fn describe_pool(datacenter: &Datacenter) -> String {
+    if *datacenter == Datacenter::all() {
+        "the pool of all datacenters (`join -wan`)".to_owned()
+    } else {
+        format!("datacenter `{datacenter}`")
+    }
+}
+
+/// What the pool says to a part of another agent's state.
+pub(in crate::gossip) enum FrameResponse {
+    /// More of it is to come.
+    Continue,
+    /// It was the last one; here is the answer.
+    State(StateMessage),
+    /// It does not count.
+    Refused(StreamFrame),
+    /// It carried a datagram of the TCP fallback; this is the response.
+    Datagrams(StreamFrame),
+}
+
+const METRICS: ConnectionMetrics =
+    ConnectionMetrics { connections: "lictor.gossip.streams", refused: "lictor.gossip.refused" };
+
+/// How long an agent of another version may take to read the answer.
+const LINGER_TIME: Duration = Duration::from_secs(1);

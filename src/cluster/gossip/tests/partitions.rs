@@ -1,0 +1,88 @@
+//! Links that are off for a while: seconds after they are back, everybody sees everybody alive.
+
+use std::time::Duration;
+
+use lictor_base::model::name::NodeName;
+
+use crate::gossip::tests::{converged_pool, observed_failures};
+
+/// Who is cut off from whom.
+#[derive(Clone, Copy, Debug)]
+enum Partition {
+    /// Everybody from everybody: the switch is off.
+    All,
+    One,
+    Halves,
+}
+
+impl Partition {
+    /// Agents with the same number still reach each other.
+    fn side(self, agent: usize) -> u8 {
+        let side = match self {
+            Self::All => agent,
+            Self::One => usize::from(agent == 1),
+            Self::Halves => agent % 2,
+        };
+        u8::try_from(side).unwrap()
+    }
+}
+
+/// How long a pool needs after its links were off for so long.
+fn time_to_heal(seed: u64, count: usize, partition: Partition, secs: u64) -> Duration {
+    let mut network = converged_pool(seed, count);
+    network.run_for(Duration::from_millis(seed * 371 % 5_000));
+    (0..count).for_each(|agent| network.agents[agent].side = partition.side(agent));
+    network.run_for(Duration::from_secs(secs));
+    (0..count).for_each(|agent| network.agents[agent].side = 0);
+    let restored_at = network.now;
+    while !network.is_converged() {
+        let time = network.now.since(restored_at);
+        assert!(
+            time < Duration::from_secs(60),
+            "{count} agents, {partition:?}, {secs} s, seed {seed}"
+        );
+        network.run_for(Duration::from_millis(50));
+    }
+    // Those that were not cut off from each other did not notice. What half of a pool said of the other one in the last
+    // moment of a short cut may still be under way.
+    let number = |name: &NodeName| name.as_str()[1..].parse().unwrap();
+    for (observer, member) in observed_failures(&network) {
+        let is_partitioned = partition.side(number(&observer)) != partition.side(number(&member));
+        assert!(
+            is_partitioned || secs < 10,
+            "{observer} missed {member}: {count} agents, {partition:?}, {secs} s, seed {seed}"
+        );
+    }
+    network.now.since(restored_at)
+}
+
+#[test]
+fn pool_heals_within_seconds_after_partition() {
+    for (count, secs, seeds) in
+        [(2, 5, 3), (2, 30, 2), (3, 5, 3), (3, 30, 2), (5, 5, 3), (5, 30, 2)]
+    {
+        for partition in [Partition::All, Partition::One, Partition::Halves] {
+            for seed in 0..seeds {
+                let time = time_to_heal(seed, count, partition, secs);
+                assert!(
+                    time <= Duration::from_secs(5),
+                    "{count} agents, {partition:?}, {secs} s, seed {seed}: {time:?}"
+                );
+            }
+        }
+    }
+}
+
+/// A suspicion lasts a little longer. Whoever comes back just before its end gets all of that time again.
+#[test]
+fn partition_under_three_seconds_fails_no_member() {
+    for seed in 0..20 {
+        let mut network = converged_pool(seed, 5);
+        network.run_for(Duration::from_millis(seed * 371));
+        (0..5).for_each(|agent| network.agents[agent].side = Partition::All.side(agent));
+        network.run_for(Duration::from_millis(2_800));
+        (0..5).for_each(|agent| network.agents[agent].side = 0);
+        network.run_for(Duration::from_secs(10));
+        assert_eq!(observed_failures(&network), [], "seed {seed}");
+    }
+}

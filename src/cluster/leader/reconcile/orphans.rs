@@ -1,0 +1,87 @@
+//! Nodes whose agents the gossip does not know → Commands that remove them, or that say until when they are awaited.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use lictor_base::model::check::awaiting_agent_output;
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::limits::RESTORED_NODE_GRACE;
+use lictor_base::model::member::Member;
+use lictor_base::model::name::NodeName;
+use lictor_base::model::time::Now;
+use lictor_state::catalog::command::{Deregistration, DeregistrationTarget};
+use lictor_state::catalog::state::{NodeEntry, TableRevisions};
+use lictor_state::catalog::{Command, View};
+
+use crate::leader::reconcile::{
+    CONSUL_SERVICE, deregister_node, has_matching_check, register_health_check, serf_health_check,
+};
+
+/// Takes nodes away that once had an agent whom the gossip knows no more: renamed, or failed for so long
+/// that it was given up. Nodes that somebody registered by hand never had `serfHealth`, and stay.
+///
+/// Nodes that came with a restored snapshot keep what they have for [`RESTORED_NODE_GRACE`] or as long as the restore
+/// said, so that their agents can join this cluster.
+///
+/// `known_for` is how long this server has been in the pool: after a restart it first has to find the others again.
+#[must_use]
+pub fn reap_orphaned_nodes(
+    view: &View,
+    members: &[Member],
+    time_in_pool: Duration,
+    now: Now,
+) -> Vec<Command> {
+    let mut commands = Vec::new();
+    if time_in_pool < POOL_REJOINED_AFTER {
+        return commands;
+    }
+    let member_names: BTreeSet<&NodeName> = members.iter().map(|member| &member.name).collect();
+    for entry in view.nodes() {
+        let had_agent = entry.checks.values().any(|check| check.is_serf_health());
+        if !had_agent || member_names.contains(&entry.node.name) {
+            continue;
+        }
+        match restore_grace_deadline(&view.tables(), entry).filter(|until| now < *until) {
+            Some(until) => mark_awaiting_agent(entry, until, &mut commands),
+            None if POOL_CONVERGED_AFTER <= time_in_pool => {
+                commands.push(deregister_node(&entry.node.name))
+            }
+            None => {}
+        }
+    }
+    commands
+}
+
+/// Until when a node is kept whose agent is not there; nothing for one that was registered since the last restore.
+fn restore_grace_deadline(tables: &TableRevisions, entry: &NodeEntry) -> Option<Now> {
+    let is_restored = entry.node.create_revision <= tables.restored;
+    is_restored
+        .then(|| tables.restored_at.after(tables.restored_grace.unwrap_or(RESTORED_NODE_GRACE)))
+}
+
+/// Has the catalog say that a node waits for its agent. It was no server of this cluster.
+fn mark_awaiting_agent(entry: &NodeEntry, until: Now, commands: &mut Vec<Command>) {
+    let name = &entry.node.name;
+    if let Some(service) =
+        entry.services.get(CONSUL_SERVICE).filter(|service| service.is_leader_managed())
+    {
+        let target = DeregistrationTarget::Service(service.id.clone());
+        commands.push(Command::Deregister(Deregistration { node: name.clone(), target }));
+    }
+    let health = entry.checks.values().find(|check| check.is_leader_managed());
+    let Some(status) = health.map(|check| check.status).filter(|it| *it != HealthStatus::Critical)
+    else {
+        return;
+    };
+    if let Ok(awaited) = serf_health_check(status, &awaiting_agent_output(until))
+        && !has_matching_check(entry, &awaited)
+    {
+        commands.push(register_health_check(name, awaited));
+    }
+}
+
+/// When a server has certainly found the pool again after its start.
+const POOL_REJOINED_AFTER: Duration = Duration::from_secs(10);
+
+/// When it certainly knows all members: agents whose connection was cut come back within a few minutes.
+pub(super) const POOL_CONVERGED_AFTER: Duration = Duration::from_secs(300);

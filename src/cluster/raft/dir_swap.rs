@@ -1,0 +1,108 @@
+//! A folder of a database → a new one in its place, whole or not at all.
+//!
+//! The new one is written beside it as `NAME.new`. Then the old one is renamed to `NAME.old` and the new one to `NAME`;
+//! a start that finds no `NAME` does the second renaming, and removes whatever else is left. The first one has no old
+//! one to replace.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use fs_err::{self as fs, File};
+
+/// Where a replacement for the folder `path` is written. What an earlier one left there is gone.
+pub(in crate::raft) fn prepare(path: &Path) -> io::Result<PathBuf> {
+    let new = sibling_path(path, "new");
+    remove_dir_if_exists(&new)?;
+    Ok(new)
+}
+
+/// Puts the replacement in place, durably. Nobody may have a file of either open, and all of the new one must be durable.
+pub(in crate::raft) fn commit(path: &Path) -> io::Result<()> {
+    let old = sibling_path(path, "old");
+    remove_dir_if_exists(&old)?;
+    if path.exists() {
+        fs::rename(path, &old)?;
+    }
+    fs::rename(sibling_path(path, "new"), path)?;
+    if let Some(parent) = path.parent() {
+        File::open(parent)?.sync_all()?;
+    }
+    remove_dir_if_exists(&old)
+}
+
+/// Completes or undoes a replacement that a crash interrupted. Call it before the folder is opened.
+pub(in crate::raft) fn recover(path: &Path) -> io::Result<()> {
+    let (new, old) = (sibling_path(path, "new"), sibling_path(path, "old"));
+    if !path.exists() && old.exists() {
+        fs::rename(if new.exists() { &new } else { &old }, path)?;
+    }
+    remove_dir_if_exists(&new)?;
+    remove_dir_if_exists(&old)
+}
+
+fn sibling_path(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(".");
+    name.push(suffix);
+    name.into()
+}
+
+fn remove_dir_if_exists(path: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What is in `state` after a start that finds these folders, and what is beside it.
+    #[track_caller]
+    fn check_recovery(found: &[&str], expected: &[(&str, &str)]) {
+        let dir = tempfile::tempdir().unwrap();
+        for name in found {
+            fs::create_dir(dir.path().join(name)).unwrap();
+            fs::write(dir.path().join(name).join("content"), name).unwrap();
+        }
+        recover(&dir.path().join("state")).unwrap();
+        let mut remaining: Vec<_> = fs::read_dir(dir.path())
+            .unwrap()
+            .map(|entry| entry.unwrap().path())
+            .map(|path| {
+                let name = path.file_name().unwrap().to_str().unwrap().to_owned();
+                (name, fs::read_to_string(path.join("content")).unwrap())
+            })
+            .collect();
+        remaining.sort();
+        let expected: Vec<_> =
+            expected.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect();
+        assert_eq!(remaining, expected, "{found:?}");
+    }
+
+    #[test]
+    fn interrupted_swap_recovers_one_complete_dir() {
+        check_recovery(&[], &[]);
+        check_recovery(&["state"], &[("state", "state")]);
+        check_recovery(&["state", "state.new"], &[("state", "state")]);
+        check_recovery(&["state.old", "state.new"], &[("state", "state.new")]);
+        check_recovery(&["state", "state.old"], &[("state", "state")]);
+        check_recovery(&["state.old"], &[("state", "state.old")]);
+        check_recovery(&["state.new"], &[]);
+    }
+
+    #[test]
+    fn swap_replaces_old_dir() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("state");
+        fs::create_dir(&path).unwrap();
+        fs::write(path.join("old"), "").unwrap();
+        let new = prepare(&path).unwrap();
+        fs::create_dir(&new).unwrap();
+        fs::write(new.join("new"), "").unwrap();
+        commit(&path).unwrap();
+        assert!(path.join("new").exists() && !path.join("old").exists());
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+    }
+}

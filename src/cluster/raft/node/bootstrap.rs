@@ -1,0 +1,270 @@
+//! Servers that wait for each other → one cluster, and never two.
+//!
+//! All servers that are to begin a cluster know each other by gossip. One of them founds it, after each of the others
+//! promised to take part. A server promises to one founder at a time, and to none once it belongs to
+//! a cluster. Where two sets of servers overlap, the founder with the lower number wins: a server that promised to the
+//! other one asks it to yield, and a founder yields until it has all promises.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use futures_util::future::try_join_all;
+use lictor_base::model::lock::lock;
+use lictor_state::cluster::{ProposeError, RaftPeer, RpcError, RpcMethod};
+use openraft::errors::{InitializeError, RaftError};
+use serde::{Deserialize, Serialize};
+
+use crate::raft::network::PeerNetwork;
+use crate::raft::node::consensus::Consensus;
+use crate::raft::node::rpc_handler::rejection;
+use crate::raft::types::PeerNode;
+
+/// Decides which cluster this server belongs to: it founds one, or joins that of the first server that calls.
+pub(super) struct ClusterBootstrapper {
+    local_node: PeerNode,
+    network: PeerNetwork,
+    state: Mutex<BootstrapPhase>,
+    /// Other clusters whose servers have called this one. Each is logged once.
+    foreign_clusters: Mutex<BTreeSet<u64>>,
+}
+
+/// What this server does towards a first cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+enum BootstrapPhase {
+    #[default]
+    Idle,
+    /// It waits for another server to found the cluster.
+    Promised { initiator: u64, address: SocketAddr },
+    /// It asks the others for their promises.
+    CollectingPromises,
+    /// It has them all.
+    Bootstrapped,
+    /// It belongs to this cluster.
+    Joined(u64),
+}
+
+/// What servers say to each other before there is a cluster.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum BootstrapMessage {
+    /// Take part in a cluster that the sender founds.
+    Promise {
+        /// Where the founder is asked whether it yields.
+        founder: SocketAddr,
+    },
+    /// Do not found a cluster with the sender.
+    Yield,
+}
+
+impl ClusterBootstrapper {
+    pub(super) fn new(local: PeerNode, network: PeerNetwork) -> Self {
+        Self {
+            local_node: local,
+            network,
+            state: Mutex::default(),
+            foreign_clusters: Mutex::default(),
+        }
+    }
+
+    /// Implements [`RaftNode::bootstrap`](super::RaftNode::bootstrap).
+    pub(super) async fn bootstrap(
+        &self,
+        consensus: &ArcSwap<Consensus>,
+        servers: Vec<RaftPeer>,
+    ) -> Result<(), ProposeError> {
+        let bootstrap_error =
+            |reason: String| ProposeError::Peers(format!("cannot found a cluster: {reason}"));
+        {
+            let mut phase = lock(&self.state);
+            if let BootstrapPhase::Promised { initiator, .. } = &*phase
+                && !servers.iter().any(|server| server.id == *initiator)
+            {
+                // The founder is gone.
+                *phase = BootstrapPhase::Idle;
+            }
+            let is_initiator =
+                servers.first().is_some_and(|server| server.id == self.network.local_id);
+            if !is_initiator || *phase != BootstrapPhase::Idle || self.is_member(consensus) {
+                return Ok(());
+            }
+            *phase = BootstrapPhase::CollectingPromises;
+        }
+        let others = servers.iter().filter(|server| server.id != self.network.local_id);
+        let requests = others.map(|server| async move {
+            let message = BootstrapMessage::Promise { founder: self.local_node.address };
+            let call = (RpcMethod::Bootstrap, PROMISE_TIMEOUT);
+            self.network.call::<_, ()>((server.id, server.address), call, message).await
+        });
+        let promised = try_join_all(requests).await;
+        {
+            let mut phase = lock(&self.state);
+            if *phase != BootstrapPhase::CollectingPromises {
+                return Err(bootstrap_error("another server founds one".to_owned()));
+            }
+            *phase =
+                if promised.is_ok() { BootstrapPhase::Bootstrapped } else { BootstrapPhase::Idle };
+        }
+        promised.map_err(|rejected| bootstrap_error(rejected.to_string()))?;
+        self.network
+            .cluster
+            .get_or_persist(self.network.local_id)
+            .await
+            .map_err(|cause| bootstrap_error(cause.to_string()))?;
+        let servers = servers.into_iter().map(|server| {
+            let RaftPeer { id, node, address, is_voter: _ } = server;
+            (id, PeerNode { name: node, address })
+        });
+        let members: BTreeMap<_, _> = servers.collect();
+        let raft = consensus.load().raft.clone();
+        match raft.initialize(members).await {
+            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+            Err(cause) => Err(bootstrap_error(cause.to_string())),
+        }
+    }
+
+    /// Whether this server belongs to a cluster.
+    fn is_member(&self, consensus: &ArcSwap<Consensus>) -> bool {
+        self.network.cluster.id().is_some() || consensus.load().log.last_log_id().is_some()
+    }
+
+    /// Answers another server that is about to found a cluster.
+    pub(super) async fn handle_message(
+        &self,
+        consensus: &ArcSwap<Consensus>,
+        initiator: u64,
+        message: BootstrapMessage,
+    ) -> Result<(), RpcError> {
+        let name = &self.local_node.name;
+        match message {
+            BootstrapMessage::Yield => {
+                let mut phase = lock(&self.state);
+                let cluster = self.network.cluster.id();
+                if *phase == BootstrapPhase::Bootstrapped || cluster == Some(self.network.local_id)
+                {
+                    return Err(rejection(format!("{name} has founded a cluster")));
+                }
+                if *phase == BootstrapPhase::CollectingPromises {
+                    *phase = BootstrapPhase::Idle;
+                }
+                Ok(())
+            }
+            BootstrapMessage::Promise { .. } if self.is_member(consensus) => {
+                Err(rejection(format!("{name} belongs to a cluster already")))
+            }
+            BootstrapMessage::Promise { founder: address } => {
+                self.transition_to(
+                    initiator,
+                    initiator,
+                    BootstrapPhase::Promised { initiator, address },
+                )
+                .await
+            }
+        }
+    }
+
+    /// Accepts a call from the server `from` of the cluster `theirs`, and joins that cluster if this server has none.
+    pub(super) async fn verify_cluster(
+        &self,
+        remote_cluster: u64,
+        from: u64,
+    ) -> Result<(), RpcError> {
+        let local = self.join(remote_cluster).await?;
+        if local != remote_cluster {
+            let name = &self.local_node.name;
+            if self.record_foreign_cluster(remote_cluster) {
+                tracing::warn!(
+                    own = local,
+                    theirs = remote_cluster,
+                    server = from,
+                    "refused a server of another cluster; it can join this one with an empty data dir"
+                );
+            }
+            return Err(rejection(format!(
+                "{name} belongs to cluster {local}, not to cluster {remote_cluster}"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns whether to log the call: once for each cluster, and only for the first few clusters.
+    fn record_foreign_cluster(&self, cluster: u64) -> bool {
+        let mut clusters = lock(&self.foreign_clusters);
+        clusters.len() < FOREIGN_CLUSTERS_MAX && clusters.insert(cluster)
+    }
+
+    /// Has this server belong to an existing cluster, durably, and returns the cluster that it belongs to.
+    async fn join(&self, cluster: u64) -> Result<u64, RpcError> {
+        let local = &self.network.cluster;
+        if let Some(local) = local.id() {
+            return Ok(local);
+        }
+        self.transition_to(cluster, 0, BootstrapPhase::Joined(cluster)).await?;
+        local.get_or_persist(cluster).await.map_err(rejection)
+    }
+
+    /// Goes over to `next`, where no founder of another cluster counts on this server. Of two founders the one with the
+    /// lower
+    /// `rank` wins.
+    async fn transition_to(
+        &self,
+        cluster: u64,
+        rank: u64,
+        next: BootstrapPhase,
+    ) -> Result<(), RpcError> {
+        let name = &self.local_node.name;
+        loop {
+            let (other, address) = {
+                let mut phase = lock(&self.state);
+                let (other, address) = match &*phase {
+                    BootstrapPhase::Promised { initiator, address } if *initiator != cluster => {
+                        (*initiator, *address)
+                    }
+                    BootstrapPhase::Joined(joined) if *joined != cluster => {
+                        return Err(rejection(format!("{name} belongs to cluster {joined}")));
+                    }
+                    BootstrapPhase::Bootstrapped => {
+                        return Err(rejection(format!("{name} has founded a cluster")));
+                    }
+                    BootstrapPhase::CollectingPromises if self.network.local_id < rank => {
+                        return Err(rejection(format!("{name} founds a cluster itself")));
+                    }
+                    BootstrapPhase::Idle
+                    | BootstrapPhase::Promised { .. }
+                    | BootstrapPhase::Joined(_)
+                    | BootstrapPhase::CollectingPromises => {
+                        *phase = next;
+                        return Ok(());
+                    }
+                };
+                if other < rank {
+                    let reason = format!("{name} waits for server {other} to found a cluster");
+                    return Err(rejection(reason));
+                }
+                (other, address)
+            };
+            let (call, message) = ((RpcMethod::Bootstrap, YIELD_TIMEOUT), BootstrapMessage::Yield);
+            let yielded = self.network.call::<_, ()>((other, address), call, message).await;
+            yielded.map_err(|bootstrap_error| {
+                let reason = "has promised to found a cluster with server";
+                rejection(format!(
+                    "{name} {reason} {other}, which does not yield: {bootstrap_error}"
+                ))
+            })?;
+            let mut phase = lock(&self.state);
+            if *phase == (BootstrapPhase::Promised { initiator: other, address }) {
+                *phase = BootstrapPhase::Idle;
+            }
+        }
+    }
+}
+
+/// How long another server may take to promise; it may be far away, and have to ask a third one.
+const PROMISE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// How long a founder may take to yield.
+const YIELD_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Limit on the number of other clusters that are logged.
+const FOREIGN_CLUSTERS_MAX: usize = 16;

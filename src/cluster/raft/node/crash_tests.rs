@@ -1,0 +1,127 @@
+//! Runs of the consensus that a panic or the disk ends.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures_util::FutureExt as _;
+use lictor_base::model::principal::Principal;
+use lictor_state::cluster::Proposer as _;
+
+use crate::raft::RaftNode;
+use crate::raft::node::tests::{
+    kv_set, start_node, start_with_failing_disk, start_with_write_hook, write_keys,
+};
+use crate::raft::store::to_io_error;
+
+/// Gives the task that applies entries something that panics there.
+async fn panic_in_state_machine(node: &RaftNode) {
+    let raft = node.consensus().raft.clone();
+    let result = raft.with_state_machine(|_| Box::pin(async { panic!("a bug of the machine") }));
+    assert!(result.await.is_err());
+}
+
+#[tokio::test]
+async fn core_panic_is_detected() {
+    let (node, reader) = start_node(None).await;
+    write_keys(&node, 0..3).await;
+    assert!(node.wait_for_fatal_error().now_or_never().is_none());
+    node.test_hooks().panic_in_core().await;
+    assert_eq!(node.wait_for_fatal_error().await, "panicked");
+    assert!(node.propose(&Principal::Agent, kv_set("a", "1")).await.is_err());
+    assert_eq!(reader.load().keys().count(), 3);
+    node.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn idle_state_machine_panic_is_detected() {
+    let (node, _reader) = start_node(None).await;
+    panic_in_state_machine(&node).await;
+    assert_eq!(node.wait_for_fatal_error().await, "the task that applies entries is gone");
+    node.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn reads_continue_after_disk_failure() {
+    let dir = tempfile::tempdir().unwrap();
+    let is_broken = Arc::new(AtomicBool::new(false));
+    let (node, reader) = start_with_failing_disk(dir.path(), &is_broken).await;
+    write_keys(&node, 0..3).await;
+    is_broken.store(true, Ordering::Release);
+    assert!(node.propose(&Principal::Agent, kv_set("a", "1")).await.is_err());
+    node.inner.terminated.cancelled().await;
+    assert!(node.wait_for_fatal_error().now_or_never().is_none());
+    assert_eq!(reader.load().keys().count(), 3);
+    node.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn consensus_restarts_when_space_is_freed() {
+    let dir = tempfile::tempdir().unwrap();
+    let is_full = Arc::new(AtomicBool::new(false));
+    let full = Arc::clone(&is_full);
+    let hook = move || {
+        let is_full = full.load(Ordering::Acquire);
+        if is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+    };
+    let (node, reader) = start_with_write_hook(dir.path(), hook).await;
+    write_keys(&node, 0..3).await;
+    is_full.store(true, Ordering::Release);
+    let message =
+        node.propose(&Principal::Agent, kv_set("lost", "x")).await.unwrap_err().to_string();
+    let expected = "no storage space; reads go on, writes as soon as there is room";
+    assert!(message.ends_with(expected), "{message}");
+    assert_eq!(reader.load().keys().count(), 3);
+    while node.propose(&Principal::Agent, kv_set("after", "1")).await.is_err() {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(reader.load().keys().count(), 4);
+    assert!(node.wait_for_fatal_error().now_or_never().is_none());
+    node.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn poisoned_database_is_reopened() {
+    let dir = tempfile::tempdir().unwrap();
+    let has_failed = Arc::new(AtomicBool::new(false));
+    let failed = Arc::clone(&has_failed);
+    let hook = move || {
+        let has_failed = failed.load(Ordering::Acquire);
+        if has_failed { Err(to_io_error(fjall::Error::Poisoned)) } else { Ok(()) }
+    };
+    let (node, reader) = start_with_write_hook(dir.path(), hook).await;
+    write_keys(&node, 0..3).await;
+    has_failed.store(true, Ordering::Release);
+    assert!(node.propose(&Principal::Agent, kv_set("lost", "x")).await.is_err());
+    while node.propose(&Principal::Agent, kv_set("after", "1")).await.is_err() {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(reader.load().keys().count(), 4);
+    node.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn persistent_consensus_restarts_after_panic() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, reader) = start_node(Some(dir.path())).await;
+    write_keys(&node, 0..3).await;
+    for round in 0..3 {
+        let started = tokio::time::Instant::now();
+        if round == 1 {
+            panic_in_state_machine(&node).await;
+        } else {
+            node.test_hooks().panic_in_core().await;
+        }
+        // Readers go on, and writers wait.
+        assert_eq!(reader.load().keys().count(), 3 + round);
+        let key = format!("after{round}");
+        while node.propose(&Principal::Agent, kv_set(&key, "1")).await.is_err() {}
+        assert!(started.elapsed() < std::time::Duration::from_secs(5), "{:?}", started.elapsed());
+        assert_eq!(reader.load().keys().count(), 4 + round);
+    }
+    assert!(node.wait_for_fatal_error().now_or_never().is_none());
+    node.shutdown().await.unwrap();
+    let (node, reader) = start_node(Some(dir.path())).await;
+    assert_eq!(reader.load().keys().count(), 6);
+    node.shutdown().await.unwrap();
+}

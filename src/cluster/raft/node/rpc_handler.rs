@@ -1,0 +1,219 @@
+//! Calls of other servers → answers of the consensus.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use bytes::Bytes;
+use lictor_state::cluster::{RpcError, RpcFuture, RpcHandler, RpcMethod};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+};
+use openraft::{Snapshot, SnapshotMeta};
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use crate::raft::network::message::{
+    AppendMessage, RaftEnvelope, SnapshotChunk, VoteReply, decode, encode,
+};
+use crate::raft::node::RaftNode;
+use crate::raft::node::leader_request::{BarrierRequest, RenewSessionRequest};
+use crate::raft::node::monitor::ReportRequest;
+use crate::raft::node::peers::PeerChangeRequest;
+use crate::raft::node::propose::CommandRequest;
+use crate::raft::stall::hang_message;
+use crate::raft::types::{Raft, TypeConfig};
+
+type OpenraftError = openraft::errors::RaftError<TypeConfig>;
+
+impl RpcHandler for RaftNode {
+    fn handle(&self, method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
+        Box::pin(async move {
+            let consensus = self.inner.consensus.load_full();
+            let raft = &consensus.raft;
+            match method {
+                // They would queue up in memory for as long as the disk hangs.
+                RpcMethod::Heartbeat | RpcMethod::Append | RpcMethod::InstallSnapshot
+                    if self.inner.health.stalls.is_hung() =>
+                {
+                    Err(rejection(hang_message()))
+                }
+                RpcMethod::PreVote => {
+                    let request = self.decode_request(&body).await?;
+                    self.handle_vote(request, async |request| raft.pre_vote(request).await).await
+                }
+                RpcMethod::Vote => {
+                    let request = self.decode_request(&body).await?;
+                    self.handle_vote(request, async |request| raft.vote(request).await).await
+                }
+                RpcMethod::Heartbeat => {
+                    let message: AppendMessage = self.decode_request(&body).await?;
+                    self.handle_append(message, |request| handle_heartbeat(raft, request)).await
+                }
+                RpcMethod::Append => {
+                    let message: AppendMessage = self.decode_request(&body).await?;
+                    let append =
+                        async |request| raft.append_entries(request).await.map_err(rejection);
+                    self.handle_append(message, append).await
+                }
+                RpcMethod::InstallSnapshot => {
+                    let message = self.decode_request(&body).await?;
+                    Ok(encode(&self.handle_snapshot_chunk(raft, message).await?))
+                }
+                RpcMethod::TransferLeadership => {
+                    let request = self.decode_request(&body).await?;
+                    Ok(encode(&raft.handle_transfer_leader(request).await.map_err(rejection)?))
+                }
+                RpcMethod::Bootstrap => {
+                    let RaftEnvelope { from, body, .. } = self.decode_envelope(&body)?;
+                    let (bootstrapper, current) = (&self.inner.bootstrapper, &self.inner.consensus);
+                    Ok(encode(&bootstrapper.handle_message(current, from, body).await?))
+                }
+                RpcMethod::Propose => self.handle_forwarded::<CommandRequest>(&body).await,
+                RpcMethod::RenewSession => {
+                    self.handle_forwarded::<RenewSessionRequest>(&body).await
+                }
+                RpcMethod::ChangePeers => self.handle_forwarded::<PeerChangeRequest>(&body).await,
+                RpcMethod::Barrier => self.handle_forwarded::<BarrierRequest>(&body).await,
+                RpcMethod::Progress => {
+                    let ReportRequest {} = self.decode_request(&body).await?;
+                    Ok(encode(&self.local_report()))
+                }
+                RpcMethod::ClientRequest
+                | RpcMethod::Subscribe
+                | RpcMethod::Resolve
+                | RpcMethod::SubscribePrimary
+                | RpcMethod::Recall
+                | RpcMethod::SubscribeCrossDc => {
+                    Err(rejection("the consensus does not answer agents that are no servers"))
+                }
+            }
+        })
+    }
+}
+
+impl RaftNode {
+    /// Reads a message that is for this server.
+    fn decode_envelope<T: DeserializeOwned>(
+        &self,
+        body: &[u8],
+    ) -> Result<RaftEnvelope<T>, RpcError> {
+        let envelope: RaftEnvelope<T> = decode(body).map_err(rejection)?;
+        let (name, id) = (&self.inner.local_node.name, self.inner.id);
+        if envelope.to != id {
+            let message = "has another data dir now, and is another server of Raft";
+            return Err(rejection(format!("{name} {message}: {id}, not {}", envelope.to)));
+        }
+        Ok(envelope)
+    }
+
+    /// Reads a message that is for this server and from its cluster.
+    pub(super) async fn decode_request<T: DeserializeOwned>(
+        &self,
+        body: &[u8],
+    ) -> Result<T, RpcError> {
+        let envelope = self.decode_envelope(body)?;
+        // A server that lost the file with its cluster learns it again from the leader.
+        let Some(remote_cluster) = envelope.cluster else { return Ok(envelope.body) };
+        self.inner.bootstrapper.verify_cluster(remote_cluster, envelope.from).await?;
+        Ok(envelope.body)
+    }
+
+    /// Answers a candidate, which may not know yet that it was removed: it would ask for votes for ever.
+    async fn handle_vote(
+        &self,
+        request: VoteRequest<TypeConfig>,
+        vote: impl AsyncFnOnce(
+            VoteRequest<TypeConfig>,
+        ) -> Result<VoteResponse<TypeConfig>, OpenraftError>,
+    ) -> Result<Bytes, RpcError> {
+        let members = self.metrics().committed_membership_config;
+        let is_member = members.get_node(&request.vote.leader_id.node_id).is_some();
+        if !is_member && request.last_log_id < *members.log_id() {
+            return Ok(encode(&VoteReply::Removed));
+        }
+        Ok(encode(&VoteReply::Counted(vote(request).await.map_err(rejection)?)))
+    }
+
+    /// Answers entries or a heartbeat, and notes that the leader was heard.
+    async fn handle_append(
+        &self,
+        message: AppendMessage,
+        append: impl AsyncFnOnce(
+            AppendEntriesRequest<TypeConfig>,
+        ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError>,
+    ) -> Result<Bytes, RpcError> {
+        let received = Instant::now();
+        let request = message.into_request().map_err(rejection)?;
+        let (vote, committed) = (request.vote, request.leader_commit);
+        let response = append(request).await?;
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            self.inner.contact.record_contact(received, &vote, committed);
+            self.inner.network.is_removed.send_if_modified(std::mem::take);
+        }
+        Ok(encode(&response))
+    }
+
+    /// Takes a part of a whole state; the last one has the state replace everything here.
+    async fn handle_snapshot_chunk(
+        &self,
+        raft: &Raft,
+        message: SnapshotChunk,
+    ) -> Result<SnapshotResponse<TypeConfig>, RpcError> {
+        let local_vote = self.metrics().vote;
+        if message.vote < local_vote {
+            // The sender does not lead any more.
+            return Ok(SnapshotResponse::new(local_vote));
+        }
+        self.inner.contact.record_contact(Instant::now(), &message.vote, None);
+        let (vote, last) = (message.vote, message.last);
+        let membership = message.membership.clone();
+        let Some(received) = self.inner.snapshots.receive(&message)? else {
+            return Ok(SnapshotResponse::new(local_vote));
+        };
+        // openraft mishandles a snapshot that ends inside the log: it stalls, or acknowledges entries that are not durable
+        // yet. Committing the entries instead has the same result.
+        let commit = AppendEntriesRequest {
+            vote,
+            prev_log_id: last,
+            entries: Vec::new(),
+            leader_commit: last,
+        };
+        match raft.append_entries(commit).await.map_err(rejection)? {
+            AppendEntriesResponse::Success => return Ok(SnapshotResponse::new(vote)),
+            AppendEntriesResponse::HigherVote(higher) => return Ok(SnapshotResponse::new(higher)),
+            AppendEntriesResponse::Conflict | AppendEntriesResponse::PartialSuccess(_) => {}
+        }
+        let meta = SnapshotMeta { last_log_id: last, last_membership: membership };
+        let snapshot = Snapshot { meta, snapshot: received };
+        raft.install_full_snapshot(vote, snapshot).await.map_err(rejection)
+    }
+}
+
+/// Answers a heartbeat. openraft does so when the entries before it are durable; the leader only wants to know whether it
+/// still leads, and must not lose its lease to a slow disk.
+async fn handle_heartbeat(
+    raft: &Raft,
+    request: AppendEntriesRequest<TypeConfig>,
+) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    let vote = request.vote;
+    let appended = raft.append_entries(request);
+    let has_same_vote = async {
+        // A log that lacks entries of the leader is answered at once, and that answer must win.
+        tokio::time::sleep(HEARTBEAT_DISK_TIMEOUT).await;
+        raft.with_raft_state(move |state| *state.vote_ref() == vote).await
+    };
+    tokio::pin!(appended);
+    tokio::select! {
+        biased;
+        response = &mut appended => response.map_err(rejection),
+        Ok(true) = has_same_vote => Ok(AppendEntriesResponse::Success),
+        else => Err(rejection("the consensus has ended")),
+    }
+}
+
+pub(super) fn rejection(reason: impl Display) -> RpcError {
+    RpcError::Refused(reason.to_string())
+}
+
+/// How long a heartbeat waits for the disk.
+const HEARTBEAT_DISK_TIMEOUT: Duration = Duration::from_millis(30);

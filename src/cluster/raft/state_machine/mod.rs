@@ -1,0 +1,240 @@
+//! The machine: agreed entries → catalog, View and Replies, in this order.
+//!
+//! A portion of entries is applied, one View is published for all of it, and only then do the writers get their
+//! Replies: who wrote reads it. Nothing is published before [`StateMachine::start_publishing`], so that after a restart nobody
+//! sees less than was seen before.
+
+pub(in crate::raft) mod state;
+
+pub(in crate::raft) mod mirror;
+
+pub(in crate::raft) mod mirror_writer;
+
+mod log_sizes;
+
+use std::io;
+use std::sync::Arc;
+
+use futures_util::{Stream, StreamExt};
+use lictor_state::catalog::Reply;
+use lictor_state::catalog::apply::apply;
+use lictor_state::catalog::reply::Changes;
+use lictor_state::publish::ViewPublisher;
+use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::raft::state_machine::mirror_writer::MirrorWriter;
+pub use crate::raft::state_machine::state::CatalogSnapshot;
+use crate::raft::state_machine::state::Replica;
+use crate::raft::telemetry::record_apply_time;
+use crate::raft::types::{Entry, LogId, StoredMembership, TypeConfig};
+
+/// The state machine that openraft drives; it lives in one task and needs no lock.
+pub(in crate::raft) struct StateMachine {
+    state: Replica,
+    publisher: Arc<ViewPublisher>,
+    /// Whether they go there.
+    is_publishing: bool,
+    /// The last entry that the published View contains.
+    published_index: watch::Sender<u64>,
+    /// Who brings changes to the mirror.
+    mirror_writer: Arc<MirrorWriter>,
+}
+
+/// A saved state with its position in the log.
+type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, CatalogSnapshot>;
+
+/// Entries that were applied and are not published yet.
+#[derive(Default)]
+struct ApplyBatch {
+    changes: Changes,
+    /// Who gets which Reply.
+    replies: Vec<(ApplyResponder<TypeConfig>, Reply)>,
+    /// How many they are.
+    entries: u64,
+    /// The size of their commands.
+    bytes: usize,
+}
+
+impl StateMachine {
+    pub(in crate::raft) fn new(
+        state: Replica,
+        publisher: Arc<ViewPublisher>,
+        mirror_writer: Arc<MirrorWriter>,
+    ) -> Self {
+        Self {
+            state,
+            publisher,
+            is_publishing: false,
+            published_index: watch::Sender::new(0),
+            mirror_writer,
+        }
+    }
+
+    /// Follows the last log entry that the published View contains.
+    pub(in crate::raft) fn published_index(&self) -> watch::Receiver<u64> {
+        self.published_index.subscribe()
+    }
+
+    /// Publishes what was applied, and from now on everything that will be.
+    pub(in crate::raft) fn start_publishing(&mut self) {
+        self.is_publishing = true;
+        self.publisher.replace(self.state.view());
+        self.update_published_index();
+    }
+
+    fn update_published_index(&self) {
+        self.published_index
+            .send_replace(self.state.position.applied.map_or(0, |applied| applied.index));
+    }
+
+    fn apply_entry(&mut self, entry: Entry, batch: &mut ApplyBatch) -> Reply {
+        let revision = self.state.position.revision_at(entry.log_id.index);
+        batch.entries += 1;
+        self.state.position.applied = Some(entry.log_id);
+        match entry.payload {
+            EntryPayload::Blank => Reply::Done(revision),
+            EntryPayload::Membership(membership) => {
+                self.state.position.membership =
+                    StoredMembership::new(Some(entry.log_id), membership);
+                Reply::Done(revision)
+            }
+            EntryPayload::Normal(encoded) => {
+                let (catalog, now) = (&mut self.state.catalog, encoded.timestamp());
+                let started = Instant::now();
+                let (reply, changes) = apply(catalog, revision, now, encoded.command());
+                if let Some(names) = encoded.command().metrics() {
+                    record_apply_time(names, started.elapsed());
+                }
+                self.state
+                    .position
+                    .advance_index_base(revision, self.state.catalog.tables().applied);
+                batch.changes.merge(changes);
+                batch.bytes += encoded.bytes().len();
+                reply
+            }
+        }
+    }
+
+    /// Publishes, then answers, then leaves the rows to the keeper: no writer waits for the mirror.
+    fn finish_batch(&mut self, batch: ApplyBatch) {
+        let ApplyBatch { changes, replies, entries, bytes } = batch;
+        let count = u32::try_from(entries).unwrap_or(u32::MAX);
+        metrics::gauge!("consul.raft.commitNumLogs").set(f64::from(count));
+        if self.is_publishing {
+            self.publisher.publish_changes(self.state.view(), &changes);
+            self.update_published_index();
+        }
+        for (responder, reply) in replies {
+            responder.send(reply);
+        }
+        self.mirror_writer.record_applied(self.state.clone(), changes, entries, bytes);
+    }
+}
+
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = CatalogSnapshot;
+    type SnapshotBuilder = CatalogSnapshotBuilder;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        let position = &self.state.position;
+        Ok((position.applied, position.membership.clone()))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
+    {
+        let mut batch = ApplyBatch::default();
+        while let Some(next) = entries.next().await {
+            let (entry, responder) = next?;
+            if matches!(&entry.payload, EntryPayload::Normal(encoded) if !encoded.is_supported()) {
+                // Skipping it would make this replica differ from the others permanently.
+                self.finish_batch(batch);
+                let reason = format!(
+                    "log entry {} was written by a newer version of lictor: upgrade this server",
+                    entry.log_id.index
+                );
+                self.mirror_writer.health().halt_writes(reason.clone());
+                return Err(io::Error::other(reason));
+            }
+            let reply = self.apply_entry(entry, &mut batch);
+            if let Some(responder) = responder {
+                batch.replies.push((responder, reply));
+            }
+            if BATCH_ENTRIES_MAX <= batch.entries {
+                self.finish_batch(std::mem::take(&mut batch));
+            }
+        }
+        if 0 < batch.entries {
+            self.finish_batch(batch);
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> CatalogSnapshotBuilder {
+        CatalogSnapshotBuilder {
+            state: self.state.clone(),
+            mirror_writer: Arc::clone(&self.mirror_writer),
+        }
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta<crate::raft::types::LeaderId, u64, crate::raft::types::PeerNode>,
+        snapshot: CatalogSnapshot,
+    ) -> io::Result<()> {
+        let mut state = Replica { catalog: snapshot.catalog, ..Replica::default() };
+        state.position.applied = meta.last_log_id;
+        state.position.membership = meta.last_membership.clone();
+        state.position.index_base = snapshot.index_base;
+        self.mirror_writer.install_snapshot(state.clone()).await?;
+        self.state = state;
+        if self.is_publishing {
+            self.publisher.replace(self.state.view());
+            self.update_published_index();
+        }
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
+        // The state of now, whatever was saved last: keeping an old one would keep all that was deleted since.
+        Ok(self.state.position.applied.is_some().then(|| self.state.clone().into_snapshot()))
+    }
+}
+
+/// Saves a state: what it shows must be durable in the mirror before the log may forget it.
+pub(in crate::raft) struct CatalogSnapshotBuilder {
+    /// The state as it was when saving it was asked for.
+    state: Replica,
+    /// Who brings it to the mirror.
+    mirror_writer: Arc<MirrorWriter>,
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for CatalogSnapshotBuilder {
+    type SnapshotData = CatalogSnapshot;
+
+    async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
+        // The mirror may get ahead of this state; never behind it.
+        self.mirror_writer.persist().await?;
+        self.mirror_writer.snapshot_built.notify_one();
+        Ok(self.state.clone().into_snapshot())
+    }
+}
+
+impl Replica {
+    fn into_snapshot(self) -> RaftSnapshot {
+        let Self { catalog, position } = self;
+        let meta =
+            SnapshotMeta { last_log_id: position.applied, last_membership: position.membership };
+        Snapshot { meta, snapshot: CatalogSnapshot { catalog, index_base: position.index_base } }
+    }
+}
+
+/// Entries behind one View: bounds how long the first writer of them waits.
+const BATCH_ENTRIES_MAX: u64 = 512;
+
+#[cfg(test)]
+mod tests;

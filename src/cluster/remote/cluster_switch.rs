@@ -1,0 +1,67 @@
+//! Moves a client agent to a cluster that has replaced its own, without a gap in DNS.
+//!
+//! The new catalog is empty until every agent has registered again. So for [`REGISTRATION_GRACE`] the agent registers
+//! its own services, and keeps answering from the old cluster's data, marked as stale.
+
+use std::time::Duration;
+
+use lictor_base::model::lock::lock;
+use lictor_state::catalog::reply::Topic;
+use lictor_state::cluster::ClusterIdentity;
+use tokio::time::sleep;
+
+use crate::remote::cache::CatalogCache;
+use crate::remote::message::SubscribeRequest;
+
+impl CatalogCache {
+    /// The cluster that the held data comes from, if its servers advertise one.
+    #[must_use]
+    pub fn cluster(&self) -> Option<ClusterIdentity> {
+        lock(&self.shared.state).cluster.clone()
+    }
+
+    /// Stores the cluster that this agent is bound to, and starts the switch if its ID has changed.
+    pub fn set_cluster(&self, cluster: &ClusterIdentity) {
+        let mut state = lock(&self.shared.state);
+        let before = state.cluster.replace(cluster.clone());
+        if before.as_ref() == Some(cluster) {
+            return;
+        }
+        state.unwritten.needs_rewrite = true;
+        self.shared.needs_save.notify_one();
+        let Some(before) = before.filter(|before| before.id != cluster.id) else { return };
+        tracing::warn!(
+            old = before.id,
+            new = cluster.id,
+            "the servers have formed a new cluster; registering this agent's services again"
+        );
+        state.is_switching = true;
+        state.contact.record_disconnect();
+        state.excerpts.make_provisional();
+        // The rewrite above includes this change.
+        state.prefetcher.restart();
+        state.publisher.publish(state.excerpts.view(), [&Topic::Restore]);
+        self.shared.resubscribe.notify_one();
+    }
+
+    /// Whether the held data is from a replaced cluster, and is deliberately not updated yet.
+    pub(super) fn is_switching(&self) -> bool {
+        lock(&self.shared.state).is_switching
+    }
+
+    /// Waits until the new cluster has a leader and the other agents have had time to register.
+    pub(super) async fn finish_switch(&self) {
+        let request = SubscribeRequest::default();
+        while !self.fetch_changes(&request).await.is_ok_and(|it| !it.is_behind && it.age.is_none())
+        {
+            sleep(LEADER_POLL_INTERVAL).await;
+        }
+        sleep(REGISTRATION_GRACE).await;
+        lock(&self.shared.state).is_switching = false;
+    }
+}
+
+/// How long all agents may take to notice the new cluster and to register.
+const REGISTRATION_GRACE: Duration = Duration::from_secs(8);
+
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -1,0 +1,190 @@
+//! At a server: Reader × an agent's request → the excerpts that changed, as soon as there are some.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use lictor_base::model::dns_config::STALE_AGE_MIN;
+use lictor_base::model::limits::{
+    CATCH_UP_TIMEOUT, EXCERPT_INSTANCES_MAX, EXCERPTS_BYTES_MAX, EXCERPTS_MAX, PRIMARY_TOKENS_MAX,
+    RPC_BODY_BYTES_MAX, SUBSCRIPTION_WAIT_MAX,
+};
+use lictor_base::model::number::Revision;
+use lictor_state::catalog::reply::Topic;
+use lictor_state::catalog::{Excerpt, ExcerptKey, View};
+use lictor_state::cluster::RpcError;
+use lictor_state::publish::ViewReader;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::remote::message::{SubscribeRequest, SubscribeResponse, decode_message, encode_message};
+use crate::remote::prefetch::{self, PrefetchPage, PrefetchRequest};
+
+/// Whom a server tells of its catalog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SubscriberKind {
+    /// The agents of its datacenter: everything.
+    LocalDc,
+    /// Another datacenter: what those tokens grant that count in all.
+    RemoteDc,
+}
+
+/// Answers a [`Method::Subscribe`](lictor_state::cluster::Method::Subscribe) from the catalog of this server, which is as old as `age`
+/// says. That may take minutes; a caller that gives up drops the future.
+///
+/// # Errors
+/// A refusal, where the body cannot be read or asks for too much.
+pub async fn handle_subscription(
+    reader: &ViewReader,
+    subscriber: SubscriberKind,
+    body: &[u8],
+    age: impl Fn() -> Duration + Send,
+) -> Result<Bytes, RpcError> {
+    let request: SubscribeRequest = decode_message(body)?;
+    // An agent holds a few more while it lets others go.
+    let keys_max = match subscriber {
+        SubscriberKind::LocalDc => EXCERPTS_MAX,
+        SubscriberKind::RemoteDc => PRIMARY_TOKENS_MAX,
+    };
+    if 2 * keys_max < request.known.len() {
+        let message = format!("an agent may follow {keys_max} services, nodes and tokens");
+        return Err(RpcError::Refused(message));
+    }
+    let prefetch = request.prefetch.as_ref().filter(|_| subscriber == SubscriberKind::LocalDc);
+    let newest = request.known.iter().map(|(_, known)| *known).max().unwrap_or_default();
+    if !wait_for_revision(reader, newest.max(request.at_least)).await {
+        return Ok(encode_message(&SubscribeResponse {
+            is_behind: true,
+            ..SubscribeResponse::default()
+        }));
+    }
+    let deadline = Instant::now() + request.wait.min(SUBSCRIPTION_WAIT_MAX);
+    // Before the first look, so that no change is missed between the two.
+    let mut topics: Vec<Topic> = request.known.iter().map(|(key, _)| topic_for_key(key)).collect();
+    if prefetch.is_some() {
+        topics.extend([Topic::Nodes, Topic::Services, Topic::Checks]);
+    }
+    let mut waiter = reader.register_waiter(topics);
+    loop {
+        let now = Instant::now();
+        let age = Some(age()).filter(|age| STALE_AGE_MIN <= *age);
+        let must_respond = age.is_some() || deadline <= now;
+        if let Some(response) =
+            poll_changes(&reader.load(), subscriber, &request.known, prefetch, must_respond)
+        {
+            return Ok(encode_message(&SubscribeResponse { age, ..response }));
+        }
+        // An agent takes the silence of a server for proof that nothing changed.
+        let _ = timeout_at(deadline.min(now + AGE_CHECK_INTERVAL), waiter.changed()).await;
+    }
+}
+
+/// The answer, if anything has changed or `must_answer`.
+fn poll_changes(
+    view: &View,
+    subscriber: SubscriberKind,
+    known: &[(ExcerptKey, Revision)],
+    prefetch: Option<&PrefetchRequest>,
+    must_respond: bool,
+) -> Option<SubscribeResponse> {
+    let has_page =
+        prefetch.is_some_and(|request| request.known != prefetch::last_change_revision(view));
+    let mut response = collect_changes(view, subscriber, known);
+    if response.changed.is_empty() && !has_page && !must_respond {
+        return None;
+    }
+    response.prefetch = prefetch.map(|request| prefetch::build_page(view, request));
+    let excerpt_bytes: usize = response.changed.iter().map(|(_, excerpt)| excerpt.len()).sum();
+    let page_bytes = response.prefetch.as_ref().map_or(0, PrefetchPage::size_bytes);
+    if RPC_BODY_BYTES_MAX / 8 * 7 < excerpt_bytes + page_bytes {
+        // Both do not fit into one message. The agent asks again at once.
+        response.changed.clear();
+    }
+    Some(response)
+}
+
+/// Waits until the catalog is as new as an agent's; not for long, since another server may know more.
+async fn wait_for_revision(reader: &ViewReader, revision: Revision) -> bool {
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+    loop {
+        let is_caught_up = {
+            let view = reader.load();
+            view.is_complete() && revision <= view.revision()
+        };
+        if is_caught_up || deadline <= Instant::now() {
+            return is_caught_up;
+        }
+        // Nobody announces a revision that changes none of the topics.
+        sleep(CATCH_UP_POLL_INTERVAL).await;
+    }
+}
+
+fn topic_for_key(key: &ExcerptKey) -> Topic {
+    match key {
+        ExcerptKey::Service(name) => Topic::Service(name.clone()),
+        ExcerptKey::Node(name) => Topic::Node(name.clone()),
+        ExcerptKey::Token(_) => Topic::Acl,
+    }
+}
+
+/// The excerpts that are other than an agent knows, as many as have room in an answer.
+fn collect_changes(
+    view: &View,
+    subscriber: SubscriberKind,
+    known: &[(ExcerptKey, Revision)],
+) -> SubscribeResponse {
+    let mut response =
+        SubscribeResponse { revision: view.revision(), ..SubscribeResponse::default() };
+    let mut bytes = 0;
+    for (key, known) in known {
+        if view.excerpt_revision(key) == *known {
+            continue;
+        }
+        let excerpt = match subscriber {
+            SubscriberKind::LocalDc => local_dc_excerpt(view, key, *known),
+            SubscriberKind::RemoteDc => remote_dc_excerpt(view, key),
+        };
+        let mut excerpt = encode_message(&excerpt);
+        if EXCERPTS_BYTES_MAX < excerpt.len() {
+            excerpt = encode_message(&too_large_excerpt(view, key));
+        }
+        if EXCERPTS_BYTES_MAX < bytes + excerpt.len() {
+            break;
+        }
+        bytes += excerpt.len();
+        response.changed.push((key.clone(), excerpt));
+    }
+    response
+}
+
+fn local_dc_excerpt(view: &View, key: &ExcerptKey, known: Revision) -> Excerpt {
+    if let ExcerptKey::Service(name) = key
+        && let Some(service) = view.service(name.folded())
+        && EXCERPT_INSTANCES_MAX < service.instances.len()
+    {
+        return too_large_excerpt(view, key);
+    }
+    view.excerpt(key, known)
+}
+
+/// What other datacenters learn of something: nothing but what a token grants that is no local one.
+fn remote_dc_excerpt(view: &View, key: &ExcerptKey) -> Excerpt {
+    let revision = view.excerpt_revision(key);
+    let ExcerptKey::Token(secret) = key else {
+        return Excerpt { revision, ..Excerpt::default() };
+    };
+    let token =
+        view.acl_token_by_secret(*secret).filter(|token| !token.is_local && !token.is_anonymous());
+    let grants = token.map(|token| Arc::new(view.grants_for_token(&token)));
+    Excerpt { revision, grants, ..Excerpt::default() }
+}
+
+fn too_large_excerpt(view: &View, key: &ExcerptKey) -> Excerpt {
+    let revision = view.excerpt_revision(key);
+    Excerpt { revision, is_too_large: true, ..Excerpt::default() }
+}
+
+/// The time between two looks at the age of the catalog while an agent waits.
+const AGE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The time between two looks at a catalog that is behind.
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(10);

@@ -1,0 +1,181 @@
+//! What runs as long as an agent holds excerpts: the call that waits for changes, and a look at what nobody needs.
+
+use std::time::Duration;
+
+use lictor_base::model::limits::{EXCERPT_IDLE_MAX, SUBSCRIPTION_WAIT_MAX};
+use lictor_base::model::lock::lock;
+use lictor_base::model::number::Revision;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio_util::sync::CancellationToken;
+
+use crate::remote::cache::CatalogCache;
+use crate::remote::message::SubscribeRequest;
+
+impl CatalogCache {
+    /// Keeps what is held up to date until the stop, and in the file.
+    pub async fn run(self, stop: CancellationToken) {
+        let work = async {
+            tokio::join!(self.run_subscription(), self.run_eviction(), self.run_persistence())
+        };
+        stop.run_until_cancelled(work).await;
+        if let Err(reason) = self.save().await {
+            tracing::warn!(reason, "what is known of the catalog is not kept for the next start");
+        }
+    }
+
+    /// Has a server say what changes.
+    async fn run_subscription(&self) {
+        let mut behind = 0;
+        let mut delay = POLL_DELAY_MIN;
+        let mut is_resubscribing = false;
+        loop {
+            if self.is_switching() {
+                self.finish_switch().await;
+                behind = 0;
+            }
+            if SERVERS_BEHIND_MAX <= behind {
+                self.restart_prefetch();
+            }
+            let mut request = self.build_request();
+            if request.known.is_empty() {
+                self.shared.resubscribe.notified().await;
+                continue;
+            }
+            if SERVERS_BEHIND_MAX <= behind {
+                // No server knows as much: the cluster began anew.
+                request.known.iter_mut().for_each(|(_, known)| *known = Revision(0));
+            }
+            let result = if std::mem::take(&mut is_resubscribing) {
+                // Not taken back: news must come also where something new is held each moment.
+                request.wait = Duration::ZERO;
+                self.fetch_changes(&request).await
+            } else {
+                tokio::select! {
+                    biased;
+                    // The call is made anew, about what is held now.
+                    () = self.shared.resubscribe.notified() => {
+                        is_resubscribing = true;
+                        continue;
+                    }
+                    result = self.fetch_changes(&request) => result,
+                }
+            };
+            match result {
+                // The request was about the replaced cluster.
+                _ if self.is_switching() => {}
+                Ok(response) if response.is_behind => behind += 1,
+                Ok(response) => {
+                    // All servers may be cut off from each other: they go on answering.
+                    let is_current = response.age.is_none();
+                    self.apply_response(&request, response);
+                    behind = 0;
+                    delay = if is_current { POLL_DELAY_MIN } else { POLL_DELAY_MAX };
+                }
+                Err(error) => {
+                    tracing::debug!(error = %error, "a server does not say what changes");
+                    self.record_disconnect();
+                    delay = (delay * 2).min(POLL_DELAY_MAX);
+                }
+            }
+            // What changes often comes in fewer answers.
+            sleep(delay).await;
+        }
+    }
+
+    /// What the server is asked: everything that is held, and what always should be.
+    fn build_request(&self) -> SubscribeRequest {
+        let state = lock(&self.shared.state);
+        let cached = state
+            .excerpts
+            .revisions()
+            .map(|(key, _)| (key.clone(), state.excerpts.confirmed_revision(key)));
+        let mut known: Vec<_> = cached.collect();
+        let missing = self.shared.pinned.iter();
+        let missing = missing.filter(|key| state.excerpts.revision(key) == Revision(0));
+        known.extend(missing.map(|key| (key.clone(), Revision(0))));
+        // A server that is back has to say so, even if nothing changed.
+        let wait =
+            if state.contact.is_connected() { SUBSCRIPTION_WAIT_MAX } else { Duration::ZERO };
+        let (prefetch, wait_max) = state.prefetcher.next_request();
+        let at_least =
+            prefetch.as_ref().map_or(Revision(0), |_| state.prefetcher.store.newest_revision());
+        SubscribeRequest { known, at_least, wait: wait.min(wait_max), prefetch }
+    }
+
+    fn restart_prefetch(&self) {
+        let mut state = lock(&self.shared.state);
+        let change = state.prefetcher.restart();
+        state.record_prefetch_change(change, &self.shared);
+    }
+
+    /// Lets go what nobody asked for in a long time.
+    async fn run_eviction(&self) {
+        let mut ticker = interval(EVICTION_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticker.tick().await;
+            self.evict_idle();
+        }
+    }
+
+    fn evict_idle(&self) {
+        let now = self.now();
+        let mut state = lock(&self.shared.state);
+        state.excerpts.record_accesses(now);
+        let can_evict = |key: &_| !self.shared.pinned.contains(key);
+        while let Some((key, accessed_at)) = state.excerpts.least_recently_used(can_evict)
+            && EXCERPT_IDLE_MAX <= now.since(accessed_at)
+        {
+            state.evict(&key, &self.shared);
+        }
+        state.publish();
+    }
+
+    /// Writes what changes, soon after it did.
+    async fn run_persistence(&self) {
+        let mut has_failed = false;
+        loop {
+            self.shared.needs_save.notified().await;
+            // What changes within moments is written together.
+            sleep(SAVE_DEBOUNCE).await;
+            let saved = self.save().await;
+            if let Err(reason) = &saved {
+                if !has_failed {
+                    let message = "what is known of the catalog cannot be kept for the next start";
+                    tracing::warn!(reason, "{message}");
+                }
+                sleep(SAVE_RETRY_DELAY).await;
+                self.shared.needs_save.notify_one();
+            }
+            has_failed = saved.is_err();
+        }
+    }
+
+    /// Writes what the file lacks; says why, where that fails.
+    async fn save(&self) -> Result<(), String> {
+        let Some(file) = self.shared.file.clone() else { return Ok(()) };
+        let needs_snapshot = lock(&file).needs_snapshot();
+        let (now, servers) = (self.now(), self.shared.route.servers());
+        let unwritten = lock(&self.shared.state).take_unwritten(needs_snapshot, now, servers);
+        let written = tokio::task::spawn_blocking(move || lock(&file).write(&unwritten)).await;
+        written.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    }
+}
+
+/// The pause between two calls, and the one after the first that failed.
+const POLL_DELAY_MIN: Duration = Duration::from_millis(20);
+
+/// The longest pause between two calls that fail.
+const POLL_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// Servers in a row that may know less than the agent. Each waits for the leader's news before it says so.
+const SERVERS_BEHIND_MAX: u32 = 8;
+
+/// The time between two looks at what nobody needs.
+const EVICTION_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The time from a change until it is written.
+const SAVE_DEBOUNCE: Duration = Duration::from_millis(500);
+
+/// The time until a write is repeated that failed.
+const SAVE_RETRY_DELAY: Duration = Duration::from_secs(5);

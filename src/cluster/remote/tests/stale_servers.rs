@@ -1,0 +1,107 @@
+//! Servers that know less than others, or no leader.
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn lagging_server_causes_failover() {
+    let cluster = FakeCluster::new();
+    let agent = cluster.start_agent(None, Now(0));
+    let revision = cluster.register("n1", "web", "passing");
+    let behind = agent.cache.shared.route.current().unwrap();
+    cluster.servers[&behind].publisher.replace(View::new(Catalog::default()));
+    assert_eq!(
+        agent.cache.refresh(&service_key("web"), revision).await,
+        Ok(SubscribeOutcome::Cached)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn leaderless_servers_respond_and_report_age() {
+    let cluster = FakeCluster::new();
+    cluster.register("n1", "web", "passing");
+    let agent = cluster.start_agent(None, Now(0));
+    wait_for_updates().await;
+    assert_eq!(agent.cache.age(), Duration::ZERO);
+    *cluster.age.lock().unwrap() = Duration::from_secs(60);
+    sleep(Duration::from_secs(10)).await;
+    assert!((60..62).contains(&agent.cache.age().as_secs()), "{:?}", agent.cache.age());
+    assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
+    *cluster.age.lock().unwrap() = Duration::ZERO;
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(agent.cache.age(), Duration::ZERO);
+    agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn cache_resyncs_with_recreated_cluster() {
+    let cluster = FakeCluster::new();
+    for _ in 0..9 {
+        cluster.register("n1", "web", "passing");
+        cluster.register("n1", "web", "critical");
+    }
+    let agent = cluster.start_agent(None, Now(0));
+    assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
+    wait_for_updates().await;
+    cluster.set_servers_up(false);
+    *cluster.catalog.lock().unwrap() = Catalog::default();
+    cluster.register("n2", "web", "passing");
+    cluster.set_servers_up(true);
+    sleep(Duration::from_secs(60)).await;
+    agent.assert_services(expect![[r#"
+        web: n2 passing
+    "#]]);
+    agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn excerpt_older_than_cached_node_is_rejected() {
+    let cluster = FakeCluster::new();
+    cluster.register("n1", "web", "passing");
+    let agent = cluster.start_agent(None, Now(0));
+    assert_eq!(agent.cache.subscribe(&node_key("n1")).await, Ok(SubscribeOutcome::Cached));
+    let before = View::new(cluster.catalog.lock().unwrap().clone());
+    cluster.register("n2", "web", "passing");
+    cluster.deregister("n1", "web");
+    wait_for_updates().await;
+    agent.stop.cancel();
+    wait_for_updates().await;
+    let server = &cluster.servers[&agent.cache.shared.route.current().unwrap()];
+    let now = server.reader.load_full();
+    server.publisher.replace(before);
+    let (key, catches_up) = (service_key("web"), async {
+        sleep(Duration::from_millis(100)).await;
+        server.publisher.replace((*now).clone());
+    });
+    assert_eq!(
+        tokio::join!(agent.cache.subscribe(&key), catches_up).0,
+        Ok(SubscribeOutcome::Cached)
+    );
+    agent.assert_services(expect![[r#"
+        web: n2 passing
+    "#]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn leaderless_server_causes_failover() {
+    let cluster = FakeCluster::new();
+    let agent = cluster.start_agent(None, Now(0));
+    wait_for_updates().await;
+    agent.stop.cancel();
+    let route = &agent.cache.shared.route;
+    let first = route.current();
+    assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Absent));
+    assert_eq!(route.current(), first);
+    *cluster.age.lock().unwrap() = Duration::from_secs(60);
+    assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Absent));
+    assert_ne!(route.current(), first);
+}
+
+#[tokio::test(start_paused = true)]
+async fn age_is_max_if_servers_never_had_leader() {
+    let cluster = FakeCluster::new();
+    *cluster.age.lock().unwrap() = Duration::MAX;
+    let agent = cluster.start_agent(None, Now(0));
+    wait_for_updates().await;
+    assert_eq!(agent.cache.age(), Duration::MAX);
+    agent.stop().await;
+}

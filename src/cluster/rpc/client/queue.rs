@@ -1,0 +1,229 @@
+//! Calls to one agent in one lane → frames to send; frames that arrive → answers for the callers.
+
+use std::collections::{BTreeMap, HashMap};
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Poll, Waker};
+
+use bytes::Bytes;
+use foldhash::fast::RandomState;
+use lictor_base::model::lock::lock;
+use lictor_state::cluster::{RpcCall, RpcError};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::rpc::client::dial::NO_ANSWER_MESSAGE;
+use crate::rpc::frame::RpcFrame;
+use crate::rpc::framed::FramedStream;
+
+/// What callers and the task of the connection share. It outlives connections: a call that was not sent goes out on the
+/// next one.
+pub(super) struct CallQueue {
+    to: SocketAddr,
+    state: Mutex<CallQueueState>,
+}
+
+#[derive(Default)]
+struct CallQueueState {
+    last_id: u64,
+    /// Calls that no connection has taken yet, in their order.
+    queued: BTreeMap<u64, QueuedCall>,
+    /// Callers of those that the other agent may have.
+    sent: HashMap<u64, ReplySender, RandomState>,
+    /// Calls that were sent and whose callers left since.
+    cancelled: Vec<u64>,
+    is_connected: bool,
+    /// Why there was no connection the last time.
+    last_error: Option<String>,
+    /// The connection's task, if it waits for something to send.
+    waker: Option<Waker>,
+}
+
+struct QueuedCall {
+    call: RpcCall,
+    deadline: Instant,
+    reply_tx: ReplySender,
+}
+
+type ReplySender = oneshot::Sender<Result<Bytes, RpcError>>;
+
+/// A call that waits for its answer. Dropping it takes the call back, or has the other agent drop it.
+pub(super) struct PendingCall {
+    queue: Arc<CallQueue>,
+    id: u64,
+    pub(super) response: oneshot::Receiver<Result<Bytes, RpcError>>,
+}
+
+impl CallQueue {
+    pub(super) fn new(to: SocketAddr) -> Self {
+        let state = CallQueueState {
+            last_error: Some(NO_ANSWER_MESSAGE.to_owned()),
+            ..CallQueueState::default()
+        };
+        Self { to, state: Mutex::new(state) }
+    }
+
+    pub(super) fn enqueue(self: &Arc<Self>, call: RpcCall, deadline: Instant) -> PendingCall {
+        let (reply_tx, response) = oneshot::channel();
+        let mut state = self.lock();
+        state.last_id += 1;
+        let id = state.last_id;
+        state.queued.insert(id, QueuedCall { call, deadline, reply_tx });
+        state.wake();
+        PendingCall { queue: Arc::clone(self), id, response }
+    }
+
+    /// Waits until there is something to send.
+    pub(super) async fn wait_for_outgoing(&self) {
+        poll_fn(|context| {
+            let mut state = self.lock();
+            if !state.queued.is_empty() || !state.cancelled.is_empty() {
+                return Poll::Ready(());
+            }
+            state.waker = Some(context.waker().clone());
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Hands over what is to be sent, as far as the connection has room for it; returns whether calls wait for answers.
+    pub(super) fn write_frames<S>(&self, framed: &mut FramedStream<S>) -> bool
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let mut state = self.lock();
+        for id in state.cancelled.drain(..) {
+            framed.queue_frame(RpcFrame::Cancel { id });
+        }
+        while framed.has_capacity() {
+            let Some((id, QueuedCall { call, deadline, reply_tx })) = state.queued.pop_first()
+            else {
+                break;
+            };
+            let timeout = deadline.saturating_duration_since(Instant::now());
+            framed.queue_frame(RpcFrame::Call {
+                id,
+                method: call.method as u8,
+                timeout,
+                body: call.body,
+            });
+            state.sent.insert(id, reply_tx);
+        }
+        !state.sent.is_empty()
+    }
+
+    /// Gives a caller what the other agent says of its call. Nobody waits for those that were cancelled.
+    pub(super) fn complete_call(&self, id: u64, result: Result<Bytes, RpcError>) {
+        let reply_tx = self.lock().sent.remove(&id);
+        if let Some(reply_tx) = reply_tx {
+            let _ = reply_tx.send(result);
+        }
+    }
+
+    /// The connection broke: calls that were sent stay without an answer, the others wait for the next connection.
+    pub(super) fn fail_sent_calls(&self, reason: &str) {
+        let mut state = self.lock();
+        state.cancelled.clear();
+        (state.is_connected, state.last_error) = (false, Some(reason.to_owned()));
+        let sent = std::mem::take(&mut state.sent);
+        drop(state);
+        for reply_tx in sent.into_values() {
+            let _ = reply_tx.send(Err(self.unanswered_error(reason.to_owned())));
+        }
+    }
+
+    /// The other agent lets nobody in. Who can ask another server as well learns it at once; a server waits until this one
+    /// is back.
+    pub(super) fn fail_client_calls(&self, reason: &str) {
+        let refused = {
+            let mut state = self.lock();
+            let queued = std::mem::take(&mut state.queued).into_iter();
+            let (refused, queued): (BTreeMap<_, _>, _) =
+                queued.partition(|(_, queued)| queued.call.method.is_open_to_clients());
+            state.queued = queued;
+            refused
+        };
+        for queued in refused.into_values() {
+            let error = RpcError::Unsent { to: self.to, reason: reason.to_owned() };
+            let _ = queued.reply_tx.send(Err(error));
+        }
+    }
+
+    /// Remembers why there is no connection, or that there is one.
+    pub(super) fn record_connect_result(&self, error: Option<String>) {
+        let mut state = self.lock();
+        (state.is_connected, state.last_error) = (error.is_none(), error);
+    }
+
+    /// Whether no call waits to be sent.
+    pub(super) fn is_empty(&self) -> bool {
+        self.lock().queued.is_empty()
+    }
+
+    pub(super) fn unanswered_error(&self, reason: String) -> RpcError {
+        RpcError::Unanswered { to: self.to, reason }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, CallQueueState> {
+        lock(&self.state)
+    }
+}
+
+impl CallQueueState {
+    fn wake(&mut self) {
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
+}
+
+impl PendingCall {
+    /// Whether a connection has taken the call, or will once it has room for it.
+    pub(super) fn has_connection(&self) -> bool {
+        let state = self.queue.lock();
+        state.is_connected || !state.queued.contains_key(&self.id)
+    }
+
+    /// Gives up, because the time of the call is over.
+    pub(super) fn expire(&self) -> RpcError {
+        let mut state = self.queue.lock();
+        // Taken out at once: the connection's task must not send what is called unsent.
+        if state.queued.remove(&self.id).is_none() {
+            return self.queue.unanswered_error("its time is over".to_owned());
+        }
+        let reason =
+            state.last_error.clone().unwrap_or_else(|| "the connection is busy".to_owned());
+        RpcError::Unsent { to: self.queue.to, reason }
+    }
+}
+
+impl Drop for PendingCall {
+    fn drop(&mut self) {
+        let mut state = self.queue.lock();
+        if state.queued.remove(&self.id).is_none() && state.sent.remove(&self.id).is_some() {
+            state.cancelled.push(self.id);
+            state.wake();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::rpc::fixture::{server_address, test_call};
+
+    /// Its caller may send it to another agent.
+    #[tokio::test]
+    async fn call_reported_as_unsent_is_never_sent() {
+        let queue = Arc::new(CallQueue::new(server_address(1)));
+        let pending = queue.enqueue(test_call("once"), Instant::now() + Duration::from_secs(1));
+        assert!(!queue.is_empty());
+        assert!(matches!(pending.expire(), RpcError::Unsent { .. }));
+        assert!(queue.is_empty());
+        drop(pending);
+    }
+}

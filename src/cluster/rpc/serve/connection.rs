@@ -1,0 +1,174 @@
+//! One connection of another agent: reads its calls, writes the answers.
+
+use std::error::Error;
+use std::future::poll_fn;
+use std::sync::Arc;
+
+use lictor_base::model::limits::{RPC_CALL_OVERHEAD_BYTES, RPC_CONNECTION_BYTES_MAX};
+use lictor_state::cluster::{RpcHandler, RpcMethod};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Interval, MissedTickBehavior, interval};
+use tokio_util::sync::{CancellationToken, PollSemaphore};
+
+use crate::rpc::LIVENESS_TICK;
+use crate::rpc::frame::{FrameKind, RpcFrame};
+use crate::rpc::framed::{FramedStream, IoProgress};
+use crate::rpc::serve::calls::{ActiveCalls, refusal_frame};
+
+/// A connection and its calls.
+pub(super) struct RpcServerConnection<'a, S> {
+    framed: FramedStream<S>,
+    calls: ActiveCalls<'a>,
+    /// The share of the lane, in bytes.
+    lane_budget: PollSemaphore,
+    /// What the next call takes of it.
+    permit: Option<OwnedSemaphorePermit>,
+    ticks: Interval,
+    /// Ticks since this agent last sent something.
+    silent_ticks: u32,
+    /// Ticks since the other agent last sent some of a frame that is not whole.
+    read_stall_ticks: u32,
+    /// Ticks since it last took some of what waits for it.
+    write_stall_ticks: u32,
+    /// Whether the other agent has sent something since this one last did.
+    owes_reply: bool,
+}
+
+enum NextFrame {
+    /// No whole frame.
+    Incomplete,
+    /// A call that needs so many bytes of the shares before it is read.
+    Call { bytes: usize },
+}
+
+impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
+    /// A connection on which `answer` answers the calls that it may carry, with a share of what its lane may hold.
+    pub(super) fn new(
+        stream: S,
+        answer: &'a dyn RpcHandler,
+        is_allowed: impl Fn(RpcMethod) -> bool + Send + Sync + 'a,
+        lane_budget: &Arc<Semaphore>,
+    ) -> Self {
+        let mut ticks = interval(LIVENESS_TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self {
+            framed: FramedStream::new(stream),
+            calls: ActiveCalls::new(answer, is_allowed),
+            lane_budget: PollSemaphore::new(Arc::clone(lane_budget)),
+            permit: None,
+            ticks,
+            silent_ticks: 0,
+            read_stall_ticks: 0,
+            write_stall_ticks: 0,
+            owes_reply: false,
+        }
+    }
+
+    /// Answers until the stop; calls that are under way then are finished, and new ones refused.
+    ///
+    /// # Errors
+    /// The connection broke, or the other agent does not keep to the protocol.
+    pub(super) async fn run(
+        &mut self,
+        stop: &CancellationToken,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+        loop {
+            let next = self.process_frames(stop)?;
+            let (needs_permit, bytes) = match next {
+                NextFrame::Incomplete => (false, 0),
+                NextFrame::Call { bytes } => (true, bytes),
+            };
+            let is_full = RPC_CONNECTION_BYTES_MAX < self.calls.reserved_bytes() + bytes;
+            let can_start = self.framed.has_capacity() && (!is_full || self.calls.is_empty());
+            let is_stopping = stop.is_cancelled();
+            if is_stopping && self.calls.is_empty() && self.framed.is_flushed() {
+                return Ok(());
+            }
+            let is_busy = self.owes_reply
+                || !self.calls.is_empty()
+                || !self.framed.is_flushed()
+                || self.framed.has_partial_frame();
+            tokio::select! {
+                // All answers that are ready, and all calls that have arrived, go before the next write, so that it takes
+                // as many frames as possible.
+                biased;
+                Some(answer) = self.calls.next_response() => self.framed.queue_frame(answer),
+                permit = acquire_bytes(&mut self.lane_budget, bytes), if needs_permit && can_start => self.permit = permit,
+                progress = self.framed.drive_io(!needs_permit) => self.record_progress(progress?),
+                _ = self.ticks.tick(), if is_busy => self.on_tick(needs_permit)?,
+                () = stop.cancelled(), if !is_stopping => {}
+            }
+        }
+    }
+
+    /// Takes the frames that have arrived, up to a call without room.
+    fn process_frames(
+        &mut self,
+        stop: &CancellationToken,
+    ) -> Result<NextFrame, Box<dyn Error + Send + Sync>> {
+        while let Some(header) = self.framed.peek_header()? {
+            if header.kind == FrameKind::Call && self.permit.is_none() {
+                return Ok(NextFrame::Call { bytes: header.body_bytes + RPC_CALL_OVERHEAD_BYTES });
+            }
+            let Some(frame) = self.framed.next_frame()? else { break };
+            match (frame, self.permit.take()) {
+                (RpcFrame::Call { id, .. }, _) if stop.is_cancelled() => {
+                    self.framed.queue_frame(refusal_frame(id, "this agent is about to stop"));
+                }
+                (RpcFrame::Call { id, method, timeout, body }, Some(permit)) => {
+                    if let Some(answer) = self.calls.start(id, method, timeout, body, permit) {
+                        self.framed.queue_frame(answer);
+                    }
+                }
+                (RpcFrame::Cancel { id }, _) => self.calls.cancel(id),
+                _ => return Err("it sent an answer where calls are expected".into()),
+            }
+        }
+        Ok(NextFrame::Incomplete)
+    }
+
+    fn record_progress(&mut self, progress: IoProgress) {
+        if progress.has_written {
+            (self.silent_ticks, self.write_stall_ticks) = (0, 0);
+            self.owes_reply = false;
+        }
+        if progress.has_read {
+            self.read_stall_ticks = 0;
+            self.owes_reply = true;
+        }
+    }
+
+    /// Tells a client that waits that this agent works; ends a connection whose other side neither sends the rest of a
+    /// frame nor takes its answers. `is_held`: this side is what does not read.
+    fn on_tick(&mut self, is_read_paused: bool) -> Result<(), Box<dyn Error + Send + Sync>> {
+        self.calls.cancel_expired();
+        self.silent_ticks += 1;
+        if SILENT_TICKS_MAX <= self.silent_ticks && self.framed.is_flushed() {
+            self.framed.queue_frame(RpcFrame::Alive);
+        }
+        let count = |is_waiting, ticks| if is_waiting { ticks + 1 } else { 0 };
+        self.read_stall_ticks =
+            count(self.framed.has_partial_frame() && !is_read_paused, self.read_stall_ticks);
+        self.write_stall_ticks = count(!self.framed.is_flushed(), self.write_stall_ticks);
+        if STALLED_TICKS_MAX < self.read_stall_ticks.max(self.write_stall_ticks) {
+            return Err("it stopped in the middle of a message".into());
+        }
+        Ok(())
+    }
+}
+
+/// Waits for a share of what the lane may hold. Asked again, it keeps its place in the queue.
+async fn acquire_bytes(
+    lane_budget: &mut PollSemaphore,
+    bytes: usize,
+) -> Option<OwnedSemaphorePermit> {
+    let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+    poll_fn(|context| lane_budget.poll_acquire_many(context, bytes)).await
+}
+
+/// Ticks without a word after which a client that waits hears that this agent works.
+const SILENT_TICKS_MAX: u32 = 2;
+
+/// Ticks for which the other side may neither send the rest of a frame nor take its answers.
+const STALLED_TICKS_MAX: u32 = 20;
