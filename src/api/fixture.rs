@@ -24,7 +24,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
-use lictor_config::{LogLevel, Outline};
+use lictor_config::{ConfigOutline, LogLevel};
 use lictor_state::acl::{AclsDisabled, Authorizer, DnsPermissions, MissingRule, TokenResolver};
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::command::NodeAttributes;
@@ -128,8 +128,8 @@ impl Program for Quiet {
     fn reload(&self) -> ProgramAnswer<'_> {
         Box::pin(async { Ok(()) })
     }
-    fn outline(&self, _: OutlineOf) -> ProgramAnswer<'_, Outline> {
-        Box::pin(async { Ok(Outline::default()) })
+    fn outline(&self, _: OutlineOf) -> ProgramAnswer<'_, ConfigOutline> {
+        Box::pin(async { Ok(ConfigOutline::default()) })
     }
     fn leave(&self) -> ProgramAnswer<'_> {
         Box::pin(async { Ok(()) })
@@ -261,7 +261,7 @@ fn server_of(
     let propose = Arc::new(Single { state, cluster, principals: Arc::clone(&principals) });
     let mut options = ApiOptions {
         domain: "consul".to_owned(),
-        page: lictor_config::PageSettings::new(false),
+        page: lictor_config::UiSettings::new(false),
         node,
         node_id: "876bacbc-fc10-d865-ab0c-9d369d5ce926".to_owned(),
         datacenter: Datacenter::new("dc1").unwrap(),

@@ -79,7 +79,7 @@ use lictor_base::model::member::Member;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
-use lictor_config::{LogLevel, Outline, PageSettings};
+use lictor_config::{ConfigOutline, LogLevel, UiSettings};
 use lictor_state::acl::{Authorizer, DnsPermissions, MissingRule, TokenResolver};
 use lictor_state::catalog::Command;
 use lictor_state::cluster::Proposer;
@@ -118,7 +118,7 @@ pub trait Program: Send + Sync + 'static {
     /// Reads the configuration again.
     fn reload(&self) -> ProgramAnswer<'_>;
     /// What the configuration files state, without their secrets.
-    fn outline(&self, of: OutlineOf) -> ProgramAnswer<'_, Outline>;
+    fn outline(&self, of: OutlineOf) -> ProgramAnswer<'_, ConfigOutline>;
     /// Leaves the cluster and ends the program in order. The answer comes once others know.
     fn leave(&self) -> ProgramAnswer<'_>;
     /// Who is seen by the gossip; this machine at least.
@@ -266,7 +266,7 @@ pub struct ApiOptions {
     pub logs_missing_rules: bool,
     /// What the DNS names of services end in.
     pub domain: String,
-    pub page: PageSettings,
+    pub page: UiSettings,
 }
 
 /// The parts of the program that the API speaks with.

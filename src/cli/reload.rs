@@ -1,7 +1,7 @@
 //! Has the agent reload its configuration, as SIGHUP does, or shows what that would change.
 
 use clap::Args;
-use lictor_config::Outline;
+use lictor_config::ConfigOutline;
 
 use crate::cli::arguments::pass_over;
 use crate::cli::client::{AgentClient, ClientFlags, Request};
@@ -39,11 +39,11 @@ pub(super) fn outline_request() -> Request<'static> {
 }
 
 pub(super) fn show_changes(
-    running: &Outline,
-    next: &Outline,
+    running: &ConfigOutline,
+    next: &ConfigOutline,
     output: &mut Output,
 ) -> Result<(), Fault> {
-    let changes = running.changes(next);
+    let changes = running.diff(next);
     for change in &changes {
         output.line(&change.to_string())?;
     }

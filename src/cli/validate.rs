@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
-use lictor_config::{Judged, Language, LoadFault, LoadedZones, Outline, Sources};
+use lictor_config::{
+    ConfigFormat, ConfigLoadError, ConfigOutline, ConfigSources, LoadedZones, ValidatedConfig,
+};
 use lictor_dns::responder::primary::ZoneImport;
 
 use crate::cli::client::{AgentClient, ClientFlags};
@@ -43,20 +45,20 @@ pub(super) struct Flags {
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     let paths = flags.config_file.iter().chain(&flags.config_dir).chain(&flags.paths);
-    let sources = Sources {
+    let sources = ConfigSources {
         paths: paths.cloned().collect(),
         format: flags.config_format.as_deref().map(format_of).transpose()?,
-        ..Sources::default()
+        ..ConfigSources::default()
     };
     let mut faults = Vec::new();
     let mut remarks = Vec::new();
     let mut zones_dir = flags.zones_dir.clone();
-    let mut outline = Outline::default();
+    let mut outline = ConfigOutline::default();
     let mut dynamic_zones = BTreeSet::new();
     if !sources.paths.is_empty() {
-        match lictor_config::judge(&sources) {
-            Ok(Judged { loaded, notes }) => {
-                let warnings = loaded.warnings.iter().chain(&loaded.exposed);
+        match lictor_config::validate(&sources) {
+            Ok(ValidatedConfig { loaded, startup_blockers: notes }) => {
+                let warnings = loaded.warnings.iter().chain(&loaded.permission_warnings);
                 remarks.extend(warnings.map(|text| format!("warning: {text}")));
                 remarks.extend(
                     notes
@@ -64,14 +66,15 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
                         .map(|text| format!("note: these files alone start no agent: {text}")),
                 );
                 // A flag of the agent may allow them.
-                remarks.extend(loaded.disabled.iter().map(|fault| format!("warning: {fault}")));
+                remarks
+                    .extend(loaded.disabled_checks.iter().map(|fault| format!("warning: {fault}")));
                 let certificates = tls::examine(&loaded.config).map_err(tls::refused)?;
                 remarks.extend(certificates.iter().map(|text| format!("warning: {text}")));
                 zones_dir = zones_dir.or(loaded.config.settings.zones_dir);
                 outline = loaded.outline;
                 dynamic_zones = loaded.config.dns_primary.zones;
             }
-            Err(fault) => faults.extend(fault.faults),
+            Err(fault) => faults.extend(fault.errors),
         }
     } else if zones_dir.is_none() {
         return Err(Fault::Refused(
@@ -83,7 +86,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
         if flags.diff {
             outline.add_zones(loaded.zones.iter().map(|(_, zone)| zone));
         }
-        faults.extend(loaded.faults().cloned());
+        faults.extend(loaded.errors().cloned());
         remarks.extend(loaded.warnings.iter().map(|warning| format!("warning: {warning}")));
         remarks.extend(describe_imports(&loaded, &dynamic_zones));
     }
@@ -93,12 +96,12 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
         }
     }
     if !faults.is_empty() {
-        return Err(Fault::Load(LoadFault { faults }));
+        return Err(Fault::Load(ConfigLoadError { errors: faults }));
     }
     if flags.diff {
-        let mut running: Outline =
+        let mut running: ConfigOutline =
             AgentClient::open(&flags.client, output)?.ask_json(&reload::outline_request())?;
-        running.narrow(!sources.paths.is_empty(), zones_dir.is_some());
+        running.retain_comparable(!sources.paths.is_empty(), zones_dir.is_some());
         reload::show_changes(&running, &outline, output)?;
     }
     if flags.quiet { Ok(()) } else { output.text("Configuration is valid!") }
@@ -123,10 +126,10 @@ fn describe_imports(loaded: &LoadedZones, dynamic_zones: &BTreeSet<String>) -> V
 }
 
 /// The word of `-config-format`.
-pub(super) fn format_of(word: &str) -> Result<Language, Fault> {
+pub(super) fn format_of(word: &str) -> Result<ConfigFormat, Fault> {
     match word {
-        "json" => Ok(Language::Json),
-        "hcl" => Ok(Language::Hcl),
+        "json" => Ok(ConfigFormat::Json),
+        "hcl" => Ok(ConfigFormat::Hcl),
         _ => Err(Fault::Refused("-config-format must be either 'hcl' or 'json'".to_owned())),
     }
 }

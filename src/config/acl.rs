@@ -6,10 +6,10 @@ use lictor_base::model::name::Datacenter;
 use lictor_base::model::principal::TokenSecret;
 use lictor_state::acl::DefaultPolicy;
 
-use crate::build::{note, set};
-use crate::keys::ACCEPTS;
-use crate::read::{self, Notes};
-use crate::value::Value;
+use crate::build::{report_at_key, set_if_some};
+use crate::keys::UNPROTECTED_KEY;
+use crate::read::{self, Diagnostics};
+use crate::value::ConfigValue;
 
 /// How access is controlled.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,19 +17,19 @@ pub struct AclConfig {
     /// Whether anybody is asked for a token.
     pub enabled: bool,
     /// What holds where no rule applies.
-    pub default: DefaultPolicy,
+    pub default_policy: DefaultPolicy,
     /// What a token may do of which no server can say anything.
-    pub down: DownPolicy,
+    pub down_policy: DownPolicy,
     /// How long an agent that is no server trusts what it knows of tokens, where `down` is not to extend that.
     pub token_ttl: Duration,
     /// Whether tokens that an agent is given over HTTP are kept on its disk.
-    pub keeps_tokens: bool,
+    pub persists_tokens: bool,
     /// Whether listing keys is a right of its own.
-    pub lists_keys_by_rule: bool,
+    pub enable_key_list_policy: bool,
     /// Whether DNS shows all nodes, services and prepared queries, whatever its token may see.
     pub dns_reads_all: bool,
     /// The datacenter whose tokens count in all.
-    pub primary: Option<Datacenter>,
+    pub primary_datacenter: Option<Datacenter>,
     /// The tokens of this agent.
     pub tokens: AgentTokens,
 }
@@ -66,34 +66,37 @@ impl Default for AclConfig {
     fn default() -> Self {
         Self {
             enabled: false,
-            default: DefaultPolicy::Allow,
-            down: DownPolicy::ExtendCache,
+            default_policy: DefaultPolicy::Allow,
+            down_policy: DownPolicy::ExtendCache,
             token_ttl: Duration::from_secs(30),
-            keeps_tokens: false,
-            lists_keys_by_rule: false,
+            persists_tokens: false,
+            enable_key_list_policy: false,
             dns_reads_all: false,
-            primary: None,
+            primary_datacenter: None,
             tokens: AgentTokens::default(),
         }
     }
 }
 
 /// Reads the old keys, and then those of `acl`, which count where both are stated.
-pub(crate) fn settings(notes: &mut Notes, root: &Value) -> AclConfig {
+pub(crate) fn read_acl_config(diagnostics: &mut Diagnostics, root: &ConfigValue) -> AclConfig {
     let mut config = AclConfig {
         // Before 1.4, naming the datacenter of the tokens switched them on.
-        enabled: !read::text(root, "acl_datacenter").is_empty(),
+        enabled: !read::get_str(root, "acl_datacenter").is_empty(),
         ..AclConfig::default()
     };
     for key in ["acl_datacenter", "primary_datacenter"] {
-        let name = read::text(root, key).to_lowercase();
+        let name = read::get_str(root, key).to_lowercase();
         if !name.is_empty() {
-            config.primary = Datacenter::new(&name).ok();
+            config.primary_datacenter = Datacenter::new(&name).ok();
         }
     }
-    policies(notes, root, ["acl_default_policy", "acl_down_policy"], &mut config);
-    set(&mut config.token_ttl, read::duration(root, "acl_ttl"));
-    set(&mut config.lists_keys_by_rule, read::flag(root, "acl_enable_key_list_policy"));
+    read_policies(diagnostics, root, ["acl_default_policy", "acl_down_policy"], &mut config);
+    set_if_some(&mut config.token_ttl, read::get_duration(root, "acl_ttl"));
+    set_if_some(
+        &mut config.enable_key_list_policy,
+        read::get_bool(root, "acl_enable_key_list_policy"),
+    );
     let tokens = &mut config.tokens;
     for (key, token) in [
         ("acl_master_token", &mut tokens.initial_management),
@@ -102,72 +105,78 @@ pub(crate) fn settings(notes: &mut Notes, root: &Value) -> AclConfig {
         ("acl_agent_master_token", &mut tokens.agent_recovery),
         ("acl_replication_token", &mut tokens.replication),
     ] {
-        secret(root, key, token);
+        read_token(root, key, token);
     }
-    if let Some(acl) = root.entry("acl") {
-        stanza(notes, acl, &mut config);
+    if let Some(acl) = root.get("acl") {
+        read_acl_stanza(diagnostics, acl, &mut config);
     }
-    if config.enabled && read::flag(root, ACCEPTS) == Some(true) {
+    if config.enabled && read::get_bool(root, UNPROTECTED_KEY) == Some(true) {
         // Such an agent ran without ACLs when there were none, and its clients have no tokens.
-        let text = format!("ACLs stay off, because of `{ACCEPTS}`: remove it to switch them on");
-        notes.warn(read::place(root, ACCEPTS), text);
+        let text =
+            format!("ACLs stay off, because of `{UNPROTECTED_KEY}`: remove it to switch them on");
+        diagnostics.warn(read::key_location(root, UNPROTECTED_KEY), text);
         config.enabled = false;
     }
     config
 }
 
-fn stanza(notes: &mut Notes, acl: &Value, config: &mut AclConfig) {
-    set(&mut config.enabled, read::flag(acl, "enabled"));
-    policies(notes, acl, ["default_policy", "down_policy"], config);
-    set(&mut config.token_ttl, read::duration(acl, "token_ttl"));
-    set(&mut config.keeps_tokens, read::flag(acl, "enable_token_persistence"));
-    set(&mut config.lists_keys_by_rule, read::flag(acl, "enable_key_list_policy"));
-    set(&mut config.dns_reads_all, read::flag(acl, "dns_reads_all"));
-    let Some(stated) = acl.entry("tokens") else { return };
+fn read_acl_stanza(diagnostics: &mut Diagnostics, acl: &ConfigValue, config: &mut AclConfig) {
+    set_if_some(&mut config.enabled, read::get_bool(acl, "enabled"));
+    read_policies(diagnostics, acl, ["default_policy", "down_policy"], config);
+    set_if_some(&mut config.token_ttl, read::get_duration(acl, "token_ttl"));
+    set_if_some(&mut config.persists_tokens, read::get_bool(acl, "enable_token_persistence"));
+    set_if_some(&mut config.enable_key_list_policy, read::get_bool(acl, "enable_key_list_policy"));
+    set_if_some(&mut config.dns_reads_all, read::get_bool(acl, "dns_reads_all"));
+    let Some(section) = acl.get("tokens") else { return };
     let tokens = &mut config.tokens;
     // Of two names for one token, the newer one counts.
-    secret(stated, "master", &mut tokens.initial_management);
-    secret(stated, "initial_management", &mut tokens.initial_management);
-    secret(stated, "agent_master", &mut tokens.agent_recovery);
-    secret(stated, "agent_recovery", &mut tokens.agent_recovery);
-    secret(stated, "default", &mut tokens.default);
-    secret(stated, "agent", &mut tokens.agent);
-    secret(stated, "replication", &mut tokens.replication);
-    secret(stated, "dns", &mut tokens.dns);
-    secret(stated, "config_file_service_registration", &mut tokens.file_services);
+    read_token(section, "master", &mut tokens.initial_management);
+    read_token(section, "initial_management", &mut tokens.initial_management);
+    read_token(section, "agent_master", &mut tokens.agent_recovery);
+    read_token(section, "agent_recovery", &mut tokens.agent_recovery);
+    read_token(section, "default", &mut tokens.default);
+    read_token(section, "agent", &mut tokens.agent);
+    read_token(section, "replication", &mut tokens.replication);
+    read_token(section, "dns", &mut tokens.dns);
+    read_token(section, "config_file_service_registration", &mut tokens.file_services);
 }
 
-fn policies(notes: &mut Notes, object: &Value, keys: [&str; 2], config: &mut AclConfig) {
+fn read_policies(
+    diagnostics: &mut Diagnostics,
+    object: &ConfigValue,
+    keys: [&str; 2],
+    config: &mut AclConfig,
+) {
     if !config.enabled {
         // As in Consul, nobody reads them then.
         return;
     }
-    let [default, down] = keys;
-    match read::text(object, default).to_ascii_lowercase().as_str() {
+    let [default_key, down_key] = keys;
+    match read::get_str(object, default_key).to_ascii_lowercase().as_str() {
         "" => {}
-        "allow" => config.default = DefaultPolicy::Allow,
-        "deny" => config.default = DefaultPolicy::Deny,
+        "allow" => config.default_policy = DefaultPolicy::Allow,
+        "deny" => config.default_policy = DefaultPolicy::Deny,
         other => {
-            let text = format!("`{default}` cannot be `{other}`; write `allow` or `deny`");
-            note(notes, object, default, &text);
+            let text = format!("`{default_key}` cannot be `{other}`; write `allow` or `deny`");
+            report_at_key(diagnostics, object, default_key, &text);
         }
     }
-    match read::text(object, down).to_ascii_lowercase().as_str() {
+    match read::get_str(object, down_key).to_ascii_lowercase().as_str() {
         "" => {}
-        "allow" => config.down = DownPolicy::Allow,
-        "deny" => config.down = DownPolicy::Deny,
-        "extend-cache" | "async-cache" => config.down = DownPolicy::ExtendCache,
+        "allow" => config.down_policy = DownPolicy::Allow,
+        "deny" => config.down_policy = DownPolicy::Deny,
+        "extend-cache" | "async-cache" => config.down_policy = DownPolicy::ExtendCache,
         other => {
             let text = format!(
-                "`{down}` cannot be `{other}`; write `allow`, `deny`, `extend-cache` or `async-cache`"
+                "`{down_key}` cannot be `{other}`; write `allow`, `deny`, `extend-cache` or `async-cache`"
             );
-            note(notes, object, down, &text);
+            report_at_key(diagnostics, object, down_key, &text);
         }
     }
 }
 
-fn secret(object: &Value, key: &str, token: &mut Option<TokenSecret>) {
-    let text = read::text(object, key);
+fn read_token(object: &ConfigValue, key: &str, token: &mut Option<TokenSecret>) {
+    let text = read::get_str(object, key);
     if !text.is_empty() {
         *token = Some(TokenSecret::new(text));
     }

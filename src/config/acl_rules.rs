@@ -7,47 +7,49 @@ use std::sync::Arc;
 use lictor_state::acl::{AccessLevel, AclRule, ClusterResource, NamedResource, RuleSubject};
 
 use crate::hcl;
-use crate::unicode::mend;
-use crate::value::{Field, Kind, Value};
+use crate::unicode::repair_unicode;
+use crate::value::{ConfigField, ConfigValue, ValueKind};
 
 /// Reads the rules of a policy.
 ///
 /// # Errors
 /// A text that says what is wrong with them.
-pub fn acl_rules(text: &str) -> Result<Vec<AclRule>, String> {
+pub fn parse_acl_rules(text: &str) -> Result<Vec<AclRule>, String> {
     let mut rules: Vec<AclRule> = Vec::new();
-    for field in fields(&parse(text)?) {
+    for field in object_fields(&parse_document(text)?) {
         let key = field.key.to_ascii_lowercase();
-        if let Ok(whole) = key.parse::<ClusterResource>() {
-            let access = access(&key, own_text(&field.value), &field.value)?;
+        if let Ok(global) = key.parse::<ClusterResource>() {
+            let access = parse_access(&key, as_str(&field.value), &field.value)?;
             if access == AccessLevel::List {
                 return Err(format!("Invalid {key} policy: only keys can be listed"));
             }
-            let subject = RuleSubject::ClusterWide(whole);
+            let subject = RuleSubject::ClusterWide(global);
             // As in Consul, the last one counts.
             rules.retain(|rule| rule.subject != subject);
             rules.push(AclRule { subject, access });
             continue;
         }
-        let (word, is_prefix) = match key.strip_suffix("_prefix") {
-            Some(word) => (word, true),
+        let (resource, is_prefix) = match key.strip_suffix("_prefix") {
+            Some(resource) => (resource, true),
             None => (key.as_str(), false),
         };
-        let Ok(kind) = word.parse::<NamedResource>() else { continue };
-        if own_text(&field.value).is_some() {
-            return Err(format!("Invalid {word} policy: write `{key} \"NAME\" {{ policy = … }}`"));
+        let Ok(kind) = resource.parse::<NamedResource>() else { continue };
+        if as_str(&field.value).is_some() {
+            return Err(format!(
+                "Invalid {resource} policy: write `{key} \"NAME\" {{ policy = … }}`"
+            ));
         }
-        for (name, block) in named(field) {
-            let access = access(word, setting(block, "policy"), block)?;
+        for (name, block) in labeled_blocks(field) {
+            let access = parse_access(resource, block_attribute(block, "policy"), block)?;
             if access == AccessLevel::List && kind != NamedResource::Key {
                 return Err(format!(
-                    "Invalid {word} policy: only keys can be listed, not {name:?}"
+                    "Invalid {resource} policy: only keys can be listed, not {name:?}"
                 ));
             }
-            if let Some(stated) =
-                setting(block, "intentions").filter(|_| kind == NamedResource::Service)
+            if let Some(configured) =
+                block_attribute(block, "intentions").filter(|_| kind == NamedResource::Service)
             {
-                self::access("intentions", Some(stated), block)?;
+                self::parse_access("intentions", Some(configured), block)?;
             }
             let subject = if is_prefix {
                 RuleSubject::Prefix(kind, name.to_owned())
@@ -63,67 +65,72 @@ pub fn acl_rules(text: &str) -> Result<Vec<AclRule>, String> {
 /// Reads the rules of a token of before Consul 1.4, where each name is a prefix.
 ///
 /// # Errors
-/// As [`acl_rules`].
-pub fn legacy_acl_rules(text: &str) -> Result<Vec<AclRule>, String> {
+/// As [`parse_acl_rules`].
+pub fn parse_legacy_acl_rules(text: &str) -> Result<Vec<AclRule>, String> {
     let to_prefix = |rule: AclRule| match rule.subject {
         RuleSubject::Exact(kind, name) => {
             AclRule { subject: RuleSubject::Prefix(kind, name), ..rule }
         }
         RuleSubject::Prefix(..) | RuleSubject::ClusterWide(_) => rule,
     };
-    Ok(acl_rules(text)?.into_iter().map(to_prefix).collect())
+    Ok(parse_acl_rules(text)?.into_iter().map(to_prefix).collect())
 }
 
-pub(super) fn parse(text: &str) -> Result<Value, String> {
+pub(super) fn parse_document(text: &str) -> Result<ConfigValue, String> {
     let source: Arc<str> = Arc::from("rules");
-    let failed = |fault| format!("Failed to parse ACL rules: {fault}");
-    hcl::parse(&source, &mend(text.as_bytes())).map_err(failed)
+    let parse_error = |error| format!("Failed to parse ACL rules: {error}");
+    hcl::parse_hcl(&source, &repair_unicode(text.as_bytes())).map_err(parse_error)
 }
 
-pub(super) fn fields(value: &Value) -> &[Field] {
+pub(super) fn object_fields(value: &ConfigValue) -> &[ConfigField] {
     match &value.kind {
-        Kind::Object(fields) => fields,
+        ValueKind::Object(fields) => fields,
         _ => &[],
     }
 }
 
 /// The names in a field and what is said of each: `{"web": {…}}`, or a list of such objects, as JSON may have.
-pub(super) fn named(field: &Field) -> impl Iterator<Item = (&str, &Value)> {
+pub(super) fn labeled_blocks(field: &ConfigField) -> impl Iterator<Item = (&str, &ConfigValue)> {
     let objects = match &field.value.kind {
-        Kind::List(items) | Kind::Blocks(items) => items.as_slice(),
+        ValueKind::List(items) | ValueKind::Blocks(items) => items.as_slice(),
         _ => std::slice::from_ref(&field.value),
     };
-    objects.iter().flat_map(fields).map(|field| (field.key.as_str(), &field.value))
+    objects.iter().flat_map(object_fields).map(|field| (field.key.as_str(), &field.value))
 }
 
 /// What a block says; JSON may have a list of blocks.
-pub(super) fn settings(block: &Value) -> impl Iterator<Item = &Field> {
+pub(super) fn block_attributes(block: &ConfigValue) -> impl Iterator<Item = &ConfigField> {
     let blocks = match &block.kind {
-        Kind::List(items) => items.as_slice(),
+        ValueKind::List(items) => items.as_slice(),
         _ => std::slice::from_ref(block),
     };
-    blocks.iter().flat_map(fields)
+    blocks.iter().flat_map(object_fields)
 }
 
 /// What a block says of something. As in Consul, the last time counts, and letters of either case do.
-fn setting<'a>(block: &'a Value, key: &str) -> Option<&'a str> {
-    let stated = settings(block).filter(|setting| setting.key.eq_ignore_ascii_case(key)).last();
-    stated.and_then(|found| own_text(&found.value))
+fn block_attribute<'a>(block: &'a ConfigValue, key: &str) -> Option<&'a str> {
+    let configured =
+        block_attributes(block).filter(|setting| setting.key.eq_ignore_ascii_case(key)).last();
+    configured.and_then(|found| as_str(&found.value))
 }
 
-pub(super) fn own_text(value: &Value) -> Option<&str> {
+pub(super) fn as_str(value: &ConfigValue) -> Option<&str> {
     match &value.kind {
-        Kind::Text(text) => Some(text),
+        ValueKind::Text(text) => Some(text),
         _ => None,
     }
 }
 
-fn access(word: &str, stated: Option<&str>, value: &Value) -> Result<AccessLevel, String> {
-    let stated = stated.unwrap_or_default();
-    stated.to_ascii_lowercase().parse().map_err(|()| {
-        let place = &value.place;
+fn parse_access(
+    resource: &str,
+    configured: Option<&str>,
+    value: &ConfigValue,
+) -> Result<AccessLevel, String> {
+    let configured = configured.unwrap_or_default();
+    configured.to_ascii_lowercase().parse().map_err(|()| {
+        let location = &value.location;
         format!(
-            "Invalid {word} policy: {stated:?} at {place} is none of read, write, deny and list"
+            "Invalid {resource} policy: {configured:?} at {location} is none of read, write, deny and list"
         )
     })
 }
@@ -136,18 +143,18 @@ mod tests {
 
     #[expect(clippy::needless_pass_by_value, reason = "a table of cases")]
     fn check(text: &str, expected: Expect) {
-        let shown = match acl_rules(text) {
+        let output = match parse_acl_rules(text) {
             Ok(rules) => {
                 let lines: Vec<String> = rules.iter().map(ToString::to_string).collect();
                 lines.join("\n")
             }
-            Err(fault) => fault,
+            Err(error) => error,
         };
-        expected.assert_eq(&shown);
+        expected.assert_eq(&output);
     }
 
     #[test]
-    fn hcl_and_json_say_the_same() {
+    fn hcl_and_json_rules_are_equivalent() {
         let hcl = r#"
             key "app/" { policy = "write" }
             key_prefix "" { policy = "list" }
@@ -165,11 +172,11 @@ mod tests {
             service_prefix "" { policy = "read" }
             operator = "read""#]],
         );
-        assert_eq!(acl_rules(hcl), acl_rules(json));
+        assert_eq!(parse_acl_rules(hcl), parse_acl_rules(json));
     }
 
     #[test]
-    fn a_generated_rule_is_parsed_as_the_same_rule() {
+    fn formatted_rule_round_trips() {
         let names = [
             "cafe\u{301}",
             "हिन्दी",
@@ -190,13 +197,13 @@ mod tests {
                     !text.contains(lictor_base::model::terminal::is_terminal_control),
                     "{text:?}"
                 );
-                assert_eq!(acl_rules(&text), Ok(vec![rule]), "{text}");
+                assert_eq!(parse_acl_rules(&text), Ok(vec![rule]), "{text}");
             }
         }
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn invalid_rules_report_the_cause() {
         check(
             r#"service "x" { policy = "foo" }"#,
             expect![[

@@ -7,92 +7,97 @@ use std::vec::IntoIter;
 
 use lictor_state::acl::{NamedResource, quote_hcl_string};
 
-use crate::acl_rules::{acl_rules, fields, named, own_text, parse, settings};
-use crate::fault::SourceLocation;
-use crate::lexer::{Comment, comments};
-use crate::unicode::mend;
+use crate::acl_rules::{
+    as_str, block_attributes, labeled_blocks, object_fields, parse_acl_rules, parse_document,
+};
+use crate::error::SourceLocation;
+use crate::lexer::{HclComment, extract_comments};
+use crate::unicode::repair_unicode;
 
 /// Rules of before Consul 1.4 → the same in today's language.
 ///
 /// # Errors
 /// As [`acl_rules`].
 pub fn translate_acl_rules(text: &str) -> Result<String, String> {
-    acl_rules(text)?;
+    parse_acl_rules(text)?;
     // JSON has no comments.
-    let comments = comments(&Arc::from("rules"), &mend(text.as_bytes())).unwrap_or_default();
-    let mut page = Translation { text: String::new(), comments: comments.into_iter().peekable() };
-    let parsed = parse(text)?;
-    let fields = fields(&parsed);
+    let comments =
+        extract_comments(&Arc::from("rules"), &repair_unicode(text.as_bytes())).unwrap_or_default();
+    let mut writer = RuleWriter { text: String::new(), comments: comments.into_iter().peekable() };
+    let parsed = parse_document(text)?;
+    let fields = object_fields(&parsed);
     for (field, next) in fields.iter().zip(fields.iter().skip(1).map(Some).chain([None])) {
-        let next = next.map(|next| &next.place);
+        let next = next.map(|next| &next.location);
         let folded = field.key.to_ascii_lowercase();
         let is_named = folded.parse::<NamedResource>().is_ok();
-        let key = if is_named { format!("{folded}_prefix") } else { key(&field.key) };
-        page.leave_a_line();
-        page.comment(Some(&field.place), "", |_| true);
-        if let Some(text) = own_text(&field.value) {
-            let _ = writeln!(page.text, "{key} = {}", quote_hcl_string(text));
+        let key = if is_named { format!("{folded}_prefix") } else { format_hcl_key(&field.key) };
+        writer.write_blank_line();
+        writer.write_comments(Some(&field.location), "", |_| true);
+        if let Some(text) = as_str(&field.value) {
+            let _ = writeln!(writer.text, "{key} = {}", quote_hcl_string(text));
         }
-        for (name, block) in named(field) {
-            if page.text.ends_with("}\n") {
-                page.leave_a_line();
+        for (name, block) in labeled_blocks(field) {
+            if writer.text.ends_with("}\n") {
+                writer.write_blank_line();
             }
-            let _ = writeln!(page.text, "{key} {} {{", quote_hcl_string(name));
-            for setting in settings(block) {
-                page.comment(Some(&setting.place), "  ", |_| true);
-                if let Some(text) = own_text(&setting.value) {
-                    let key = self::key(&setting.key);
-                    let _ = writeln!(page.text, "  {key} = {}", quote_hcl_string(text));
+            let _ = writeln!(writer.text, "{key} {} {{", quote_hcl_string(name));
+            for setting in block_attributes(block) {
+                writer.write_comments(Some(&setting.location), "  ", |_| true);
+                if let Some(text) = as_str(&setting.value) {
+                    let key = self::format_hcl_key(&setting.key);
+                    let _ = writeln!(writer.text, "  {key} = {}", quote_hcl_string(text));
                 }
             }
-            page.comment(next, "  ", |comment| comment.is_inside);
-            page.text.push_str("}\n");
+            writer.write_comments(next, "  ", |comment| comment.is_in_block);
+            writer.text.push_str("}\n");
         }
-        page.comment(next, "", |comment| comment.is_behind);
+        writer.write_comments(next, "", |comment| comment.is_trailing);
     }
-    page.leave_a_line();
-    page.comment(None, "", |_| true);
-    page.text.truncate(page.text.trim_end().len());
-    Ok(page.text)
+    writer.write_blank_line();
+    writer.write_comments(None, "", |_| true);
+    writer.text.truncate(writer.text.trim_end().len());
+    Ok(writer.text)
 }
 
 /// What is written so far, and the comments that are still to come.
-struct Translation {
+struct RuleWriter {
     text: String,
-    comments: Peekable<IntoIter<Comment>>,
+    comments: Peekable<IntoIter<HclComment>>,
 }
 
-impl Translation {
-    fn leave_a_line(&mut self) {
+impl RuleWriter {
+    fn write_blank_line(&mut self) {
         if !self.text.is_empty() {
             self.text.push('\n');
         }
     }
 
     /// Writes the comments that stood before a place, as long as they belong here.
-    fn comment(
+    fn write_comments(
         &mut self,
         end: Option<&SourceLocation>,
-        margin: &str,
-        belongs: impl Fn(&Comment) -> bool,
+        indent: &str,
+        should_write: impl Fn(&HclComment) -> bool,
     ) {
-        let is_before = |comment: &Comment| {
-            let SourceLocation { line, column, .. } = &comment.place;
+        let is_before = |comment: &HclComment| {
+            let SourceLocation { line, column, .. } = &comment.location;
             end.is_none_or(|end| (line, column) < (&end.line, &end.column))
         };
-        while let Some(comment) = self.comments.next_if(|next| is_before(next) && belongs(next)) {
-            if comment.is_behind && self.text.ends_with('\n') {
+        while let Some(comment) =
+            self.comments.next_if(|next| is_before(next) && should_write(next))
+        {
+            if comment.is_trailing && self.text.ends_with('\n') {
                 self.text.pop();
                 let _ = writeln!(self.text, " {}", comment.text);
             } else {
-                let _ = writeln!(self.text, "{margin}{}", comment.text);
+                let _ = writeln!(self.text, "{indent}{}", comment.text);
             }
         }
     }
 }
 
 /// A key as HCL has it.
-fn key(name: &str) -> String {
+fn format_hcl_key(name: &str) -> String {
     let is_plain = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     if is_plain { name.to_owned() } else { quote_hcl_string(name) }
@@ -103,10 +108,10 @@ mod tests {
     use expect_test::expect;
 
     use super::*;
-    use crate::legacy_acl_rules;
+    use crate::parse_legacy_acl_rules;
 
     #[test]
-    fn old_rules_are_about_prefixes() {
+    fn legacy_rules_become_prefix_rules() {
         let old =
             r#"key "a" { policy = "write" } service "" { policy = "read" } operator = "read""#;
         expect![[r#"
@@ -120,11 +125,14 @@ mod tests {
 
             operator = "read""#]]
         .assert_eq(&translate_acl_rules(old).unwrap());
-        assert_eq!(legacy_acl_rules(old), acl_rules(&translate_acl_rules(old).unwrap()));
+        assert_eq!(
+            parse_legacy_acl_rules(old),
+            parse_acl_rules(&translate_acl_rules(old).unwrap())
+        );
     }
 
     #[test]
-    fn comments_stay_where_they_were() {
+    fn translation_preserves_comments() {
         let old = r#"# of the web team
 key "web/" { # theirs
   // all of it
@@ -155,6 +163,9 @@ operator = "read" // on call
 
             # the end"#]]
         .assert_eq(&translate_acl_rules(old).unwrap());
-        assert_eq!(legacy_acl_rules(old), acl_rules(&translate_acl_rules(old).unwrap()));
+        assert_eq!(
+            parse_legacy_acl_rules(old),
+            parse_acl_rules(&translate_acl_rules(old).unwrap())
+        );
     }
 }

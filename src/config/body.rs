@@ -12,83 +12,87 @@ use lictor_base::model::time::DurationError;
 
 use crate::check::{self, CheckContext};
 use crate::json;
-use crate::probe::CHECK;
-use crate::read::Notes;
-use crate::schema::{self, Author, Misfit, SchemaFlaw, Table};
+use crate::probe::CHECK_SCHEMA;
+use crate::read::Diagnostics;
+use crate::schema::{self, InputOrigin, Schema, SchemaError, SchemaErrorKind};
 use crate::service;
-use crate::service::SERVICE;
-use crate::unicode::mend;
-use crate::value::{Kind, Value};
+use crate::service::SERVICE_SCHEMA;
+use crate::unicode::repair_unicode;
+use crate::value::{ConfigValue, ValueKind};
 
 /// Why a body is no definition; Display is the text that Consul's clients see after status 400.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct DecodeFault(pub String);
+pub struct BodyDecodeError(pub String);
 
 /// A service from the body of `/v1/agent/service/register`.
 ///
 /// # Errors
-/// [`DecodeFault`] with Consul's text.
-pub fn service_from_json(body: &[u8]) -> Result<ServiceDefinition, DecodeFault> {
-    let value = decode(body, &SERVICE)?;
-    let mut notes = Notes::new(Author::Client);
-    let definition = service::service(&mut notes, &value);
-    finish(notes, definition, "Missing service name")
+/// [`BodyDecodeError`] with Consul's text.
+pub fn service_from_json(body: &[u8]) -> Result<ServiceDefinition, BodyDecodeError> {
+    let value = decode_body(body, &SERVICE_SCHEMA)?;
+    let mut diagnostics = Diagnostics::new(InputOrigin::ApiClient);
+    let definition = service::read_service(&mut diagnostics, &value);
+    definition_or_error(diagnostics, definition, "Missing service name")
 }
 
 /// A check from the body of `/v1/agent/check/register`.
 ///
 /// # Errors
-/// [`DecodeFault`] with Consul's text.
-pub fn check_from_json(body: &[u8]) -> Result<CheckDefinition, DecodeFault> {
-    let value = decode(body, &CHECK)?;
-    let mut notes = Notes::new(Author::Client);
-    let definition = check::check(&mut notes, &value, &CheckContext::Stated);
-    finish(notes, definition, "Missing check name")
+/// [`BodyDecodeError`] with Consul's text.
+pub fn check_from_json(body: &[u8]) -> Result<CheckDefinition, BodyDecodeError> {
+    let value = decode_body(body, &CHECK_SCHEMA)?;
+    let mut diagnostics = Diagnostics::new(InputOrigin::ApiClient);
+    let definition = check::read_check(&mut diagnostics, &value, &CheckContext::Standalone);
+    definition_or_error(diagnostics, definition, "Missing check name")
 }
 
-fn finish<T>(notes: Notes, definition: Option<T>, missing: &str) -> Result<T, DecodeFault> {
-    match notes.problems.into_iter().next() {
-        Some(problem) => Err(DecodeFault(problem.consul)),
-        None => definition.ok_or_else(|| DecodeFault(missing.to_owned())),
+fn definition_or_error<T>(
+    diagnostics: Diagnostics,
+    definition: Option<T>,
+    missing_message: &str,
+) -> Result<T, BodyDecodeError> {
+    match diagnostics.errors.into_iter().next() {
+        Some(problem) => Err(BodyDecodeError(problem.consul_message)),
+        None => definition.ok_or_else(|| BodyDecodeError(missing_message.to_owned())),
     }
 }
 
 /// A body as a canonical tree.
-fn decode(body: &[u8], table: &Table) -> Result<Value, DecodeFault> {
-    let refused = |text: String| DecodeFault(format!("Request decode failed: {text}"));
-    let body = mend(body);
+fn decode_body(body: &[u8], schema: &Schema) -> Result<ConfigValue, BodyDecodeError> {
+    let decode_error = |text: String| BodyDecodeError(format!("Request decode failed: {text}"));
+    let body = repair_unicode(body);
     let mut stream = serde_json::Deserializer::from_str(&body).into_iter::<serde_json::Value>();
     match stream.next() {
-        None => return Err(refused("EOF".to_owned())),
-        Some(Err(fault)) => return Err(refused(syntax_text(body.as_bytes(), &fault))),
+        None => return Err(decode_error("EOF".to_owned())),
+        Some(Err(error)) => return Err(decode_error(go_syntax_message(body.as_bytes(), &error))),
         Some(Ok(_)) => {}
     }
     let first = body.get(..stream.byte_offset()).unwrap_or_default();
     let source: Arc<str> = Arc::from("body");
-    let document = json::parse(&source, first).map_err(|f| refused(f.message))?;
-    if !matches!(document.kind, Kind::Object(_) | Kind::Null) {
-        let found = go_kind(&document);
-        return Err(refused(format!(
+    let document = json::parse_json(&source, first).map_err(|f| decode_error(f.message))?;
+    if !matches!(document.kind, ValueKind::Object(_) | ValueKind::Null) {
+        let found = go_type_name(&document);
+        return Err(decode_error(format!(
             "json: cannot unmarshal {found} into Go value of type struct"
         )));
     }
-    let (value, findings) = schema::check(Author::Client, document, table);
-    match findings.misfits.first() {
-        Some(misfit) => Err(refused(misfit_text(misfit))),
+    let (value, validator) = schema::validate_document(InputOrigin::ApiClient, document, schema);
+    match validator.errors.first() {
+        Some(violation) => Err(decode_error(go_violation_message(violation))),
         None => Ok(value),
     }
 }
 
 /// What Go's decoder says of a text that is no JSON.
-fn syntax_text(body: &[u8], fault: &serde_json::Error) -> String {
-    if fault.is_eof() {
+fn go_syntax_message(body: &[u8], error: &serde_json::Error) -> String {
+    if error.is_eof() {
         return "unexpected EOF".to_owned();
     }
-    let text = fault.to_string();
-    let start = body.split(|byte| *byte == b'\n').nth(fault.line().saturating_sub(1));
+    let text = error.to_string();
+    let start = body.split(|byte| *byte == b'\n').nth(error.line().saturating_sub(1));
     let at = |column: usize| start.and_then(|line| line.get(column.checked_sub(1)?));
-    let found = at(fault.column()).map_or(' ', |byte| char::from(*byte));
+    let found = at(error.column()).map_or(' ', |byte| char::from(*byte));
     let context = [
         ("key must be a string", "looking for beginning of object key string"),
         ("trailing comma", "looking for beginning of object key string"),
@@ -110,21 +114,23 @@ fn syntax_text(body: &[u8], fault: &serde_json::Error) -> String {
 }
 
 /// What Go's decoder says of JSON that does not fit.
-fn misfit_text(misfit: &Misfit) -> String {
-    let last = misfit.path.last().map_or("", String::as_str);
+fn go_violation_message(violation: &SchemaError) -> String {
+    let last = violation.path.last().map_or("", String::as_str);
     let last: String = last.chars().take(KEY_PRINTED_CHARS_MAX).collect();
-    match &misfit.flaw {
-        SchemaFlaw::UnknownKey { .. } => format!("json: unknown field {last:?}"),
-        SchemaFlaw::TooMany(entries) => format!("json: field {last:?} has {entries} entries"),
-        SchemaFlaw::Repeated(_) => format!("json: field {last:?} is repeated"),
-        SchemaFlaw::WrongType { expected_go, found, .. } => {
-            let found_go = go_kind(found);
-            let field = misfit.path.first().map_or_else(String::new, |key| go_field(key));
+    match &violation.kind {
+        SchemaErrorKind::UnknownKey { .. } => format!("json: unknown field {last:?}"),
+        SchemaErrorKind::TooManyEntries(entries) => {
+            format!("json: field {last:?} has {entries} entries")
+        }
+        SchemaErrorKind::DuplicateKey(_) => format!("json: field {last:?} is repeated"),
+        SchemaErrorKind::WrongType { expected_go, found, .. } => {
+            let found_go = go_type_name(found);
+            let field = violation.path.first().map_or_else(String::new, |key| go_field_name(key));
             format!(
                 "json: cannot unmarshal {found_go} into Go struct field .{field} of type {expected_go}"
             )
         }
-        SchemaFlaw::Duration { text, fault } => match fault {
+        SchemaErrorKind::InvalidDuration { text, error } => match error {
             DurationError::MissingUnit(_) => format!("time: missing unit in duration {text:?}"),
             DurationError::UnknownUnit(unit) => {
                 format!("time: unknown unit {unit:?} in duration {text:?}")
@@ -138,20 +144,20 @@ fn misfit_text(misfit: &Misfit) -> String {
 }
 
 /// What Go calls a JSON value; a number that is not whole is shown.
-fn go_kind(value: &Value) -> String {
+fn go_type_name(value: &ConfigValue) -> String {
     match &value.kind {
-        Kind::Null => "null".to_owned(),
-        Kind::Bool(_) => "bool".to_owned(),
-        Kind::Number(raw) if raw.parse::<i64>().is_err() => format!("number {raw}"),
-        Kind::Number(_) => "number".to_owned(),
-        Kind::Text(_) => "string".to_owned(),
-        Kind::List(_) => "array".to_owned(),
-        Kind::Object(_) | Kind::Blocks(_) => "object".to_owned(),
+        ValueKind::Null => "null".to_owned(),
+        ValueKind::Bool(_) => "bool".to_owned(),
+        ValueKind::Number(raw) if raw.parse::<i64>().is_err() => format!("number {raw}"),
+        ValueKind::Number(_) => "number".to_owned(),
+        ValueKind::Text(_) => "string".to_owned(),
+        ValueKind::List(_) => "array".to_owned(),
+        ValueKind::Object(_) | ValueKind::Blocks(_) => "object".to_owned(),
     }
 }
 
 /// A key as Go's struct spells the field: `Port` for `port`; a snake_case key is a field of its own.
-fn go_field(key: &str) -> String {
+fn go_field_name(key: &str) -> String {
     if key.contains('_') {
         return key.to_lowercase();
     }
@@ -189,6 +195,6 @@ fn go_field(key: &str) -> String {
         "FailuresBeforeCritical",
         "DeregisterCriticalServiceAfter",
     ];
-    let known = fields.into_iter().find(|field| field.eq_ignore_ascii_case(key));
-    known.unwrap_or(key).to_owned()
+    let canonical = fields.into_iter().find(|field| field.eq_ignore_ascii_case(key));
+    canonical.unwrap_or(key).to_owned()
 }

@@ -22,12 +22,12 @@ use lictor_base::model::watch::WatchDefinition;
 
 use crate::acl::AclConfig;
 use crate::encryption::GossipEncryption;
-use crate::http::{HttpAddress, HttpConfig, UnixSockets};
+use crate::http::{HttpAddress, HttpConfig, UnixSocketPermissions};
 use crate::join::JoinSettings;
 use crate::log::{LogLevel, LogSettings};
-use crate::page::PageSettings;
 use crate::settings::Settings;
 use crate::telemetry::StatsdSettings;
+use crate::web_ui::UiSettings;
 
 /// Everything that was configured, defaults filled in, typed and checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,12 +86,12 @@ pub struct Config {
     /// The same for other datacenters; `advertise_addr` where it is not stated.
     pub advertise_addr_wan: Option<IpAddr>,
     /// What DNS and HTTP are bound to instead of `client_addrs`, each.
-    pub addresses: Addresses,
+    pub addresses: ListenerAddresses,
     /// Whose the sockets of the file system are, and who may use them.
-    pub unix_sockets: UnixSockets,
+    pub unix_sockets: UnixSocketPermissions,
     /// `http_config`.
     pub http: HttpConfig,
-    pub ports: Ports,
+    pub ports: ListenerPorts,
     /// Who is asked for names that are not ours.
     pub forward: ForwardConfig,
     /// Which clients may ask DNS.
@@ -102,7 +102,7 @@ pub struct Config {
     pub log: LogSettings,
     /// Kept check output, in bytes, at least 1.
     pub check_output_max_size: usize,
-    pub limits: Limits,
+    pub limits: RequestLimits,
     /// Wait of a blocking query that does not set one.
     pub default_query_time: Duration,
     /// Longest wait of a blocking query.
@@ -111,7 +111,7 @@ pub struct Config {
     pub leave_on_terminate: bool,
     /// Whether SIGINT ends without leaving: servers do, clients do not.
     pub skip_leave_on_interrupt: bool,
-    pub page: PageSettings,
+    pub ui: UiSettings,
     /// Shortest session TTL.
     pub session_ttl_min: Duration,
     /// For how long Prometheus is to find what is not counted any more. What was counted is never forgotten, so that
@@ -129,7 +129,7 @@ pub struct Config {
 
 /// `addresses`: empty means `client_addrs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Addresses {
+pub struct ListenerAddresses {
     pub dns: Vec<IpAddr>,
     pub http: Vec<HttpAddress>,
     pub https: Vec<IpAddr>,
@@ -137,7 +137,7 @@ pub struct Addresses {
 
 /// `ports`: `None` switches the listener off, 0 takes any free port.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ports {
+pub struct ListenerPorts {
     /// DNS, UDP and TCP: 8600.
     pub dns: Option<u16>,
     pub dns_tls: Option<u16>,
@@ -154,7 +154,7 @@ pub struct Ports {
     pub serf_wan: Option<u16>,
 }
 
-impl Default for Ports {
+impl Default for ListenerPorts {
     fn default() -> Self {
         Self {
             dns: Some(8600),
@@ -172,7 +172,7 @@ impl Default for Ports {
 
 /// `limits`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct RequestLimits {
     /// HTTP connections of one address; 0 for no limit.
     pub http_max_conns_per_client: u32,
     /// RPC connections of one address; 0 for no limit.
@@ -218,16 +218,16 @@ impl Config {
             client_addrs: vec![loopback],
             advertise_addr: None,
             advertise_addr_wan: None,
-            addresses: Addresses::default(),
-            unix_sockets: UnixSockets::default(),
+            addresses: ListenerAddresses::default(),
+            unix_sockets: UnixSocketPermissions::default(),
             http: HttpConfig::default(),
-            ports: Ports::default(),
+            ports: ListenerPorts::default(),
             dns_access: DnsAccessList::default(),
             dns_primary: PrimaryConfig::default(),
             forward: ForwardConfig::default(),
-            log: LogSettings::of(if dev { LogLevel::Debug } else { LogLevel::Info }),
+            log: LogSettings::with_level(if dev { LogLevel::Debug } else { LogLevel::Info }),
             check_output_max_size: CHECK_OUTPUT_BYTES_MAX,
-            limits: Limits {
+            limits: RequestLimits {
                 http_max_conns_per_client: 200,
                 rpc_max_conns_per_client: RPC_CONNECTIONS_PER_CLIENT_MAX,
                 kv_max_value_size: KV_VALUE_BYTES_MAX,
@@ -237,7 +237,7 @@ impl Config {
             max_query_time: Duration::from_millis(BLOCKING_WAIT_MAX_MS),
             leave_on_terminate: !dev,
             skip_leave_on_interrupt: dev,
-            page: PageSettings::new(dev),
+            ui: UiSettings::new(dev),
             session_ttl_min: SESSION_TTL_MIN,
             autopilot: AutopilotConfig::default(),
             prometheus_retention_time: None,
@@ -251,7 +251,7 @@ impl Config {
 
     /// The settings of DNS answers, for an agent of this name.
     #[must_use]
-    pub fn dns(&self, node: &NodeName) -> DnsConfig {
+    pub fn to_dns_config(&self, node: &NodeName) -> DnsConfig {
         let (primary, zones_of_servers) = if self.server {
             (self.dns_primary.clone(), BTreeSet::new())
         } else {
@@ -274,7 +274,10 @@ impl Config {
     /// The datacenter whose tokens count here too, if that is another one and clients are asked for tokens.
     #[must_use]
     pub fn primary_datacenter(&self) -> Option<&Datacenter> {
-        self.acl.primary.as_ref().filter(|name| self.acl.enabled && **name != self.datacenter)
+        self.acl
+            .primary_datacenter
+            .as_ref()
+            .filter(|name| self.acl.enabled && **name != self.datacenter)
     }
 
     /// The addresses that DNS is bound to.

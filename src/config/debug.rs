@@ -34,7 +34,7 @@ impl Config {
                 all.extend(part);
             }
         }
-        let warnings = self.exposure();
+        let warnings = self.exposure_warnings();
         if !warnings.is_empty() {
             all.insert("Warnings".to_owned(), json!(warnings));
         }
@@ -44,40 +44,40 @@ impl Config {
 
     /// Who and where this agent is.
     fn cluster_json(&self) -> Value {
-        let leader_silence_max = Duration::from_millis(500) * self.raft_multiplier;
+        let heartbeat_timeout = Duration::from_millis(500) * self.raft_multiplier;
         json!({
             "AdvertiseAddrLAN": self.advertise_addr,
             "AdvertiseAddrWAN": self.advertise_addr_wan,
             "ConnectEnabled": false,
             "AutopilotCleanupDeadServers": self.autopilot.cleanup_dead_servers,
             "AutopilotDisableUpgradeMigration": self.autopilot.disable_upgrade_migration,
-            "AutopilotLastContactThreshold": shown(self.autopilot.last_contact_threshold),
+            "AutopilotLastContactThreshold": format_duration(self.autopilot.last_contact_threshold),
             "AutopilotMaxTrailingLogs": self.autopilot.max_trailing_logs,
             "AutopilotMinQuorum": self.autopilot.min_quorum,
             "AutopilotRedundancyZoneTag": self.autopilot.redundancy_zone_tag,
-            "AutopilotServerStabilizationTime": shown(self.autopilot.server_stabilization_time),
+            "AutopilotServerStabilizationTime": format_duration(self.autopilot.server_stabilization_time),
             "AutopilotUpgradeVersionTag": self.autopilot.upgrade_version_tag,
             "BindAddr": self.bind_addr,
             "Bootstrap": self.bootstrap,
             "BootstrapExpect": self.bootstrap_expect,
             "ClientAddrs": self.client_addrs,
-            "ConsulRaftElectionTimeout": shown(leader_silence_max),
-            "ConsulRaftHeartbeatTimeout": shown(leader_silence_max),
-            "DataDir": path(self.data_dir.as_ref()),
+            "ConsulRaftElectionTimeout": format_duration(heartbeat_timeout),
+            "ConsulRaftHeartbeatTimeout": format_duration(heartbeat_timeout),
+            "DataDir": format_path(self.data_dir.as_ref()),
             "Datacenter": self.datacenter.as_str(),
             "DevMode": self.dev,
-            "GRPCPort": port(self.ports.grpc),
-            "HTTPAddrs": self.http_addrs_shown(),
-            "HTTPPort": port(self.ports.http),
-            "HTTPSPort": port(self.ports.https),
+            "GRPCPort": port_or_disabled(self.ports.grpc),
+            "HTTPAddrs": self.http_listen_urls(),
+            "HTTPPort": port_or_disabled(self.ports.http),
+            "HTTPSPort": port_or_disabled(self.ports.https),
             "NodeID": self.node_id,
             "NodeMeta": self.node_meta,
             "NodeName": self.node_name.as_ref().map(NodeName::as_str),
             "NonVotingServer": self.read_replica,
-            "SerfPortLAN": port(self.ports.serf_lan),
-            "SerfPortWAN": port(self.ports.serf_wan),
+            "SerfPortLAN": port_or_disabled(self.ports.serf_lan),
+            "SerfPortWAN": port_or_disabled(self.ports.serf_wan),
             "ServerMode": self.server,
-            "ServerPort": port(self.ports.server),
+            "ServerPort": port_or_disabled(self.ports.server),
             "TaggedAddresses": self.tagged_addresses,
         })
     }
@@ -85,22 +85,22 @@ impl Config {
     /// How it finds others.
     fn join_json(&self) -> Value {
         json!({
-            "EncryptVerifyIncoming": self.encryption.as_ref().is_none_or(|own| own.verifies_incoming),
-            "EncryptVerifyOutgoing": self.encryption.as_ref().is_none_or(|own| own.encrypts_outgoing),
-            "ReconnectTimeoutLAN": shown(self.join.reconnect_timeout),
-            "ReconnectTimeoutWAN": shown(self.join_wan.reconnect_timeout),
+            "EncryptVerifyIncoming": self.encryption.as_ref().is_none_or(|encryption| encryption.verifies_incoming),
+            "EncryptVerifyOutgoing": self.encryption.as_ref().is_none_or(|encryption| encryption.encrypts_outgoing),
+            "ReconnectTimeoutLAN": format_duration(self.join.reconnect_timeout),
+            "ReconnectTimeoutWAN": format_duration(self.join_wan.reconnect_timeout),
             "RejoinAfterLeave": self.join.rejoin_after_leave,
-            "RetryJoinIntervalLAN": shown(self.join.retry_interval),
-            "RetryJoinIntervalWAN": shown(self.join_wan.retry_interval),
-            "RetryJoinLAN": texts(&self.join.retry),
+            "RetryJoinIntervalLAN": format_duration(self.join.retry_interval),
+            "RetryJoinIntervalWAN": format_duration(self.join_wan.retry_interval),
+            "RetryJoinLAN": to_strings(&self.join.retry_join),
             "RetryJoinMaxAttemptsLAN": self.join.retry_max,
             "RetryJoinMaxAttemptsWAN": self.join_wan.retry_max,
-            "RetryJoinWAN": texts(&self.join_wan.retry),
-            "SerfAllowedCIDRsLAN": self.join.allowed,
-            "SerfAllowedCIDRsWAN": self.join_wan.allowed,
+            "RetryJoinWAN": to_strings(&self.join_wan.retry_join),
+            "SerfAllowedCIDRsLAN": self.join.allowed_cidrs,
+            "SerfAllowedCIDRsWAN": self.join_wan.allowed_cidrs,
             "SerfBindAddrWAN": self.bind_addr_wan,
-            "StartJoinAddrsLAN": texts(&self.join.start),
-            "StartJoinAddrsWAN": texts(&self.join_wan.start),
+            "StartJoinAddrsLAN": to_strings(&self.join.start_join),
+            "StartJoinAddrsWAN": to_strings(&self.join_wan.start_join),
         })
     }
 
@@ -111,9 +111,9 @@ impl Config {
         let at = |port| move |ip: &IpAddr| format!("tcp://{}", SocketAddr::new(*ip, port));
         let addresses = ports.flat_map(|port| self.https_addrs().iter().map(at(port)));
         json!({
-            "CAFile": path(rpc.ca_file.as_ref()),
-            "CAPath": path(rpc.ca_path.as_ref()),
-            "CertFile": path(rpc.cert_file.as_ref()),
+            "CAFile": format_path(rpc.ca_file.as_ref()),
+            "CAPath": format_path(rpc.ca_path.as_ref()),
+            "CertFile": format_path(rpc.cert_file.as_ref()),
             "EnableAgentTLSForChecks": self.tls.checks_use_agent_tls,
             "HTTPSAddrs": addresses.collect::<Vec<_>>(),
             "TLSCipherSuites": rpc.cipher_suites,
@@ -129,7 +129,7 @@ impl Config {
     /// What `dns_config` says.
     fn dns_json(&self) -> Value {
         json!({
-            "DNSAddrs": self.dns_addrs_shown(),
+            "DNSAddrs": self.dns_listen_urls(),
             "DNSAltDomain": self.alt_domain.as_deref().map(|d| format!("{d}.")).unwrap_or_default(),
             "DNSAnswers": self.dns.answers.iter().collect::<BTreeMap<_, _>>(),
             "DNSAllowClients": self.dns_access.allowed,
@@ -147,12 +147,12 @@ impl Config {
             "DNSNodeTTL": format!("{}s", self.dns.node_ttl.0),
             "DNSOnlyPassing": self.dns.only_passing,
             "DNSOverHTTPS": self.tls.https_has_dns,
-            "DNSPort": port(self.ports.dns),
-            "DNSQUICPort": port(self.ports.dns_quic),
-            "DNSTLSPort": port(self.ports.dns_tls),
+            "DNSPort": port_or_disabled(self.ports.dns),
+            "DNSQUICPort": port_or_disabled(self.ports.dns_quic),
+            "DNSTLSPort": port_or_disabled(self.ports.dns_tls),
             "DNSRecursorStrategy": self.forward.strategy.as_str(),
-            "DNSRecursorTimeout": shown(self.forward.timeout),
-            "DNSRecursors": texts(&self.forward.recursors),
+            "DNSRecursorTimeout": format_duration(self.forward.timeout),
+            "DNSRecursors": to_strings(&self.forward.recursors),
             "DNSSOA": {
                 "Expire": self.dns.soa.expire, "Minttl": self.dns.soa.min_ttl,
                 "Refresh": self.dns.soa.refresh, "Retry": self.dns.soa.retry,
@@ -164,86 +164,88 @@ impl Config {
 
     fn behaviour_json(&self) -> Value {
         json!({
-            "ACLDefaultPolicy": word(self.acl.default),
-            "ACLEnableKeyListPolicy": self.acl.lists_keys_by_rule,
-            "ACLEnableTokenPersistence": self.acl.keeps_tokens,
-            "ACLTokenTTL": shown(self.acl.token_ttl),
+            "ACLDefaultPolicy": policy_name(self.acl.default_policy),
+            "ACLEnableKeyListPolicy": self.acl.enable_key_list_policy,
+            "ACLEnableTokenPersistence": self.acl.persists_tokens,
+            "ACLTokenTTL": format_duration(self.acl.token_ttl),
             "ACLsEnabled": self.acl.enabled,
             "CheckOutputMaxSize": self.check_output_max_size,
             "ChecksCount": self.checks.len(),
-            "DefaultQueryTime": shown(self.default_query_time),
-            "EnableUI": self.page.is_enabled,
-            "UIContentPath": self.page.path,
-            "UIServiceDashboard": self.page.dashboard,
-            "UIDir": self.page.folder.clone().unwrap_or_default().to_string_lossy(),
-            "AllowWriteHTTPFrom": self.http.writers,
-            "HTTPBlockEndpoints": self.http.blocked,
-            "HTTPMaxHeaderBytes": self.http.head_bytes_max,
-            "HTTPResponseHeaders": self.http.headers,
-            "DisableHTTPUnprintableCharFilter": self.http.takes_unprintable,
-            "HTTPUseCache": self.http.takes_cached,
+            "DefaultQueryTime": format_duration(self.default_query_time),
+            "EnableUI": self.ui.is_enabled,
+            "UIContentPath": self.ui.content_path,
+            "UIServiceDashboard": self.ui.dashboard_url,
+            "UIDir": self.ui.dir.clone().unwrap_or_default().to_string_lossy(),
+            "AllowWriteHTTPFrom": self.http.allow_write_from,
+            "HTTPBlockEndpoints": self.http.blocked_endpoints,
+            "HTTPMaxHeaderBytes": self.http.header_bytes_max,
+            "HTTPResponseHeaders": self.http.response_headers,
+            "DisableHTTPUnprintableCharFilter": self.http.allows_unprintable,
+            "HTTPUseCache": self.http.use_cache,
             "HTTPMaxConnsPerClient": self.limits.http_max_conns_per_client,
             "RPCMaxConnsPerClient": self.limits.rpc_max_conns_per_client,
             "KVMaxValueSize": self.limits.kv_max_value_size,
             "TxnMaxReqLen": self.limits.txn_max_req_len,
             "LeaveOnTerm": self.leave_on_terminate,
             "Logging": {
-                "EnableSyslog": self.log.has_syslog,
+                "EnableSyslog": self.log.enable_syslog,
                 "SyslogFacility": self.log.facility.name,
-                "LogFilePath": self.log.file.as_ref().map_or("", |file| &file.stated),
+                "LogFilePath": self.log.file.as_ref().map_or("", |file| &file.configured),
                 "LogJSON": self.log.json,
                 "LogLevel": self.log.level.as_str().to_uppercase(),
                 "LogRotateBytes": self.log.rotation.bytes_max.unwrap_or(0),
-                "LogRotateDuration": shown(self.log.rotation.age_max.unwrap_or_default()),
+                "LogRotateDuration": format_duration(self.log.rotation.age_max.unwrap_or_default()),
                 "LogRotateMaxFiles": self.log.rotation.files_max.unwrap_or(0),
             },
-            "MaxQueryTime": shown(self.max_query_time),
+            "MaxQueryTime": format_duration(self.max_query_time),
             "ServicesCount": self.services.len(),
-            "SessionTTLMin": shown(self.session_ttl_min),
+            "SessionTTLMin": format_duration(self.session_ttl_min),
             "SkipLeaveOnInt": self.skip_leave_on_interrupt,
             "Telemetry": self.telemetry_json(),
-            "UnixSocketGroup": number(self.unix_sockets.group, 10),
-            "UnixSocketMode": number(self.unix_sockets.mode, 8),
-            "UnixSocketUser": number(self.unix_sockets.user, 10),
+            "UnixSocketGroup": format_number(self.unix_sockets.group, 10),
+            "UnixSocketMode": format_number(self.unix_sockets.mode, 8),
+            "UnixSocketUser": format_number(self.unix_sockets.user, 10),
         })
     }
 
     fn telemetry_json(&self) -> Value {
         let names = &self.metric_names;
-        let prefixes = |is_told: bool| -> Vec<&str> {
-            let filters = names.filters.iter().filter(|(_, told)| *told == is_told);
-            filters.map(|(beginning, _)| beginning.as_str()).collect()
+        let prefixes = |is_allowed: bool| -> Vec<&str> {
+            let filters = names.filters.iter().filter(|(_, allowed)| *allowed == is_allowed);
+            filters.map(|(prefix, _)| prefix.as_str()).collect()
         };
         json!({
             "AllowedPrefixes": prefixes(true),
             "BlockedPrefixes": prefixes(false),
             "DisableHostname": names.disable_hostname,
-            "DogstatsdAddr": self.statsd.dog_address,
-            "DogstatsdTags": self.statsd.dog_tags,
+            "DogstatsdAddr": self.statsd.dogstatsd_address,
+            "DogstatsdTags": self.statsd.dogstatsd_tags,
             "StatsdAddr": self.statsd.address,
             "FilterDefault": names.filter_default,
             "MetricsPrefix": names.prefix,
-            "PrometheusRetentionTime": self.prometheus_retention_time.map(shown),
+            "PrometheusRetentionTime": self.prometheus_retention_time.map(format_duration),
         })
     }
 
     /// Where HTTP listens: clients take the first that they can connect to.
-    fn http_addrs_shown(&self) -> Vec<String> {
-        let shown = |address| match address {
+    fn http_listen_urls(&self) -> Vec<String> {
+        let to_url = |address| match address {
             HttpAddress::Ip(ip) => {
                 self.ports.http.map(|port| format!("tcp://{}", SocketAddr::new(ip, port)))
             }
             HttpAddress::Socket(_) => Some(address.to_string()),
         };
-        self.http_addrs().into_iter().filter_map(shown).collect()
+        self.http_addrs().into_iter().filter_map(to_url).collect()
     }
 
     /// Where DNS listens: Nomad has its containers ask there.
-    fn dns_addrs_shown(&self) -> Vec<String> {
+    fn dns_listen_urls(&self) -> Vec<String> {
         let ports = self.ports.dns.into_iter();
         let sockets = ports
             .flat_map(|port| self.dns_addrs().iter().map(move |ip| SocketAddr::new(*ip, port)));
-        sockets.flat_map(|socket| ["tcp", "udp"].map(|over| format!("{over}://{socket}"))).collect()
+        sockets
+            .flat_map(|socket| ["tcp", "udp"].map(|protocol| format!("{protocol}://{socket}")))
+            .collect()
     }
 
     /// `service_ttl` by name, with `*` behind the beginnings.
@@ -252,12 +254,12 @@ impl Config {
     }
 }
 
-fn port(port: Option<u16>) -> i64 {
+fn port_or_disabled(port: Option<u16>) -> i64 {
     port.map_or(-1, i64::from)
 }
 
 /// A number as it is written in a configuration; empty where none is.
-fn number(number: Option<u32>, base: u32) -> String {
+fn format_number(number: Option<u32>, base: u32) -> String {
     match (number, base) {
         (None, _) => String::new(),
         (Some(number), 8) => format!("{number:04o}"),
@@ -265,19 +267,19 @@ fn number(number: Option<u32>, base: u32) -> String {
     }
 }
 
-fn texts<T: ToString>(all: &[T]) -> Vec<String> {
+fn to_strings<T: ToString>(all: &[T]) -> Vec<String> {
     all.iter().map(ToString::to_string).collect()
 }
 
-fn shown(duration: Duration) -> String {
+fn format_duration(duration: Duration) -> String {
     GoDuration(duration).to_string()
 }
 
-fn path(path: Option<&PathBuf>) -> String {
+fn format_path(path: Option<&PathBuf>) -> String {
     path.map(|path| path.display().to_string()).unwrap_or_default()
 }
 
-fn word(policy: DefaultPolicy) -> &'static str {
+fn policy_name(policy: DefaultPolicy) -> &'static str {
     match policy {
         DefaultPolicy::Allow => "allow",
         DefaultPolicy::Deny => "deny",

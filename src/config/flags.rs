@@ -2,53 +2,64 @@
 
 use std::sync::Arc;
 
-use crate::fault::SourceLocation;
-use crate::keys::CONFIG;
-use crate::schema::Type;
+use crate::error::SourceLocation;
+use crate::keys::CONFIG_SCHEMA;
+use crate::schema::SchemaType;
 use crate::sources::FlagSetting;
-use crate::value::{Field, Kind, Value};
+use crate::value::{ConfigField, ConfigValue, ValueKind};
 
 /// A flag as a document of one key.
-pub(crate) fn flag_document(flag: &FlagSetting) -> Value {
+pub(crate) fn flag_to_document(flag: &FlagSetting) -> ConfigValue {
     let source: Arc<str> = Arc::from(flag.flag.as_str());
-    let place = SourceLocation::whole_source(&source);
+    let location = SourceLocation::whole_source(&source);
     let mut keys: Vec<&str> = flag.key.split('.').collect();
-    let holds = type_of(&keys);
-    let mut value = Value { kind: flag_kind(&flag.value, holds, &place), place: place.clone() };
+    let value_type = lookup_key_type(&keys);
+    let mut value = ConfigValue {
+        kind: parse_flag_value(&flag.value, value_type, &location),
+        location: location.clone(),
+    };
     while let Some(key) = keys.pop() {
-        let entry = Field { key: key.to_owned(), place: place.clone(), value };
-        value = Value { kind: Kind::Object(vec![entry]), place: place.clone() };
+        let entry = ConfigField { key: key.to_owned(), location: location.clone(), value };
+        value = ConfigValue { kind: ValueKind::Object(vec![entry]), location: location.clone() };
     }
     value
 }
 
 /// What the key of a flag holds.
-fn type_of(keys: &[&str]) -> Option<Type> {
-    let mut table = &*CONFIG;
-    let (last, above) = keys.split_last()?;
-    for key in above {
-        match table.find(key)?.holds {
-            Type::Object(inner) => table = inner,
+fn lookup_key_type(keys: &[&str]) -> Option<SchemaType> {
+    let mut schema = &*CONFIG_SCHEMA;
+    let (last, parents) = keys.split_last()?;
+    for key in parents {
+        match schema.find_key(key)?.value_type {
+            SchemaType::Object(inner) => schema = inner,
             _ => return None,
         }
     }
-    table.find(last).map(|key| key.holds)
+    schema.find_key(last).map(|key| key.value_type)
 }
 
-fn flag_kind(text: &str, holds: Option<Type>, place: &SourceLocation) -> Kind {
-    let value = |text: &str| Value { kind: Kind::Text(text.to_owned()), place: place.clone() };
-    match (holds, text) {
-        (Some(Type::Bool), "" | "true" | "1") => Kind::Bool(true),
-        (Some(Type::Bool), "false" | "0") => Kind::Bool(false),
-        (Some(Type::Integer | Type::Number), text) if text.parse::<f64>().is_ok() => {
-            Kind::Number(text.to_owned())
+fn parse_flag_value(
+    text: &str,
+    value_type: Option<SchemaType>,
+    location: &SourceLocation,
+) -> ValueKind {
+    let value = |text: &str| ConfigValue {
+        kind: ValueKind::Text(text.to_owned()),
+        location: location.clone(),
+    };
+    match (value_type, text) {
+        (Some(SchemaType::Bool), "" | "true" | "1") => ValueKind::Bool(true),
+        (Some(SchemaType::Bool), "false" | "0") => ValueKind::Bool(false),
+        (Some(SchemaType::Integer | SchemaType::Number), text) if text.parse::<f64>().is_ok() => {
+            ValueKind::Number(text.to_owned())
         }
-        (Some(Type::Texts), text) => Kind::List(vec![value(text)]),
-        (Some(Type::Map), text) => {
+        (Some(SchemaType::Texts), text) => ValueKind::List(vec![value(text)]),
+        (Some(SchemaType::Map), text) => {
             let (key, rest) = text.split_once(':').unwrap_or((text, ""));
-            let entry = Field { key: key.to_owned(), place: place.clone(), value: value(rest) };
-            Kind::Object(vec![entry])
+            let entry =
+                ConfigField { key: key.to_owned(), location: location.clone(), value: value(rest) };
+            ValueKind::Object(vec![entry])
         }
-        _ => Kind::Text(text.to_owned()),
+        _ => ValueKind::Text(text.to_owned()),
     }
 }

@@ -9,20 +9,21 @@ use std::sync::Arc;
 
 use lictor_base::model::limits::DOCUMENT_DEPTH_MAX;
 
-use crate::fault::{ConfigError, SourceLocation};
+use crate::error::{ConfigError, SourceLocation};
 use crate::json;
-use crate::lexer::{HclToken, quote_if_short, tokens};
-use crate::value::{Field, Kind, Value};
+use crate::lexer::{HclToken, quote_if_short, tokenize};
+use crate::value::{ConfigField, ConfigValue, ValueKind};
 
 /// Reads a document. An object holds a key as often as it is stated.
-pub(crate) fn parse(source: &Arc<str>, text: &str) -> Result<Value, ConfigError> {
+pub(crate) fn parse_hcl(source: &Arc<str>, text: &str) -> Result<ConfigValue, ConfigError> {
     if text.trim_start().starts_with('{') {
-        return json::parse(source, text);
+        return json::parse_json(source, text);
     }
-    let place = SourceLocation { source: Arc::clone(source), line: 1, column: 1 };
-    let mut parser = HclParser { tokens: tokens(source, text)?.into_iter(), ahead: None, depth: 0 };
-    let entries = parser.entries(&HclToken::End)?;
-    Ok(Value { kind: Kind::Object(entries), place })
+    let location = SourceLocation { source: Arc::clone(source), line: 1, column: 1 };
+    let mut parser =
+        HclParser { tokens: tokenize(source, text)?.into_iter(), peeked: None, depth: 0 };
+    let entries = parser.parse_fields(&HclToken::End)?;
+    Ok(ConfigValue { kind: ValueKind::Object(entries), location })
 }
 
 /// A walk over tokens.
@@ -30,118 +31,119 @@ struct HclParser {
     /// What is to come.
     tokens: std::vec::IntoIter<(HclToken, SourceLocation)>,
     /// A token that was looked at.
-    ahead: Option<(HclToken, SourceLocation)>,
+    peeked: Option<(HclToken, SourceLocation)>,
     /// Open braces and brackets.
     depth: usize,
 }
 
 impl HclParser {
-    fn next(&mut self) -> Option<(HclToken, SourceLocation)> {
-        self.ahead.take().or_else(|| self.tokens.next())
+    fn next_token(&mut self) -> Option<(HclToken, SourceLocation)> {
+        self.peeked.take().or_else(|| self.tokens.next())
     }
 
     /// The next token. The list ends with `End`, behind which nobody asks.
-    fn take(&mut self) -> Result<(HclToken, SourceLocation), ConfigError> {
-        self.next().ok_or_else(|| ConfigError::without_location("the document ends too early"))
+    fn require_token(&mut self) -> Result<(HclToken, SourceLocation), ConfigError> {
+        self.next_token()
+            .ok_or_else(|| ConfigError::without_location("the document ends too early"))
     }
 
     /// Attributes and blocks up to a closing token, which is taken too.
-    fn entries(&mut self, close: &HclToken) -> Result<Vec<Field>, ConfigError> {
+    fn parse_fields(&mut self, close: &HclToken) -> Result<Vec<ConfigField>, ConfigError> {
         let mut entries = Vec::new();
         loop {
-            let (token, place) = self.take()?;
+            let (token, location) = self.require_token()?;
             match token {
                 token if token == *close => return Ok(entries),
                 HclToken::Comma if !entries.is_empty() => {}
-                HclToken::Word(key) | HclToken::Text(key) => {
-                    let value = self.after_key()?;
-                    entries.push(Field { key, place, value });
+                HclToken::Identifier(key) | HclToken::Text(key) => {
+                    let value = self.parse_after_key()?;
+                    entries.push(ConfigField { key, location, value });
                 }
                 HclToken::End => {
-                    return Err(ConfigError::at(&place, "the file ends inside a block")
+                    return Err(ConfigError::at(&location, "the file ends inside a block")
                         .with_hint("a `}` is missing"));
                 }
                 other => {
-                    let text = format!("expected a key, found {}", other.name());
-                    return Err(ConfigError::at(&place, text));
+                    let text = format!("expected a key, found {}", other.describe());
+                    return Err(ConfigError::at(&location, text));
                 }
             }
         }
     }
 
     /// What follows a key: `= value`, `{ … }`, or a label and then a block.
-    fn after_key(&mut self) -> Result<Value, ConfigError> {
-        let (token, place) = self.take()?;
+    fn parse_after_key(&mut self) -> Result<ConfigValue, ConfigError> {
+        let (token, location) = self.require_token()?;
         match token {
-            HclToken::Assign => self.value(),
-            HclToken::OpenBrace => self.object(place),
-            HclToken::Word(label) | HclToken::Text(label) => {
-                self.enter(&place)?;
-                let value = self.after_label()?;
+            HclToken::Assign => self.parse_value(),
+            HclToken::OpenBrace => self.parse_object(location),
+            HclToken::Identifier(label) | HclToken::Text(label) => {
+                self.enter_nested(&location)?;
+                let value = self.parse_after_label()?;
                 self.depth -= 1;
-                let entry = Field { key: label, place: place.clone(), value };
-                Ok(Value { kind: Kind::Object(vec![entry]), place })
+                let entry = ConfigField { key: label, location: location.clone(), value };
+                Ok(ConfigValue { kind: ValueKind::Object(vec![entry]), location })
             }
             HclToken::End => {
-                Err(ConfigError::at(&place, "the file ends where `=` or `{` should stand"))
+                Err(ConfigError::at(&location, "the file ends where `=` or `{` should stand"))
             }
             other => Err(ConfigError::at(
-                &place,
-                format!("expected `=` or `{{`, found {}", other.name()),
+                &location,
+                format!("expected `=` or `{{`, found {}", other.describe()),
             )),
         }
     }
 
     /// What follows a label: a block, or one more label.
-    fn after_label(&mut self) -> Result<Value, ConfigError> {
-        let next = self.take()?;
+    fn parse_after_label(&mut self) -> Result<ConfigValue, ConfigError> {
+        let next = self.require_token()?;
         if next.0 == HclToken::Assign {
             return Err(ConfigError::at(&next.1, "expected `{` after a label, found `=`"));
         }
-        self.ahead = Some(next);
-        self.after_key()
+        self.peeked = Some(next);
+        self.parse_after_key()
     }
 
-    fn value(&mut self) -> Result<Value, ConfigError> {
-        let (token, place) = self.take()?;
+    fn parse_value(&mut self) -> Result<ConfigValue, ConfigError> {
+        let (token, location) = self.require_token()?;
         let kind = match token {
-            HclToken::Text(text) => Kind::Text(text),
-            HclToken::Number(number) => Kind::Number(number),
-            HclToken::Word(word) if word == "true" => Kind::Bool(true),
-            HclToken::Word(word) if word == "false" => Kind::Bool(false),
-            HclToken::OpenBrace => return self.object(place),
-            HclToken::OpenBracket => return self.list(place),
-            HclToken::Word(word) => {
+            HclToken::Text(text) => ValueKind::Text(text),
+            HclToken::Number(number) => ValueKind::Number(number),
+            HclToken::Identifier(word) if word == "true" => ValueKind::Bool(true),
+            HclToken::Identifier(word) if word == "false" => ValueKind::Bool(false),
+            HclToken::OpenBrace => return self.parse_object(location),
+            HclToken::OpenBracket => return self.parse_list(location),
+            HclToken::Identifier(word) => {
                 let text = format!("{} is no value", quote_if_short(&word, "this word"));
-                return Err(ConfigError::at(&place, text)
+                return Err(ConfigError::at(&location, text)
                     .with_hint("strings are written in `\"`, booleans as `true` or `false`"));
             }
             HclToken::End => {
-                return Err(ConfigError::at(&place, "the file ends where a value should stand"));
+                return Err(ConfigError::at(&location, "the file ends where a value should stand"));
             }
             other => {
                 return Err(ConfigError::at(
-                    &place,
-                    format!("expected a value, found {}", other.name()),
+                    &location,
+                    format!("expected a value, found {}", other.describe()),
                 ));
             }
         };
-        Ok(Value { kind, place })
+        Ok(ConfigValue { kind, location })
     }
 
-    fn object(&mut self, place: SourceLocation) -> Result<Value, ConfigError> {
-        self.enter(&place)?;
-        let entries = self.entries(&HclToken::CloseBrace)?;
+    fn parse_object(&mut self, location: SourceLocation) -> Result<ConfigValue, ConfigError> {
+        self.enter_nested(&location)?;
+        let entries = self.parse_fields(&HclToken::CloseBrace)?;
         self.depth -= 1;
-        Ok(Value { kind: Kind::Object(entries), place })
+        Ok(ConfigValue { kind: ValueKind::Object(entries), location })
     }
 
-    fn list(&mut self, place: SourceLocation) -> Result<Value, ConfigError> {
-        self.enter(&place)?;
+    fn parse_list(&mut self, location: SourceLocation) -> Result<ConfigValue, ConfigError> {
+        self.enter_nested(&location)?;
         let mut items = Vec::new();
         let mut needs_comma = false;
         loop {
-            let (token, at) = self.take()?;
+            let (token, at) = self.require_token()?;
             match token {
                 HclToken::CloseBracket => break,
                 HclToken::Comma => needs_comma = false,
@@ -150,26 +152,26 @@ impl HclParser {
                         .with_hint("a `]` is missing"));
                 }
                 other if needs_comma => {
-                    let text = format!("expected `,` or `]` in a list, found {}", other.name());
+                    let text = format!("expected `,` or `]` in a list, found {}", other.describe());
                     return Err(ConfigError::at(&at, text));
                 }
                 other => {
-                    self.ahead = Some((other, at));
-                    items.push(self.value()?);
+                    self.peeked = Some((other, at));
+                    items.push(self.parse_value()?);
                     needs_comma = true;
                 }
             }
         }
         self.depth -= 1;
-        Ok(Value { kind: Kind::List(items), place })
+        Ok(ConfigValue { kind: ValueKind::List(items), location })
     }
 
     /// Goes one level down, if that is allowed.
-    fn enter(&mut self, place: &SourceLocation) -> Result<(), ConfigError> {
+    fn enter_nested(&mut self, location: &SourceLocation) -> Result<(), ConfigError> {
         self.depth += 1;
         if DOCUMENT_DEPTH_MAX < self.depth {
             let text = format!("nested deeper than {DOCUMENT_DEPTH_MAX} levels");
-            return Err(ConfigError::at(place, text));
+            return Err(ConfigError::at(location, text));
         }
         Ok(())
     }

@@ -6,22 +6,22 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use crate::build::set;
-use crate::fault::ConfigError;
-use crate::network::filled;
-use crate::read::{self, Notes};
+use crate::build::set_if_some;
+use crate::error::ConfigError;
+use crate::network::render_or_report;
+use crate::read::{self, Diagnostics};
 use crate::template;
-use crate::value::Value;
+use crate::value::ConfigValue;
 
 /// How an agent finds the others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinSettings {
     /// Agents to join once, at the start: without any of them it fails (`start_join`).
-    pub start: Vec<Seed>,
+    pub start_join: Vec<SeedAddress>,
     /// Agents to join, again and again until one answers (`retry_join`).
-    pub retry: Vec<Seed>,
+    pub retry_join: Vec<SeedAddress>,
     /// The networks that members may be in; all, where none is stated.
-    pub allowed: Vec<IpNet>,
+    pub allowed_cidrs: Vec<IpNet>,
     /// Time between two tries.
     pub retry_interval: Duration,
     /// After how many tries the agent gives up and stops; 0 for never.
@@ -35,14 +35,14 @@ pub struct JoinSettings {
 impl JoinSettings {
     /// Whether no agent to join is stated.
     #[must_use]
-    pub fn names_nobody(&self) -> bool {
-        self.start.is_empty() && self.retry.is_empty()
+    pub fn has_no_seeds(&self) -> bool {
+        self.start_join.is_empty() && self.retry_join.is_empty()
     }
 }
 
 /// Where an agent to join is: an address or a name, and its port if it is not the usual one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seed {
+pub struct SeedAddress {
     /// An IP address without brackets, or a name.
     pub host: String,
     pub port: Option<u16>,
@@ -51,9 +51,9 @@ pub struct Seed {
 impl Default for JoinSettings {
     fn default() -> Self {
         Self {
-            start: Vec::new(),
-            retry: Vec::new(),
-            allowed: Vec::new(),
+            start_join: Vec::new(),
+            retry_join: Vec::new(),
+            allowed_cidrs: Vec::new(),
             retry_interval: Duration::from_secs(30),
             retry_max: 0,
             rejoin_after_leave: false,
@@ -62,7 +62,7 @@ impl Default for JoinSettings {
     }
 }
 
-impl fmt::Display for Seed {
+impl fmt::Display for SeedAddress {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.port {
             None => out.write_str(&self.host),
@@ -72,7 +72,7 @@ impl fmt::Display for Seed {
     }
 }
 
-impl Seed {
+impl SeedAddress {
     /// Reads `host`, `host:port`, `::1`, `[::1]` or `[::1]:port`.
     ///
     /// # Errors
@@ -85,23 +85,23 @@ impl Seed {
                  a DNS name that has them all"
             ));
         }
-        let wrong = || format!("`{text}` is neither `host` nor `host:port`");
-        let alone = |host: &str| Self { host: host.to_owned(), port: None };
+        let invalid = || format!("`{text}` is neither `host` nor `host:port`");
+        let without_port = |host: &str| Self { host: host.to_owned(), port: None };
         if text.parse::<IpAddr>().is_ok() {
-            return Ok(alone(text));
+            return Ok(without_port(text));
         }
         let (host, port) = match text.strip_prefix('[') {
             Some(rest) => {
-                let (host, port) = rest.split_once(']').ok_or_else(wrong)?;
+                let (host, port) = rest.split_once(']').ok_or_else(invalid)?;
                 if !host.parse::<IpAddr>().is_ok_and(|ip| ip.is_ipv6()) {
-                    return Err(wrong());
+                    return Err(invalid());
                 }
                 (
                     host,
                     if port.is_empty() {
                         None
                     } else {
-                        Some(port.strip_prefix(':').ok_or_else(wrong)?)
+                        Some(port.strip_prefix(':').ok_or_else(invalid)?)
                     },
                 )
             }
@@ -114,7 +114,7 @@ impl Seed {
             !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || "/@\"'[]".contains(c))
         };
         if !host.contains(':') && !is_name(host) {
-            return Err(wrong());
+            return Err(invalid());
         }
         let port = port.map(|port| match port.parse::<u16>() {
             Ok(port) if port != 0 => Ok(port),
@@ -125,25 +125,29 @@ impl Seed {
 }
 
 /// Reads `start_join`, `retry_join` and what belongs to them.
-pub(crate) fn settings(notes: &mut Notes, root: &Value, is_alone: bool) -> JoinSettings {
-    of_pool(notes, root, &LAN_KEYS, is_alone)
+pub(crate) fn read_lan_settings(
+    diagnostics: &mut Diagnostics,
+    root: &ConfigValue,
+    is_lenient: bool,
+) -> JoinSettings {
+    read_pool_settings(diagnostics, root, &LAN_KEYS, is_lenient)
 }
 
 /// Reads the same for the servers of other datacenters. This one works without them, so that no mistake is an error.
-pub(crate) fn settings_wan(notes: &mut Notes, root: &Value) -> JoinSettings {
-    of_pool(notes, root, &WAN_KEYS, true)
+pub(crate) fn read_wan_settings(diagnostics: &mut Diagnostics, root: &ConfigValue) -> JoinSettings {
+    read_pool_settings(diagnostics, root, &WAN_KEYS, true)
 }
 
 /// The networks from which members may come; all, where none is stated.
-fn allowed(notes: &mut Notes, root: &Value, key: &str) -> Vec<IpNet> {
+fn read_allowed_cidrs(diagnostics: &mut Diagnostics, root: &ConfigValue, key: &str) -> Vec<IpNet> {
     let mut networks = Vec::new();
-    for item in read::items(root, key) {
-        let text = read::own_str(item).unwrap_or_default().trim();
+    for item in read::get_list(root, key) {
+        let text = read::as_str(item).unwrap_or_default().trim();
         match text.parse() {
             Ok(network) => networks.push(network),
             Err(_) => {
                 let text = format!("`{key}`: `{text}` is no network such as `10.0.0.0/8`");
-                notes.problem(ConfigError::at(&item.place, text), "");
+                diagnostics.report(ConfigError::at(&item.location, text), "");
             }
         }
     }
@@ -151,37 +155,45 @@ fn allowed(notes: &mut Notes, root: &Value, key: &str) -> Vec<IpNet> {
 }
 
 /// Which keys say how to find a pool.
-struct JoinKeys {
+struct JoinKeyNames {
     start: &'static str,
     retry: &'static str,
     interval: &'static str,
-    tries: &'static str,
+    attempts: &'static str,
     allowed: &'static str,
     reconnect: &'static str,
 }
 
-fn of_pool(notes: &mut Notes, root: &Value, keys: &JoinKeys, is_alone: bool) -> JoinSettings {
+fn read_pool_settings(
+    diagnostics: &mut Diagnostics,
+    root: &ConfigValue,
+    keys: &JoinKeyNames,
+    is_lenient: bool,
+) -> JoinSettings {
     let mut join = JoinSettings {
-        start: seeds(notes, root, keys.start, is_alone),
-        retry: seeds(notes, root, keys.retry, is_alone),
-        allowed: allowed(notes, root, keys.allowed),
+        start_join: read_seeds(diagnostics, root, keys.start, is_lenient),
+        retry_join: read_seeds(diagnostics, root, keys.retry, is_lenient),
+        allowed_cidrs: read_allowed_cidrs(diagnostics, root, keys.allowed),
         ..JoinSettings::default()
     };
-    set(&mut join.retry_interval, read::duration(root, keys.interval).filter(|d| !d.is_zero()));
-    let tries = if is_alone {
-        read::integer(root, keys.tries)
+    set_if_some(
+        &mut join.retry_interval,
+        read::get_duration(root, keys.interval).filter(|d| !d.is_zero()),
+    );
+    let attempts = if is_lenient {
+        read::get_integer(root, keys.attempts)
     } else {
-        read::bounded(notes, root, keys.tries, 0..=i64::MAX)
+        read::get_integer_in_range(diagnostics, root, keys.attempts, 0..=i64::MAX)
     };
-    set(&mut join.retry_max, tries.and_then(|tries| u64::try_from(tries).ok()));
-    set(&mut join.rejoin_after_leave, read::flag(root, "rejoin_after_leave"));
-    if let Some(time) = read::duration(root, keys.reconnect) {
+    set_if_some(&mut join.retry_max, attempts.and_then(|attempts| u64::try_from(attempts).ok()));
+    set_if_some(&mut join.rejoin_after_leave, read::get_bool(root, "rejoin_after_leave"));
+    if let Some(time) = read::get_duration(root, keys.reconnect) {
         if time < RECONNECT_MIN {
             let text = format!(
                 "`{}` is taken as 8h, the shortest time: agents that are away for a night come back",
                 keys.reconnect
             );
-            notes.warn(read::place(root, keys.reconnect), text);
+            diagnostics.warn(read::key_location(root, keys.reconnect), text);
         }
         join.reconnect_timeout = time.max(RECONNECT_MIN);
     }
@@ -190,27 +202,39 @@ fn of_pool(notes: &mut Notes, root: &Value, keys: &JoinKeys, is_alone: bool) -> 
 
 /// The agents that a key names. What is wrong with one is an error, unless this server forms a cluster alone: it works
 /// without joining anybody.
-fn seeds(notes: &mut Notes, root: &Value, key: &str, is_alone: bool) -> Vec<Seed> {
+fn read_seeds(
+    diagnostics: &mut Diagnostics,
+    root: &ConfigValue,
+    key: &str,
+    is_lenient: bool,
+) -> Vec<SeedAddress> {
     let mut seeds = Vec::new();
-    for item in read::items(root, key) {
-        let text = read::own_str(item).unwrap_or_default();
-        if is_alone
+    for item in read::get_list(root, key) {
+        let text = read::as_str(item).unwrap_or_default();
+        if is_lenient
             && template::is_template(text)
-            && template::fill(text, notes.interfaces()).is_ok_and(|text| text.trim().is_empty())
+            && template::render_template(text, diagnostics.interfaces())
+                .is_ok_and(|text| text.trim().is_empty())
         {
-            notes.warn(&item.place, format!("`{key}`: `{text}` gives no address; it is left out"));
+            diagnostics.warn(
+                &item.location,
+                format!("`{key}`: `{text}` gives no address; it is left out"),
+            );
             continue;
         }
-        let Some(text) = filled(notes, &item.place, key, text) else { continue };
+        let Some(text) = render_or_report(diagnostics, &item.location, key, text) else { continue };
         // One text may name several, as templates do.
         let is_discovery = text.contains("provider=");
         let words = if is_discovery { vec![&*text] } else { text.split_whitespace().collect() };
         for word in words {
-            match Seed::parse(word) {
+            match SeedAddress::parse(word) {
                 Ok(seed) => seeds.push(seed),
-                Err(reason) if is_alone => notes.warn(&item.place, format!("`{key}`: {reason}")),
+                Err(reason) if is_lenient => {
+                    diagnostics.warn(&item.location, format!("`{key}`: {reason}"))
+                }
                 Err(reason) => {
-                    notes.problem(ConfigError::at(&item.place, format!("`{key}`: {reason}")), "");
+                    diagnostics
+                        .report(ConfigError::at(&item.location, format!("`{key}`: {reason}")), "");
                 }
             }
         }
@@ -219,21 +243,21 @@ fn seeds(notes: &mut Notes, root: &Value, key: &str, is_alone: bool) -> Vec<Seed
 }
 
 /// The keys of a datacenter's pool.
-const LAN_KEYS: JoinKeys = JoinKeys {
+const LAN_KEYS: JoinKeyNames = JoinKeyNames {
     start: "start_join",
     retry: "retry_join",
     interval: "retry_interval",
-    tries: "retry_max",
+    attempts: "retry_max",
     allowed: "serf_lan_allowed_cidrs",
     reconnect: "reconnect_timeout",
 };
 
 /// The keys of the pool of all datacenters' servers.
-const WAN_KEYS: JoinKeys = JoinKeys {
+const WAN_KEYS: JoinKeyNames = JoinKeyNames {
     start: "start_join_wan",
     retry: "retry_join_wan",
     interval: "retry_interval_wan",
-    tries: "retry_max_wan",
+    attempts: "retry_max_wan",
     allowed: "serf_wan_allowed_cidrs",
     reconnect: "reconnect_timeout_wan",
 };
@@ -252,19 +276,19 @@ mod tests {
 
     #[expect(clippy::needless_pass_by_value, reason = "a table of cases")]
     fn check(text: &str, expected: Expect) {
-        let read = Seed::parse(text);
-        let shown = match &read {
+        let parsed = SeedAddress::parse(text);
+        let output = match &parsed {
             Ok(seed) => format!("{} {:?}", seed.host, seed.port),
             Err(reason) => reason.clone(),
         };
-        expected.assert_eq(&shown);
-        if let Ok(seed) = read {
-            assert_eq!(Seed::parse(&seed.to_string()), Ok(seed), "written and read again");
+        expected.assert_eq(&output);
+        if let Ok(seed) = parsed {
+            assert_eq!(SeedAddress::parse(&seed.to_string()), Ok(seed), "written and read again");
         }
     }
 
     #[test]
-    fn agents_to_join() {
+    fn seed_addresses_parse_and_round_trip() {
         check("10.0.0.1", expect!["10.0.0.1 None"]);
         check(" 10.0.0.1:8301 ", expect!["10.0.0.1 Some(8301)"]);
         check("::1", expect!["::1 None"]);

@@ -10,86 +10,90 @@ use jsonc_parser::ast::{Object, ObjectProp, Value as Node};
 use jsonc_parser::common::Ranged;
 use jsonc_parser::{CollectOptions, CommentCollectionStrategy, ParseOptions};
 
-use crate::fault::{ConfigError, SourceLocation};
-use crate::unicode::hint_about;
-use crate::value::{Field, Kind, Value};
+use crate::error::{ConfigError, SourceLocation};
+use crate::unicode::hint_for_char;
+use crate::value::{ConfigField, ConfigValue, ValueKind};
 
 /// Reads a document. An object holds a key as often as it is stated.
-pub(crate) fn parse(source: &Arc<str>, text: &str) -> Result<Value, ConfigError> {
-    if let Err(fault) = serde_json::from_str::<serde_json::Value>(text) {
-        return Err(syntax_fault(source, text, &fault));
+pub(crate) fn parse_json(source: &Arc<str>, text: &str) -> Result<ConfigValue, ConfigError> {
+    if let Err(error) = serde_json::from_str::<serde_json::Value>(text) {
+        return Err(syntax_error(source, text, &error));
     }
     let parsed = jsonc_parser::parse_to_ast(
         text,
         &CollectOptions { comments: CommentCollectionStrategy::Off, tokens: false },
         &STRICT,
     );
-    let whole = SourceLocation::whole_source(source);
+    let file_location = SourceLocation::whole_source(source);
     match parsed {
         Ok(parsed) => match parsed.value {
-            Some(node) => Ok(JsonWalk { source, lines: LineIndex::new(text) }.value(&node)),
-            None => Err(ConfigError::at(&whole, "the file is empty")),
+            Some(node) => {
+                Ok(JsonConverter { source, lines: LineIndex::new(text) }.convert_value(&node))
+            }
+            None => Err(ConfigError::at(&file_location, "the file is empty")),
         },
-        Err(fault) => Err(ConfigError::at(&whole, format!("invalid JSON: {}", fault.kind()))),
+        Err(error) => {
+            Err(ConfigError::at(&file_location, format!("invalid JSON: {}", error.kind())))
+        }
     }
 }
 
-fn syntax_fault(source: &Arc<str>, text: &str, fault: &serde_json::Error) -> ConfigError {
+fn syntax_error(source: &Arc<str>, text: &str, error: &serde_json::Error) -> ConfigError {
     let lines = LineIndex::new(text);
     // serde_json counts columns in bytes, from 1; 0 is the break before the line.
-    let start = lines.starts.get(fault.line().saturating_sub(1)).copied().unwrap_or(0);
-    let at = start + fault.column().saturating_sub(1);
-    let place = lines.place(source, at);
+    let start = lines.line_starts.get(error.line().saturating_sub(1)).copied().unwrap_or(0);
+    let at = start + error.column().saturating_sub(1);
+    let location = lines.locate(source, at);
     let hint = text.get(at..).and_then(|rest| match rest.chars().next()? {
         '#' | '/' => Some("JSON has no comments: take them out"),
-        letter => hint_about(letter),
+        ch => hint_for_char(ch),
     });
     // serde_json ends its text with the position, which stands in front already.
-    let full = fault.to_string();
+    let full = error.to_string();
     let text = full.rsplit_once(" at line ").map_or(full.as_str(), |(text, _)| text);
-    let fault = ConfigError::at(&place, format!("invalid JSON: {text}"));
+    let error = ConfigError::at(&location, format!("invalid JSON: {text}"));
     if let Some(hint) = hint {
-        return fault.with_hint(hint);
+        return error.with_hint(hint);
     }
     match text {
         "key must be a string" => {
-            fault.with_hint("keys are written in `\"`, and JSON has no comments")
+            error.with_hint("keys are written in `\"`, and JSON has no comments")
         }
-        "trailing comma" => fault.with_hint("JSON allows no comma before `}` or `]`"),
-        "EOF while parsing a value" => fault.with_hint("the file ends where a value should stand"),
-        _ if text.starts_with("EOF") => fault.with_hint("the file seems to be cut off"),
-        _ => fault,
+        "trailing comma" => error.with_hint("JSON allows no comma before `}` or `]`"),
+        "EOF while parsing a value" => error.with_hint("the file ends where a value should stand"),
+        _ if text.starts_with("EOF") => error.with_hint("the file seems to be cut off"),
+        _ => error,
     }
 }
 
 /// The walk over a syntax tree.
-struct JsonWalk<'a> {
+struct JsonConverter<'a> {
     /// Whose text it is.
     source: &'a Arc<str>,
     lines: LineIndex<'a>,
 }
 
-impl JsonWalk<'_> {
-    fn value(&self, node: &Node<'_>) -> Value {
-        let place = self.lines.place(self.source, node.start());
+impl JsonConverter<'_> {
+    fn convert_value(&self, node: &Node<'_>) -> ConfigValue {
+        let location = self.lines.locate(self.source, node.start());
         let kind = match node {
-            Node::StringLit(text) => Kind::Text(text.value.clone().into_owned()),
-            Node::NumberLit(number) => Kind::Number(number.value.to_owned()),
-            Node::BooleanLit(boolean) => Kind::Bool(boolean.value),
-            Node::NullKeyword(_) => Kind::Null,
-            Node::Array(array) => {
-                Kind::List(array.elements.iter().map(|node| self.value(node)).collect())
-            }
-            Node::Object(object) => Kind::Object(self.entries(object)),
+            Node::StringLit(text) => ValueKind::Text(text.value.clone().into_owned()),
+            Node::NumberLit(number) => ValueKind::Number(number.value.to_owned()),
+            Node::BooleanLit(boolean) => ValueKind::Bool(boolean.value),
+            Node::NullKeyword(_) => ValueKind::Null,
+            Node::Array(array) => ValueKind::List(
+                array.elements.iter().map(|node| self.convert_value(node)).collect(),
+            ),
+            Node::Object(object) => ValueKind::Object(self.convert_fields(object)),
         };
-        Value { kind, place }
+        ConfigValue { kind, location }
     }
 
-    fn entries(&self, object: &Object<'_>) -> Vec<Field> {
-        let entry = |property: &ObjectProp<'_>| Field {
+    fn convert_fields(&self, object: &Object<'_>) -> Vec<ConfigField> {
+        let entry = |property: &ObjectProp<'_>| ConfigField {
             key: property.name.as_str().to_owned(),
-            place: self.lines.place(self.source, property.range.start),
-            value: self.value(&property.value),
+            location: self.lines.locate(self.source, property.range.start),
+            value: self.convert_value(&property.value),
         };
         object.properties.iter().map(entry).collect()
     }
@@ -99,10 +103,10 @@ impl JsonWalk<'_> {
 pub(crate) struct LineIndex<'a> {
     text: &'a str,
     /// Where each line begins, in bytes.
-    starts: Vec<usize>,
+    line_starts: Vec<usize>,
     /// The last offset that was asked for, and the characters before it on its line: offsets come in
     /// order, and a file of one line must not be counted from its start each time.
-    last: Cell<(usize, usize)>,
+    last_lookup: Cell<(usize, usize)>,
 }
 
 impl<'a> LineIndex<'a> {
@@ -110,18 +114,18 @@ impl<'a> LineIndex<'a> {
     pub(crate) fn new(text: &'a str) -> Self {
         let breaks = text.bytes().enumerate().filter(|(_, byte)| *byte == b'\n');
         let starts = std::iter::once(0).chain(breaks.map(|(at, _)| at + 1)).collect();
-        Self { text, starts, last: Cell::new((0, 0)) }
+        Self { text, line_starts: starts, last_lookup: Cell::new((0, 0)) }
     }
 
     /// The place of an offset.
-    pub(crate) fn place(&self, source: &Arc<str>, offset: usize) -> SourceLocation {
-        let line = self.starts.partition_point(|start| *start <= offset);
-        let start = self.starts.get(line.saturating_sub(1)).copied().unwrap_or(0);
-        let (last, before) = self.last.get();
+    pub(crate) fn locate(&self, source: &Arc<str>, offset: usize) -> SourceLocation {
+        let line = self.line_starts.partition_point(|start| *start <= offset);
+        let start = self.line_starts.get(line.saturating_sub(1)).copied().unwrap_or(0);
+        let (last, before) = self.last_lookup.get();
         let (from, before) =
             if start <= last && last <= offset { (last, before) } else { (start, 0) };
         let chars = before + self.text.get(from..offset).map_or(0, |part| part.chars().count());
-        self.last.set((offset, chars));
+        self.last_lookup.set((offset, chars));
         SourceLocation {
             source: Arc::clone(source),
             line: u32::try_from(line).unwrap_or(u32::MAX),

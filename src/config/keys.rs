@@ -6,7 +6,7 @@
 
 use std::sync::LazyLock;
 
-use crate::schema::{Effect, KnownKey, Naming, Table, Type};
+use crate::schema::{KeyMatching, KeySupport, Schema, SchemaKey, SchemaType};
 use crate::settings::ROWS;
 use crate::stanza_keys::{
     ACL, ADDRESSES, ADVERTISE_ADDRS, CACHE, DNS_CONFIG, GOSSIP, HTTP_CONFIG, LIMITS, PERFORMANCE,
@@ -14,29 +14,29 @@ use crate::stanza_keys::{
 };
 
 /// A key that does what it says.
-pub(crate) const fn works(name: &'static str, holds: Type) -> KnownKey {
-    KnownKey { name, holds, effect: Effect::Works }
+pub(crate) const fn supported(name: &'static str, value_type: SchemaType) -> SchemaKey {
+    SchemaKey { name, value_type, support: KeySupport::Supported }
 }
 
 /// A key without effect, which the agent says at its start.
-pub(crate) const fn idle(name: &'static str, holds: Type) -> KnownKey {
-    KnownKey { name, holds, effect: Effect::Idle }
+pub(crate) const fn no_effect(name: &'static str, value_type: SchemaType) -> SchemaKey {
+    SchemaKey { name, value_type, support: KeySupport::NoEffect }
 }
 
 /// A key without effect that needs no word: it belongs to the service mesh or to the vendor's editions, or what it asks
 /// for is so in any case.
-pub(crate) const fn ignored(name: &'static str) -> KnownKey {
-    KnownKey { name, holds: Type::Any, effect: Effect::Ignored }
+pub(crate) const fn ignored(name: &'static str) -> SchemaKey {
+    SchemaKey { name, value_type: SchemaType::Any, support: KeySupport::Ignored }
 }
 
 /// Whether a key of the configuration, such as `ports.dns`, does what it says.
 #[must_use]
-pub fn takes_effect(path: &str) -> bool {
-    let mut table = &*CONFIG;
+pub fn is_supported_key(path: &str) -> bool {
+    let mut schema = &*CONFIG_SCHEMA;
     for name in path.split('.') {
-        match table.find(name) {
-            Some(key) if key.effect == Effect::Works => match key.holds {
-                Type::Object(inner) => table = inner,
+        match schema.find_key(name) {
+            Some(key) if key.support == KeySupport::Supported => match key.value_type {
+                SchemaType::Object(inner) => schema = inner,
                 _ => return true,
             },
             _ => return false,
@@ -46,89 +46,90 @@ pub fn takes_effect(path: &str) -> bool {
 }
 
 /// The setting that lets an agent run without what its files ask for: ACLs, TLS and encrypted gossip.
-pub(crate) const ACCEPTS: &str = "run_without_protection";
+pub(crate) const UNPROTECTED_KEY: &str = "run_without_protection";
 
 /// The whole of a configuration file.
-pub(crate) static CONFIG: LazyLock<Table> = LazyLock::new(|| with_rows(OTHER_KEYS.keys, ""));
+pub(crate) static CONFIG_SCHEMA: LazyLock<Schema> =
+    LazyLock::new(|| build_schema(OTHER_KEYS.keys, ""));
 
 /// The table of an object: the rows whose keys begin with `prefix`, then its other keys.
-fn with_rows(others: &[KnownKey], prefix: &str) -> Table {
-    let mut keys: Vec<KnownKey> = Vec::new();
-    let mut others = others.to_vec();
+fn build_schema(other_keys: &[SchemaKey], prefix: &str) -> Schema {
+    let mut keys: Vec<SchemaKey> = Vec::new();
+    let mut other_keys = other_keys.to_vec();
     for row in ROWS {
         let Some(rest) = row.key.strip_prefix(prefix) else { continue };
         let Some((object, _)) = rest.split_once('.') else {
-            keys.push(works(rest, row.holds));
+            keys.push(supported(rest, row.value_type));
             continue;
         };
         if keys.iter().all(|key| key.name != object) {
-            let inner = match others.extract_if(.., |key| key.name == object).next() {
-                Some(KnownKey { holds: Type::Object(table), .. }) => table.keys,
+            let inner = match other_keys.extract_if(.., |key| key.name == object).next() {
+                Some(SchemaKey { value_type: SchemaType::Object(schema), .. }) => schema.keys,
                 _ => &[],
             };
-            let table = with_rows(inner, &format!("{prefix}{object}."));
-            keys.push(works(object, Type::Object(Box::leak(Box::new(table)))));
+            let schema = build_schema(inner, &format!("{prefix}{object}."));
+            keys.push(supported(object, SchemaType::Object(Box::leak(Box::new(schema)))));
         }
     }
-    keys.append(&mut others);
-    Table { naming: Naming::AnyCase, keys: keys.leak() }
+    keys.append(&mut other_keys);
+    Schema { matching: KeyMatching::IgnoreCase, keys: keys.leak() }
 }
 
 /// The keys that have no row, and the objects that hold such keys.
-static OTHER_KEYS: Table = Table {
-    naming: Naming::AnyCase,
+static OTHER_KEYS: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
     keys: &[
         // Addresses.
-        works("addresses", Type::Object(&ADDRESSES)),
-        works("ports", Type::Object(&PORTS)),
-        idle("serf_lan", Type::Text),
-        idle("serf_lan_bind", Type::Text),
-        idle("serf_wan_bind", Type::Text),
-        idle("advertise_addrs", Type::Object(&ADVERTISE_ADDRS)),
+        supported("addresses", SchemaType::Object(&ADDRESSES)),
+        supported("ports", SchemaType::Object(&PORTS)),
+        no_effect("serf_lan", SchemaType::Text),
+        no_effect("serf_lan_bind", SchemaType::Text),
+        no_effect("serf_wan_bind", SchemaType::Text),
+        no_effect("advertise_addrs", SchemaType::Object(&ADVERTISE_ADDRS)),
         // Joining.
-        idle("retry_join_azure", Type::Any),
-        idle("retry_join_ec2", Type::Any),
-        idle("retry_join_gce", Type::Any),
-        idle("advertise_reconnect_timeout", Type::Duration),
-        idle("server_rejoin_age_max", Type::Duration),
-        idle("gossip_lan", Type::Object(&GOSSIP)),
-        idle("gossip_wan", Type::Object(&GOSSIP)),
+        no_effect("retry_join_azure", SchemaType::Any),
+        no_effect("retry_join_ec2", SchemaType::Any),
+        no_effect("retry_join_gce", SchemaType::Any),
+        no_effect("advertise_reconnect_timeout", SchemaType::Duration),
+        no_effect("server_rejoin_age_max", SchemaType::Duration),
+        no_effect("gossip_lan", SchemaType::Object(&GOSSIP)),
+        no_effect("gossip_wan", SchemaType::Object(&GOSSIP)),
         // Storage.
-        idle("raft_protocol", Type::Integer),
-        idle("raft_snapshot_threshold", Type::Integer),
-        idle("raft_snapshot_interval", Type::Duration),
-        idle("raft_trailing_logs", Type::Integer),
-        idle("raft_logstore", Type::Object(&RAFT_LOGSTORE)),
-        idle("raft_prevote_disabled", Type::Bool),
-        idle("raft_boltdb", Type::Any),
-        works("performance", Type::Object(&PERFORMANCE)),
-        idle("protocol", Type::Integer),
-        idle("rpc", Type::Object(&RPC)),
-        idle("cache", Type::Object(&CACHE)),
-        idle("use_streaming_backend", Type::Bool),
+        no_effect("raft_protocol", SchemaType::Integer),
+        no_effect("raft_snapshot_threshold", SchemaType::Integer),
+        no_effect("raft_snapshot_interval", SchemaType::Duration),
+        no_effect("raft_trailing_logs", SchemaType::Integer),
+        no_effect("raft_logstore", SchemaType::Object(&RAFT_LOGSTORE)),
+        no_effect("raft_prevote_disabled", SchemaType::Bool),
+        no_effect("raft_boltdb", SchemaType::Any),
+        supported("performance", SchemaType::Object(&PERFORMANCE)),
+        no_effect("protocol", SchemaType::Integer),
+        no_effect("rpc", SchemaType::Object(&RPC)),
+        no_effect("cache", SchemaType::Object(&CACHE)),
+        no_effect("use_streaming_backend", SchemaType::Bool),
         // DNS.
-        works("dns_config", Type::Object(&DNS_CONFIG)),
+        supported("dns_config", SchemaType::Object(&DNS_CONFIG)),
         // HTTP.
-        works("http_config", Type::Object(&HTTP_CONFIG)),
-        works("ui_config", Type::Object(&UI_CONFIG)),
-        works("limits", Type::Object(&LIMITS)),
+        supported("http_config", SchemaType::Object(&HTTP_CONFIG)),
+        supported("ui_config", SchemaType::Object(&UI_CONFIG)),
+        supported("limits", SchemaType::Object(&LIMITS)),
         // Security.
-        idle("server_name", Type::Text),
-        idle("tls_prefer_server_cipher_suites", Type::Bool),
-        works("tls", Type::Object(&TLS)),
-        idle("auto_encrypt", Type::Any),
-        idle("auto_config", Type::Any),
-        works("acl", Type::Object(&ACL)),
-        idle("acl_disabled_ttl", Type::Duration),
-        idle("acl_enforce_version_8", Type::Bool),
-        idle("enable_acl_replication", Type::Bool),
+        no_effect("server_name", SchemaType::Text),
+        no_effect("tls_prefer_server_cipher_suites", SchemaType::Bool),
+        supported("tls", SchemaType::Object(&TLS)),
+        no_effect("auto_encrypt", SchemaType::Any),
+        no_effect("auto_config", SchemaType::Any),
+        supported("acl", SchemaType::Object(&ACL)),
+        no_effect("acl_disabled_ttl", SchemaType::Duration),
+        no_effect("acl_enforce_version_8", SchemaType::Bool),
+        no_effect("enable_acl_replication", SchemaType::Bool),
         // Logging and telemetry.
-        idle("log_sublevels", Type::Map),
-        idle("enable_debug", Type::Bool),
-        works("telemetry", Type::Object(&TELEMETRY)),
-        idle("statsite_addr", Type::Text),
-        idle("statsite_prefix", Type::Text),
-        idle("reap", Type::Bool),
+        no_effect("log_sublevels", SchemaType::Map),
+        no_effect("enable_debug", SchemaType::Bool),
+        supported("telemetry", SchemaType::Object(&TELEMETRY)),
+        no_effect("statsite_addr", SchemaType::Text),
+        no_effect("statsite_prefix", SchemaType::Text),
+        no_effect("reap", SchemaType::Bool),
         // The service mesh.
         ignored("ca_config"),
         ignored("config_entries"),

@@ -7,15 +7,15 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::fault::{ConfigError, SourceLocation};
+use crate::error::{ConfigError, SourceLocation};
 use crate::json::LineIndex;
-use crate::unicode::hint_about;
+use crate::unicode::hint_for_char;
 
 /// A word of the language.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum HclToken {
     /// A bare key, `true` or `false`.
-    Word(String),
+    Identifier(String),
     /// A quoted string or heredoc, escapes resolved.
     Text(String),
     /// A number, in decimal digits or as a decimal fraction.
@@ -37,9 +37,9 @@ pub(crate) enum HclToken {
 
 impl HclToken {
     /// How errors call it.
-    pub(crate) fn name(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         match self {
-            Self::Word(word) => quote_if_short(word, "a word"),
+            Self::Identifier(word) => quote_if_short(word, "a word"),
             Self::Text(_) => "a string".to_owned(),
             Self::Number(_) => "a number".to_owned(),
             Self::Assign => "`=`".to_owned(),
@@ -59,18 +59,18 @@ pub(crate) fn quote_if_short(word: &str, description: &str) -> String {
 }
 
 /// Splits a text into tokens; the last one is [`HclToken::End`].
-pub(crate) fn tokens(
+pub(crate) fn tokenize(
     source: &Arc<str>,
     text: &str,
 ) -> Result<Vec<(HclToken, SourceLocation)>, ConfigError> {
-    let mut lexer = HclLexer { source, text, lines: LineIndex::new(text), at: 0 };
+    let mut lexer = HclLexer { source, text, lines: LineIndex::new(text), offset: 0 };
     let mut tokens = Vec::new();
     loop {
-        lexer.skip_blank()?;
-        let place = lexer.place(lexer.at);
-        let token = lexer.token()?;
+        lexer.skip_trivia()?;
+        let location = lexer.locate(lexer.offset);
+        let token = lexer.scan_token()?;
         let is_end = token == HclToken::End;
-        tokens.push((token, place));
+        tokens.push((token, location));
         if is_end {
             return Ok(tokens);
         }
@@ -79,32 +79,35 @@ pub(crate) fn tokens(
 
 /// What somebody wrote for readers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Comment {
+pub(crate) struct HclComment {
     /// With its mark: `# …`, `// …` or `/* … */`.
     pub(crate) text: String,
-    pub(crate) place: SourceLocation,
+    pub(crate) location: SourceLocation,
     /// Whether something else begins its line.
-    pub(crate) is_behind: bool,
+    pub(crate) is_trailing: bool,
     /// Whether it stands within braces.
-    pub(crate) is_inside: bool,
+    pub(crate) is_in_block: bool,
 }
 
 /// The comments of a text.
-pub(crate) fn comments(source: &Arc<str>, text: &str) -> Result<Vec<Comment>, ConfigError> {
-    let mut lexer = HclLexer { source, text, lines: LineIndex::new(text), at: 0 };
+pub(crate) fn extract_comments(
+    source: &Arc<str>,
+    text: &str,
+) -> Result<Vec<HclComment>, ConfigError> {
+    let mut lexer = HclLexer { source, text, lines: LineIndex::new(text), offset: 0 };
     let (mut comments, mut depth) = (Vec::new(), 0_usize);
     loop {
-        let end_of_token = lexer.at;
-        while let Some(range) = lexer.comment()? {
+        let end_of_token = lexer.offset;
+        while let Some(range) = lexer.scan_comment()? {
             let before = text.get(end_of_token..range.start).unwrap_or_default();
-            comments.push(Comment {
+            comments.push(HclComment {
                 text: text.get(range.clone()).unwrap_or_default().trim_end().to_owned(),
-                place: lexer.place(range.start),
-                is_behind: 0 < end_of_token && !before.contains('\n'),
-                is_inside: 0 < depth,
+                location: lexer.locate(range.start),
+                is_trailing: 0 < end_of_token && !before.contains('\n'),
+                is_in_block: 0 < depth,
             });
         }
-        match lexer.token()? {
+        match lexer.scan_token()? {
             HclToken::End => return Ok(comments),
             HclToken::OpenBrace => depth += 1,
             HclToken::CloseBrace => depth = depth.saturating_sub(1),
@@ -119,65 +122,65 @@ struct HclLexer<'a> {
     source: &'a Arc<str>,
     text: &'a str,
     lines: LineIndex<'a>,
-    at: usize,
+    offset: usize,
 }
 
 impl<'a> HclLexer<'a> {
     fn rest(&self) -> &'a str {
-        self.text.get(self.at..).unwrap_or_default()
+        self.text.get(self.offset..).unwrap_or_default()
     }
 
     fn peek(&self) -> Option<char> {
         self.rest().chars().next()
     }
 
-    fn next(&mut self) -> Option<char> {
+    fn next_char(&mut self) -> Option<char> {
         let next = self.peek()?;
-        self.at += next.len_utf8();
+        self.offset += next.len_utf8();
         Some(next)
     }
 
-    fn place(&self, at: usize) -> SourceLocation {
-        self.lines.place(self.source, at)
+    fn locate(&self, offset: usize) -> SourceLocation {
+        self.lines.locate(self.source, offset)
     }
 
-    fn fault(&self, at: usize, text: impl Into<String>) -> ConfigError {
-        ConfigError::at(&self.place(at), text)
+    fn error_at(&self, offset: usize, text: impl Into<String>) -> ConfigError {
+        ConfigError::at(&self.locate(offset), text)
     }
 
     /// Takes characters for as long as they fit.
-    fn take_while(&mut self, fits: impl Fn(char) -> bool) -> &'a str {
+    fn take_while(&mut self, predicate: impl Fn(char) -> bool) -> &'a str {
         let rest = self.rest();
-        let end = rest.find(|c| !fits(c)).unwrap_or(rest.len());
-        self.at += end;
+        let end = rest.find(|c| !predicate(c)).unwrap_or(rest.len());
+        self.offset += end;
         rest.get(..end).unwrap_or_default()
     }
 
     /// Passes over white space and comments.
-    fn skip_blank(&mut self) -> Result<(), ConfigError> {
-        while self.comment()?.is_some() {}
+    fn skip_trivia(&mut self) -> Result<(), ConfigError> {
+        while self.scan_comment()?.is_some() {}
         Ok(())
     }
 
     /// Passes over white space, and a comment if one follows.
-    fn comment(&mut self) -> Result<Option<Range<usize>>, ConfigError> {
+    fn scan_comment(&mut self) -> Result<Option<Range<usize>>, ConfigError> {
         self.take_while(|c| matches!(c, ' ' | '\t' | '\r' | '\n'));
-        let (start, rest) = (self.at, self.rest());
+        let (start, rest) = (self.offset, self.rest());
         if rest.starts_with('#') || rest.starts_with("//") {
             self.take_while(|c| c != '\n');
         } else if rest.starts_with("/*") {
             let end = rest.find("*/").ok_or_else(|| {
-                self.fault(self.at, "comment not terminated").with_hint("close it with `*/`")
+                self.error_at(self.offset, "comment not terminated").with_hint("close it with `*/`")
             })?;
-            self.at += end + 2;
+            self.offset += end + 2;
         } else {
             return Ok(None);
         }
-        Ok(Some(start..self.at))
+        Ok(Some(start..self.offset))
     }
 
-    fn token(&mut self) -> Result<HclToken, ConfigError> {
-        let start = self.at;
+    fn scan_token(&mut self) -> Result<HclToken, ConfigError> {
+        let start = self.offset;
         let Some(first) = self.peek() else { return Ok(HclToken::End) };
         let simple = match first {
             '=' => Some(HclToken::Assign),
@@ -189,64 +192,65 @@ impl<'a> HclLexer<'a> {
             _ => None,
         };
         if let Some(token) = simple {
-            self.next();
+            self.next_char();
             return Ok(token);
         }
         match first {
-            '"' => self.quoted(),
-            '<' if self.rest().starts_with("<<") => self.heredoc(),
-            '0'..='9' | '.' | '-' => self.number(),
+            '"' => self.scan_string(),
+            '<' if self.rest().starts_with("<<") => self.scan_heredoc(),
+            '0'..='9' | '.' | '-' => self.scan_number(),
             _ if first.is_alphabetic() || first == '_' => {
                 let is_part = |c: char| c.is_alphanumeric() || matches!(c, '_' | '-' | '.');
-                Ok(HclToken::Word(self.take_while(is_part).to_owned()))
+                Ok(HclToken::Identifier(self.take_while(is_part).to_owned()))
             }
-            ':' => {
-                Err(self.fault(start, "illegal character `:`").with_hint("HCL sets keys with `=`"))
-            }
-            '\'' => {
-                Err(self.fault(start, "illegal character `'`").with_hint("write strings in `\"`"))
-            }
+            ':' => Err(self
+                .error_at(start, "illegal character `:`")
+                .with_hint("HCL sets keys with `=`")),
+            '\'' => Err(self
+                .error_at(start, "illegal character `'`")
+                .with_hint("write strings in `\"`")),
             other => {
-                let fault =
-                    self.fault(start, format!("illegal character `{}`", other.escape_debug()));
-                Err(ConfigError { hint: hint_about(other).map(str::to_owned), ..fault })
+                let error =
+                    self.error_at(start, format!("illegal character `{}`", other.escape_debug()));
+                Err(ConfigError { hint: hint_for_char(other).map(str::to_owned), ..error })
             }
         }
     }
 
-    fn number(&mut self) -> Result<HclToken, ConfigError> {
-        let start = self.at;
+    fn scan_number(&mut self) -> Result<HclToken, ConfigError> {
+        let start = self.offset;
         let mut before = ' ';
         let mut is_hex = false;
         while let Some(c) = self.peek() {
             let is_sign = matches!(c, '+' | '-')
-                && (self.at == start || (!is_hex && matches!(before, 'e' | 'E')));
+                && (self.offset == start || (!is_hex && matches!(before, 'e' | 'E')));
             if !(c.is_ascii_alphanumeric() || c == '.' || is_sign) {
                 break;
             }
             is_hex = is_hex || matches!(c, 'x' | 'X');
             before = c;
-            self.next();
+            self.next_char();
         }
-        let raw = self.text.get(start..self.at).unwrap_or_default();
-        match read_number(raw) {
+        let raw = self.text.get(start..self.offset).unwrap_or_default();
+        match normalize_number(raw) {
             Some(number) => Ok(HclToken::Number(number)),
             None => {
-                Err(self.fault(start, format!("{} is no number", quote_if_short(raw, "this word"))))
+                Err(self
+                    .error_at(start, format!("{} is no number", quote_if_short(raw, "this word"))))
             }
         }
     }
 
-    fn quoted(&mut self) -> Result<HclToken, ConfigError> {
-        let start = self.at;
-        self.next();
+    fn scan_string(&mut self) -> Result<HclToken, ConfigError> {
+        let start = self.offset;
+        self.next_char();
         let mut out = String::new();
         let mut braces = 0_usize;
         loop {
-            let at = self.at;
-            let Some(c) = self.next() else {
+            let offset = self.offset;
+            let Some(c) = self.next_char() else {
                 return Err(self
-                    .fault(start, "string not terminated")
+                    .error_at(start, "string not terminated")
                     .with_hint("close it with `\"`"));
             };
             if 0 < braces {
@@ -263,26 +267,28 @@ impl<'a> HclLexer<'a> {
                 '"' => return Ok(HclToken::Text(out)),
                 '\n' => {
                     return Err(self
-                        .fault(start, "string not terminated at the end of its line")
+                        .error_at(start, "string not terminated at the end of its line")
                         .with_hint("close it with `\"`, or write a heredoc: `<<EOF`"));
                 }
                 '$' if self.peek() == Some('{') => {
                     out.push_str("${");
-                    self.next();
+                    self.next_char();
                     braces = 1;
                 }
-                '\\' => out.push(self.escape(at)?),
+                '\\' => out.push(self.scan_escape(offset)?),
                 _ => out.push(c),
             }
         }
     }
 
     /// The character of an escape whose backslash was taken.
-    fn escape(&mut self, at: usize) -> Result<char, ConfigError> {
+    fn scan_escape(&mut self, offset: usize) -> Result<char, ConfigError> {
         let illegal = |lexer: &Self| {
-            lexer.fault(at, "illegal escape in a string").with_hint("write a backslash as `\\\\`")
+            lexer
+                .error_at(offset, "illegal escape in a string")
+                .with_hint("write a backslash as `\\\\`")
         };
-        let (radix, digits) = match self.next() {
+        let (radix, digits) = match self.next_char() {
             Some('a') => return Ok('\u{7}'),
             Some('b') => return Ok('\u{8}'),
             Some('f') => return Ok('\u{c}'),
@@ -296,31 +302,32 @@ impl<'a> HclLexer<'a> {
             Some('u') => (16, 4),
             Some('U') => (16, 8),
             Some('0'..='7') => {
-                self.at -= 1;
+                self.offset -= 1;
                 (8, 3)
             }
             _ => return Err(illegal(self)),
         };
         let mut code = 0_u32;
         for _ in 0..digits {
-            let digit = self.next().and_then(|c| c.to_digit(radix)).ok_or_else(|| illegal(self))?;
+            let digit =
+                self.next_char().and_then(|c| c.to_digit(radix)).ok_or_else(|| illegal(self))?;
             code = code.checked_mul(radix).map_or(u32::MAX, |code| code.saturating_add(digit));
         }
         char::from_u32(code).ok_or_else(|| illegal(self))
     }
 
-    fn heredoc(&mut self) -> Result<HclToken, ConfigError> {
-        let start = self.at;
-        self.at += 2;
+    fn scan_heredoc(&mut self) -> Result<HclToken, ConfigError> {
+        let start = self.offset;
+        self.offset += 2;
         let is_indented = self.rest().starts_with('-');
         if is_indented {
-            self.next();
+            self.next_char();
         }
         let anchor = self.take_while(|c| c.is_alphanumeric() || c == '_');
         self.take_while(|c| matches!(c, ' ' | '\t' | '\r'));
-        if anchor.is_empty() || self.next() != Some('\n') {
+        if anchor.is_empty() || self.next_char() != Some('\n') {
             return Err(self
-                .fault(start, "malformed heredoc")
+                .error_at(start, "malformed heredoc")
                 .with_hint("write `<<EOF`, the text on lines of its own, then `EOF`"));
         }
         let mut lines: Vec<&str> = Vec::new();
@@ -328,34 +335,34 @@ impl<'a> HclLexer<'a> {
             let line = self.take_while(|c| c != '\n');
             // Line ends of Windows are no part of the text.
             let bare = line.strip_suffix('\r').unwrap_or(line);
-            let margin = bare.len() - bare.trim_start_matches([' ', '\t']).len();
-            let margin = bare.get(..margin).unwrap_or_default();
+            let indent = bare.len() - bare.trim_start_matches([' ', '\t']).len();
+            let indent = bare.get(..indent).unwrap_or_default();
             // Blanks may stand before the closing word with and without the dash.
-            if bare.trim_end().get(margin.len()..) == Some(anchor) {
-                return Ok(HclToken::Text(unindent(&lines, if is_indented { margin } else { "" })));
+            if bare.trim_end().get(indent.len()..) == Some(anchor) {
+                return Ok(HclToken::Text(unindent(&lines, if is_indented { indent } else { "" })));
             }
             lines.push(bare);
-            self.next();
+            self.next_char();
         }
         Err(self
-            .fault(start, "heredoc not terminated")
+            .error_at(start, "heredoc not terminated")
             .with_hint(format!("close it with a line that holds only `{anchor}`")))
     }
 }
 
 /// A heredoc's text without the closing line's margin, unless a line has less of it.
-fn unindent(lines: &[&str], margin: &str) -> String {
-    let is_deep = lines.iter().all(|line| line.starts_with(margin));
+fn unindent(lines: &[&str], indent: &str) -> String {
+    let is_indented = lines.iter().all(|line| line.starts_with(indent));
     let mut out = String::new();
     for line in lines {
-        out.push_str(if is_deep { line.strip_prefix(margin).unwrap_or(line) } else { line });
+        out.push_str(if is_indented { line.strip_prefix(indent).unwrap_or(line) } else { line });
         out.push('\n');
     }
     out
 }
 
 /// A number in Go's spelling as a decimal number.
-fn read_number(raw: &str) -> Option<String> {
+fn normalize_number(raw: &str) -> Option<String> {
     let (sign, digits) = raw.strip_prefix('-').map_or(("", raw), |digits| ("-", digits));
     let hex = digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X"));
     let octal = digits.strip_prefix('0').filter(|rest| !rest.is_empty());
@@ -367,8 +374,8 @@ fn read_number(raw: &str) -> Option<String> {
     if let Some(octal) = octal.filter(|_| is_octal) {
         return u64::from_str_radix(octal, 8).ok().map(|number| format!("{sign}{number}"));
     }
-    let starts_well = digits.starts_with(|c: char| c.is_ascii_digit() || c == '.');
-    let is_number = starts_well
+    let has_valid_start = digits.starts_with(|c: char| c.is_ascii_digit() || c == '.');
+    let is_number = has_valid_start
         && digits
             .bytes()
             .all(|b| b.is_ascii_digit() || matches!(b, b'.' | b'e' | b'E' | b'+' | b'-'))

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::build::set;
-use crate::fault::ConfigError;
-use crate::read::{self, Notes};
-use crate::value::Value;
+use crate::build::set_if_some;
+use crate::error::ConfigError;
+use crate::read::{self, Diagnostics};
+use crate::value::ConfigValue;
 
 /// What is logged, how and where to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,13 +20,13 @@ pub struct LogSettings {
     /// When a new file begins.
     pub rotation: LogRotation,
     /// Whether syslog gets the log too.
-    pub has_syslog: bool,
+    pub enable_syslog: bool,
     pub facility: SyslogFacility,
 }
 
 impl LogSettings {
     /// Everything from this level on, to standard output.
-    pub(crate) fn of(level: LogLevel) -> Self {
+    pub(crate) fn with_level(level: LogLevel) -> Self {
         Self { level, ..Self::default() }
     }
 }
@@ -39,11 +39,11 @@ pub struct SyslogFacility {
 }
 
 impl SyslogFacility {
-    fn from_word(word: &str) -> Option<Self> {
+    fn parse(value: &str) -> Option<Self> {
         let system = "KERN USER MAIL DAEMON AUTH SYSLOG LPR NEWS UUCP CRON AUTHPRIV FTP".split(' ');
         let local = "LOCAL0 LOCAL1 LOCAL2 LOCAL3 LOCAL4 LOCAL5 LOCAL6 LOCAL7".split(' ');
         let mut all = system.zip(0..).chain(local.zip(16..));
-        all.find(|(name, _)| name.eq_ignore_ascii_case(word))
+        all.find(|(name, _)| name.eq_ignore_ascii_case(value))
             .map(|(name, number)| Self { name, number })
     }
 }
@@ -58,33 +58,33 @@ impl Default for SyslogFacility {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogPath {
     /// As it was stated.
-    pub stated: String,
+    pub configured: String,
     /// The folder; empty for the one that the agent was started in.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// The file that is written to, unless only a folder was stated.
-    pub named: Option<PathBuf>,
+    pub active_file: Option<PathBuf>,
     /// What stands before the moment.
-    pub start: String,
+    pub name_prefix: String,
     /// What stands after it.
-    pub end: String,
+    pub name_suffix: String,
 }
 
 impl LogPath {
     /// The files that a setting means: `logs/agent.log`, or the folder `logs/`.
     #[must_use]
-    pub fn new(stated: &str) -> Self {
-        let (folder, name) = stated.split_at(stated.rfind('/').map_or(0, |slash| slash + 1));
+    pub fn new(configured: &str) -> Self {
+        let (dir, name) = configured.split_at(configured.rfind('/').map_or(0, |slash| slash + 1));
         let pattern = if name.is_empty() { "consul.log" } else { name };
-        let (start, end) = match pattern.rfind('.') {
+        let (stem, extension) = match pattern.rfind('.') {
             Some(dot) => pattern.split_at(dot),
             None => (pattern, ".log"),
         };
         Self {
-            stated: stated.to_owned(),
-            folder: PathBuf::from(folder),
-            named: (!name.is_empty()).then(|| PathBuf::from(stated)),
-            start: format!("{start}-"),
-            end: end.to_owned(),
+            configured: configured.to_owned(),
+            dir: PathBuf::from(dir),
+            active_file: (!name.is_empty()).then(|| PathBuf::from(configured)),
+            name_prefix: format!("{stem}-"),
+            name_suffix: extension.to_owned(),
         }
     }
 }
@@ -129,8 +129,8 @@ impl LogLevel {
 
     /// The level that a word names, in Consul's spellings.
     #[must_use]
-    pub fn from_word(word: &str) -> Option<Self> {
-        match word.to_ascii_lowercase().as_str() {
+    pub fn parse(value: &str) -> Option<Self> {
+        match value.to_ascii_lowercase().as_str() {
             "trace" => Some(Self::Trace),
             "debug" => Some(Self::Debug),
             "info" => Some(Self::Info),
@@ -142,29 +142,34 @@ impl LogLevel {
 }
 
 /// Reads what is logged, and where.
-pub(crate) fn settings(notes: &mut Notes, root: &Value, log: &mut LogSettings) {
-    let file = read::text(root, "log_file");
+pub(crate) fn read_log_settings(
+    diagnostics: &mut Diagnostics,
+    root: &ConfigValue,
+    log: &mut LogSettings,
+) {
+    let file = read::get_str(root, "log_file");
     log.file = (!file.is_empty()).then(|| LogPath::new(file));
-    log.rotation = rotation(root, log.file.as_ref());
-    set(&mut log.json, read::flag(root, "log_json"));
-    set(&mut log.has_syslog, read::flag(root, "enable_syslog"));
-    let facility = read::text(root, "syslog_facility");
-    match SyslogFacility::from_word(facility) {
+    log.rotation = read_rotation(root, log.file.as_ref());
+    set_if_some(&mut log.json, read::get_bool(root, "log_json"));
+    set_if_some(&mut log.enable_syslog, read::get_bool(root, "enable_syslog"));
+    let facility = read::get_str(root, "syslog_facility");
+    match SyslogFacility::parse(facility) {
         Some(facility) => log.facility = facility,
         None if facility.is_empty() => {}
         None => {
-            let text = format!("`{facility}` is no facility of syslog; LOCAL0 is used");
-            notes.warn(read::place(root, "syslog_facility"), text);
+            let message = format!("`{facility}` is no facility of syslog; LOCAL0 is used");
+            diagnostics.warn(read::key_location(root, "syslog_facility"), message);
         }
     }
-    let level = read::text(root, "log_level");
+    let level = read::get_str(root, "log_level");
     if !level.is_empty() {
-        match LogLevel::from_word(level) {
+        match LogLevel::parse(level) {
             Some(level) => log.level = level,
             None => {
-                let text = format!("unknown log level `{level}`");
-                let fault = ConfigError::at(read::place(root, "log_level"), text);
-                notes.problem(fault.with_hint("known are trace, debug, info, warn, error"), "");
+                let message = format!("unknown log level `{level}`");
+                let error = ConfigError::at(read::key_location(root, "log_level"), message);
+                diagnostics
+                    .report(error.with_hint("known are trace, debug, info, warn, error"), "");
             }
         }
     }
@@ -172,15 +177,15 @@ pub(crate) fn settings(notes: &mut Notes, root: &Value, log: &mut LogSettings) {
 
 /// A named file alone is left to programs such as logrotate; any of the settings, or a folder, means Consul's ways:
 /// a file a day, all of which stay.
-fn rotation(root: &Value, file: Option<&LogPath>) -> LogRotation {
+fn read_rotation(root: &ConfigValue, file: Option<&LogPath>) -> LogRotation {
     let keys = ["log_rotate_bytes", "log_rotate_duration", "log_rotate_max_files"];
-    let is_stated = keys.iter().any(|key| root.entry(key).is_some());
-    if !is_stated && file.is_none_or(|file| file.named.is_some()) {
+    let is_set = keys.iter().any(|key| root.get(key).is_some());
+    if !is_set && file.is_none_or(|file| file.active_file.is_some()) {
         return LogRotation::default();
     }
-    let age_max = read::duration(root, "log_rotate_duration").filter(|age| !age.is_zero());
-    let bytes_max = read::integer(root, "log_rotate_bytes").and_then(|n| u64::try_from(n).ok());
-    let files_max = read::integer(root, "log_rotate_max_files").filter(|files| *files != 0);
+    let age_max = read::get_duration(root, "log_rotate_duration").filter(|age| !age.is_zero());
+    let bytes_max = read::get_integer(root, "log_rotate_bytes").and_then(|n| u64::try_from(n).ok());
+    let files_max = read::get_integer(root, "log_rotate_max_files").filter(|files| *files != 0);
     LogRotation {
         bytes_max: bytes_max.filter(|bytes| *bytes != 0),
         age_max: Some(age_max.unwrap_or(DAY)),

@@ -6,102 +6,115 @@ use lictor_base::model::limits::MESH_BYTES_MAX;
 use lictor_base::model::mesh::MeshConfig;
 use serde_json::{Map, Value as Json, json};
 
-use crate::value::{Kind, Value};
+use crate::value::{ConfigValue, ValueKind};
 
 /// Why settings are not kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum MeshFault {
+pub enum MeshError {
     /// They have this many bytes.
     #[error("the settings of its proxy have {0} bytes, {MESH_BYTES_MAX} are allowed")]
     TooLong(usize),
     /// One of them is of another type than a filter would find there.
     #[error("`{0}` is of the wrong type")]
-    Type(&'static str),
+    WrongType(&'static str),
 }
 
-/// Takes what is stated as `Kind`, `Proxy` and `Connect`; nothing where that is what every service has.
+/// Takes what is stated as `ValueKind`, `Proxy` and `Connect`; nothing where that is what every service has.
 ///
 /// # Errors
-/// [`MeshFault`], where it is too long, or of the wrong types.
-pub fn mesh(
+/// [`MeshError`], where it is too long, or of the wrong types.
+pub fn parse_mesh(
     kind: &str,
     proxy: Option<Json>,
     connect: Option<Json>,
-) -> Result<Option<Box<MeshConfig>>, MeshFault> {
-    let connect = connect.map(canonical).transpose()?;
+) -> Result<Option<Box<MeshConfig>>, MeshError> {
+    let connect = connect.map(canonicalize).transpose()?;
     let native = connect.and_then(|connect| connect.get("Native")?.as_bool());
-    let proxy = match proxy.map(canonical).transpose()? {
-        Some(Json::Object(proxy)) if !is_empty(&proxy) => complete(proxy).to_string(),
+    let proxy = match proxy.map(canonicalize).transpose()? {
+        Some(Json::Object(proxy)) if !is_empty_proxy(&proxy) => {
+            with_default_objects(proxy).to_string()
+        }
         Some(_) | None => String::new(),
     };
     let bytes = kind.len() + proxy.len();
     if MESH_BYTES_MAX < bytes {
-        return Err(MeshFault::TooLong(bytes));
+        return Err(MeshError::TooLong(bytes));
     }
     let mesh = MeshConfig { kind: kind.to_owned(), proxy, is_native: native.unwrap_or(false) };
     Ok((mesh != MeshConfig::default()).then(|| Box::new(mesh)))
 }
 
 /// A part of a document as JSON; what its blocks state adds up.
-pub(crate) fn to_json(value: &Value) -> Json {
+pub(crate) fn to_json(value: &ConfigValue) -> Json {
     match &value.kind {
-        Kind::Null => Json::Null,
-        Kind::Bool(truth) => Json::Bool(*truth),
-        Kind::Number(raw) => serde_json::from_str(raw).unwrap_or_default(),
-        Kind::Text(text) => Json::String(text.clone()),
-        Kind::List(items) => items.iter().map(to_json).collect(),
-        Kind::Object(fields) => {
+        ValueKind::Null => Json::Null,
+        ValueKind::Bool(boolean) => Json::Bool(*boolean),
+        ValueKind::Number(raw) => serde_json::from_str(raw).unwrap_or_default(),
+        ValueKind::Text(text) => Json::String(text.clone()),
+        ValueKind::List(items) => items.iter().map(to_json).collect(),
+        ValueKind::Object(fields) => {
             fields.iter().map(|field| (field.key.clone(), to_json(&field.value))).collect()
         }
-        Kind::Blocks(blocks) => match blocks.as_slice() {
+        ValueKind::Blocks(blocks) => match blocks.as_slice() {
             [block] => to_json(block),
             blocks => blocks.iter().map(to_json).collect(),
         },
     }
 }
 
-fn canonical(value: Json) -> Result<Json, MeshFault> {
+fn canonicalize(value: Json) -> Result<Json, MeshError> {
     match value {
         Json::Object(fields) => {
-            let stated = fields.into_iter().filter(|(_, value)| !value.is_null());
-            stated.map(|(key, value)| field(&key, value)).collect()
+            let non_null = fields.into_iter().filter(|(_, value)| !value.is_null());
+            non_null.map(|(key, value)| canonicalize_field(&key, value)).collect()
         }
-        Json::Array(items) => items.into_iter().map(canonical).collect(),
+        Json::Array(items) => items.into_iter().map(canonicalize).collect(),
         other => Ok(other),
     }
 }
 
-fn field(key: &str, value: Json) -> Result<(String, Json), MeshFault> {
-    let letters = |text: &str| text.replace('_', "").to_ascii_lowercase();
-    let known = KEYS.iter().find(|(known, _)| letters(known) == letters(key));
+fn canonicalize_field(key: &str, value: Json) -> Result<(String, Json), MeshError> {
+    let normalize = |text: &str| text.replace('_', "").to_ascii_lowercase();
+    let canonical_key =
+        MESH_KEYS.iter().find(|(canonical_key, _)| normalize(canonical_key) == normalize(key));
     // A newer Consul's: no filter can ask for it.
-    let Some(&(known, holds)) = known else { return Ok((key.to_owned(), value)) };
-    let value = match holds {
-        Holds::Anything => value,
+    let Some(&(canonical_key, value_type)) = canonical_key else {
+        return Ok((key.to_owned(), value));
+    };
+    let value = match value_type {
+        MeshKeyType::Any => value,
         // One block of HCL.
-        Holds::Objects if value.is_object() => json!([canonical(value)?]),
-        Holds::Text | Holds::Number | Holds::Truth | Holds::Object | Holds::Objects => {
-            canonical(value)?
+        MeshKeyType::Objects if value.is_object() => json!([canonicalize(value)?]),
+        MeshKeyType::Text
+        | MeshKeyType::Number
+        | MeshKeyType::Bool
+        | MeshKeyType::Object
+        | MeshKeyType::Objects => canonicalize(value)?,
+    };
+    let is_valid = match value_type {
+        MeshKeyType::Text => value.is_string(),
+        MeshKeyType::Number => value.is_i64(),
+        MeshKeyType::Bool => value.is_boolean(),
+        MeshKeyType::Object => value.is_object(),
+        MeshKeyType::Objects => {
+            value.as_array().is_some_and(|items| items.iter().all(Json::is_object))
         }
+        MeshKeyType::Any => true,
     };
-    let fits = match holds {
-        Holds::Text => value.is_string(),
-        Holds::Number => value.is_i64(),
-        Holds::Truth => value.is_boolean(),
-        Holds::Object => value.is_object(),
-        Holds::Objects => value.as_array().is_some_and(|items| items.iter().all(Json::is_object)),
-        Holds::Anything => true,
-    };
-    if fits { Ok((known.to_owned(), value)) } else { Err(MeshFault::Type(known)) }
+    if is_valid {
+        Ok((canonical_key.to_owned(), value))
+    } else {
+        Err(MeshError::WrongType(canonical_key))
+    }
 }
 
 /// Whether nothing is stated: clients send back the empty objects that they read.
-fn is_empty(proxy: &Map<String, Json>) -> bool {
+fn is_empty_proxy(proxy: &Map<String, Json>) -> bool {
     proxy.values().all(|value| value.as_object().is_some_and(Map::is_empty))
 }
 
 /// Adds the objects that Consul always shows.
-fn complete(mut proxy: Map<String, Json>) -> Json {
+fn with_default_objects(mut proxy: Map<String, Json>) -> Json {
     for upstream in proxy.get_mut("Upstreams").and_then(Json::as_array_mut).into_iter().flatten() {
         if let Some(upstream) = upstream.as_object_mut() {
             upstream.entry("MeshGateway").or_insert_with(|| json!({}));
@@ -115,40 +128,40 @@ fn complete(mut proxy: Map<String, Json>) -> Json {
 
 /// What a key holds.
 #[derive(Clone, Copy)]
-enum Holds {
+enum MeshKeyType {
     Text,
     Number,
-    Truth,
+    Bool,
     Object,
     Objects,
-    Anything,
+    Any,
 }
 
 /// The keys of these settings, as Consul shows them.
-const KEYS: &[(&str, Holds)] = &[
-    ("Native", Holds::Truth),
-    ("DestinationServiceName", Holds::Text),
-    ("DestinationServiceID", Holds::Text),
-    ("LocalServiceAddress", Holds::Text),
-    ("LocalServicePort", Holds::Number),
-    ("Config", Holds::Anything),
-    ("Upstreams", Holds::Objects),
-    ("DestinationType", Holds::Text),
-    ("DestinationNamespace", Holds::Text),
-    ("DestinationName", Holds::Text),
-    ("Datacenter", Holds::Text),
-    ("LocalBindAddress", Holds::Text),
-    ("LocalBindPort", Holds::Number),
-    ("MeshGateway", Holds::Object),
-    ("Mode", Holds::Text),
-    ("Expose", Holds::Object),
-    ("Checks", Holds::Truth),
-    ("Paths", Holds::Objects),
-    ("ListenerPort", Holds::Number),
-    ("Path", Holds::Text),
-    ("LocalPathPort", Holds::Number),
-    ("Protocol", Holds::Text),
-    ("ParsedFromCheck", Holds::Truth),
+const MESH_KEYS: &[(&str, MeshKeyType)] = &[
+    ("Native", MeshKeyType::Bool),
+    ("DestinationServiceName", MeshKeyType::Text),
+    ("DestinationServiceID", MeshKeyType::Text),
+    ("LocalServiceAddress", MeshKeyType::Text),
+    ("LocalServicePort", MeshKeyType::Number),
+    ("Config", MeshKeyType::Any),
+    ("Upstreams", MeshKeyType::Objects),
+    ("DestinationType", MeshKeyType::Text),
+    ("DestinationNamespace", MeshKeyType::Text),
+    ("DestinationName", MeshKeyType::Text),
+    ("Datacenter", MeshKeyType::Text),
+    ("LocalBindAddress", MeshKeyType::Text),
+    ("LocalBindPort", MeshKeyType::Number),
+    ("MeshGateway", MeshKeyType::Object),
+    ("Mode", MeshKeyType::Text),
+    ("Expose", MeshKeyType::Object),
+    ("Checks", MeshKeyType::Bool),
+    ("Paths", MeshKeyType::Objects),
+    ("ListenerPort", MeshKeyType::Number),
+    ("Path", MeshKeyType::Text),
+    ("LocalPathPort", MeshKeyType::Number),
+    ("Protocol", MeshKeyType::Text),
+    ("ParsedFromCheck", MeshKeyType::Bool),
 ];
 
 #[cfg(test)]
@@ -158,17 +171,17 @@ mod tests {
     use super::*;
 
     fn check(kind: &str, proxy: Json, connect: Json, expected: &Expect) {
-        let mesh = mesh(kind, Some(proxy), Some(connect));
-        let shown = match mesh {
+        let mesh = parse_mesh(kind, Some(proxy), Some(connect));
+        let output = match mesh {
             Ok(Some(mesh)) => format!("{:?} {} {}", mesh.kind, mesh.is_native, mesh.proxy),
             Ok(None) => "none".to_owned(),
-            Err(fault) => fault.to_string(),
+            Err(error) => error.to_string(),
         };
-        expected.assert_eq(&shown);
+        expected.assert_eq(&output);
     }
 
     #[test]
-    fn keys_are_spelled_as_consul_shows_them() {
+    fn keys_are_canonicalized_like_consul() {
         let proxy = json!({
             "destination_service_name": "web",
             "LocalServicePort": 80,
@@ -187,12 +200,12 @@ mod tests {
     }
 
     #[test]
-    fn what_every_service_has_is_nothing() {
+    fn empty_mesh_is_none_and_invalid_mesh_is_rejected() {
         let proxy = json!({"MeshGateway": {}, "Expose": {}});
         check("", proxy, json!({"SidecarService": {}}), &expect!["none"]);
         check("", json!("text"), json!(null), &expect!["none"]);
-        let wrong = json!({"upstreams": [{"LocalBindPort": "80"}]});
-        check("", wrong, json!({}), &expect!["`LocalBindPort` is of the wrong type"]);
+        let invalid = json!({"upstreams": [{"LocalBindPort": "80"}]});
+        check("", invalid, json!({}), &expect!["`LocalBindPort` is of the wrong type"]);
         check(
             &"x".repeat(70_000),
             json!({}),

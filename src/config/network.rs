@@ -8,62 +8,76 @@ use lictor_base::model::address::Address;
 use lictor_base::model::limits::ADDRESSES_MAX;
 use lictor_base::model::number::parse_port;
 
-use crate::build::note;
+use crate::build::report_at_key;
 use crate::config::Config;
-use crate::fault::{ConfigError, SourceLocation};
+use crate::error::{ConfigError, SourceLocation};
 use crate::http;
-use crate::read::{self, Notes};
-use crate::template::{self, Interfaces};
-use crate::value::{Kind, Value};
+use crate::read::{self, Diagnostics};
+use crate::template::{self, NetworkInterfaces};
+use crate::value::{ConfigValue, ValueKind};
 
 /// Reads addresses and ports.
-pub(crate) fn read(notes: &mut Notes, root: &Value, config: &mut Config) {
-    if let Some(addr) = single(notes, root, "bind_addr") {
+pub(crate) fn read_network_config(
+    diagnostics: &mut Diagnostics,
+    root: &ConfigValue,
+    config: &mut Config,
+) {
+    if let Some(addr) = read_single_address(diagnostics, root, "bind_addr") {
         config.bind_addr = addr;
     }
-    if let Some(addr) = single(notes, root, "advertise_addr") {
+    if let Some(addr) = read_single_address(diagnostics, root, "advertise_addr") {
         if addr.is_unspecified() {
             let text = "Advertise address cannot be 0.0.0.0, :: or [::]";
-            note(notes, root, "advertise_addr", text);
+            report_at_key(diagnostics, root, "advertise_addr", text);
         }
         config.advertise_addr = Some(addr);
     }
-    advertised(notes, root, config);
-    config.bind_addr_wan = forgiven(notes, root, "serf_wan");
-    let client_addrs = several(notes, root, "client_addr", "client_addr");
+    read_advertise_addresses(diagnostics, root, config);
+    config.bind_addr_wan = read_address_lenient(diagnostics, root, "serf_wan");
+    let client_addrs = read_addresses(diagnostics, root, "client_addr", "client_addr");
     if !client_addrs.is_empty() {
         config.client_addrs = client_addrs;
     }
-    if let Some(addresses) = root.entry("addresses") {
-        config.addresses.dns = several(notes, addresses, "dns", "addresses.dns");
-        config.addresses.http = http::addresses(notes, addresses);
-        config.addresses.https = several(notes, addresses, "https", "addresses.https");
+    if let Some(addresses) = root.get("addresses") {
+        config.addresses.dns = read_addresses(diagnostics, addresses, "dns", "addresses.dns");
+        config.addresses.http = http::read_http_addresses(diagnostics, addresses);
+        config.addresses.https = read_addresses(diagnostics, addresses, "https", "addresses.https");
     }
-    ports(notes, root, config);
-    config.tagged_addresses.extend(tagged_addresses(notes, root));
-    idle(notes, root);
+    read_ports(diagnostics, root, config);
+    config.tagged_addresses.extend(read_tagged_addresses(diagnostics, root));
+    validate_unused_templates(diagnostics, root);
     let mut tagged = config.tagged_addresses.iter();
-    let fault = tagged.find_map(|(key, text)| Some((key.clone(), Address::new(text).err()?)));
-    if let Some((key, fault)) = fault {
-        note(notes, root, "tagged_addresses", &format!("tagged address `{key}`: {fault}"));
+    let error = tagged.find_map(|(key, text)| Some((key.clone(), Address::new(text).err()?)));
+    if let Some((key, error)) = error {
+        report_at_key(
+            diagnostics,
+            root,
+            "tagged_addresses",
+            &format!("tagged address `{key}`: {error}"),
+        );
     }
 }
 
 /// One address that the agent can do without: what is wrong with it is a warning.
-fn forgiven(notes: &mut Notes, root: &Value, key: &str) -> Option<IpAddr> {
-    let written = read::text(root, key);
-    if written.is_empty() {
+fn read_address_lenient(
+    diagnostics: &mut Diagnostics,
+    root: &ConfigValue,
+    key: &str,
+) -> Option<IpAddr> {
+    let raw = read::get_str(root, key);
+    if raw.is_empty() {
         return None;
     }
-    let filled = if template::is_template(written) {
-        template::fill(written, notes.interfaces())
+    let rendered = if template::is_template(raw) {
+        template::render_template(raw, diagnostics.interfaces())
     } else {
-        Ok(written.to_owned())
+        Ok(raw.to_owned())
     };
-    match filled.and_then(|text| parse(text.trim())) {
+    match rendered.and_then(|text| parse_ip(text.trim())) {
         Ok(address) => Some(address),
         Err(reason) => {
-            notes.warn(read::place(root, key), format!("`{key}` does not count: {reason}"));
+            diagnostics
+                .warn(read::key_location(root, key), format!("`{key}` does not count: {reason}"));
             None
         }
     }
@@ -71,26 +85,36 @@ fn forgiven(notes: &mut Notes, root: &Value, key: &str) -> Option<IpAddr> {
 
 /// Reads the addresses for other datacenters and for one family. One that no interface has here is left out, as
 /// Consul does: the same file is often for machines with and without a public address.
-fn advertised(notes: &mut Notes, root: &Value, config: &mut Config) {
-    for (key, tag) in ADVERTISED {
-        let written = read::text(root, key);
-        if template::is_template(written)
-            && template::fill(written, notes.interfaces()).is_ok_and(|text| text.trim().is_empty())
+fn read_advertise_addresses(
+    diagnostics: &mut Diagnostics,
+    root: &ConfigValue,
+    config: &mut Config,
+) {
+    for (key, tag) in ADVERTISE_KEYS {
+        let raw = read::get_str(root, key);
+        if template::is_template(raw)
+            && template::render_template(raw, diagnostics.interfaces())
+                .is_ok_and(|text| text.trim().is_empty())
         {
-            let text = format!("`{key}`: `{}` gives no address; it is left out", brief(written));
-            notes.warn(read::place(root, key), text);
+            let text = format!("`{key}`: `{}` gives no address; it is left out", abbreviate(raw));
+            diagnostics.warn(read::key_location(root, key), text);
             continue;
         }
-        let Some(addr) = single(notes, root, key) else { continue };
+        let Some(addr) = read_single_address(diagnostics, root, key) else { continue };
         match tag {
             "wan" if addr.is_unspecified() => {
                 let text = "Advertise WAN address cannot be 0.0.0.0, :: or [::]";
-                note(notes, root, key, text);
+                report_at_key(diagnostics, root, key, text);
             }
             "wan" => config.advertise_addr_wan = Some(addr),
             tag if tag.ends_with("ipv4") != addr.is_ipv4() => {
                 let family = if addr.is_ipv4() { "ipv6" } else { "ipv4" };
-                note(notes, root, key, &format!("{key} must be an {family} address"));
+                report_at_key(
+                    diagnostics,
+                    root,
+                    key,
+                    &format!("{key} must be an {family} address"),
+                );
             }
             tag => {
                 config.tagged_addresses.insert(tag.to_owned(), addr.to_string());
@@ -99,12 +123,20 @@ fn advertised(notes: &mut Notes, root: &Value, config: &mut Config) {
     }
 }
 
-fn tagged_addresses(notes: &mut Notes, root: &Value) -> BTreeMap<String, String> {
-    let mut addresses = read::map(root, "tagged_addresses");
+fn read_tagged_addresses(
+    diagnostics: &mut Diagnostics,
+    root: &ConfigValue,
+) -> BTreeMap<String, String> {
+    let mut addresses = read::get_string_map(root, "tagged_addresses");
     for (tag, text) in &mut addresses {
-        let shown = format!("tagged_addresses.{tag}");
-        if let Some(filled) = filled(notes, read::place(root, "tagged_addresses"), &shown, text) {
-            *text = filled.into_owned();
+        let label = format!("tagged_addresses.{tag}");
+        if let Some(rendered) = render_or_report(
+            diagnostics,
+            read::key_location(root, "tagged_addresses"),
+            &label,
+            text,
+        ) {
+            *text = rendered.into_owned();
         }
     }
     addresses
@@ -112,28 +144,28 @@ fn tagged_addresses(notes: &mut Notes, root: &Value) -> BTreeMap<String, String>
 
 /// Notes mistakes in templates of keys that have no effect yet: Consul would refuse the file. It takes those that
 /// give no address here.
-fn idle(notes: &mut Notes, root: &Value) {
-    for key in IDLE {
+fn validate_unused_templates(diagnostics: &mut Diagnostics, root: &ConfigValue) {
+    for key in UNUSED_ADDRESS_KEYS {
         let mut names = key.split('.');
-        let Some(value) = names.try_fold(root, |object, name| object.entry(name)) else { continue };
+        let Some(value) = names.try_fold(root, |object, name| object.get(name)) else { continue };
         let items = match &value.kind {
-            Kind::List(items) => items.as_slice(),
+            ValueKind::List(items) => items.as_slice(),
             _ => std::slice::from_ref(value),
         };
         for item in items {
-            let text = read::own_str(item).unwrap_or_default();
+            let text = read::as_str(item).unwrap_or_default();
             if template::is_template(text)
-                && let Err(reason) = template::fill(text, notes.interfaces())
+                && let Err(reason) = template::render_template(text, diagnostics.interfaces())
             {
-                let text = format!("`{key}`: `{}`: {reason}", brief(text));
-                notes.problem(ConfigError::at(&item.place, text), "");
+                let text = format!("`{key}`: `{}`: {reason}", abbreviate(text));
+                diagnostics.report(ConfigError::at(&item.location, text), "");
             }
         }
     }
 }
 
-fn ports(notes: &mut Notes, root: &Value, config: &mut Config) {
-    let Some(ports) = root.entry("ports") else { return };
+fn read_ports(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Config) {
+    let Some(ports) = root.get("ports") else { return };
     let fields = [
         ("dns", &mut config.ports.dns),
         ("dns_tls", &mut config.ports.dns_tls),
@@ -146,18 +178,16 @@ fn ports(notes: &mut Notes, root: &Value, config: &mut Config) {
         ("serf_wan", &mut config.ports.serf_wan),
     ];
     for (key, field) in fields {
-        let Some(number) = read::integer(ports, key) else { continue };
+        let Some(number) = read::get_integer(ports, key) else { continue };
         match parse_port(number) {
             Ok(port) => *field = Some(port),
             // Consul: a negative port switches the listener off.
             Err(_) if number < 0 => *field = None,
-            Err(fault) => {
-                let text = format!("ports.{key}: {fault}");
-                let fault = ConfigError::at(read::place(ports, key), text);
-                notes.problem(
-                    fault.with_hint("ports go from 0 (any) to 65535; -1 switches off"),
-                    "",
-                );
+            Err(error) => {
+                let text = format!("ports.{key}: {error}");
+                let error = ConfigError::at(read::key_location(ports, key), text);
+                diagnostics
+                    .report(error.with_hint("ports go from 0 (any) to 65535; -1 switches off"), "");
             }
         }
     }
@@ -175,8 +205,8 @@ fn ports(notes: &mut Notes, root: &Value, config: &mut Config) {
             let before =
                 listeners.iter().take(index).find(|(_, other)| port.is_some() && other == port);
             if let (Some(port), Some((other, _))) = (port.filter(|port| *port != 0), before) {
-                note(
-                    notes,
+                report_at_key(
+                    diagnostics,
                     ports,
                     key,
                     &format!("`ports.{key}` and `ports.{other}` are both {port}"),
@@ -187,51 +217,68 @@ fn ports(notes: &mut Notes, root: &Value, config: &mut Config) {
 }
 
 /// One address, or a template that stands for one.
-fn single(notes: &mut Notes, object: &Value, key: &str) -> Option<IpAddr> {
-    let mut addrs = several(notes, object, key, key);
+fn read_single_address(
+    diagnostics: &mut Diagnostics,
+    object: &ConfigValue,
+    key: &str,
+) -> Option<IpAddr> {
+    let mut addrs = read_addresses(diagnostics, object, key, key);
     if 1 < addrs.len() {
-        let shown = addrs.iter().take(ADDRESSES_SHOWN_MAX).map(ToString::to_string);
+        let label = addrs.iter().take(ADDRESSES_DISPLAYED_MAX).map(ToString::to_string);
         let text = format!(
             "`{key}` must be one address, {} are stated: {}",
             addrs.len(),
-            shown.collect::<Vec<_>>().join(" ")
+            label.collect::<Vec<_>>().join(" ")
         );
-        let fault = ConfigError::at(read::place(object, key), text);
-        let is_template = template::is_template(read::text(object, key));
+        let error = ConfigError::at(read::key_location(object, key), text);
+        let is_template = template::is_template(read::get_str(object, key));
         let hint = "choose one, as `{{ GetPrivateInterfaces | include \"name\" \"eth0\" | attr \"address\" }}`";
-        notes.problem(if is_template { fault.with_hint(hint) } else { fault }, "");
+        diagnostics.report(if is_template { error.with_hint(hint) } else { error }, "");
     }
     addrs.pop()
 }
 
 /// Addresses with spaces between, each possibly a template; `shown` is the key's full name.
-fn several(notes: &mut Notes, object: &Value, key: &str, shown: &str) -> Vec<IpAddr> {
-    words(notes, object, key, shown, parse)
+fn read_addresses(
+    diagnostics: &mut Diagnostics,
+    object: &ConfigValue,
+    key: &str,
+    label: &str,
+) -> Vec<IpAddr> {
+    read_space_separated(diagnostics, object, key, label, parse_ip)
 }
 
 /// What words with spaces between stand for, each once.
-pub(crate) fn words<T: PartialEq>(
-    notes: &mut Notes,
-    object: &Value,
+pub(crate) fn read_space_separated<T: PartialEq>(
+    diagnostics: &mut Diagnostics,
+    object: &ConfigValue,
     key: &str,
-    shown: &str,
+    label: &str,
     parse: impl Fn(&str) -> Result<T, String>,
 ) -> Vec<T> {
     let mut addrs = Vec::new();
-    let written = read::text(object, key);
-    let Some(text) = filled(notes, read::place(object, key), shown, written) else { return addrs };
+    let raw = read::get_str(object, key);
+    let Some(text) = render_or_report(diagnostics, read::key_location(object, key), label, raw)
+    else {
+        return addrs;
+    };
     for word in text.split_whitespace() {
         match parse(word) {
             Ok(addr) if !addrs.contains(&addr) => addrs.push(addr),
             Ok(_) => {}
-            Err(reason) if template::is_template(written) => {
-                let reason = format!("`{shown}`: {reason}; it comes from `{}`", brief(written));
-                note(notes, object, key, &reason);
+            Err(reason) if template::is_template(raw) => {
+                let reason = format!("`{label}`: {reason}; it comes from `{}`", abbreviate(raw));
+                report_at_key(diagnostics, object, key, &reason);
             }
-            Err(reason) => note(notes, object, key, &format!("`{shown}`: {reason}")),
+            Err(reason) => report_at_key(diagnostics, object, key, &format!("`{label}`: {reason}")),
         }
         if ADDRESSES_MAX < addrs.len() {
-            note(notes, object, key, &format!("`{shown}` has more than {ADDRESSES_MAX} addresses"));
+            report_at_key(
+                diagnostics,
+                object,
+                key,
+                &format!("`{label}` has more than {ADDRESSES_MAX} addresses"),
+            );
             return addrs;
         }
     }
@@ -239,41 +286,44 @@ pub(crate) fn words<T: PartialEq>(
 }
 
 /// A text with its templates filled in; `None` where that fails or leaves nothing, which is noted.
-pub(crate) fn filled<'a>(
-    notes: &mut Notes,
-    place: &SourceLocation,
-    shown: &str,
+pub(crate) fn render_or_report<'a>(
+    diagnostics: &mut Diagnostics,
+    location: &SourceLocation,
+    label: &str,
     text: &'a str,
 ) -> Option<Cow<'a, str>> {
     if !template::is_template(text) {
         return Some(Cow::Borrowed(text));
     }
-    let fault = match template::fill(text, notes.interfaces()) {
-        Ok(filled) if !filled.trim().is_empty() => return Some(Cow::Owned(filled)),
+    let error = match template::render_template(text, diagnostics.interfaces()) {
+        Ok(rendered) if !rendered.trim().is_empty() => return Some(Cow::Owned(rendered)),
         Ok(_) => {
-            let (text, interfaces) = (brief(text), notes.interfaces());
+            let (text, interfaces) = (abbreviate(text), diagnostics.interfaces());
             let text =
-                format!("`{shown}`: `{text}` gives no address; this machine has {interfaces}");
-            ConfigError::at(place, text).with_hint("choose from those, or write the address itself")
+                format!("`{label}`: `{text}` gives no address; this machine has {interfaces}");
+            ConfigError::at(location, text)
+                .with_hint("choose from those, or write the address itself")
         }
-        Err(reason) => ConfigError::at(place, format!("`{shown}`: `{}`: {reason}", brief(text))),
+        Err(reason) => {
+            ConfigError::at(location, format!("`{label}`: `{}`: {reason}", abbreviate(text)))
+        }
     };
-    notes.problem(fault, "");
+    diagnostics.report(error, "");
     None
 }
 
 /// Enough of a text to know it again.
-fn brief(text: &str) -> String {
-    let mut letters = text.trim().chars();
-    let mut brief: String = letters.by_ref().take(TEMPLATE_SHOWN_CHARS).collect();
-    if letters.next().is_some() {
-        brief.push('…');
+fn abbreviate(text: &str) -> String {
+    let mut chars = text.trim().chars();
+    let mut abbreviated: String = chars.by_ref().take(TEMPLATE_DISPLAY_CHARS_MAX).collect();
+    if chars.next().is_some() {
+        abbreviated.push('…');
     }
-    brief
+    abbreviated
 }
 
 /// The address that a word stands for.
-pub(crate) fn parse(word: &str) -> Result<IpAddr, String> {
+pub(crate) fn parse_ip(word: &str) -> Result<IpAddr, String> {
     if word.starts_with("unix://") {
         return Err("only `addresses.http` may be a unix socket; state an IP address".to_owned());
     }
@@ -296,7 +346,8 @@ pub(crate) fn parse(word: &str) -> Result<IpAddr, String> {
 /// The private addresses of interfaces that are up; IPv4 before IPv6.
 #[must_use]
 pub fn private_ips() -> Vec<IpAddr> {
-    let mut found: Vec<IpAddr> = Interfaces::read().ips_up().filter(|ip| is_private(*ip)).collect();
+    let mut found: Vec<IpAddr> =
+        NetworkInterfaces::from_system().active_ips().filter(|ip| is_private(*ip)).collect();
     // Stable: the kernel's order stays within each family.
     found.sort_by_key(IpAddr::is_ipv6);
     found
@@ -314,7 +365,7 @@ fn is_private(addr: IpAddr) -> bool {
 }
 
 /// Keys of what others are told, with the tags that the addresses have in the catalog.
-const ADVERTISED: [(&str, &str); 5] = [
+const ADVERTISE_KEYS: [(&str, &str); 5] = [
     ("advertise_addr_wan", "wan"),
     ("advertise_addr_ipv4", "lan_ipv4"),
     ("advertise_addr_ipv6", "lan_ipv6"),
@@ -323,10 +374,10 @@ const ADVERTISED: [(&str, &str); 5] = [
 ];
 
 /// Keys with addresses that have no effect yet.
-const IDLE: [&str; 2] = ["addresses.grpc", "serf_lan"];
+const UNUSED_ADDRESS_KEYS: [&str; 2] = ["addresses.grpc", "serf_lan"];
 
 /// Characters of a template that an error shows.
-const TEMPLATE_SHOWN_CHARS: usize = 200;
+const TEMPLATE_DISPLAY_CHARS_MAX: usize = 200;
 
 /// Addresses that an error shows.
-const ADDRESSES_SHOWN_MAX: usize = 8;
+const ADDRESSES_DISPLAYED_MAX: usize = 8;

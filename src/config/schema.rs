@@ -8,14 +8,14 @@ use lictor_base::model::limits::{
 };
 use lictor_base::model::time::{DurationError, parse_duration};
 
-use crate::fault::SourceLocation;
-use crate::repeats::{Repeated, once_each};
-use crate::sources::Language;
-use crate::value::{Field, Kind, Value};
+use crate::duplicates::{DuplicateKey, dedup_fields};
+use crate::error::SourceLocation;
+use crate::sources::ConfigFormat;
+use crate::value::{ConfigField, ConfigValue, ValueKind};
 
 /// What a key may hold.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Type {
+pub(crate) enum SchemaType {
     /// `true` or `false`.
     Bool,
     Integer,
@@ -28,69 +28,69 @@ pub(crate) enum Type {
     MapOfIntegers,
     /// Lists of strings by name.
     MapOfTexts,
-    Object(&'static Table),
-    Objects(&'static Table),
-    MapOfObjects(&'static Table),
+    Object(&'static Schema),
+    Objects(&'static Schema),
+    MapOfObjects(&'static Schema),
     Any,
 }
 
 /// What a key does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Effect {
-    Works,
+pub(crate) enum KeySupport {
+    Supported,
     /// Nothing, which the agent says at its start.
-    Idle,
+    NoEffect,
     /// Nothing, and no operator of a lictor needs to know: the service mesh, the vendor's editions.
     Ignored,
 }
 
 /// A key that is known.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct KnownKey {
+pub(crate) struct SchemaKey {
     pub(crate) name: &'static str,
     /// What it may hold.
-    pub(crate) holds: Type,
-    pub(crate) effect: Effect,
+    pub(crate) value_type: SchemaType,
+    pub(crate) support: KeySupport,
 }
 
 /// The keys of an object.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Table {
+pub(crate) struct Schema {
     /// How their spelling is compared.
-    pub(crate) naming: Naming,
-    pub(crate) keys: &'static [KnownKey],
+    pub(crate) matching: KeyMatching,
+    pub(crate) keys: &'static [SchemaKey],
 }
 
 /// How a key's spelling is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Naming {
+pub(crate) enum KeyMatching {
     /// Without regard to case: `Node_Name` is `node_name`.
-    AnyCase,
+    IgnoreCase,
     /// Without regard to case and underscores: `EnableTagOverride` is `enable_tag_override`.
     Loose,
 }
 
 /// Who wrote the document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Author {
+pub(crate) enum InputOrigin {
     /// An operator, in a file or flag.
     Operator,
     /// A client of the HTTP API: durations may be nanoseconds, fractions are no whole numbers.
-    Client,
+    ApiClient,
 }
 
 /// What does not fit the table.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Misfit {
-    pub(crate) place: SourceLocation,
+pub(crate) struct SchemaError {
+    pub(crate) location: SourceLocation,
     /// The keys that lead there, as they were written: `ports`, `dns`.
     pub(crate) path: Vec<String>,
-    pub(crate) flaw: SchemaFlaw,
+    pub(crate) kind: SchemaErrorKind,
 }
 
 /// How something does not fit.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum SchemaFlaw {
+pub(crate) enum SchemaErrorKind {
     /// No such key.
     UnknownKey {
         /// A known one that looks like it.
@@ -104,284 +104,367 @@ pub(crate) enum SchemaFlaw {
         expected: &'static str,
         /// The same in Go's words.
         expected_go: &'static str,
-        found: Value,
+        found: ConfigValue,
     },
     /// The key is there twice, in two spellings or files' halves.
-    Repeated(SourceLocation),
+    DuplicateKey(SourceLocation),
     /// More entries than a map may have.
-    TooMany(usize),
+    TooManyEntries(usize),
     /// No duration.
-    Duration {
+    InvalidDuration {
         text: String,
         /// Why it is none.
-        fault: DurationError,
+        error: DurationError,
     },
 }
 
 /// What a check found, over one document.
 #[derive(Debug)]
-pub(crate) struct SchemaFindings {
-    pub(crate) author: Author,
+pub(crate) struct SchemaValidator {
+    pub(crate) origin: InputOrigin,
     /// What does not fit.
-    pub(crate) misfits: Vec<Misfit>,
+    pub(crate) errors: Vec<SchemaError>,
     /// Keys without effect, dotted.
-    pub(crate) idle: Vec<String>,
+    pub(crate) no_effect_keys: Vec<String>,
     /// Keys that several blocks of one object state.
-    pub(crate) repeated: Vec<Repeated>,
+    pub(crate) duplicates: Vec<DuplicateKey>,
     /// The keys on the way to here.
     path: Vec<String>,
 }
 
 /// Checks a document against a table.
-pub(crate) fn check(author: Author, document: Value, table: &Table) -> (Value, SchemaFindings) {
-    let mut findings = SchemaFindings {
-        author,
-        misfits: Vec::new(),
-        idle: Vec::new(),
-        repeated: Vec::new(),
+pub(crate) fn validate_document(
+    origin: InputOrigin,
+    document: ConfigValue,
+    schema: &Schema,
+) -> (ConfigValue, SchemaValidator) {
+    let mut validator = SchemaValidator {
+        origin,
+        errors: Vec::new(),
+        no_effect_keys: Vec::new(),
+        duplicates: Vec::new(),
         path: Vec::new(),
     };
-    let place = document.place.clone();
-    let empty = Value { kind: Kind::Object(Vec::new()), place };
-    let value = findings.object(document, table).unwrap_or(empty);
-    (value, findings)
+    let location = document.location.clone();
+    let empty = ConfigValue { kind: ValueKind::Object(Vec::new()), location };
+    let value = validator.validate_object(document, schema).unwrap_or(empty);
+    (value, validator)
 }
 
-impl SchemaFindings {
-    fn misfit(&mut self, place: &SourceLocation, flaw: SchemaFlaw) {
-        if ERRORS_COLLECTED_MAX <= self.misfits.len() {
+impl SchemaValidator {
+    fn report(&mut self, location: &SourceLocation, kind: SchemaErrorKind) {
+        if ERRORS_COLLECTED_MAX <= self.errors.len() {
             return;
         }
-        self.misfits.push(Misfit { place: place.clone(), path: self.path.clone(), flaw });
+        self.errors.push(SchemaError { location: location.clone(), path: self.path.clone(), kind });
     }
 
-    fn wrong(&mut self, found: Value, expected: &'static str, go: &'static str) -> Option<Value> {
-        let place = found.place.clone();
-        self.misfit(&place, SchemaFlaw::WrongType { expected, expected_go: go, found });
+    fn report_wrong_type(
+        &mut self,
+        found: ConfigValue,
+        expected: &'static str,
+        go_type: &'static str,
+    ) -> Option<ConfigValue> {
+        let location = found.location.clone();
+        self.report(
+            &location,
+            SchemaErrorKind::WrongType { expected, expected_go: go_type, found },
+        );
         None
     }
 
     /// Checks one value; `None` where it is unusable, which was noted.
-    fn value(&mut self, value: Value, holds: Type) -> Option<Value> {
-        match (holds, &value.kind) {
-            (Type::Any, _) | (Type::Bool, Kind::Bool(_)) | (Type::Text, Kind::Text(_)) => {
-                Some(value)
-            }
+    fn validate_value(
+        &mut self,
+        value: ConfigValue,
+        value_type: SchemaType,
+    ) -> Option<ConfigValue> {
+        match (value_type, &value.kind) {
+            (SchemaType::Any, _)
+            | (SchemaType::Bool, ValueKind::Bool(_))
+            | (SchemaType::Text, ValueKind::Text(_)) => Some(value),
             // Only in lists and maps: Go reads the empty value.
-            (Type::Text, Kind::Null) => {
-                Some(Value { kind: Kind::Text(String::new()), place: value.place })
+            (SchemaType::Text, ValueKind::Null) => {
+                Some(ConfigValue { kind: ValueKind::Text(String::new()), location: value.location })
             }
-            (Type::Texts, Kind::Null) if self.author == Author::Client => {
-                Some(Value { kind: Kind::List(Vec::new()), place: value.place })
+            (SchemaType::Texts, ValueKind::Null) if self.origin == InputOrigin::ApiClient => {
+                Some(ConfigValue { kind: ValueKind::List(Vec::new()), location: value.location })
             }
-            (Type::Integer, Kind::Number(raw)) => match read_integer(raw, self.author) {
-                Some(number) => {
-                    Some(Value { kind: Kind::Number(number.to_string()), place: value.place })
+            (SchemaType::Integer, ValueKind::Number(raw)) => {
+                match parse_integer(raw, self.origin) {
+                    Some(number) => Some(ConfigValue {
+                        kind: ValueKind::Number(number.to_string()),
+                        location: value.location,
+                    }),
+                    None => self.report_wrong_type(value, "a whole number", "int"),
                 }
-                None => self.wrong(value, "a whole number", "int"),
-            },
-            (Type::Number, Kind::Number(_)) => Some(value),
-            (Type::Duration, Kind::Text(text)) => self.duration(text.clone(), &value.place),
-            (Type::Duration, Kind::Number(raw)) if self.author == Author::Client => {
+            }
+            (SchemaType::Number, ValueKind::Number(_)) => Some(value),
+            (SchemaType::Duration, ValueKind::Text(text)) => {
+                self.validate_duration(text.clone(), &value.location)
+            }
+            (SchemaType::Duration, ValueKind::Number(raw))
+                if self.origin == InputOrigin::ApiClient =>
+            {
                 let nanos = raw.parse::<f64>().unwrap_or(0.0).max(0.0);
-                Some(Value { kind: Kind::Text(format!("{nanos:.0}ns")), place: value.place })
+                Some(ConfigValue {
+                    kind: ValueKind::Text(format!("{nanos:.0}ns")),
+                    location: value.location,
+                })
             }
-            (Type::Bool, _) => self.wrong(value, "`true` or `false`", "bool"),
-            (Type::Integer, _) => self.wrong(value, "a whole number", "int"),
-            (Type::Number, _) => self.wrong(value, "a number", "float64"),
-            (Type::Text, _) => self.wrong(value, "a string", "string"),
-            (Type::Duration, _) => self.wrong(value, "a duration as `10s`", "time.Duration"),
-            (Type::Texts, _) => self.texts(value),
-            (Type::Map, _) => self.map(value, Type::Text, "map[string]string"),
-            (Type::MapOfIntegers, _) => self.map(value, Type::Integer, "map[string]int"),
-            (Type::MapOfTexts, _) => self.map(value, Type::Texts, "map[string][]string"),
-            (Type::MapOfObjects(table), _) => {
-                self.map(value, Type::Object(table), "map[string]structs.ServiceAddress")
+            (SchemaType::Bool, _) => self.report_wrong_type(value, "`true` or `false`", "bool"),
+            (SchemaType::Integer, _) => self.report_wrong_type(value, "a whole number", "int"),
+            (SchemaType::Number, _) => self.report_wrong_type(value, "a number", "float64"),
+            (SchemaType::Text, _) => self.report_wrong_type(value, "a string", "string"),
+            (SchemaType::Duration, _) => {
+                self.report_wrong_type(value, "a duration as `10s`", "time.Duration")
             }
-            (Type::Object(table), _) => self.object(value, table),
-            (Type::Objects(table), _) => self.objects(value, table),
+            (SchemaType::Texts, _) => self.validate_strings(value),
+            (SchemaType::Map, _) => self.validate_map(value, SchemaType::Text, "map[string]string"),
+            (SchemaType::MapOfIntegers, _) => {
+                self.validate_map(value, SchemaType::Integer, "map[string]int")
+            }
+            (SchemaType::MapOfTexts, _) => {
+                self.validate_map(value, SchemaType::Texts, "map[string][]string")
+            }
+            (SchemaType::MapOfObjects(schema), _) => self.validate_map(
+                value,
+                SchemaType::Object(schema),
+                "map[string]structs.ServiceAddress",
+            ),
+            (SchemaType::Object(schema), _) => self.validate_object(value, schema),
+            (SchemaType::Objects(schema), _) => self.validate_objects(value, schema),
         }
     }
 
-    fn duration(&mut self, text: String, place: &SourceLocation) -> Option<Value> {
-        match (parse_duration(&text), self.author) {
-            (Ok(_), _) => Some(Value { kind: Kind::Text(text), place: place.clone() }),
-            // Go reads these; what uses the duration then says that it must be above zero.
-            (Err(DurationError::Negative), _) | (Err(DurationError::Empty), Author::Client) => {
-                Some(Value { kind: Kind::Text("0s".to_owned()), place: place.clone() })
+    fn validate_duration(
+        &mut self,
+        text: String,
+        location: &SourceLocation,
+    ) -> Option<ConfigValue> {
+        match (parse_duration(&text), self.origin) {
+            (Ok(_), _) => {
+                Some(ConfigValue { kind: ValueKind::Text(text), location: location.clone() })
             }
-            (Err(fault), _) => {
-                self.misfit(place, SchemaFlaw::Duration { text, fault });
+            // Go reads these; what uses the duration then says that it must be above zero.
+            (Err(DurationError::Negative), _)
+            | (Err(DurationError::Empty), InputOrigin::ApiClient) => Some(ConfigValue {
+                kind: ValueKind::Text("0s".to_owned()),
+                location: location.clone(),
+            }),
+            (Err(error), _) => {
+                self.report(location, SchemaErrorKind::InvalidDuration { text, error });
                 None
             }
         }
     }
 
-    fn texts(&mut self, value: Value) -> Option<Value> {
-        let Kind::List(items) = value.kind else {
-            return self.wrong(value, "a list of strings", "[]string");
+    fn validate_strings(&mut self, value: ConfigValue) -> Option<ConfigValue> {
+        let ValueKind::List(items) = value.kind else {
+            return self.report_wrong_type(value, "a list of strings", "[]string");
         };
-        let items = items.into_iter().filter_map(|item| self.value(item, Type::Text)).collect();
-        Some(Value { kind: Kind::List(items), place: value.place })
+        let items = items
+            .into_iter()
+            .filter_map(|item| self.validate_value(item, SchemaType::Text))
+            .collect();
+        Some(ConfigValue { kind: ValueKind::List(items), location: value.location })
     }
 
-    fn map(&mut self, value: Value, holds: Type, go: &'static str) -> Option<Value> {
-        let place = value.place.clone();
-        let value = self.merged(value);
-        let Kind::Object(entries) = value.kind else {
-            return self.wrong(value, "an object", go);
+    fn validate_map(
+        &mut self,
+        value: ConfigValue,
+        value_type: SchemaType,
+        go_type: &'static str,
+    ) -> Option<ConfigValue> {
+        let location = value.location.clone();
+        let value = self.merge_blocks(value);
+        let ValueKind::Object(entries) = value.kind else {
+            return self.report_wrong_type(value, "an object", go_type);
         };
         if MAP_ENTRIES_MAX < entries.len() {
-            self.misfit(&place, SchemaFlaw::TooMany(entries.len()));
+            self.report(&location, SchemaErrorKind::TooManyEntries(entries.len()));
             return None;
         }
-        let mut kept = Vec::with_capacity(entries.len());
-        let is_stated = |entry: &Field| entry.value.kind != Kind::Null;
-        let author = self.author;
-        for entry in entries.into_iter().filter(|e| author == Author::Client || is_stated(e)) {
+        let mut validated = Vec::with_capacity(entries.len());
+        let is_set = |entry: &ConfigField| entry.value.kind != ValueKind::Null;
+        let origin = self.origin;
+        for entry in entries.into_iter().filter(|e| origin == InputOrigin::ApiClient || is_set(e)) {
             self.path.push(entry.key.clone());
-            let checked = self.value(entry.value, holds);
+            let checked = self.validate_value(entry.value, value_type);
             self.path.pop();
-            kept.extend(checked.map(|value| Field { key: entry.key, place: entry.place, value }));
+            validated.extend(checked.map(|value| ConfigField {
+                key: entry.key,
+                location: entry.location,
+                value,
+            }));
         }
-        Some(Value { kind: Kind::Object(kept), place })
+        Some(ConfigValue { kind: ValueKind::Object(validated), location })
     }
 
-    fn objects(&mut self, value: Value, table: &Table) -> Option<Value> {
-        let place = value.place.clone();
+    fn validate_objects(&mut self, value: ConfigValue, schema: &Schema) -> Option<ConfigValue> {
+        let location = value.location.clone();
         let items = match value.kind {
-            Kind::List(items) | Kind::Blocks(items) => items,
-            Kind::Object(_) if self.author == Author::Operator => vec![value],
-            Kind::Object(_) | Kind::Null | Kind::Bool(_) | Kind::Number(_) | Kind::Text(_) => {
-                return self.wrong(value, "an object, or a list of objects", "structs.CheckTypes");
+            ValueKind::List(items) | ValueKind::Blocks(items) => items,
+            ValueKind::Object(_) if self.origin == InputOrigin::Operator => vec![value],
+            ValueKind::Object(_)
+            | ValueKind::Null
+            | ValueKind::Bool(_)
+            | ValueKind::Number(_)
+            | ValueKind::Text(_) => {
+                return self.report_wrong_type(
+                    value,
+                    "an object, or a list of objects",
+                    "structs.CheckTypes",
+                );
             }
         };
-        let items = items.into_iter().filter_map(|item| self.item(item, table)).collect();
-        Some(Value { kind: Kind::List(items), place })
+        let items =
+            items.into_iter().filter_map(|item| self.validate_list_item(item, schema)).collect();
+        Some(ConfigValue { kind: ValueKind::List(items), location })
     }
 
     /// One object of a list; gone if some of what it says was lost, for what is missing then is no
     /// second fault.
-    fn item(&mut self, value: Value, table: &Table) -> Option<Value> {
-        let before = self.misfits.len();
-        let value = self.object(value, table)?;
-        let has_loss = self.misfits.iter().skip(before).any(|misfit| match misfit.flaw {
-            SchemaFlaw::UnknownKey { is_object, .. } => is_object,
-            SchemaFlaw::WrongType { .. } | SchemaFlaw::TooMany(_) | SchemaFlaw::Duration { .. } => {
-                true
-            }
-            SchemaFlaw::Repeated(_) => false,
+    fn validate_list_item(&mut self, value: ConfigValue, schema: &Schema) -> Option<ConfigValue> {
+        let before = self.errors.len();
+        let value = self.validate_object(value, schema)?;
+        let has_loss = self.errors.iter().skip(before).any(|error| match error.kind {
+            SchemaErrorKind::UnknownKey { is_object, .. } => is_object,
+            SchemaErrorKind::WrongType { .. }
+            | SchemaErrorKind::TooManyEntries(_)
+            | SchemaErrorKind::InvalidDuration { .. } => true,
+            SchemaErrorKind::DuplicateKey(_) => false,
         });
         (!has_loss).then_some(value)
     }
 
     /// HCL's repeated blocks, or a list of one object, as the one object that a key wants.
-    fn merged(&mut self, value: Value) -> Value {
-        let place = value.place;
+    fn merge_blocks(&mut self, value: ConfigValue) -> ConfigValue {
+        let location = value.location;
         let kind = match value.kind {
-            Kind::Blocks(blocks) if blocks.len() <= HCL_BLOCKS_MAX => {
+            ValueKind::Blocks(blocks) if blocks.len() <= HCL_BLOCKS_MAX => {
                 let entries = blocks.into_iter().flat_map(|block| {
-                    if let Kind::Object(entries) = block.kind { entries } else { Vec::new() }
+                    if let ValueKind::Object(entries) = block.kind { entries } else { Vec::new() }
                 });
-                Kind::Object(once_each(entries.collect(), Language::Hcl, &mut self.repeated))
+                ValueKind::Object(dedup_fields(
+                    entries.collect(),
+                    ConfigFormat::Hcl,
+                    &mut self.duplicates,
+                ))
             }
             // Consul unwraps these, for its HCL decoder makes a list of every block.
-            Kind::List(mut items) if items.len() == 1 => match items.pop() {
-                Some(item) if matches!(item.kind, Kind::Object(_)) => return item,
-                other => Kind::List(other.into_iter().collect()),
+            ValueKind::List(mut items) if items.len() == 1 => match items.pop() {
+                Some(item) if matches!(item.kind, ValueKind::Object(_)) => return item,
+                other => ValueKind::List(other.into_iter().collect()),
             },
             kind => kind,
         };
-        Value { kind, place }
+        ConfigValue { kind, location }
     }
 
-    fn object(&mut self, value: Value, table: &Table) -> Option<Value> {
-        let place = value.place.clone();
-        let value = if self.author == Author::Operator { self.merged(value) } else { value };
+    fn validate_object(&mut self, value: ConfigValue, schema: &Schema) -> Option<ConfigValue> {
+        let location = value.location.clone();
+        let value =
+            if self.origin == InputOrigin::Operator { self.merge_blocks(value) } else { value };
         let entries = match value.kind {
-            Kind::Object(entries) => entries,
-            Kind::Null => Vec::new(),
-            Kind::Bool(_) | Kind::Number(_) | Kind::Text(_) | Kind::List(_) | Kind::Blocks(_) => {
-                return self.wrong(value, "an object", "struct");
+            ValueKind::Object(entries) => entries,
+            ValueKind::Null => Vec::new(),
+            ValueKind::Bool(_)
+            | ValueKind::Number(_)
+            | ValueKind::Text(_)
+            | ValueKind::List(_)
+            | ValueKind::Blocks(_) => {
+                return self.report_wrong_type(value, "an object", "struct");
             }
         };
-        let mut kept: Vec<Field> = Vec::with_capacity(entries.len().min(table.keys.len()));
+        let mut validated: Vec<ConfigField> =
+            Vec::with_capacity(entries.len().min(schema.keys.len()));
         for entry in entries {
             self.path.push(entry.key.clone());
-            self.entry(entry, table, &mut kept);
+            self.validate_field(entry, schema, &mut validated);
             self.path.pop();
         }
-        Some(Value { kind: Kind::Object(kept), place })
+        Some(ConfigValue { kind: ValueKind::Object(validated), location })
     }
 
-    fn entry(&mut self, entry: Field, table: &Table, kept: &mut Vec<Field>) {
-        let Some(key) = table.find(&entry.key) else {
-            let is_object = matches!(entry.value.kind, Kind::Object(_) | Kind::Blocks(_));
-            let is_kept = self.misfits.len() < ERRORS_COLLECTED_MAX;
-            let nearest = is_kept.then(|| table.nearest(&entry.key)).flatten();
-            return self.misfit(&entry.place, SchemaFlaw::UnknownKey { nearest, is_object });
+    fn validate_field(
+        &mut self,
+        entry: ConfigField,
+        schema: &Schema,
+        validated: &mut Vec<ConfigField>,
+    ) {
+        let Some(key) = schema.find_key(&entry.key) else {
+            let is_object = matches!(entry.value.kind, ValueKind::Object(_) | ValueKind::Blocks(_));
+            let is_reported = self.errors.len() < ERRORS_COLLECTED_MAX;
+            let nearest = is_reported.then(|| schema.suggest_key(&entry.key)).flatten();
+            return self
+                .report(&entry.location, SchemaErrorKind::UnknownKey { nearest, is_object });
         };
-        if key.effect == Effect::Ignored || entry.value.kind == Kind::Null {
+        if key.support == KeySupport::Ignored || entry.value.kind == ValueKind::Null {
             return;
         }
-        if key.effect == Effect::Idle && !entry.value.switches_off() {
+        if key.support == KeySupport::NoEffect && !entry.value.is_disabling() {
             let path = self.path.join(".");
             // What stands in an object without effect has none either, and needs no word of its own.
-            let outer = self.idle.last().and_then(|outer| path.strip_prefix(outer.as_str()));
+            let outer =
+                self.no_effect_keys.last().and_then(|outer| path.strip_prefix(outer.as_str()));
             if !outer.is_some_and(|rest| rest.starts_with('.')) {
-                self.idle.push(path);
+                self.no_effect_keys.push(path);
             }
         }
-        let Some(value) = self.value(entry.value, key.holds) else { return };
-        let entry = Field { key: key.name.to_owned(), place: entry.place, value };
-        match kept.iter_mut().find(|known| known.key == entry.key) {
-            Some(known) if self.author == Author::Client => *known = entry,
+        let Some(value) = self.validate_value(entry.value, key.value_type) else { return };
+        let entry = ConfigField { key: key.name.to_owned(), location: entry.location, value };
+        match validated.iter_mut().find(|existing| existing.key == entry.key) {
+            Some(existing) if self.origin == InputOrigin::ApiClient => *existing = entry,
             // `Port` and `port` in one definition: neither can be meant to vanish.
-            Some(known) => {
-                let before = known.place.clone();
-                self.misfit(&entry.place, SchemaFlaw::Repeated(before));
+            Some(existing) => {
+                let before = existing.location.clone();
+                self.report(&entry.location, SchemaErrorKind::DuplicateKey(before));
             }
-            None => kept.push(entry),
+            None => validated.push(entry),
         }
     }
 }
 
-impl Table {
+impl Schema {
     /// The key that a spelling means.
-    pub(crate) fn find(&self, written: &str) -> Option<&'static KnownKey> {
-        match self.naming {
-            Naming::AnyCase => self.keys.iter().find(|key| key.name.eq_ignore_ascii_case(written)),
-            Naming::Loose => self.keys.iter().find(|key| is_loosely(key.name, written)),
+    pub(crate) fn find_key(&self, input: &str) -> Option<&'static SchemaKey> {
+        match self.matching {
+            KeyMatching::IgnoreCase => {
+                self.keys.iter().find(|key| key.name.eq_ignore_ascii_case(input))
+            }
+            KeyMatching::Loose => self.keys.iter().find(|key| matches_loosely(key.name, input)),
         }
     }
 
     /// The known key that looks most like an unknown one.
-    fn nearest(&self, written: &str) -> Option<&'static str> {
+    fn suggest_key(&self, input: &str) -> Option<&'static str> {
         // Only the beginning can look like a key, and comparing costs the product of both lengths.
-        let written: String = written.chars().take(KEY_COMPARED_CHARS_MAX).collect();
-        let folded = written.to_lowercase();
-        let distance = |key: &KnownKey| strsim::damerau_levenshtein(key.name, &folded);
-        let shown = self.keys.iter().filter(|key| key.effect != Effect::Ignored);
-        let nearest = shown.min_by_key(|key| distance(key))?;
+        let input: String = input.chars().take(KEY_COMPARED_CHARS_MAX).collect();
+        let folded = input.to_lowercase();
+        let distance = |key: &SchemaKey| strsim::damerau_levenshtein(key.name, &folded);
+        let candidates = self.keys.iter().filter(|key| key.support != KeySupport::Ignored);
+        let nearest = candidates.min_by_key(|key| distance(key))?;
         (distance(nearest) <= 1 + folded.len() / 4).then_some(nearest.name)
     }
 }
 
-fn is_loosely(name: &str, written: &str) -> bool {
+fn matches_loosely(name: &str, input: &str) -> bool {
     let fold = |c: char| (c != '_').then(|| c.to_ascii_lowercase());
-    name.chars().filter_map(fold).eq(written.chars().filter_map(fold))
+    name.chars().filter_map(fold).eq(input.chars().filter_map(fold))
 }
 
 /// A whole number; an operator may write `1e2`.
-fn read_integer(raw: &str, author: Author) -> Option<i64> {
-    let whole = raw.parse::<i64>().ok();
-    let exact = || raw.parse::<f64>().ok().filter(|n| n.fract() == 0.0 && n.abs() < EXACT_MAX);
-    match author {
-        Author::Client => whole,
+fn parse_integer(raw: &str, origin: InputOrigin) -> Option<i64> {
+    let integer = raw.parse::<i64>().ok();
+    let exact =
+        || raw.parse::<f64>().ok().filter(|n| n.fract() == 0.0 && n.abs() < EXACT_INTEGER_MAX);
+    match origin {
+        InputOrigin::ApiClient => integer,
         #[expect(clippy::cast_possible_truncation, reason = "whole and below 2^53")]
-        Author::Operator => whole.or_else(|| exact().map(|number| number as i64)),
+        InputOrigin::Operator => integer.or_else(|| exact().map(|number| number as i64)),
     }
 }
 
 /// Up to here every whole number is a float exactly.
-const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
+const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;

@@ -14,69 +14,77 @@ use lictor_base::model::number::{Weights, parse_port};
 use lictor_base::model::service::{TaggedAddress, TagsError, parse_tags};
 
 use crate::check::{self, CheckContext};
-use crate::fault::ConfigError;
-use crate::keys::{ignored, works};
+use crate::error::ConfigError;
+use crate::keys::{ignored, supported};
 use crate::mesh::to_json;
 use crate::network;
-use crate::probe::CHECK;
-use crate::read::{self, Notes};
-use crate::schema::{Author, Naming, Table, Type};
-use crate::value::{Kind, Value};
+use crate::probe::CHECK_SCHEMA;
+use crate::read::{self, Diagnostics};
+use crate::schema::{InputOrigin, KeyMatching, Schema, SchemaType};
+use crate::value::{ConfigValue, ValueKind};
 
 /// Reads a service. What is wrong is noted; `None` where no definition can be made of it.
-pub(crate) fn service(notes: &mut Notes, value: &Value) -> Option<ServiceDefinition> {
-    let name = name(notes, value)?;
-    let stated_id = read::text(value, "id");
-    let id = match ServiceId::new(if stated_id.is_empty() { name.as_str() } else { stated_id }) {
+pub(crate) fn read_service(
+    diagnostics: &mut Diagnostics,
+    value: &ConfigValue,
+) -> Option<ServiceDefinition> {
+    let name = read_service_name(diagnostics, value)?;
+    let configured_id = read::get_str(value, "id");
+    let id = match ServiceId::new(if configured_id.is_empty() {
+        name.as_str()
+    } else {
+        configured_id
+    }) {
         Ok(id) => id,
-        Err(fault) => {
-            let text = format!("the id of service `{name}` is unusable: {fault}");
-            let consul = format!("Invalid service ID: {fault}");
-            notes.problem(ConfigError::at(read::place(value, "id"), text), consul);
+        Err(error) => {
+            let text = format!("the id of service `{name}` is unusable: {error}");
+            let consul_message = format!("Invalid service ID: {error}");
+            diagnostics
+                .report(ConfigError::at(read::key_location(value, "id"), text), consul_message);
             return None;
         }
     };
-    let address = address(notes, value);
-    let meta = meta(notes, value, &name);
-    let weights = weights(notes, value, &name);
+    let address = read_address(diagnostics, value);
+    let meta = read_meta(diagnostics, value, &name);
+    let weights = read_weights(diagnostics, value, &name);
     Some(ServiceDefinition {
-        tags: tags(notes, value, &name),
+        tags: read_tags(diagnostics, value, &name),
         address,
-        tagged_addresses: tagged_addresses(notes, value),
+        tagged_addresses: read_tagged_addresses(diagnostics, value),
         meta,
-        port: port(notes, default_port(value)),
+        port: read_port(diagnostics, default_port_object(value)),
         weights,
-        enable_tag_override: read::flag(value, "enable_tag_override").unwrap_or(false),
-        mesh: mesh(notes, value, &name),
-        checks: checks(notes, value, &id, &name),
-        token: read::text(value, "token").to_owned(),
+        enable_tag_override: read::get_bool(value, "enable_tag_override").unwrap_or(false),
+        mesh: read_mesh(diagnostics, value, &name),
+        checks: read_service_checks(diagnostics, value, &id, &name),
+        token: read::get_str(value, "token").to_owned(),
         id,
         name,
     })
 }
 
-fn name(notes: &mut Notes, value: &Value) -> Option<ServiceName> {
-    let text = read::text(value, "name");
+fn read_service_name(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Option<ServiceName> {
+    let text = read::get_str(value, "name");
     if text.is_empty() {
-        let fault = ConfigError::at(read::place(value, "name"), "a service without a name");
-        notes.problem(
-            fault.with_hint("set `name`, which is what clients ask for"),
+        let error = ConfigError::at(read::key_location(value, "name"), "a service without a name");
+        diagnostics.report(
+            error.with_hint("set `name`, which is what clients ask for"),
             "Missing service name",
         );
         return None;
     }
     match ServiceName::new(text) {
         Ok(name) => {
-            if !name.is_dns_label() && notes.author == Author::Operator {
-                notes.warn(read::place(value, "name"), dns_warning(&name));
+            if !name.is_dns_label() && diagnostics.origin == InputOrigin::Operator {
+                diagnostics.warn(read::key_location(value, "name"), dns_name_warning(&name));
             }
             Some(name)
         }
-        Err(fault) => {
-            let place = read::place(value, "name");
-            notes.problem(
-                ConfigError::at(place, fault.to_string()),
-                format!("Invalid service name: {fault}"),
+        Err(error) => {
+            let location = read::key_location(value, "name");
+            diagnostics.report(
+                ConfigError::at(location, error.to_string()),
+                format!("Invalid service name: {error}"),
             );
             None
         }
@@ -84,7 +92,7 @@ fn name(notes: &mut Notes, value: &Value) -> Option<ServiceName> {
 }
 
 /// What keeps DNS from finding a service by its name as it is.
-fn dns_warning(name: &ServiceName) -> String {
+fn dns_name_warning(name: &ServiceName) -> String {
     match name.as_str().rsplit_once('.') {
         Some((tag, service)) => format!(
             "DNS finds service `{name}` only with `\\.` for each dot in its name: `{name}.service` asks for `{service}` with the tag `{tag}`"
@@ -93,47 +101,53 @@ fn dns_warning(name: &ServiceName) -> String {
     }
 }
 
-fn tags(notes: &mut Notes, value: &Value, name: &ServiceName) -> Vec<Tag> {
-    let stated = read::items(value, "tags");
+fn read_tags(diagnostics: &mut Diagnostics, value: &ConfigValue, name: &ServiceName) -> Vec<Tag> {
+    let configured = read::get_list(value, "tags");
     // A single `tag` was written before Consul 1.0.
-    let single = value.entry("tag").filter(|_| stated.is_empty()).map(std::slice::from_ref);
-    let items = single.unwrap_or(stated);
+    let single = value.get("tag").filter(|_| configured.is_empty()).map(std::slice::from_ref);
+    let items = single.unwrap_or(configured);
     let texts: Vec<&str> =
-        items.iter().map(|item| read::own_str(item).unwrap_or_default()).collect();
+        items.iter().map(|item| read::as_str(item).unwrap_or_default()).collect();
     match parse_tags(&texts) {
         Ok(tags) => return tags,
         Err(TagsError::TooMany(count)) => {
             let text = format!("service `{name}` has {count} tags, {SERVICE_TAGS_MAX} are allowed");
-            let consul = format!("Invalid service tags: more than {SERVICE_TAGS_MAX}");
-            notes.problem(ConfigError::at(read::place(value, "tags"), text), consul);
+            let consul_message = format!("Invalid service tags: more than {SERVICE_TAGS_MAX}");
+            diagnostics
+                .report(ConfigError::at(read::key_location(value, "tags"), text), consul_message);
         }
-        Err(fault @ TagsError::TooLong(_)) => {
-            let text = format!("service `{name}`: {fault}");
-            let consul = format!("Invalid service tags: {fault}");
-            notes.problem(ConfigError::at(read::place(value, "tags"), text), consul);
+        Err(error @ TagsError::TooLong(_)) => {
+            let text = format!("service `{name}`: {error}");
+            let consul_message = format!("Invalid service tags: {error}");
+            diagnostics
+                .report(ConfigError::at(read::key_location(value, "tags"), text), consul_message);
         }
-        Err(TagsError::Invalid(faults)) => {
-            for (index, fault) in faults {
-                let place = items.get(index).map_or(&value.place, |item| &item.place);
-                let text = format!("a tag of service `{name}` is unusable: {fault}");
-                notes
-                    .problem(ConfigError::at(place, text), format!("Invalid service tag: {fault}"));
+        Err(TagsError::Invalid(errors)) => {
+            for (index, error) in errors {
+                let location = items.get(index).map_or(&value.location, |item| &item.location);
+                let text = format!("a tag of service `{name}` is unusable: {error}");
+                diagnostics.report(
+                    ConfigError::at(location, text),
+                    format!("Invalid service tag: {error}"),
+                );
             }
         }
     }
     Vec::new()
 }
 
-fn address(notes: &mut Notes, value: &Value) -> Option<Address> {
-    let text = stated_address(notes, value);
-    match (Address::parse_optional(&text), notes.author) {
+fn read_address(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Option<Address> {
+    let text = render_address(diagnostics, value);
+    match (Address::parse_optional(&text), diagnostics.origin) {
         (Ok(address), _) => address,
         // As Consul does; DNS leaves it out.
-        (Err(AddressError::InvalidHost(_)), Author::Client) if text.len() <= ADDRESS_BYTES_MAX => {
+        (Err(AddressError::InvalidHost(_)), InputOrigin::ApiClient)
+            if text.len() <= ADDRESS_BYTES_MAX =>
+        {
             Address::parse_lenient(&text).ok()
         }
-        (Err(fault), _) => {
-            let hint = match fault {
+        (Err(error), _) => {
+            let hint = match error {
                 AddressError::Unspecified => {
                     "state the address that clients shall use, or leave it out"
                 }
@@ -141,9 +155,9 @@ fn address(notes: &mut Notes, value: &Value) -> Option<Address> {
                     "write `10.0.0.5` or `db.example.com`"
                 }
             };
-            let place = read::place(value, "address");
-            notes.problem(
-                ConfigError::at(place, fault.to_string()).with_hint(hint),
+            let location = read::key_location(value, "address");
+            diagnostics.report(
+                ConfigError::at(location, error.to_string()).with_hint(hint),
                 "Invalid service address",
             );
             None
@@ -152,134 +166,159 @@ fn address(notes: &mut Notes, value: &Value) -> Option<Address> {
 }
 
 /// The address of a service or a tag. Files can have templates there, though Consul takes them for host names.
-fn stated_address<'a>(notes: &mut Notes, value: &'a Value) -> Cow<'a, str> {
-    let text = read::text(value, "address");
-    match notes.author {
-        Author::Operator => {
-            let filled = network::filled(notes, read::place(value, "address"), "address", text);
-            filled.unwrap_or_default()
+fn render_address<'a>(diagnostics: &mut Diagnostics, value: &'a ConfigValue) -> Cow<'a, str> {
+    let text = read::get_str(value, "address");
+    match diagnostics.origin {
+        InputOrigin::Operator => {
+            let rendered = network::render_or_report(
+                diagnostics,
+                read::key_location(value, "address"),
+                "address",
+                text,
+            );
+            rendered.unwrap_or_default()
         }
-        Author::Client => Cow::Borrowed(text),
+        InputOrigin::ApiClient => Cow::Borrowed(text),
     }
 }
 
-fn tagged_addresses(notes: &mut Notes, value: &Value) -> BTreeMap<String, TaggedAddress> {
-    let Some(Kind::Object(entries)) = value.entry("tagged_addresses").map(|map| &map.kind) else {
+fn read_tagged_addresses(
+    diagnostics: &mut Diagnostics,
+    value: &ConfigValue,
+) -> BTreeMap<String, TaggedAddress> {
+    let Some(ValueKind::Object(entries)) = value.get("tagged_addresses").map(|map| &map.kind)
+    else {
         return BTreeMap::new();
     };
     let mut addresses = BTreeMap::new();
     for entry in entries {
-        let text = stated_address(notes, &entry.value);
-        if let Err(fault) = Address::new(&text)
-            && notes.author == Author::Operator
+        let text = render_address(diagnostics, &entry.value);
+        if let Err(error) = Address::new(&text)
+            && diagnostics.origin == InputOrigin::Operator
         {
-            let place = read::place(&entry.value, "address");
-            notes.warn(place, format!("tagged address `{}`: {fault}", entry.key));
+            let location = read::key_location(&entry.value, "address");
+            diagnostics.warn(location, format!("tagged address `{}`: {error}", entry.key));
         }
-        let address = TaggedAddress { address: text.into_owned(), port: port(notes, &entry.value) };
+        let address = TaggedAddress {
+            address: text.into_owned(),
+            port: read_port(diagnostics, &entry.value),
+        };
         addresses.insert(entry.key.clone(), address);
     }
     addresses
 }
 
 /// The object that states the port: the service, or the default one of its `ports`, else the first.
-fn default_port(value: &Value) -> &Value {
-    let ports = read::items(value, "ports");
-    let default = ports.iter().find(|port| read::flag(port, "default") == Some(true));
-    default.or(ports.first()).filter(|_| value.entry("port").is_none()).unwrap_or(value)
+fn default_port_object(value: &ConfigValue) -> &ConfigValue {
+    let ports = read::get_list(value, "ports");
+    let default = ports.iter().find(|port| read::get_bool(port, "default") == Some(true));
+    default.or(ports.first()).filter(|_| value.get("port").is_none()).unwrap_or(value)
 }
 
-fn port(notes: &mut Notes, value: &Value) -> u16 {
-    let stated = read::integer(value, "port").unwrap_or(0);
-    if stated < 0 && notes.author == Author::Operator {
+fn read_port(diagnostics: &mut Diagnostics, value: &ConfigValue) -> u16 {
+    let configured = read::get_integer(value, "port").unwrap_or(0);
+    if configured < 0 && diagnostics.origin == InputOrigin::Operator {
         // As Consul's own ports are switched off.
-        notes.warn(read::place(value, "port"), format!("a port of {stated} counts as none"));
+        diagnostics.warn(
+            read::key_location(value, "port"),
+            format!("a port of {configured} counts as none"),
+        );
         return 0;
     }
-    parse_port(stated).unwrap_or_else(|fault| {
-        if notes.author == Author::Client {
+    parse_port(configured).unwrap_or_else(|error| {
+        if diagnostics.origin == InputOrigin::ApiClient {
             // Some state -1 where there is none.
             return 0;
         }
-        let at = ConfigError::at(read::place(value, "port"), fault.to_string());
-        let consul = format!("Invalid service port: {}", fault.0);
-        notes.problem(at.with_hint("ports go from 0 to 65535"), consul);
+        let at = ConfigError::at(read::key_location(value, "port"), error.to_string());
+        let consul_message = format!("Invalid service port: {}", error.0);
+        diagnostics.report(at.with_hint("ports go from 0 to 65535"), consul_message);
         0
     })
 }
 
-fn meta(notes: &mut Notes, value: &Value, name: &ServiceName) -> Meta {
-    meta::parse(read::map(value, "meta")).unwrap_or_else(|fault| {
-        let text = format!("invalid meta of service `{name}`: {fault}");
-        let consul = format!("Invalid Service Meta: {fault}");
-        notes.problem(ConfigError::at(read::place(value, "meta"), text), consul);
+fn read_meta(diagnostics: &mut Diagnostics, value: &ConfigValue, name: &ServiceName) -> Meta {
+    meta::parse(read::get_string_map(value, "meta")).unwrap_or_else(|error| {
+        let text = format!("invalid meta of service `{name}`: {error}");
+        let consul_message = format!("Invalid Service Meta: {error}");
+        diagnostics
+            .report(ConfigError::at(read::key_location(value, "meta"), text), consul_message);
         Meta::new()
     })
 }
 
-fn mesh(notes: &mut Notes, value: &Value, name: &ServiceName) -> Option<Box<MeshConfig>> {
-    let part = |key| value.entry(key).map(to_json);
-    crate::mesh::mesh(read::text(value, "kind"), part("proxy"), part("connect")).unwrap_or_else(
-        |fault| {
-            let text = format!("service `{name}`: {fault}");
-            notes.problem(ConfigError::at(&value.place, text), format!("Invalid Proxy: {fault}"));
+fn read_mesh(
+    diagnostics: &mut Diagnostics,
+    value: &ConfigValue,
+    name: &ServiceName,
+) -> Option<Box<MeshConfig>> {
+    let part = |key| value.get(key).map(to_json);
+    crate::mesh::parse_mesh(read::get_str(value, "kind"), part("proxy"), part("connect"))
+        .unwrap_or_else(|error| {
+            let text = format!("service `{name}`: {error}");
+            diagnostics
+                .report(ConfigError::at(&value.location, text), format!("Invalid Proxy: {error}"));
             None
-        },
-    )
+        })
 }
 
-fn weights(notes: &mut Notes, value: &Value, name: &ServiceName) -> Weights {
-    let Some(stated) = value.entry("weights") else { return Weights::default() };
+fn read_weights(diagnostics: &mut Diagnostics, value: &ConfigValue, name: &ServiceName) -> Weights {
+    let Some(configured) = value.get("weights") else { return Weights::default() };
     // Go's zero values in an API body; Consul's defaults in a file.
-    let unstated = match notes.author {
-        Author::Client => 0,
-        Author::Operator => 1,
+    let default_weight = match diagnostics.origin {
+        InputOrigin::ApiClient => 0,
+        InputOrigin::Operator => 1,
     };
-    let half = |key| read::integer(stated, key).unwrap_or(unstated);
-    Weights::new(half("passing"), half("warning")).unwrap_or_else(|fault| {
-        let text = format!("Invalid weight definition for service {name}: {fault}");
-        notes.problem(ConfigError::at(&stated.place, text), format!("Invalid Weights: {fault}"));
+    let weight = |key| read::get_integer(configured, key).unwrap_or(default_weight);
+    Weights::new(weight("passing"), weight("warning")).unwrap_or_else(|error| {
+        let text = format!("Invalid weight definition for service {name}: {error}");
+        diagnostics.report(
+            ConfigError::at(&configured.location, text),
+            format!("Invalid Weights: {error}"),
+        );
         Weights::default()
     })
 }
 
-fn checks(
-    notes: &mut Notes,
-    value: &Value,
+fn read_service_checks(
+    diagnostics: &mut Diagnostics,
+    value: &ConfigValue,
     id: &ServiceId,
     name: &ServiceName,
 ) -> Vec<CheckDefinition> {
-    let single = value.entry("check").filter(|check| !check::is_empty(check));
-    let several = read::items(value, "checks").iter().filter(|check| !check::is_empty(check));
+    let single = value.get("check").filter(|check| !check::is_empty_check(check));
+    let list = read::get_list(value, "checks").iter().filter(|check| !check::is_empty_check(check));
     // Scripts report to checks by their numbers: Consul counts `check` last in a file, and first in its API.
-    let stated: Vec<&Value> = match notes.author {
-        Author::Operator => several.chain(single).collect(),
-        Author::Client => single.into_iter().chain(several).collect(),
+    let configured: Vec<&ConfigValue> = match diagnostics.origin {
+        InputOrigin::Operator => list.chain(single).collect(),
+        InputOrigin::ApiClient => single.into_iter().chain(list).collect(),
     };
-    if CHECKS_MAX < stated.len() {
+    if CHECKS_MAX < configured.len() {
         let text =
-            format!("service `{name}` has {} checks, {CHECKS_MAX} are allowed", stated.len());
-        notes
-            .problem(ConfigError::at(&value.place, text.clone()), format!("Invalid check: {text}"));
+            format!("service `{name}` has {} checks, {CHECKS_MAX} are allowed", configured.len());
+        diagnostics.report(
+            ConfigError::at(&value.location, text.clone()),
+            format!("Invalid check: {text}"),
+        );
         return Vec::new();
     }
-    let mut definitions: Vec<CheckDefinition> = Vec::with_capacity(stated.len());
-    for (index, check) in stated.iter().enumerate() {
-        let generated_id = match stated.len() {
+    let mut definitions: Vec<CheckDefinition> = Vec::with_capacity(configured.len());
+    for (index, check) in configured.iter().enumerate() {
+        let generated_id = match configured.len() {
             1 => format!("service:{id}"),
             _ => format!("service:{id}:{}", index + 1),
         };
-        let subject = CheckContext::Service { id, name, generated_id };
-        let Some(definition) = check::check(notes, check, &subject) else { continue };
-        let before = definitions.iter_mut().find(|known| known.id == definition.id);
-        match (before, notes.author) {
+        let context = CheckContext::Service { id, name, generated_id };
+        let Some(definition) = check::read_check(diagnostics, check, &context) else { continue };
+        let previous = definitions.iter_mut().find(|existing| existing.id == definition.id);
+        match (previous, diagnostics.origin) {
             (None, _) => definitions.push(definition),
             // Consul's API registers one after the other.
-            (Some(before), Author::Client) => *before = definition,
-            (Some(_), Author::Operator) => {
+            (Some(previous), InputOrigin::ApiClient) => *previous = definition,
+            (Some(_), InputOrigin::Operator) => {
                 let text = format!("service `{name}` has two checks of the id `{}`", definition.id);
-                let consul = format!("Invalid check: {text}");
-                notes.problem(ConfigError::at(&check.place, text), consul);
+                let consul_message = format!("Invalid check: {text}");
+                diagnostics.report(ConfigError::at(&check.location, text), consul_message);
             }
         }
     }
@@ -287,26 +326,26 @@ fn checks(
 }
 
 /// The keys of a service, in files and in HTTP bodies.
-pub(crate) static SERVICE: Table = Table {
-    naming: Naming::Loose,
+pub(crate) static SERVICE_SCHEMA: Schema = Schema {
+    matching: KeyMatching::Loose,
     keys: &[
-        works("id", Type::Text),
-        works("name", Type::Text),
-        works("tags", Type::Texts),
-        works("tag", Type::Text),
-        works("address", Type::Text),
-        works("tagged_addresses", Type::MapOfObjects(&TAGGED_ADDRESS)),
-        works("meta", Type::Map),
-        works("port", Type::Integer),
-        works("ports", Type::Objects(&PORT)),
-        works("check", Type::Object(&CHECK)),
-        works("checks", Type::Objects(&CHECK)),
-        works("token", Type::Text),
-        works("weights", Type::Object(&WEIGHTS)),
-        works("enable_tag_override", Type::Bool),
-        works("kind", Type::Text),
-        works("proxy", Type::Any),
-        works("connect", Type::Any),
+        supported("id", SchemaType::Text),
+        supported("name", SchemaType::Text),
+        supported("tags", SchemaType::Texts),
+        supported("tag", SchemaType::Text),
+        supported("address", SchemaType::Text),
+        supported("tagged_addresses", SchemaType::MapOfObjects(&TAGGED_ADDRESS_SCHEMA)),
+        supported("meta", SchemaType::Map),
+        supported("port", SchemaType::Integer),
+        supported("ports", SchemaType::Objects(&PORT_SCHEMA)),
+        supported("check", SchemaType::Object(&CHECK_SCHEMA)),
+        supported("checks", SchemaType::Objects(&CHECK_SCHEMA)),
+        supported("token", SchemaType::Text),
+        supported("weights", SchemaType::Object(&WEIGHTS_SCHEMA)),
+        supported("enable_tag_override", SchemaType::Bool),
+        supported("kind", SchemaType::Text),
+        supported("proxy", SchemaType::Any),
+        supported("connect", SchemaType::Any),
         ignored("proxy_destination"),
         ignored("socket_path"),
         ignored("namespace"),
@@ -317,19 +356,23 @@ pub(crate) static SERVICE: Table = Table {
 };
 
 /// One of several ports of a service.
-static PORT: Table = Table {
-    naming: Naming::Loose,
-    keys: &[works("name", Type::Text), works("port", Type::Integer), works("default", Type::Bool)],
+static PORT_SCHEMA: Schema = Schema {
+    matching: KeyMatching::Loose,
+    keys: &[
+        supported("name", SchemaType::Text),
+        supported("port", SchemaType::Integer),
+        supported("default", SchemaType::Bool),
+    ],
 };
 
 /// An address of a service for one network.
-static TAGGED_ADDRESS: Table = Table {
-    naming: Naming::Loose,
-    keys: &[works("address", Type::Text), works("port", Type::Integer)],
+static TAGGED_ADDRESS_SCHEMA: Schema = Schema {
+    matching: KeyMatching::Loose,
+    keys: &[supported("address", SchemaType::Text), supported("port", SchemaType::Integer)],
 };
 
 /// Weights of a service by its health.
-static WEIGHTS: Table = Table {
-    naming: Naming::Loose,
-    keys: &[works("passing", Type::Integer), works("warning", Type::Integer)],
+static WEIGHTS_SCHEMA: Schema = Schema {
+    matching: KeyMatching::Loose,
+    keys: &[supported("passing", SchemaType::Integer), supported("warning", SchemaType::Integer)],
 };

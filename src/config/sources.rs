@@ -16,19 +16,19 @@ use lictor_base::model::limits::{
 };
 use lictor_base::model::text;
 
-use crate::exposure::readable_secrets;
-use crate::fault::{ConfigError, SourceLocation};
-use crate::flags::flag_document;
-use crate::keys::CONFIG;
-use crate::outline::{Outline, is_secret_key};
-use crate::repeats::{self, Repeated};
-use crate::schema::{self, Author, Misfit, SchemaFlaw};
-use crate::value::{Kind, Value};
+use crate::duplicates::{self, DuplicateKey};
+use crate::error::{ConfigError, SourceLocation};
+use crate::exposure::readable_secrets_warning;
+use crate::flags::flag_to_document;
+use crate::keys::CONFIG_SCHEMA;
+use crate::outline::{ConfigOutline, is_secret_key};
+use crate::schema::{self, InputOrigin, SchemaError, SchemaErrorKind};
+use crate::value::{ConfigValue, ValueKind};
 use crate::{hcl, json};
 
 /// In which language a file is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Language {
+pub enum ConfigFormat {
     Json,
     /// HCL 1.
     Hcl,
@@ -36,13 +36,13 @@ pub enum Language {
 
 /// Where configuration comes from, in the order in which later ones win (Consul's).
 #[derive(Clone, Debug, Default)]
-pub struct Sources {
+pub struct ConfigSources {
     /// `-dev`.
     pub dev: bool,
     /// `-config-file` and `-config-dir`, in the order of the command line.
     pub paths: Vec<PathBuf>,
     /// `-config-format`: for files whose name does not say.
-    pub format: Option<Language>,
+    pub format: Option<ConfigFormat>,
     /// `-hcl` fragments.
     pub fragments: Vec<String>,
     /// Flags that state one setting each.
@@ -60,99 +60,99 @@ pub struct FlagSetting {
     pub value: String,
 }
 
-impl Sources {
+impl ConfigSources {
     /// Whether a file of a folder is read: its name says that it is a configuration, or `-config-format` does.
     #[must_use]
-    pub fn reads(&self, path: &Path) -> bool {
-        self.format.or_else(|| format_of(path)).is_some()
+    pub fn should_read(&self, path: &Path) -> bool {
+        self.format.or_else(|| format_from_extension(path)).is_some()
     }
 }
 
 /// What all sources say together.
-pub(crate) struct Gathered {
-    pub(crate) root: Value,
-    pub(crate) outline: Outline,
+pub(crate) struct MergedSources {
+    pub(crate) root: ConfigValue,
+    pub(crate) outline: ConfigOutline,
     /// What is wrong with the sources.
-    pub(crate) faults: Vec<ConfigError>,
+    pub(crate) errors: Vec<ConfigError>,
     /// What should be said of them.
     pub(crate) warnings: Vec<String>,
     /// A line for each file with secrets that everybody on this machine may read.
-    pub(crate) exposed: Vec<String>,
+    pub(crate) permission_warnings: Vec<String>,
     /// Keys that are stated and have no effect, dotted, each once.
-    idle: BTreeSet<String>,
+    no_effect_keys: BTreeSet<String>,
 }
 
 /// Reads and merges all sources.
-pub(crate) fn gather(sources: &Sources) -> Gathered {
-    let place = SourceLocation::whole_source(&Arc::from("configuration"));
-    let root = Value { kind: Kind::Object(Vec::new()), place };
-    let mut all = Gathered {
+pub(crate) fn read_and_merge(sources: &ConfigSources) -> MergedSources {
+    let location = SourceLocation::whole_source(&Arc::from("configuration"));
+    let root = ConfigValue { kind: ValueKind::Object(Vec::new()), location };
+    let mut merged = MergedSources {
         root: root.clone(),
-        outline: Outline::default(),
-        faults: Vec::new(),
+        outline: ConfigOutline::default(),
+        errors: Vec::new(),
         warnings: Vec::new(),
-        exposed: Vec::new(),
-        idle: BTreeSet::new(),
+        permission_warnings: Vec::new(),
+        no_effect_keys: BTreeSet::new(),
     };
     for path in &sources.paths {
-        all.path(path, sources.format);
+        merged.add_path(path, sources.format);
     }
-    let files = std::mem::replace(&mut all.root, root);
+    let files = std::mem::replace(&mut merged.root, root);
     for (index, fragment) in sources.fragments.iter().enumerate() {
         let name = match sources.fragments.len() {
             1 => "-hcl".to_owned(),
             _ => format!("-hcl ({})", index + 1),
         };
-        all.text(&Arc::from(name), fragment.as_bytes(), Language::Hcl);
+        merged.add_bytes(&Arc::from(name), fragment.as_bytes(), ConfigFormat::Hcl);
     }
     for flag in &sources.flags {
-        let document = flag_document(flag);
-        all.document(document);
+        let document = flag_to_document(flag);
+        merged.add_document(document);
     }
-    all.outline = Outline::new(&files, &all.root);
-    let flags = std::mem::replace(&mut all.root, files);
-    all.root.merge(flags);
-    all.warnings.extend(idle_text(&all.idle));
-    all
+    merged.outline = ConfigOutline::new(&files, &merged.root);
+    let flags = std::mem::replace(&mut merged.root, files);
+    merged.root.merge(flags);
+    merged.warnings.extend(no_effect_warning(&merged.no_effect_keys));
+    merged
 }
 
-impl Gathered {
+impl MergedSources {
     /// A path of the command line: a folder, or a file that must be one.
-    fn path(&mut self, path: &Path, format: Option<Language>) {
+    fn add_path(&mut self, path: &Path, format: Option<ConfigFormat>) {
         match fs::metadata(path) {
-            Ok(metadata) if metadata.is_dir() => self.folder(path, format),
-            Ok(_) => match format.or_else(|| format_of(path)) {
-                Some(format) => self.file(path, format),
+            Ok(metadata) if metadata.is_dir() => self.add_dir(path, format),
+            Ok(_) => match format.or_else(|| format_from_extension(path)) {
+                Some(format) => self.add_file(path, format),
                 None => {
                     let text = "the file's name ends neither in `.json` nor in `.hcl`";
                     let hint = "rename it, or say `-config-format json` or `hcl`";
-                    self.faults.push(ConfigError::at(&whole(path), text).with_hint(hint));
+                    self.errors.push(ConfigError::at(&file_location(path), text).with_hint(hint));
                 }
             },
-            Err(fault) => self.faults.push(io_fault(path, &fault)),
+            Err(error) => self.errors.push(io_error(path, &error)),
         }
     }
 
     /// The files of a folder in the order of their names; no folders in it.
-    fn folder(&mut self, path: &Path, format: Option<Language>) {
+    fn add_dir(&mut self, path: &Path, format: Option<ConfigFormat>) {
         let entries = match fs::read_dir(path) {
             Ok(entries) => entries,
-            Err(fault) => return self.faults.push(io_fault(path, &fault)),
+            Err(error) => return self.errors.push(io_error(path, &error)),
         };
         let mut files = Vec::new();
         for entry in entries {
             match entry {
                 Ok(entry) => files.push(entry.path()),
-                Err(fault) => self.faults.push(io_fault(path, &fault)),
+                Err(error) => self.errors.push(io_error(path, &error)),
             }
             if CONFIG_FILES_MAX < files.len() {
                 let text = format!("more than {CONFIG_FILES_MAX} files in one folder");
-                return self.faults.push(ConfigError::at(&whole(path), text));
+                return self.errors.push(ConfigError::at(&file_location(path), text));
             }
         }
         files.sort();
         for file in files {
-            match (format.or_else(|| format_of(&file)), fs::metadata(&file)) {
+            match (format.or_else(|| format_from_extension(&file)), fs::metadata(&file)) {
                 // A folder's other files are nobody's mistake, even those that cannot be read.
                 (None, _) => self.warnings.push(format!(
                     "{}: skipped, its name ends neither in `.json` nor in `.hcl`",
@@ -161,86 +161,87 @@ impl Gathered {
                 (Some(_), Ok(metadata)) if metadata.is_dir() => self
                     .warnings
                     .push(format!("{}: skipped, folders in folders are not read", file.display())),
-                (Some(format), Ok(_)) => self.file(&file, format),
-                (Some(_), Err(fault)) => self.faults.push(io_fault(&file, &fault)),
+                (Some(format), Ok(_)) => self.add_file(&file, format),
+                (Some(_), Err(error)) => self.errors.push(io_error(&file, &error)),
             }
         }
     }
 
-    fn file(&mut self, path: &Path, format: Language) {
+    fn add_file(&mut self, path: &Path, format: ConfigFormat) {
         let source: Arc<str> = Arc::from(path.display().to_string());
-        match read_bytes(path, &source, CONFIG_FILE_BYTES_MAX) {
-            Ok(bytes) => self.text(&source, &bytes, format),
-            Err(fault) => self.faults.push(fault),
+        match read_file_bounded(path, &source, CONFIG_FILE_BYTES_MAX) {
+            Ok(bytes) => self.add_bytes(&source, &bytes, format),
+            Err(error) => self.errors.push(error),
         }
     }
 
-    fn text(&mut self, source: &Arc<str>, bytes: &[u8], format: Language) {
-        let (text, damage) = match text::decode(bytes) {
+    fn add_bytes(&mut self, source: &Arc<str>, bytes: &[u8], format: ConfigFormat) {
+        let (text, encoding_error) = match text::decode(bytes) {
             Ok(text) => (text, None),
-            Err(fault) => {
-                let (place, flaw) = (fault.location(source), fault.kind);
-                let fault = ConfigError::at(&place, flaw.to_string()).with_hint(flaw.hint());
+            Err(error) => {
+                let (location, kind) = (error.location(source), error.kind);
+                let error = ConfigError::at(&location, kind.to_string()).with_hint(kind.hint());
                 // Consul takes what is no UTF-8 in JSON, but not in HCL.
-                if (flaw, format) != (text::TextErrorKind::NotUtf8, Language::Json) {
-                    return self.faults.push(fault);
+                if (kind, format) != (text::TextErrorKind::NotUtf8, ConfigFormat::Json) {
+                    return self.errors.push(error);
                 }
-                (text::decode_lossy(bytes), Some(fault))
+                (text::decode_lossy(bytes), Some(error))
             }
         };
         // Asked again: a character of two bytes in UTF-16 may have three in UTF-8.
         if CONFIG_FILE_BYTES_MAX < u64::try_from(text.len()).unwrap_or(u64::MAX) {
-            return self.faults.push(too_large(source, CONFIG_FILE_BYTES_MAX));
+            return self.errors.push(too_large_error(source, CONFIG_FILE_BYTES_MAX));
         }
         // Consul takes an empty file for an empty document.
         if text.trim().is_empty() {
             return;
         }
         let parsed = match format {
-            Language::Json => json::parse(source, &text),
-            Language::Hcl => hcl::parse(source, &text),
+            ConfigFormat::Json => json::parse_json(source, &text),
+            ConfigFormat::Hcl => hcl::parse_hcl(source, &text),
         };
-        let parsed = parsed.map(|document| self.settled(document, format));
-        match (parsed, damage) {
-            (Ok(document), None) => self.document(document),
-            (Ok(document), Some(ConfigError { location: Some(place), message: text, .. })) => {
+        let parsed = parsed.map(|document| self.deduplicate(document, format));
+        match (parsed, encoding_error) {
+            (Ok(document), None) => self.add_document(document),
+            (Ok(document), Some(ConfigError { location: Some(location), message: text, .. })) => {
                 self.warnings.push(format!(
-                    "{place}: {text}: what is no character is read as `\u{fffd}`; save the file as UTF-8"
+                    "{location}: {text}: what is no character is read as `\u{fffd}`; save the file as UTF-8"
                 ));
-                self.document(document);
+                self.add_document(document);
             }
             // In other encodings a character may hold the byte of a quotation mark or backslash.
-            (_, Some(fault)) | (Err(fault), None) => self.faults.push(fault),
+            (_, Some(error)) | (Err(error), None) => self.errors.push(error),
         }
     }
 
     /// A document that states each key once, with a warning of those that it stated twice.
-    fn settled(&mut self, mut document: Value, format: Language) -> Value {
-        let mut repeated = Vec::new();
-        repeats::settle(&mut document, format, &mut repeated);
-        self.warn_of_repeated(&repeated);
+    fn deduplicate(&mut self, mut document: ConfigValue, format: ConfigFormat) -> ConfigValue {
+        let mut duplicates = Vec::new();
+        duplicates::merge_duplicate_keys(&mut document, format, &mut duplicates);
+        self.warn_of_duplicates(&duplicates);
         document
     }
 
     /// Checks a document and lays it over what there is.
-    fn document(&mut self, document: Value) {
-        let (value, findings) = schema::check(Author::Operator, document, &CONFIG);
-        self.faults.extend(findings.misfits.iter().map(fault_of));
-        self.warn_of_repeated(&findings.repeated);
-        self.idle.extend(findings.idle);
-        let file = Path::new(&*value.place.source);
-        self.exposed.extend(readable_secrets(file, &value));
+    fn add_document(&mut self, document: ConfigValue) {
+        let (value, validator) =
+            schema::validate_document(InputOrigin::Operator, document, &CONFIG_SCHEMA);
+        self.errors.extend(validator.errors.iter().map(to_config_error));
+        self.warn_of_duplicates(&validator.duplicates);
+        self.no_effect_keys.extend(validator.no_effect_keys);
+        let file = Path::new(&*value.location.source);
+        self.permission_warnings.extend(readable_secrets_warning(file, &value));
         self.root.merge(singular_to_plural(value));
     }
 
-    fn warn_of_repeated(&mut self, repeated: &[Repeated]) {
-        self.warnings.extend(repeated.iter().map(ToString::to_string));
+    fn warn_of_duplicates(&mut self, duplicates: &[DuplicateKey]) {
+        self.warnings.extend(duplicates.iter().map(ToString::to_string));
     }
 }
 
 /// One line for all keys without effect, since a file for other versions may hold dozens.
-fn idle_text(idle: &BTreeSet<String>) -> Option<String> {
-    let keys: Vec<String> = idle.iter().map(|key| format!("`{key}`")).collect();
+fn no_effect_warning(no_effect_keys: &BTreeSet<String>) -> Option<String> {
+    let keys: Vec<String> = no_effect_keys.iter().map(|key| format!("`{key}`")).collect();
     match keys.as_slice() {
         [] => None,
         [key] => Some(format!("{key} is accepted but has no effect")),
@@ -249,15 +250,15 @@ fn idle_text(idle: &BTreeSet<String>) -> Option<String> {
 }
 
 /// `service` and `check` are one more of `services` and `checks`: several files may each hold one.
-fn singular_to_plural(mut value: Value) -> Value {
-    let Kind::Object(entries) = &mut value.kind else { return value };
-    for (single, several) in [("service", "services"), ("check", "checks")] {
-        let Some(at) = entries.iter().position(|entry| entry.key == single) else { continue };
+fn singular_to_plural(mut value: ConfigValue) -> ConfigValue {
+    let ValueKind::Object(entries) = &mut value.kind else { return value };
+    for (singular, plural) in [("service", "services"), ("check", "checks")] {
+        let Some(at) = entries.iter().position(|entry| entry.key == singular) else { continue };
         let mut entry = entries.remove(at);
-        match entries.iter_mut().find(|entry| entry.key == several) {
+        match entries.iter_mut().find(|entry| entry.key == plural) {
             Some(list) => list.value.merge(entry.value),
             None => {
-                several.clone_into(&mut entry.key);
+                plural.clone_into(&mut entry.key);
                 entries.push(entry);
             }
         }
@@ -265,102 +266,106 @@ fn singular_to_plural(mut value: Value) -> Value {
     value
 }
 
-fn is_definition(key: &str) -> bool {
-    ["service", "check"].iter().any(|known| known.eq_ignore_ascii_case(key))
+fn is_definition_key(key: &str) -> bool {
+    ["service", "check"].iter().any(|name| name.eq_ignore_ascii_case(key))
 }
 
 /// A misfit in our words.
-pub(crate) fn fault_of(misfit: &Misfit) -> ConfigError {
-    let path: String = misfit.path.join(".").chars().take(KEY_PRINTED_CHARS_MAX).collect();
-    match &misfit.flaw {
-        SchemaFlaw::UnknownKey { nearest, is_object } => {
-            let fault = ConfigError::at(&misfit.place, format!("invalid config key `{path}`"));
-            match (nearest, is_object, misfit.path.as_slice()) {
-                (Some(nearest), _, _) => fault.with_hint(format!("did you mean `{nearest}`?")),
-                (None, true, [block, label]) if is_definition(block) => fault.with_hint(format!(
-                    "a label is no name; write `{block} {{ name = \"{label}\" … }}`"
-                )),
-                (None, _, _) => fault,
+pub(crate) fn to_config_error(violation: &SchemaError) -> ConfigError {
+    let path: String = violation.path.join(".").chars().take(KEY_PRINTED_CHARS_MAX).collect();
+    match &violation.kind {
+        SchemaErrorKind::UnknownKey { nearest, is_object } => {
+            let error =
+                ConfigError::at(&violation.location, format!("invalid config key `{path}`"));
+            match (nearest, is_object, violation.path.as_slice()) {
+                (Some(nearest), _, _) => error.with_hint(format!("did you mean `{nearest}`?")),
+                (None, true, [block, label]) if is_definition_key(block) => error.with_hint(
+                    format!("a label is no name; write `{block} {{ name = \"{label}\" … }}`"),
+                ),
+                (None, _, _) => error,
             }
         }
-        SchemaFlaw::WrongType { expected, found, .. } => {
+        SchemaErrorKind::WrongType { expected, found, .. } => {
             let found_name = match &found.kind {
-                Kind::Number(raw) if !misfit.path.iter().any(|key| is_secret_key(key)) => {
+                ValueKind::Number(raw) if !violation.path.iter().any(|key| is_secret_key(key)) => {
                     format!("`{raw}`")
                 }
                 _ => found.kind_name().to_owned(),
             };
             let subject = if path.is_empty() { "the file".to_owned() } else { format!("`{path}`") };
             let text = format!("{subject} must be {expected}, but is {found_name}");
-            ConfigError::at(&misfit.place, text)
+            ConfigError::at(&violation.location, text)
         }
-        SchemaFlaw::TooMany(entries) => {
+        SchemaErrorKind::TooManyEntries(entries) => {
             let text = format!("`{path}` has {entries} entries, {MAP_ENTRIES_MAX} are allowed");
-            ConfigError::at(&misfit.place, text)
+            ConfigError::at(&violation.location, text)
         }
-        SchemaFlaw::Repeated(before) => {
-            ConfigError::at(&misfit.place, format!("`{path}` is stated twice, first at {before}"))
-        }
-        SchemaFlaw::Duration { fault, .. } => {
-            ConfigError::at(&misfit.place, format!("`{path}`: {fault}"))
+        SchemaErrorKind::DuplicateKey(before) => ConfigError::at(
+            &violation.location,
+            format!("`{path}` is stated twice, first at {before}"),
+        ),
+        SchemaErrorKind::InvalidDuration { error, .. } => {
+            ConfigError::at(&violation.location, format!("`{path}`: {error}"))
         }
     }
 }
 
 /// Reads a regular file of at most so many bytes.
-pub(super) fn read_bytes(
+pub(super) fn read_file_bounded(
     path: &Path,
     source: &Arc<str>,
     bytes_max: u64,
 ) -> Result<Vec<u8>, ConfigError> {
     // Asked before it is opened: opening a pipe would wait for a writer.
-    let metadata = fs::metadata(path).map_err(|fault| io_fault(path, &fault))?;
+    let metadata = fs::metadata(path).map_err(|error| io_error(path, &error))?;
     if !metadata.is_file() {
         return Err(ConfigError::at(&SourceLocation::whole_source(source), "not a regular file"));
     }
     if bytes_max < metadata.len() {
-        return Err(too_large(source, bytes_max));
+        return Err(too_large_error(source, bytes_max));
     }
-    let file = File::open(path).map_err(|fault| io_fault(path, &fault))?;
+    let file = File::open(path).map_err(|error| io_error(path, &error))?;
     let mut bytes = Vec::new();
     // Bounded once more: it may have grown.
     let mut bounded = file.take(bytes_max + 1);
-    bounded.read_to_end(&mut bytes).map_err(|fault| io_fault(path, &fault))?;
+    bounded.read_to_end(&mut bytes).map_err(|error| io_error(path, &error))?;
     if bytes_max < u64::try_from(bytes.len()).unwrap_or(u64::MAX) {
-        return Err(too_large(source, bytes_max));
+        return Err(too_large_error(source, bytes_max));
     }
     Ok(bytes)
 }
 
-fn too_large(source: &Arc<str>, bytes_max: u64) -> ConfigError {
+fn too_large_error(source: &Arc<str>, bytes_max: u64) -> ConfigError {
     let text = format!("larger than {} MiB", bytes_max / (1024 * 1024));
     ConfigError::at(&SourceLocation::whole_source(source), text)
         .with_hint("split it into several files")
 }
 
-fn format_of(path: &Path) -> Option<Language> {
+fn format_from_extension(path: &Path) -> Option<ConfigFormat> {
     match path.extension()?.to_str()?.to_ascii_lowercase().as_str() {
-        "json" => Some(Language::Json),
-        "hcl" => Some(Language::Hcl),
+        "json" => Some(ConfigFormat::Json),
+        "hcl" => Some(ConfigFormat::Hcl),
         _ => None,
     }
 }
 
 /// A file as a whole.
-pub(super) fn whole(path: &Path) -> SourceLocation {
+pub(super) fn file_location(path: &Path) -> SourceLocation {
     SourceLocation::whole_source(&Arc::from(path.display().to_string()))
 }
 
 /// Why a file or folder could not be had, in our words.
-pub(super) fn io_fault(path: &Path, fault: &std::io::Error) -> ConfigError {
-    let place = whole(path);
-    match fault.kind() {
-        ErrorKind::NotFound => ConfigError::at(&place, "no such file or folder"),
-        ErrorKind::PermissionDenied => ConfigError::at(&place, "cannot be read: permission denied")
-            .with_hint("let this user read it"),
-        _ if fault.raw_os_error() == Some(nix::libc::ELOOP) => {
-            ConfigError::at(&place, "cannot be read: its symbolic links lead in a circle")
+pub(super) fn io_error(path: &Path, error: &std::io::Error) -> ConfigError {
+    let location = file_location(path);
+    match error.kind() {
+        ErrorKind::NotFound => ConfigError::at(&location, "no such file or folder"),
+        ErrorKind::PermissionDenied => {
+            ConfigError::at(&location, "cannot be read: permission denied")
+                .with_hint("let this user read it")
         }
-        _ => ConfigError::at(&place, format!("cannot be read: {fault}")),
+        _ if error.raw_os_error() == Some(nix::libc::ELOOP) => {
+            ConfigError::at(&location, "cannot be read: its symbolic links lead in a circle")
+        }
+        _ => ConfigError::at(&location, format!("cannot be read: {error}")),
     }
 }

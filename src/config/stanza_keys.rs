@@ -1,23 +1,31 @@
 //! The keys of the objects that a configuration holds, each object a table; `settings/rows.rs` adds its keys to them.
 
-use crate::keys::{idle, ignored, works};
-use crate::schema::{Naming, Table, Type};
+use crate::keys::{ignored, no_effect, supported};
+use crate::schema::{KeyMatching, Schema, SchemaType};
 
-pub(crate) static ADDRESSES: Table = Table {
-    naming: Naming::AnyCase,
-    keys: &[idle("grpc", Type::Text), idle("rpc", Type::Text), ignored("grpc_tls")],
-};
-
-pub(crate) static ADVERTISE_ADDRS: Table = Table {
-    naming: Naming::AnyCase,
-    keys: &[idle("rpc", Type::Text), idle("serf_lan", Type::Text), idle("serf_wan", Type::Text)],
-};
-
-pub(crate) static PORTS: Table = Table {
-    naming: Naming::AnyCase,
+pub(crate) static ADDRESSES: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
     keys: &[
-        idle("grpc", Type::Integer),
-        idle("rpc", Type::Integer),
+        no_effect("grpc", SchemaType::Text),
+        no_effect("rpc", SchemaType::Text),
+        ignored("grpc_tls"),
+    ],
+};
+
+pub(crate) static ADVERTISE_ADDRS: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
+    keys: &[
+        no_effect("rpc", SchemaType::Text),
+        no_effect("serf_lan", SchemaType::Text),
+        no_effect("serf_wan", SchemaType::Text),
+    ],
+};
+
+pub(crate) static PORTS: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
+    keys: &[
+        no_effect("grpc", SchemaType::Integer),
+        no_effect("rpc", SchemaType::Integer),
         ignored("grpc_tls"),
         ignored("sidecar_min_port"),
         ignored("sidecar_max_port"),
@@ -28,8 +36,8 @@ pub(crate) static PORTS: Table = Table {
     ],
 };
 
-pub(crate) static PERFORMANCE: Table = Table {
-    naming: Naming::AnyCase,
+pub(crate) static PERFORMANCE: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
     keys: &[
         // A leaving server finishes what it was asked, and others take the rest.
         ignored("leave_drain_time"),
@@ -39,59 +47,64 @@ pub(crate) static PERFORMANCE: Table = Table {
     ],
 };
 
-pub(crate) static GOSSIP: Table = Table {
-    naming: Naming::AnyCase,
+pub(crate) static GOSSIP: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
     keys: &[
-        idle("gossip_nodes", Type::Integer),
-        idle("gossip_interval", Type::Duration),
-        idle("probe_interval", Type::Duration),
-        idle("probe_timeout", Type::Duration),
-        idle("suspicion_mult", Type::Integer),
-        idle("retransmit_mult", Type::Integer),
+        no_effect("gossip_nodes", SchemaType::Integer),
+        no_effect("gossip_interval", SchemaType::Duration),
+        no_effect("probe_interval", SchemaType::Duration),
+        no_effect("probe_timeout", SchemaType::Duration),
+        no_effect("suspicion_mult", SchemaType::Integer),
+        no_effect("retransmit_mult", SchemaType::Integer),
     ],
 };
 
-pub(crate) static RAFT_LOGSTORE: Table = Table {
-    naming: Naming::AnyCase,
+pub(crate) static RAFT_LOGSTORE: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
     keys: &[
-        idle("backend", Type::Text),
-        idle("disable_log_cache", Type::Bool),
-        idle("verification", Type::Any),
-        idle("boltdb", Type::Any),
-        idle("wal", Type::Any),
+        no_effect("backend", SchemaType::Text),
+        no_effect("disable_log_cache", SchemaType::Bool),
+        no_effect("verification", SchemaType::Any),
+        no_effect("boltdb", SchemaType::Any),
+        no_effect("wal", SchemaType::Any),
     ],
 };
 
-pub(crate) static RPC: Table =
-    Table { naming: Naming::AnyCase, keys: &[idle("enable_streaming", Type::Bool)] };
-
-pub(crate) static CACHE: Table = Table {
-    naming: Naming::AnyCase,
-    keys: &[idle("entry_fetch_max_burst", Type::Integer), idle("entry_fetch_rate", Type::Number)],
+pub(crate) static RPC: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
+    keys: &[no_effect("enable_streaming", SchemaType::Bool)],
 };
 
-pub(crate) static DNS_CONFIG: Table = Table {
-    naming: Naming::AnyCase,
+pub(crate) static CACHE: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
     keys: &[
-        idle("use_cache", Type::Bool),
-        idle("cache_max_age", Type::Duration),
+        no_effect("entry_fetch_max_burst", SchemaType::Integer),
+        no_effect("entry_fetch_rate", SchemaType::Number),
+    ],
+};
+
+pub(crate) static DNS_CONFIG: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
+    keys: &[
+        no_effect("use_cache", SchemaType::Bool),
+        no_effect("cache_max_age", SchemaType::Duration),
         ignored("prefer_namespace"),
     ],
 };
 
-pub(crate) static HTTP_CONFIG: Table = Table {
-    naming: Naming::AnyCase,
+pub(crate) static HTTP_CONFIG: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
     keys: &[
         // Texts, since zero and less mean "no limit" to Consul.
-        idle("read_timeout", Type::Text),
-        idle("read_header_timeout", Type::Text),
-        idle("write_timeout", Type::Text),
-        idle("idle_timeout", Type::Text),
+        no_effect("read_timeout", SchemaType::Text),
+        no_effect("read_header_timeout", SchemaType::Text),
+        no_effect("write_timeout", SchemaType::Text),
+        no_effect("idle_timeout", SchemaType::Text),
     ],
 };
 
-pub(crate) static UI_CONFIG: Table = Table {
-    naming: Naming::AnyCase,
+pub(crate) static UI_CONFIG: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
     keys: &[
         ignored("metrics_provider"),
         ignored("metrics_provider_files"),
@@ -100,104 +113,104 @@ pub(crate) static UI_CONFIG: Table = Table {
     ],
 };
 
-pub(crate) static LIMITS: Table = Table {
-    naming: Naming::AnyCase,
+pub(crate) static LIMITS: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
     keys: &[
-        idle("https_handshake_timeout", Type::Duration),
-        idle("rpc_handshake_timeout", Type::Duration),
-        idle("rpc_rate", Type::Number),
-        idle("rpc_max_burst", Type::Integer),
-        idle("rpc_client_timeout", Type::Duration),
-        idle("request_limits", Type::Object(&REQUEST_LIMITS)),
+        no_effect("https_handshake_timeout", SchemaType::Duration),
+        no_effect("rpc_handshake_timeout", SchemaType::Duration),
+        no_effect("rpc_rate", SchemaType::Number),
+        no_effect("rpc_max_burst", SchemaType::Integer),
+        no_effect("rpc_client_timeout", SchemaType::Duration),
+        no_effect("request_limits", SchemaType::Object(&REQUEST_LIMITS)),
     ],
 };
 
-static REQUEST_LIMITS: Table = Table {
-    naming: Naming::AnyCase,
+static REQUEST_LIMITS: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
     keys: &[
-        idle("mode", Type::Text),
-        idle("read_rate", Type::Number),
-        idle("write_rate", Type::Number),
+        no_effect("mode", SchemaType::Text),
+        no_effect("read_rate", SchemaType::Number),
+        no_effect("write_rate", SchemaType::Number),
     ],
 };
 
-pub(crate) static TLS: Table = Table {
-    naming: Naming::AnyCase,
+pub(crate) static TLS: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
     keys: &[
-        works("defaults", Type::Object(&TLS_OF_INTERFACE)),
-        works("internal_rpc", Type::Object(&TLS_OF_INTERFACE)),
-        works("https", Type::Object(&TLS_OF_INTERFACE)),
-        works("dns", Type::Object(&TLS_OF_DNS)),
-        idle("grpc", Type::Object(&TLS_OF_INTERFACE)),
+        supported("defaults", SchemaType::Object(&TLS_INTERFACE)),
+        supported("internal_rpc", SchemaType::Object(&TLS_INTERFACE)),
+        supported("https", SchemaType::Object(&TLS_INTERFACE)),
+        supported("dns", SchemaType::Object(&TLS_DNS)),
+        no_effect("grpc", SchemaType::Object(&TLS_INTERFACE)),
     ],
 };
 
-static TLS_OF_INTERFACE: Table = Table {
-    naming: Naming::AnyCase,
+static TLS_INTERFACE: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
     keys: &[
-        works("ca_file", Type::Text),
-        works("ca_path", Type::Text),
-        works("cert_file", Type::Text),
-        works("key_file", Type::Text),
-        works("tls_min_version", Type::Text),
-        works("tls_cipher_suites", Type::Text),
-        works("verify_incoming", Type::Bool),
-        works("verify_outgoing", Type::Bool),
-        works("verify_server_hostname", Type::Bool),
-        idle("use_auto_cert", Type::Bool),
+        supported("ca_file", SchemaType::Text),
+        supported("ca_path", SchemaType::Text),
+        supported("cert_file", SchemaType::Text),
+        supported("key_file", SchemaType::Text),
+        supported("tls_min_version", SchemaType::Text),
+        supported("tls_cipher_suites", SchemaType::Text),
+        supported("verify_incoming", SchemaType::Bool),
+        supported("verify_outgoing", SchemaType::Bool),
+        supported("verify_server_hostname", SchemaType::Bool),
+        no_effect("use_auto_cert", SchemaType::Bool),
     ],
 };
 
-static TLS_OF_DNS: Table = Table {
-    naming: Naming::AnyCase,
+static TLS_DNS: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
     keys: &[
-        works("ca_file", Type::Text),
-        works("ca_path", Type::Text),
-        works("cert_file", Type::Text),
-        works("key_file", Type::Text),
-        works("tls_min_version", Type::Text),
-        works("tls_cipher_suites", Type::Text),
-        works("verify_incoming", Type::Bool),
+        supported("ca_file", SchemaType::Text),
+        supported("ca_path", SchemaType::Text),
+        supported("cert_file", SchemaType::Text),
+        supported("key_file", SchemaType::Text),
+        supported("tls_min_version", SchemaType::Text),
+        supported("tls_cipher_suites", SchemaType::Text),
+        supported("verify_incoming", SchemaType::Bool),
     ],
 };
 
-pub(crate) static ACL: Table = Table {
-    naming: Naming::AnyCase,
+pub(crate) static ACL: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
     keys: &[
-        idle("policy_ttl", Type::Duration),
-        idle("role_ttl", Type::Duration),
-        idle("enable_token_replication", Type::Bool),
-        idle("disabled_ttl", Type::Duration),
+        no_effect("policy_ttl", SchemaType::Duration),
+        no_effect("role_ttl", SchemaType::Duration),
+        no_effect("enable_token_replication", SchemaType::Bool),
+        no_effect("disabled_ttl", SchemaType::Duration),
         ignored("msp_disable_bootstrap"),
-        works("tokens", Type::Object(&ACL_TOKENS)),
+        supported("tokens", SchemaType::Object(&ACL_TOKENS)),
     ],
 };
 
-static ACL_TOKENS: Table =
-    Table { naming: Naming::AnyCase, keys: &[ignored("managed_service_provider")] };
+static ACL_TOKENS: Schema =
+    Schema { matching: KeyMatching::IgnoreCase, keys: &[ignored("managed_service_provider")] };
 
-pub(crate) static TELEMETRY: Table = Table {
-    naming: Naming::AnyCase,
+pub(crate) static TELEMETRY: Schema = Schema {
+    matching: KeyMatching::IgnoreCase,
     keys: &[
-        idle("circonus_api_app", Type::Text),
-        idle("circonus_api_token", Type::Text),
-        idle("circonus_api_url", Type::Text),
-        idle("circonus_broker_id", Type::Text),
-        idle("circonus_broker_select_tag", Type::Text),
-        idle("circonus_check_display_name", Type::Text),
-        idle("circonus_check_force_metric_activation", Type::Text),
-        idle("circonus_check_id", Type::Text),
-        idle("circonus_check_instance_id", Type::Text),
-        idle("circonus_check_search_tag", Type::Text),
-        idle("circonus_check_tags", Type::Text),
-        idle("circonus_submission_interval", Type::Text),
-        idle("circonus_submission_url", Type::Text),
-        idle("certificate", Type::Any),
-        idle("disable_compat_1.9", Type::Bool),
+        no_effect("circonus_api_app", SchemaType::Text),
+        no_effect("circonus_api_token", SchemaType::Text),
+        no_effect("circonus_api_url", SchemaType::Text),
+        no_effect("circonus_broker_id", SchemaType::Text),
+        no_effect("circonus_broker_select_tag", SchemaType::Text),
+        no_effect("circonus_check_display_name", SchemaType::Text),
+        no_effect("circonus_check_force_metric_activation", SchemaType::Text),
+        no_effect("circonus_check_id", SchemaType::Text),
+        no_effect("circonus_check_instance_id", SchemaType::Text),
+        no_effect("circonus_check_search_tag", SchemaType::Text),
+        no_effect("circonus_check_tags", SchemaType::Text),
+        no_effect("circonus_submission_interval", SchemaType::Text),
+        no_effect("circonus_submission_url", SchemaType::Text),
+        no_effect("certificate", SchemaType::Any),
+        no_effect("disable_compat_1.9", SchemaType::Bool),
         ignored("disable_per_tenancy_usage_metrics"),
-        idle("enable_host_metrics", Type::Bool),
-        idle("retry_failed_connection", Type::Bool),
-        idle("statsite_address", Type::Text),
-        idle("statsite_prefix", Type::Text),
+        no_effect("enable_host_metrics", SchemaType::Bool),
+        no_effect("retry_failed_connection", SchemaType::Bool),
+        no_effect("statsite_address", SchemaType::Text),
+        no_effect("statsite_prefix", SchemaType::Text),
     ],
 };

@@ -5,15 +5,18 @@ use std::time::Duration;
 use lictor_base::model::telemetry_config::TelemetryConfig;
 use lictor_base::model::time::parse_duration;
 
-use crate::build::{note, set};
-use crate::read::{self, Notes};
-use crate::value::Value;
+use crate::build::{report_at_key, set_if_some};
+use crate::read::{self, Diagnostics};
+use crate::value::ConfigValue;
 
 /// For how long Prometheus is to find what is not counted any more; zero where it is to find nothing, and nothing
 /// where nobody said.
-pub(crate) fn prometheus_retention_time(notes: &mut Notes, root: &Value) -> Option<Duration> {
-    let stated = root.entry("telemetry")?;
-    let text = stated.entry(RETENTION).and_then(read::own_str)?;
+pub(crate) fn read_prometheus_retention(
+    diagnostics: &mut Diagnostics,
+    root: &ConfigValue,
+) -> Option<Duration> {
+    let section = root.get("telemetry")?;
+    let text = section.get(RETENTION_KEY).and_then(read::as_str)?;
     let parsed = match text.strip_prefix('-') {
         None => parse_duration(text),
         // To Consul, less than none is none.
@@ -21,28 +24,36 @@ pub(crate) fn prometheus_retention_time(notes: &mut Notes, root: &Value) -> Opti
     };
     match parsed {
         Ok(time) => Some(time),
-        Err(fault) => {
-            note(notes, stated, RETENTION, &format!("`telemetry.{RETENTION}`: {fault}"));
+        Err(error) => {
+            report_at_key(
+                diagnostics,
+                section,
+                RETENTION_KEY,
+                &format!("`telemetry.{RETENTION_KEY}`: {error}"),
+            );
             None
         }
     }
 }
 
 /// What metrics are called, and which are told.
-pub(crate) fn metric_names(notes: &mut Notes, root: &Value) -> TelemetryConfig {
+pub(crate) fn read_metric_names(
+    diagnostics: &mut Diagnostics,
+    root: &ConfigValue,
+) -> TelemetryConfig {
     let mut names = TelemetryConfig::default();
-    let Some(stated) = root.entry("telemetry") else { return names };
-    let prefix = Some(read::text(stated, "metrics_prefix")).filter(|text| !text.is_empty());
-    set(&mut names.prefix, prefix.map(str::to_owned));
-    set(&mut names.disable_hostname, read::flag(stated, "disable_hostname"));
-    set(&mut names.filter_default, read::flag(stated, "filter_default"));
-    for rule in read::texts(stated, FILTER) {
+    let Some(section) = root.get("telemetry") else { return names };
+    let prefix = Some(read::get_str(section, "metrics_prefix")).filter(|text| !text.is_empty());
+    set_if_some(&mut names.prefix, prefix.map(str::to_owned));
+    set_if_some(&mut names.disable_hostname, read::get_bool(section, "disable_hostname"));
+    set_if_some(&mut names.filter_default, read::get_bool(section, "filter_default"));
+    for rule in read::get_strings(section, FILTER_KEY) {
         match (rule.strip_prefix('+'), rule.strip_prefix('-')) {
-            (Some(beginning), _) => names.filters.push((beginning.to_owned(), true)),
-            (None, Some(beginning)) => names.filters.push((beginning.to_owned(), false)),
+            (Some(filter_prefix), _) => names.filters.push((filter_prefix.to_owned(), true)),
+            (None, Some(filter_prefix)) => names.filters.push((filter_prefix.to_owned(), false)),
             (None, None) => {
                 let text = format!("`{rule}` begins with neither `+` nor `-`, and is left out");
-                notes.warn(read::place(stated, FILTER), text);
+                diagnostics.warn(read::key_location(section, FILTER_KEY), text);
             }
         }
     }
@@ -53,25 +64,27 @@ pub(crate) fn metric_names(notes: &mut Notes, root: &Value) -> TelemetryConfig {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StatsdSettings {
     pub address: String,
-    pub dog_address: String,
-    pub dog_tags: Vec<String>,
+    pub dogstatsd_address: String,
+    pub dogstatsd_tags: Vec<String>,
 }
 
 /// Reads the old keys, and then those of `telemetry`, which count where both are stated.
-pub(crate) fn statsd(root: &Value) -> StatsdSettings {
+pub(crate) fn read_statsd(root: &ConfigValue) -> StatsdSettings {
     let mut statsd = StatsdSettings::default();
-    for (stated, key) in [(Some(root), "statsd_addr"), (root.entry("telemetry"), "statsd_address")]
-    {
-        let Some(stated) = stated else { continue };
-        set(&mut statsd.address, stated.entry(key).and_then(read::own_text));
-        set(&mut statsd.dog_address, stated.entry("dogstatsd_addr").and_then(read::own_text));
-        statsd.dog_tags.extend(read::texts(stated, "dogstatsd_tags"));
+    for (section, key) in [(Some(root), "statsd_addr"), (root.get("telemetry"), "statsd_address")] {
+        let Some(section) = section else { continue };
+        set_if_some(&mut statsd.address, section.get(key).and_then(read::to_owned_string));
+        set_if_some(
+            &mut statsd.dogstatsd_address,
+            section.get("dogstatsd_addr").and_then(read::to_owned_string),
+        );
+        statsd.dogstatsd_tags.extend(read::get_strings(section, "dogstatsd_tags"));
     }
     statsd
 }
 
 /// Which metrics are told, by the beginnings of their names.
-const FILTER: &str = "prefix_filter";
+const FILTER_KEY: &str = "prefix_filter";
 
 /// Whether and for how long Prometheus is answered.
-const RETENTION: &str = "prometheus_retention_time";
+const RETENTION_KEY: &str = "prometheus_retention_time";

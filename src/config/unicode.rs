@@ -10,17 +10,17 @@ use lictor_base::model::text::decode_lossy;
 /// Reads a body as text: each byte that is no UTF-8, and each half of a surrogate pair that is escaped alone, is a
 /// replacement character.
 #[must_use]
-pub fn mend(body: &[u8]) -> Cow<'_, str> {
+pub fn repair_unicode(body: &[u8]) -> Cow<'_, str> {
     let text = decode_lossy(body);
     if text.contains("\\ud") || text.contains("\\uD") {
-        return Cow::Owned(mend_escapes(&text));
+        return Cow::Owned(replace_lone_surrogates(&text));
     }
     text
 }
 
 /// What to do about a character outside strings that word processors, web pages and old programs leave there.
-pub(crate) fn hint_about(letter: char) -> Option<&'static str> {
-    match letter {
+pub(crate) fn hint_for_char(ch: char) -> Option<&'static str> {
+    match ch {
         '“' | '”' | '„' | '‟' | '‘' | '’' | '‚' | '«' | '»' => {
             Some("a word processor changed the quotes: write `\"`")
         }
@@ -36,16 +36,19 @@ pub(crate) fn hint_about(letter: char) -> Option<&'static str> {
     }
 }
 
-fn mend_escapes(text: &str) -> String {
-    let mut whole = String::with_capacity(text.len());
+fn replace_lone_surrogates(text: &str) -> String {
+    let mut repaired = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find('\\') {
         let (before, escape) = rest.split_at(at);
-        whole.push_str(before);
-        let bytes = match (surrogate(escape), escape.get(6..).and_then(surrogate)) {
+        repaired.push_str(before);
+        let bytes = match (
+            parse_surrogate_escape(escape),
+            escape.get(6..).and_then(parse_surrogate_escape),
+        ) {
             (Some(0xd800..=0xdbff), Some(0xdc00..=0xdfff)) => 12,
             (Some(_), _) => {
-                whole.push(char::REPLACEMENT_CHARACTER);
+                repaired.push(char::REPLACEMENT_CHARACTER);
                 rest = escape.get(6..).unwrap_or_default();
                 continue;
             }
@@ -53,15 +56,15 @@ fn mend_escapes(text: &str) -> String {
             (None, _) => 1 + escape.chars().nth(1).map_or(0, char::len_utf8),
         };
         let (escape, after) = escape.split_at(bytes);
-        whole.push_str(escape);
+        repaired.push_str(escape);
         rest = after;
     }
-    whole.push_str(rest);
-    whole
+    repaired.push_str(rest);
+    repaired
 }
 
 /// The half of a surrogate pair that a text begins with, escaped (RFC 8259 §7).
-fn surrogate(text: &str) -> Option<u16> {
+fn parse_surrogate_escape(text: &str) -> Option<u16> {
     let digits = text.strip_prefix("\\u")?.get(..4)?;
     let unit = u16::from_str_radix(digits, 16).ok()?;
     (0xd800..=0xdfff).contains(&unit).then_some(unit)

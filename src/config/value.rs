@@ -1,17 +1,17 @@
 //! Documents as trees with places, the same for JSON and HCL, and how two of them merge.
 
-use crate::fault::SourceLocation;
+use crate::error::SourceLocation;
 
 /// A piece of a document.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Value {
-    pub(crate) kind: Kind,
-    pub(crate) place: SourceLocation,
+pub(crate) struct ConfigValue {
+    pub(crate) kind: ValueKind,
+    pub(crate) location: SourceLocation,
 }
 
 /// What a piece of a document is.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Kind {
+pub(crate) enum ValueKind {
     /// JSON's `null`, which means "not stated".
     Null,
     /// `true` or `false`.
@@ -21,68 +21,70 @@ pub(crate) enum Kind {
     /// A string, escapes resolved.
     Text(String),
     /// `[…]`.
-    List(Vec<Value>),
+    List(Vec<ConfigValue>),
     /// `{…}`, in the order of the document.
-    Object(Vec<Field>),
+    Object(Vec<ConfigField>),
     /// HCL's repeated blocks of one key: a list where the key wants one, else one merged object.
-    Blocks(Vec<Value>),
+    Blocks(Vec<ConfigValue>),
 }
 
 /// A key with its value.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Field {
+pub(crate) struct ConfigField {
     /// As it was written.
     pub(crate) key: String,
     /// Where the key begins.
-    pub(crate) place: SourceLocation,
+    pub(crate) location: SourceLocation,
     /// What it is set to.
-    pub(crate) value: Value,
+    pub(crate) value: ConfigValue,
 }
 
-impl Value {
+impl ConfigValue {
     /// Whether a setting asks for nothing, which is just what a key without effect does: `ports.grpc = -1`.
-    pub(crate) fn switches_off(&self) -> bool {
+    pub(crate) fn is_disabling(&self) -> bool {
         match &self.kind {
-            Kind::Bool(is_on) => !is_on,
-            Kind::Number(number) => number.starts_with('-'),
-            Kind::Text(text) => text == "false" || text.starts_with('-'),
-            Kind::Null | Kind::List(_) | Kind::Object(_) | Kind::Blocks(_) => false,
+            ValueKind::Bool(is_on) => !is_on,
+            ValueKind::Number(number) => number.starts_with('-'),
+            ValueKind::Text(text) => text == "false" || text.starts_with('-'),
+            ValueKind::Null | ValueKind::List(_) | ValueKind::Object(_) | ValueKind::Blocks(_) => {
+                false
+            }
         }
     }
 
     /// What the value is called in errors.
     pub(crate) fn kind_name(&self) -> &'static str {
         match &self.kind {
-            Kind::Null => "null",
-            Kind::Bool(_) => "a boolean",
-            Kind::Number(_) => "a number",
-            Kind::Text(_) => "a string",
-            Kind::List(_) => "a list",
-            Kind::Object(_) => "an object",
-            Kind::Blocks(_) => "several blocks",
+            ValueKind::Null => "null",
+            ValueKind::Bool(_) => "a boolean",
+            ValueKind::Number(_) => "a number",
+            ValueKind::Text(_) => "a string",
+            ValueKind::List(_) => "a list",
+            ValueKind::Object(_) => "an object",
+            ValueKind::Blocks(_) => "several blocks",
         }
     }
 
     /// The value of a key, in a tree whose keys are canonical.
-    pub(crate) fn entry(&self, key: &str) -> Option<&Self> {
+    pub(crate) fn get(&self, key: &str) -> Option<&Self> {
         self.fields().iter().find(|field| field.key == key).map(|field| &field.value)
     }
 
     /// The keys of an object with their values; none of anything else.
-    pub(crate) fn fields(&self) -> &[Field] {
-        if let Kind::Object(fields) = &self.kind { fields } else { &[] }
+    pub(crate) fn fields(&self) -> &[ConfigField] {
+        if let ValueKind::Object(fields) = &self.kind { fields } else { &[] }
     }
 
     /// Lays a later document over this one: lists append, objects merge, anything else replaces.
     pub(crate) fn merge(&mut self, later: Self) {
         match (&mut self.kind, later.kind) {
-            (Kind::List(items), Kind::List(more)) => items.extend(more),
-            (Kind::Object(entries), Kind::Object(more)) => {
+            (ValueKind::List(items), ValueKind::List(more)) => items.extend(more),
+            (ValueKind::Object(entries), ValueKind::Object(more)) => {
                 for entry in more {
-                    match entries.iter_mut().find(|known| known.key == entry.key) {
-                        Some(known) => {
-                            known.place = entry.place;
-                            known.value.merge(entry.value);
+                    match entries.iter_mut().find(|existing| existing.key == entry.key) {
+                        Some(existing) => {
+                            existing.location = entry.location;
+                            existing.value.merge(entry.value);
                         }
                         None => entries.push(entry),
                     }
@@ -90,7 +92,7 @@ impl Value {
             }
             (kind, other) => {
                 *kind = other;
-                self.place = later.place;
+                self.location = later.location;
             }
         }
     }

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::terminal::escape_for_terminal;
-use lictor_config::PageSettings;
+use lictor_config::UiSettings;
 
 use crate::server::notify;
 
@@ -52,11 +52,11 @@ pub(in crate::server) fn print_banner(banner: &Banner<'_>) {
 }
 
 /// Says that everything listens, and where: `==> ready: http=127.0.0.1:8500 dns=127.0.0.1:8600`.
-pub(in crate::server) fn print_ready(http: &[String], dns: &[SocketAddr], page: &PageSettings) {
+pub(in crate::server) fn print_ready(http: &[String], dns: &[SocketAddr], page: &UiSettings) {
     tell_listeners(http, dns);
     print(&format!("==> ready:{}{}\n", words("http", http), words("dns", dns)));
     if let Some(origin) = http.iter().find_map(|it| origin(it)).filter(|_| page.is_enabled) {
-        print(&format!("==> web page: {origin}{}\n", page.path));
+        print(&format!("==> web page: {origin}{}\n", page.content_path));
     }
     notify::ready();
 }

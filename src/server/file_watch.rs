@@ -6,13 +6,13 @@ use std::time::{Duration, SystemTime};
 
 use fs_err as fs;
 use lictor_base::model::limits::CONFIG_FILES_MAX;
-use lictor_config::Sources;
+use lictor_config::ConfigSources;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 /// Looks at the files of a configuration again and again.
 pub(in crate::server) struct FileWatch {
     /// Where the configuration comes from.
-    sources: Sources,
+    sources: ConfigSources,
     /// How they were when the configuration was read.
     read: FileTimes,
     /// How they were at the last look.
@@ -25,7 +25,7 @@ type FileTimes = BTreeMap<PathBuf, (Option<SystemTime>, u64)>;
 
 impl FileWatch {
     /// Watches files that are about to be read, or have been a moment ago.
-    pub(in crate::server) fn new(sources: Sources) -> Self {
+    pub(in crate::server) fn new(sources: ConfigSources) -> Self {
         let mut ticks = interval(LOOK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let read = state(&sources);
@@ -55,7 +55,7 @@ impl FileWatch {
 }
 
 /// How files are now. One that cannot be looked at is none; reading it will say why.
-fn state(sources: &Sources) -> FileTimes {
+fn state(sources: &ConfigSources) -> FileTimes {
     let mut state = FileTimes::new();
     for path in &sources.paths {
         if !path.is_dir() {
@@ -65,7 +65,7 @@ fn state(sources: &Sources) -> FileTimes {
         let entries = fs::read_dir(path).into_iter().flatten().take(CONFIG_FILES_MAX);
         let paths = entries.flatten().map(|entry| entry.path());
         // The log may be written into the same folder, also about a reload.
-        paths.filter(|path| sources.reads(path)).for_each(|path| note(&mut state, &path));
+        paths.filter(|path| sources.should_read(path)).for_each(|path| note(&mut state, &path));
     }
     state
 }

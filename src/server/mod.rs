@@ -92,7 +92,7 @@ use lictor_base::tls::TlsError;
 use lictor_cluster::gossip::GossipError;
 use lictor_cluster::raft::RaftNodeError;
 pub(crate) use lictor_cluster::raft::{LostEntry, StoppedServer};
-use lictor_config::{LoadFault, Sources};
+use lictor_config::{ConfigLoadError, ConfigSources};
 use lictor_dns::forward;
 
 #[doc(hidden)]
@@ -111,9 +111,9 @@ pub use crate::server::telemetry::panics::log_panics;
 ///
 /// # Errors
 /// [`ServerFault`], where it cannot start. Nothing was printed about it yet.
-pub fn run(sources: &Sources) -> Result<ExitCode, ServerFault> {
+pub fn run(sources: &ConfigSources) -> Result<ExitCode, ServerFault> {
     let inherited = sockets::Inherited::take();
-    let loaded = lictor_config::load(sources)?.for_agent()?;
+    let loaded = lictor_config::load(sources)?.reject_disabled_checks()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("lictor")
@@ -150,7 +150,7 @@ const PANICKED: u8 = 101;
 pub enum ServerFault {
     /// The configuration is wrong.
     #[error(transparent)]
-    Load(#[from] LoadFault),
+    Load(#[from] ConfigLoadError),
     /// The data dir of Consul's agent cannot be read.
     #[error(
         "cannot take over from `import_dir`: {0}. Name the data dir of Consul's agent and let this user read it, or leave the \

@@ -19,7 +19,7 @@ use lictor_base::model::member::Member;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
-use lictor_config::{LogLevel, Outline, Seed};
+use lictor_config::{ConfigOutline, LogLevel, SeedAddress};
 use lictor_state::acl::{Authorizer, DnsPermissions, MissingRule, TokenResolver};
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
@@ -44,7 +44,7 @@ use crate::server::telemetry::{host, process};
 pub(in crate::server) enum ProgramRequest {
     /// Reads the configuration again, and sends the result.
     Reload(oneshot::Sender<Result<(), String>>),
-    Outline(OutlineOf, oneshot::Sender<Result<Outline, String>>),
+    Outline(OutlineOf, oneshot::Sender<Result<ConfigOutline, String>>),
     /// Leaves the cluster and stops the program. The answer comes once others know.
     Leave(oneshot::Sender<()>),
     /// Stops the program with an error, for this reason.
@@ -120,7 +120,7 @@ impl Program for ProgramHandle {
         Box::pin(self.ask(ProgramRequest::Reload))
     }
 
-    fn outline(&self, of: OutlineOf) -> ProgramAnswer<'_, Outline> {
+    fn outline(&self, of: OutlineOf) -> ProgramAnswer<'_, ConfigOutline> {
         Box::pin(self.ask(move |result| ProgramRequest::Outline(of, result)))
     }
 
@@ -167,7 +167,7 @@ impl Program for ProgramHandle {
 
     fn join(&self, address: String, is_wan: bool) -> ProgramAnswer<'_> {
         Box::pin(async move {
-            let seed = Seed::parse(&address)?;
+            let seed = SeedAddress::parse(&address)?;
             let pool = if is_wan { self.servers.as_ref() } else { Some(&self.members) };
             let none = "only servers join other datacenters, and this agent is none";
             pool.ok_or(none)?.join(&[seed]).await.map(|_| ())

@@ -218,7 +218,7 @@ pub(in crate::server) fn api_options(config: &Config, identity: &Identity) -> Ap
         discovery_stale_max: Some(config.settings.discovery_max_stale).filter(|age| !age.is_zero()),
         tells_coordinate: !config.settings.disable_coordinates,
         domain: config.domain.clone(),
-        page: config.page.clone(),
+        page: config.ui.clone(),
         logs_missing_rules: config.settings.log_missing_rules,
         answers_prometheus: config.prometheus_retention_time != Some(Duration::ZERO),
     }
@@ -226,15 +226,15 @@ pub(in crate::server) fn api_options(config: &Config, identity: &Identity) -> Ap
 
 /// For the endpoints of the API.
 pub(in crate::server) fn api_rules(config: &Config) -> Rules {
-    let headers = config.http.headers.iter().filter_map(|(name, value)| {
+    let headers = config.http.response_headers.iter().filter_map(|(name, value)| {
         // The configuration has seen that they are some.
         Some((name.parse::<HeaderName>().ok()?, HeaderValue::from_str(value).ok()?))
     });
     Rules {
-        blocked: config.http.blocked.clone(),
+        blocked: config.http.blocked_endpoints.clone(),
         headers: headers.collect(),
-        writers: config.http.writers.clone(),
-        takes_unprintable: config.http.takes_unprintable,
-        takes_cached: config.http.takes_cached,
+        writers: config.http.allow_write_from.clone(),
+        takes_unprintable: config.http.allows_unprintable,
+        takes_cached: config.http.use_cache,
     }
 }

@@ -50,8 +50,9 @@ pub(in crate::server) async fn settle(
     if tokio::time::timeout(SETTLE_TIMEOUT, settled).await.is_ok() {
         return;
     }
-    let has_others =
-        !config.join.start.is_empty() || !config.join.retry.is_empty() || 1 < members.load().len();
+    let has_others = !config.join.start_join.is_empty()
+        || !config.join.retry_join.is_empty()
+        || 1 < members.load().len();
     if config.server && has_others {
         tracing::warn!(
             "the servers have no leader yet that accepts this agent's services; the agent keeps trying"

@@ -12,7 +12,7 @@ use lictor_base::model::name::NodeName;
 use lictor_base::supervise::{TaskSupervisor, in_current_process};
 use lictor_base::tls::AgentTls;
 use lictor_cluster::raft::{DataDir, RaftNode};
-use lictor_config::{Config, Loaded, Outline, Sources};
+use lictor_config::{Config, ConfigOutline, ConfigSources, LoadedConfig};
 use lictor_state::acl::TokenResolver;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
@@ -47,8 +47,8 @@ use crate::server::{ServerFault, certificates, debug_config, identity, memory};
 
 /// Starts an agent and says that it is ready.
 pub(in crate::server) async fn start(
-    Loaded { config, outline, warnings, .. }: Loaded,
-    sources: Sources,
+    LoadedConfig { config, outline, warnings, .. }: LoadedConfig,
+    sources: ConfigSources,
     inherited: Inherited,
 ) -> Result<Running, ServerFault> {
     let (data_dir, identity) = identify(&config)?;
@@ -59,7 +59,7 @@ pub(in crate::server) async fn start(
     announce(&config, &identity, &http_addresses, &sockets);
     let warnings = [warnings, sockets.warnings.clone()].concat();
     let log_level = start_log(&config, &warnings, sockets.without_cluster.as_ref())?;
-    let page = config.page.clone();
+    let page = config.ui.clone();
     let starting =
         start_parts(config, (sources, outline), identity, data_dir, (sockets, tls), log_level);
     let running = Box::pin(starting).await?;
@@ -70,7 +70,7 @@ pub(in crate::server) async fn start(
 /// Starts all parts of the agent on their sockets, and waits until the catalog knows this agent.
 async fn start_parts(
     config: Config,
-    (sources, outline): (Sources, Outline),
+    (sources, outline): (ConfigSources, ConfigOutline),
     identity: Identity,
     data_dir: Option<DataDir>,
     (sockets, tls): (Sockets, AgentTls),
@@ -308,7 +308,7 @@ fn open_api(
 ) -> Arc<dyn Respond> {
     let stop = services.stop.clone();
     let api = Arc::new(lictor_api::router(settings::api_options(config, identity), services));
-    relayed.open(api.clone(), config.http.head_bytes_max, stop);
+    relayed.open(api.clone(), config.http.header_bytes_max, stop);
     api
 }
 
@@ -324,7 +324,7 @@ fn start_http(
     let per_client_max = config.limits.http_max_conns_per_client;
     let clients =
         Arc::new(ConnectionLimiter::new(CLIENT_METRICS, files.http_connections, per_client_max));
-    let hall = Hall::new(api, &clients, config.http.head_bytes_max, stop);
+    let hall = Hall::new(api, &clients, config.http.header_bytes_max, stop);
     for listener in listeners {
         tasks.spawn(listener.serve(hall.clone(), dns.for_https()));
     }

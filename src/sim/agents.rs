@@ -107,7 +107,7 @@ impl Agents {
         let mut config = agent_config(node, format!("a{number:07}-0000-4000-8000-000000000000"));
         config.data_dir = Some(data_dir);
         config.dns_primary.zones = self.servers.primary().zones;
-        config.join.retry = self.servers.seeds();
+        config.join.retry_join = self.servers.seeds();
         let seed = state.rng.u64(..);
         let machine = FixtureMachine { config, host: host.clone(), disk: None, seed };
         let starting = process.run(fixture::start(machine));

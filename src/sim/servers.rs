@@ -16,7 +16,7 @@ use lictor_base::model::principal::Principal;
 use lictor_base::supervise::process::SimProcess;
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::raft::fixture::SimDisk;
-use lictor_config::{Config, Seed};
+use lictor_config::{Config, SeedAddress};
 use lictor_state::catalog::command::KvSet;
 use lictor_state::catalog::{Command, Reply};
 use lictor_state::cluster::{ProposeError, Proposer as _, RaftPeer};
@@ -306,7 +306,7 @@ impl Servers {
     }
 
     /// Where agents that start now look for others.
-    pub(crate) fn seeds(&self) -> Vec<Seed> {
+    pub(crate) fn seeds(&self) -> Vec<SeedAddress> {
         lock(&self.state).seeds()
     }
 
@@ -327,9 +327,9 @@ impl ServersState {
         IpAddr::from([10, 0, subnet, number])
     }
 
-    fn seeds(&self) -> Vec<Seed> {
+    fn seeds(&self) -> Vec<SeedAddress> {
         let hosts = (1..=self.founders).map(|number| name(number).to_string());
-        hosts.map(|host| Seed { host, port: None }).collect()
+        hosts.map(|host| SeedAddress { host, port: None }).collect()
     }
 
     /// What an operator writes for a server.
@@ -338,14 +338,14 @@ impl ServersState {
             agent_config(name(number), format!("{disk:08}-0000-4000-8000-000000000000"));
         (config.server, config.dns_primary) = (true, self.primary.clone());
         config.data_dir = Some(self.folder.path().join(disk.to_string()));
-        config.join.retry = self.seeds();
+        config.join.retry_join = self.seeds();
         if self.founders == 0 {
             config.ports.serf_lan = None;
         } else if number <= self.founders {
             config.bootstrap_expect = self.founders.into();
         } else if self.replacements.as_ref().is_some_and(|it| it.contains(&number)) {
             config.bootstrap_expect = self.founders.into();
-            config.join.retry = vec![Seed { host: "seed".to_owned(), port: None }];
+            config.join.retry_join = vec![SeedAddress { host: "seed".to_owned(), port: None }];
         }
         config
     }

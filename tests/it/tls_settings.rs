@@ -10,7 +10,7 @@ use lictor_base::model::tls_config::TlsConfig;
 use lictor_base::tls::{
     AgentConnection, AgentTls, ServerCertNames, TrustRoots, client_config, diagnose, read_identity,
 };
-use lictor_config::Sources;
+use lictor_config::ConfigSources;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt as _;
@@ -182,7 +182,10 @@ fn config(directory: &TempDir, enabled: &[&str]) -> TlsConfig {
     let files = ["ca", "cert", "key"].map(|name| format!("{name}_file = \"{path}/{name}.pem\""));
     let flags = SETTINGS.map(|setting| format!("{setting} = {}", enabled.contains(&setting)));
     let fragments = vec![files.join("\n"), flags.join("\n")];
-    lictor_config::load(&Sources { dev: true, fragments, ..Sources::default() }).unwrap().config.tls
+    lictor_config::load(&ConfigSources { dev: true, fragments, ..ConfigSources::default() })
+        .unwrap()
+        .config
+        .tls
 }
 
 fn agent(directory: &TempDir, enabled: &[&str]) -> AgentTls {

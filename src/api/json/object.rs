@@ -27,7 +27,7 @@ pub(crate) fn parse(body: &[u8]) -> Result<Value, Fault> {
     if body.iter().all(u8::is_ascii_whitespace) {
         return Err(Fault::Decode("EOF".to_owned()));
     }
-    let text = lictor_config::mend(body);
+    let text = lictor_config::repair_unicode(body);
     // serde_json stops at 128 levels, which is `limits::DOCUMENT_DEPTH_MAX`.
     Value::deserialize(&mut serde_json::Deserializer::from_str(&text)).map_err(|fault| {
         let text = if fault.is_eof() { "unexpected EOF".to_owned() } else { fault.to_string() };

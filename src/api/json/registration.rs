@@ -10,7 +10,7 @@ use lictor_base::model::meta;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::{Revision, Weights, parse_port};
 use lictor_base::model::service::{Service, TaggedAddress, parse_tags};
-use lictor_config::mesh;
+use lictor_config::parse_mesh;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{
     CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
@@ -161,7 +161,7 @@ pub(crate) fn service(object: &Object<'_>, node: &NodeName) -> Result<Service, F
         enable_tag_override: object.truth("EnableTagOverride")?,
         mesh: {
             let part = |key| object.value(key).cloned();
-            name(mesh(object.text("Kind")?, part("Proxy"), part("Connect")), "Proxy")?
+            name(parse_mesh(object.text("Kind")?, part("Proxy"), part("Connect")), "Proxy")?
         },
         create_revision: Revision(0),
         modify_revision: Revision(0),

@@ -23,14 +23,14 @@ use crate::serve::refuse;
 
 /// Whether [`serve`] answers at this path, be it to say that the page is off.
 pub(crate) fn is_at(api: &Api, path: &str) -> bool {
-    let own = &api.options.page.path;
+    let own = &api.options.page.content_path;
     path == "/" || path.starts_with(own) || own.strip_suffix('/') == Some(path)
 }
 
 /// `/v1/…` for `/consul/v1/…` where the page is at `/consul/ui/`: it looks for the API beside itself.
 pub(crate) fn api_beside(api: &Api, uri: &Uri) -> Option<Uri> {
     let page = &api.options.page;
-    let (parent, _) = page.path.trim_end_matches('/').rsplit_once('/')?;
+    let (parent, _) = page.content_path.trim_end_matches('/').rsplit_once('/')?;
     let target = uri.path_and_query()?.as_str().strip_prefix(parent)?;
     (page.is_enabled && target.starts_with("/v1/")).then(|| target.parse().ok())?
 }
@@ -54,7 +54,7 @@ async fn answer(api: &Api, head: &Parts) -> Response {
         Method::OPTIONS => return [(header::ALLOW, METHODS)].into_response(),
         _ => return refuse_method(&head.method, METHODS),
     }
-    match path.strip_prefix(&page.path) {
+    match path.strip_prefix(&page.content_path) {
         _ if path == "/" => front(api, head),
         _ if !page.is_enabled => (StatusCode::NOT_FOUND, format!("{IS_OFF}\n")).into_response(),
         None => redirect(&format!("{}/", path.rsplit('/').next().unwrap_or_default())),
@@ -73,9 +73,10 @@ fn front(api: &Api, head: &Parts) -> Response {
     let page = &api.options.page;
     let accepted = head.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
     if page.is_enabled && accepted.is_some_and(|types| types.contains("text/html")) {
-        return redirect(page.path.trim_start_matches('/'));
+        return redirect(page.content_path.trim_start_matches('/'));
     }
-    let more = if page.is_enabled { &format!("the web page is at {}", page.path) } else { IS_OFF };
+    let more =
+        if page.is_enabled { &format!("the web page is at {}", page.content_path) } else { IS_OFF };
     format!("lictor {}: the HTTP API is below /v1/; {more}\n", env!("CARGO_PKG_VERSION"))
         .into_response()
 }
@@ -88,7 +89,7 @@ fn redirect(address: &str) -> Response {
 
 async fn file_or_document(api: &Api, below: &str) -> io::Result<Response> {
     let path = decode_lossy(below);
-    if let Some(folder) = &api.options.page.folder {
+    if let Some(folder) = &api.options.page.dir {
         if path != INDEX
             && let Some(bytes) = files::read(folder, &path).await?
         {
@@ -110,7 +111,7 @@ fn document(api: &Api, template: &str, below: &str) -> Response {
         "datacenter": api.options.datacenter.folded(),
         "domain": api.options.domain,
         "acl": api.services.tokens.is_acl_enabled(),
-        "dashboard": api.options.page.dashboard,
+        "dashboard": api.options.page.dashboard_url,
     });
     let scripts = files::BUILT_IN.iter().filter_map(|(name, _)| name.strip_suffix(".js"));
     let preload =

@@ -1,11 +1,11 @@
-//! The flags of `lictor agent` → [`Sources`] → a running agent.
+//! The flags of `lictor agent` → [`ConfigSources`] → a running agent.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::builder::OsStringValueParser;
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use lictor_config::{FlagSetting, Sources};
+use lictor_config::{ConfigSources, FlagSetting};
 
 use crate::cli::arguments::too_many;
 use crate::cli::fault::Fault;
@@ -20,7 +20,7 @@ use crate::cli::agent::flag::{FLAGS, FlagUse, FlagValue};
 #[derive(Debug, Default)]
 pub(super) struct Flags {
     /// What the flags say, the settings in the order of the command line.
-    sources: Sources,
+    sources: ConfigSources,
     /// The word of `-config-format`.
     format: Option<String>,
     /// What follows the flags: nothing may.

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::{CommandFactory, FromArgMatches};
 use expect_test::{Expect, expect};
-use lictor_config::takes_effect;
+use lictor_config::is_supported_key;
 
 use crate::cli::agent::Flags;
 use crate::cli::agent::flag::{FLAGS, FlagUse};
@@ -30,7 +30,7 @@ fn a_flag_is_a_setting_of_its_key() {
 fn flags_without_effect_say_so() {
     for flag in FLAGS {
         let FlagUse::Key(key) = flag.meaning else { continue };
-        assert_eq!(takes_effect(key), !flag.help.starts_with("Ignored;"), "-{}", flag.name);
+        assert_eq!(is_supported_key(key), !flag.help.starts_with("Ignored;"), "-{}", flag.name);
     }
 }
 

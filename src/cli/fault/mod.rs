@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
 use lictor_base::model::terminal::escape_for_terminal;
-use lictor_config::LoadFault;
+use lictor_config::ConfigLoadError;
 
 use crate::cli::arguments::ArgumentFault;
 use crate::cli::output::Output;
@@ -55,7 +55,7 @@ pub(super) enum Fault {
     File(io::Error),
     /// The configuration is wrong.
     #[error(transparent)]
-    Load(#[from] LoadFault),
+    Load(#[from] ConfigLoadError),
     /// The agent could not start or broke.
     #[error("==> {0}")]
     Agent(#[source] ServerFault),
@@ -177,8 +177,8 @@ impl Fault {
 }
 
 /// The faults of a configuration with names of files that make no lines of their own: each line is a fault.
-fn with_plain_names(load: &LoadFault) -> LoadFault {
-    let faults = load.faults.iter().map(|fault| {
+fn with_plain_names(load: &ConfigLoadError) -> ConfigLoadError {
+    let faults = load.errors.iter().map(|fault| {
         let mut fault = fault.clone();
         fault.message = fault.message.replace('\n', "\n    ");
         if let Some(place) = &mut fault.location {
@@ -186,7 +186,7 @@ fn with_plain_names(load: &LoadFault) -> LoadFault {
         }
         fault
     });
-    LoadFault { faults: faults.collect() }
+    ConfigLoadError { errors: faults.collect() }
 }
 
 /// The text of an error and of its causes, each once: many errors repeat their source in their own text.

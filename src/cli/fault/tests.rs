@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use expect_test::{Expect, expect};
 use lictor_base::model::config_error::SourceLocation;
-use lictor_config::LoadFault;
+use lictor_config::ConfigLoadError;
 
 use crate::cli::fault::{Fault, report};
 use crate::cli::output::Output;
@@ -44,7 +44,7 @@ fn a_terminal_shows_names_of_files_in_one_line() {
     };
     let stderr = Kept::default();
     let mut output = Output::of(io::sink(), stderr.clone(), true);
-    report(&Fault::Load(LoadFault { faults: vec![wrong] }), &mut output);
+    report(&Fault::Load(ConfigLoadError { errors: vec![wrong] }), &mut output);
     report(&answered(500, "x\nFORGED"), &mut output);
     let bytes = stderr.0.lock().expect("nobody panicked").clone();
     let said = String::from_utf8(bytes).expect("it is text");

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use lictor_base::model::definition::ServiceDefinition;
-use lictor_config::Sources;
+use lictor_config::ConfigSources;
 use serde_json::{Map, Value, json};
 
 use crate::cli::catalog::pair;
@@ -146,7 +146,7 @@ fn deregister(flags: &DeregisterFlags, output: &mut Output) -> Result<(), Fault>
 
 /// The services that files state.
 fn definitions(files: &[PathBuf]) -> Result<Vec<ServiceDefinition>, Fault> {
-    let sources = Sources { paths: files.to_vec(), ..Sources::default() };
+    let sources = ConfigSources { paths: files.to_vec(), ..ConfigSources::default() };
     let services = lictor_config::load_services(&sources)?;
     if services.is_empty() {
         return Err(Fault::Refused("the files state no service".to_owned()));

@@ -7,7 +7,7 @@ use clap::Args;
 use lictor_base::model::tls_config::TlsFiles;
 use lictor_base::tls::ServerCertNames;
 use lictor_base::tls::diagnose::{self, TlsFinding};
-use lictor_config::Sources;
+use lictor_config::ConfigSources;
 
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;
@@ -66,8 +66,8 @@ fn settings(flags: &Flags) -> Result<(TlsFiles, Option<String>), Fault> {
     let paths: Vec<PathBuf> = flags.config_file.iter().chain(&flags.config_dir).cloned().collect();
     let (mut files, mut name) = (TlsFiles::default(), None);
     if !paths.is_empty() {
-        let sources = Sources { paths, ..Sources::default() };
-        let config = lictor_config::judge(&sources).map_err(Fault::Load)?.loaded.config;
+        let sources = ConfigSources { paths, ..ConfigSources::default() };
+        let config = lictor_config::validate(&sources).map_err(Fault::Load)?.loaded.config;
         let names = ServerCertNames {
             datacenter: config.datacenter.clone(),
             domain: config.domain.clone(),

@@ -9,36 +9,40 @@ use lictor_base::model::forward_config::{
 };
 use lictor_base::model::limits::{RECURSOR_TIMEOUT_MAX_MS, RECURSORS_MAX};
 
-use crate::build::note;
+use crate::build::report_at_key;
 use crate::config::Config;
-use crate::fault::ConfigError;
-use crate::network::filled;
-use crate::read::{self, Notes};
-use crate::value::Value;
+use crate::error::ConfigError;
+use crate::network::render_or_report;
+use crate::read::{self, Diagnostics};
+use crate::value::ConfigValue;
 
 /// Reads `recursor`, `recursors` and what `dns_config` says of them.
-pub(crate) fn settings(notes: &mut Notes, root: &Value) -> ForwardConfig {
-    let mut forward = ForwardConfig { recursors: recursors(notes, root), ..Default::default() };
-    let Some(stated) = root.entry("dns_config") else { return forward };
-    if let Some(timeout) = read::duration(stated, "recursor_timeout") {
-        let longest = Duration::from_millis(RECURSOR_TIMEOUT_MAX_MS);
-        if timeout.is_zero() || longest < timeout {
+pub(crate) fn read_forward_config(
+    diagnostics: &mut Diagnostics,
+    root: &ConfigValue,
+) -> ForwardConfig {
+    let mut forward =
+        ForwardConfig { recursors: read_recursors(diagnostics, root), ..Default::default() };
+    let Some(section) = root.get("dns_config") else { return forward };
+    if let Some(timeout) = read::get_duration(section, "recursor_timeout") {
+        let timeout_max = Duration::from_millis(RECURSOR_TIMEOUT_MAX_MS);
+        if timeout.is_zero() || timeout_max < timeout {
             let text = format!(
                 "`recursor_timeout` must be longer than 0 and at most {}s",
-                longest.as_secs()
+                timeout_max.as_secs()
             );
-            note(notes, stated, "recursor_timeout", &text);
+            report_at_key(diagnostics, section, "recursor_timeout", &text);
         }
         forward.timeout = timeout;
     }
-    let word = read::text(stated, "recursor_strategy");
+    let word = read::get_str(section, "recursor_strategy");
     if !word.is_empty() {
         match RecursorStrategy::parse(word) {
             Some(strategy) => forward.strategy = strategy,
             None => {
                 let text = format!("unknown recursor strategy `{word}`");
-                let fault = ConfigError::at(read::place(stated, "recursor_strategy"), text);
-                notes.problem(fault.with_hint("known are sequential, random"), "");
+                let error = ConfigError::at(read::key_location(section, "recursor_strategy"), text);
+                diagnostics.report(error.with_hint("known are sequential, random"), "");
             }
         }
     }
@@ -47,36 +51,43 @@ pub(crate) fn settings(notes: &mut Notes, root: &Value) -> ForwardConfig {
 
 /// Notes recursors that are where DNS of this agent is told to listen. The port may be any and addresses may
 /// come and go, so the rest is found out once it listens.
-pub(crate) fn apart(notes: &mut Notes, root: &Value, config: &Config) {
+pub(crate) fn reject_recursor_loops(
+    diagnostics: &mut Diagnostics,
+    root: &ConfigValue,
+    config: &Config,
+) {
     for recursor in &config.forward.recursors {
         let Recursor::Address(address) = recursor else { continue };
-        let is_ours = |listener: &IpAddr| {
+        let is_local = |listener: &IpAddr| {
             *listener == address.ip()
                 || (listener.is_unspecified()
                     && address.ip().is_loopback()
                     && listener.is_ipv4() == address.is_ipv4())
         };
-        if config.ports.dns == Some(address.port()) && config.dns_addrs().iter().any(is_ours) {
-            let key = if root.entry("recursors").is_some() { "recursors" } else { "recursor" };
-            let fault = ConfigError::at(
-                read::place(root, key),
+        if config.ports.dns == Some(address.port()) && config.dns_addrs().iter().any(is_local) {
+            let key = if root.get("recursors").is_some() { "recursors" } else { "recursor" };
+            let error = ConfigError::at(
+                read::key_location(root, key),
                 format!("recursor `{recursor}` is where this agent's own DNS listens"),
             );
-            notes.problem(fault.with_hint("name another DNS server, or change `ports.dns`"), "");
+            diagnostics
+                .report(error.with_hint("name another DNS server, or change `ports.dns`"), "");
         }
     }
 }
 
 /// The recursors of both keys, each once.
-fn recursors(notes: &mut Notes, root: &Value) -> Vec<Recursor> {
+fn read_recursors(diagnostics: &mut Diagnostics, root: &ConfigValue) -> Vec<Recursor> {
     let mut found = Vec::new();
-    let single = root.entry("recursor").into_iter();
-    for item in single.chain(read::items(root, "recursors")) {
-        let text = read::own_str(item).unwrap_or_default();
-        let Some(text) = filled(notes, &item.place, "recursors", text) else { continue };
+    let single = root.get("recursor").into_iter();
+    for item in single.chain(read::get_list(root, "recursors")) {
+        let text = read::as_str(item).unwrap_or_default();
+        let Some(text) = render_or_report(diagnostics, &item.location, "recursors", text) else {
+            continue;
+        };
         // Consul takes several in one text.
         for word in text.split_whitespace() {
-            match recursor(word) {
+            match parse_recursor(word) {
                 Ok(recursor) if !found.contains(&recursor) => found.push(recursor),
                 Ok(_) => {}
                 Err(text) => {
@@ -85,19 +96,19 @@ fn recursors(notes: &mut Notes, root: &Value) -> Vec<Recursor> {
                     } else {
                         "write `9.9.9.9`, `[2620:fe::fe]:53`, `dns.example.com` or `system`"
                     };
-                    notes.problem(ConfigError::at(&item.place, text).with_hint(hint), "");
+                    diagnostics.report(ConfigError::at(&item.location, text).with_hint(hint), "");
                 }
             }
         }
     }
     if RECURSORS_MAX < found.len() {
         let text = format!("more than {RECURSORS_MAX} recursors are stated");
-        note(notes, root, "recursors", &text);
+        report_at_key(diagnostics, root, "recursors", &text);
     }
     found
 }
 
-fn recursor(text: &str) -> Result<Recursor, String> {
+fn parse_recursor(text: &str) -> Result<Recursor, String> {
     if text.eq_ignore_ascii_case(SYSTEM_RECURSOR) {
         return Ok(Recursor::System);
     }
@@ -106,7 +117,7 @@ fn recursor(text: &str) -> Result<Recursor, String> {
     let address = match (text.parse::<SocketAddr>(), bare.parse::<IpAddr>()) {
         (Ok(address), _) => address,
         (_, Ok(addr)) => SocketAddr::new(addr, DNS_PORT),
-        _ => return named(text),
+        _ => return parse_recursor_host(text),
     };
     if address.port() == 0 || address.ip().is_unspecified() || address.ip().is_multicast() {
         return Err(format!("recursor `{text}` is no address that anybody can answer from"));
@@ -115,7 +126,7 @@ fn recursor(text: &str) -> Result<Recursor, String> {
 }
 
 /// A recursor by the name of its host.
-fn named(text: &str) -> Result<Recursor, String> {
+fn parse_recursor_host(text: &str) -> Result<Recursor, String> {
     let (host, port) = match text.split_once(':') {
         Some((host, port)) => (host, port.parse().ok().filter(|port| *port != 0)),
         None => (text, Some(DNS_PORT)),

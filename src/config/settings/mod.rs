@@ -10,10 +10,10 @@ macro_rules! settings {
         pub(crate) static ROWS: &[SettingRow] = &[$($(SettingRow {
             section: $section,
             key: $key,
-            holds: Type::$holds $(($table))?,
+            value_type: SchemaType::$holds $(($table))?,
             default: $default,
-            counts: Counts::$counts,
-            meaning: concat!($($meaning),+),
+            applies_on: AppliesOn::$counts,
+            description: concat!($($meaning),+),
         },)+)+];
 
         /// The values of the keys that mean the same whatever other keys say.
@@ -26,7 +26,7 @@ macro_rules! settings {
         impl Settings {
             /// Reads a merged document; without one, each key has its default.
             pub(crate) fn read(root: Option<&Value>) -> Self {
-                Self {$($($($field: value_of(root, $key, $default),)?)+)+}
+                Self {$($($($field: read_setting(root, $key, $default),)?)+)+}
             }
 
             /// The values under their names in `/v1/agent/self`.
@@ -36,7 +36,7 @@ macro_rules! settings {
 
             /// Copies the values that a reload applies.
             pub fn copy_reloadable(&mut self, source: &Self) {
-                $($($(if Counts::$counts == Counts::Reload {
+                $($($(if AppliesOn::$counts == AppliesOn::Reload {
                     self.$field.clone_from(&source.$field);
                 })?)+)+
             }
@@ -53,8 +53,8 @@ use lictor_base::model::time::{GoDuration, parse_duration};
 
 pub(crate) use self::rows::ROWS;
 pub use self::rows::Settings;
-use crate::schema::Type;
-use crate::value::{Kind, Value};
+use crate::schema::SchemaType;
+use crate::value::{ConfigValue, ValueKind};
 
 /// A key that has an effect.
 #[cfg_attr(not(test), expect(dead_code, reason = "a test writes the manual's tables of the rest"))]
@@ -63,20 +63,20 @@ pub(crate) struct SettingRow {
     pub(crate) section: &'static str,
     /// With dots between it and the objects that hold it: `ports.dns`.
     pub(crate) key: &'static str,
-    pub(crate) holds: Type,
+    pub(crate) value_type: SchemaType,
     /// As the manual shows it. For a field of [`Settings`] it is a value, perhaps in backticks, or `none`.
     pub(crate) default: &'static str,
-    pub(crate) counts: Counts,
-    pub(crate) meaning: &'static str,
+    pub(crate) applies_on: AppliesOn,
+    pub(crate) description: &'static str,
 }
 
 /// From when on a changed value counts.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Counts {
+pub(crate) enum AppliesOn {
     Restart,
     Reload,
     /// From a reload for TLS, and from a restart for everything else.
-    ReloadOfTls,
+    TlsReload,
 }
 
 /// The type of a field of [`Settings`].
@@ -88,11 +88,11 @@ trait SettingValue {
 }
 
 /// What a document states under a dotted key, or else the default.
-fn value_of<T: SettingValue>(root: Option<&Value>, key: &str, default: &str) -> T {
-    let stated = root.and_then(|root| key.split('.').try_fold(root, Value::entry));
-    match stated.map(|value| &value.kind) {
-        Some(Kind::Text(text) | Kind::Number(text)) => T::from_text(text),
-        Some(Kind::Bool(is_on)) => T::from_text(&is_on.to_string()),
+fn read_setting<T: SettingValue>(root: Option<&ConfigValue>, key: &str, default: &str) -> T {
+    let configured = root.and_then(|root| key.split('.').try_fold(root, ConfigValue::get));
+    match configured.map(|value| &value.kind) {
+        Some(ValueKind::Text(text) | ValueKind::Number(text)) => T::from_text(text),
+        Some(ValueKind::Bool(is_on)) => T::from_text(&is_on.to_string()),
         _ if default == "none" => T::from_text(""),
         _ => T::from_text(default.trim_matches('`')),
     }

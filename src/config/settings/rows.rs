@@ -9,13 +9,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::primary::{KEY, SECONDARY, ZONE};
-use crate::probe::CHECK;
-use crate::schema::Type;
-use crate::service::SERVICE;
-use crate::settings::{Counts, SettingRow, SettingValue, value_of};
-use crate::value::Value;
-use crate::watch::WATCH;
+use crate::dns_primary::{DNS_KEY_SCHEMA, SECONDARY_SCHEMA, ZONE_SCHEMA};
+use crate::probe::CHECK_SCHEMA;
+use crate::schema::SchemaType;
+use crate::service::SERVICE_SCHEMA;
+use crate::settings::{AppliesOn, SettingRow, SettingValue, read_setting};
+use crate::value::ConfigValue;
+use crate::watch::WATCH_SCHEMA;
 
 settings! {
     "Node and cluster" {
@@ -82,7 +82,7 @@ settings! {
         /// tell clients the `wan` addresses of nodes and services in other datacenters
         "translate_wan_addrs": Bool, "`false`", Restart => translate_wan_addrs: bool, "TranslateWANAddrs";
         /// leave TLS, ACLs and the encryption of gossip off, whatever else is stated
-        "run_without_protection": Bool, "`false`", ReloadOfTls;
+        "run_without_protection": Bool, "`false`", TlsReload;
     }
 
     "Addresses and ports" {
@@ -142,11 +142,11 @@ settings! {
         /// folder of zone files
         "zones_dir": Text, "none", Reload => zones_dir: Option<PathBuf>, "ZonesDir";
         /// keys by name, with the zones that they may [transfer and update](zones.md)
-        "dns_keys": MapOfObjects(&KEY), "none", Reload;
+        "dns_keys": MapOfObjects(&DNS_KEY_SCHEMA), "none", Reload;
         /// secondaries without a key by address, with the zones that they may transfer
-        "dns_secondaries": MapOfObjects(&SECONDARY), "none", Reload;
+        "dns_secondaries": MapOfObjects(&SECONDARY_SCHEMA), "none", Reload;
         /// zones that take updates, by name
-        "dns_zones": MapOfObjects(&ZONE), "none", Reload;
+        "dns_zones": MapOfObjects(&ZONE_SCHEMA), "none", Reload;
         /// DNS servers for all other names, by address or host name; `system` stands for those of `/etc/resolv.conf`
         "recursors": Texts, "none", Reload;
         /// one such server
@@ -253,15 +253,15 @@ settings! {
 
     "Services and checks" {
         /// services; `service` blocks add up
-        "services": Objects(&SERVICE), "none", Reload;
+        "services": Objects(&SERVICE_SCHEMA), "none", Reload;
         /// the same
-        "service": Objects(&SERVICE), "none", Reload;
+        "service": Objects(&SERVICE_SCHEMA), "none", Reload;
         /// checks of the node, or of the service that `service_id` names
-        "checks": Objects(&CHECK), "none", Reload;
+        "checks": Objects(&CHECK_SCHEMA), "none", Reload;
         /// the same
-        "check": Objects(&CHECK), "none", Reload;
+        "check": Objects(&CHECK_SCHEMA), "none", Reload;
         /// programs and URLs that [get data at each change](watches.md)
-        "watches": Objects(&WATCH), "none", Reload;
+        "watches": Objects(&WATCH_SCHEMA), "none", Reload;
         /// let files define checks that run programs
         "enable_local_script_checks": Bool, "`false`", Restart => enable_local_script_checks: bool, "EnableLocalScriptChecks";
         /// let everybody who reaches the API define them too

@@ -7,22 +7,22 @@ use ipnet::IpNet;
 use crate::template::interfaces::InterfaceAddress;
 
 /// An attribute of every address, joined.
-pub(super) fn joined(
+pub(super) fn join_attribute(
     name: &str,
-    between: &str,
+    separator: &str,
     list: &[InterfaceAddress],
 ) -> Result<String, String> {
-    let texts = list.iter().map(|address| attribute(name, address));
-    Ok(texts.collect::<Result<Vec<_>, _>>()?.join(between))
+    let texts = list.iter().map(|address| format_attribute(name, address));
+    Ok(texts.collect::<Result<Vec<_>, _>>()?.join(separator))
 }
 
-pub(super) fn attribute(name: &str, address: &InterfaceAddress) -> Result<String, String> {
+pub(super) fn format_attribute(name: &str, address: &InterfaceAddress) -> Result<String, String> {
     let net = address.net;
     let ip = net.addr();
     Ok(match (name.to_lowercase().as_str(), net) {
         ("name", _) => address.name.to_string(),
-        ("flags", _) => address.flags_text(),
-        ("string", _) => address.text(),
+        ("flags", _) => address.format_flags(),
+        ("string", _) => address.to_sockaddr_string(),
         ("type", IpNet::V4(_)) => "IPv4".to_owned(),
         ("type", IpNet::V6(_)) => "IPv6".to_owned(),
         ("address" | "host", _) => ip.to_string(),
@@ -56,7 +56,7 @@ pub(super) fn attribute(name: &str, address: &InterfaceAddress) -> Result<String
                 "`{}` has no attribute {name:?}; known are address, binary, broadcast, first_usable, flags, hex, host, \
                  last_usable, mask_bits, name, netmask, network, octets, port, size, string, type, uint32 (IPv4) and \
                  uint128 (IPv6)",
-                address.text()
+                address.to_sockaddr_string()
             ));
         }
     })

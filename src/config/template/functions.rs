@@ -1,11 +1,11 @@
 //! Names and arguments → results: the functions that templates can call.
 
-use crate::template::attribute::{attribute, joined};
-use crate::template::choose::{choose, is_forwardable, is_private};
-use crate::template::interfaces::{InterfaceAddress, Interfaces};
-use crate::template::math::calculate;
-use crate::template::order::sort;
-use crate::template::run::{Item, TemplateBudget};
+use crate::template::attribute::{format_attribute, join_attribute};
+use crate::template::eval::{TemplateBudget, TemplateValue};
+use crate::template::filter::{filter_addresses, is_forwardable, is_private};
+use crate::template::interfaces::{InterfaceAddress, NetworkInterfaces};
+use crate::template::math::apply_math;
+use crate::template::sort::sort_addresses;
 
 /// Each function with the way to use it. The names are go-sockaddr's, then Go's.
 const FUNCTIONS: &[(&str, &str)] = &[
@@ -44,93 +44,124 @@ const FUNCTIONS: &[(&str, &str)] = &[
 ///
 /// # Errors
 /// What is wrong with the name, and which one may be meant.
-pub(super) fn find(name: &str) -> Result<&'static str, String> {
-    if let Some((_, usage)) = FUNCTIONS.iter().find(|(known, _)| *known == name) {
+pub(super) fn lookup_usage(name: &str) -> Result<&'static str, String> {
+    if let Some((_, usage)) = FUNCTIONS.iter().find(|(candidate, _)| *candidate == name) {
         return Ok(usage);
     }
     let folded = name.to_lowercase();
-    let distance = |known: &str| strsim::damerau_levenshtein(&known.to_lowercase(), &folded);
-    let nearest = FUNCTIONS.iter().map(|(known, _)| *known).min_by_key(|known| distance(known));
-    let meant = nearest.filter(|known| distance(known) <= 1 + name.len() / 4);
-    Err(match meant {
-        Some(known) => format!("`{name}` is no function of templates; did you mean `{known}`?"),
+    let distance =
+        |candidate: &str| strsim::damerau_levenshtein(&candidate.to_lowercase(), &folded);
+    let nearest = FUNCTIONS
+        .iter()
+        .map(|(candidate, _)| *candidate)
+        .min_by_key(|candidate| distance(candidate));
+    let suggestion = nearest.filter(|candidate| distance(candidate) <= 1 + name.len() / 4);
+    Err(match suggestion {
+        Some(candidate) => {
+            format!("`{name}` is no function of templates; did you mean `{candidate}`?")
+        }
         None => format!("`{name}` is no function of templates; a text needs quotes, `\"{name}\"`"),
     })
 }
 
 /// Steps that a regular expression costs before it has seen anything.
-const EXPRESSION_COST: usize = 10_000;
+const REGEX_COST: usize = 10_000;
 
-pub(super) fn call(
+pub(super) fn call_function(
     name: &str,
-    arguments: &[Item],
-    interfaces: &Interfaces,
+    arguments: &[TemplateValue],
+    interfaces: &NetworkInterfaces,
     budget: &mut TemplateBudget,
-) -> Result<Item, String> {
+) -> Result<TemplateValue, String> {
     let sizes = arguments.iter().map(|item| match item {
-        Item::Many(list) => list.len(),
-        Item::Text(text) => text.len(),
-        Item::Number(_) | Item::Flag(_) | Item::One(_) => 1,
+        TemplateValue::Addresses(list) => list.len(),
+        TemplateValue::Text(text) => text.len(),
+        TemplateValue::Number(_) | TemplateValue::Bool(_) | TemplateValue::Address(_) => 1,
     });
     let all = if name.starts_with("Get") { interfaces.addresses.len() } else { 0 };
     budget.spend(1 + all + sizes.sum::<usize>())?;
     budget.spend(match (name, arguments) {
         // An expression is compiled, and each of several values may choose an address once more.
-        ("include" | "exclude", [_, Item::Text(value), Item::Many(list)]) => {
-            EXPRESSION_COST + value.split('|').count().saturating_mul(list.len())
-        }
-        ("GetInterfaceIP" | "GetInterfaceIPs", _) => EXPRESSION_COST,
-        ("join", [_, Item::Text(between), Item::Many(list)]) => {
-            between.len().saturating_mul(list.len())
+        (
+            "include" | "exclude",
+            [_, TemplateValue::Text(value), TemplateValue::Addresses(list)],
+        ) => REGEX_COST + value.split('|').count().saturating_mul(list.len()),
+        ("GetInterfaceIP" | "GetInterfaceIPs", _) => REGEX_COST,
+        ("join", [_, TemplateValue::Text(separator), TemplateValue::Addresses(list)]) => {
+            separator.len().saturating_mul(list.len())
         }
         _ => 0,
     })?;
-    if let Some(result) = source(name, arguments, interfaces, budget) {
+    if let Some(result) = call_interface_function(name, arguments, interfaces, budget) {
         return result;
     }
     match (name, arguments) {
-        ("include", [Item::Text(by), Item::Text(value), Item::Many(list)]) => {
-            Ok(Item::Many(choose(by, value, list)?.included))
+        (
+            "include",
+            [TemplateValue::Text(by), TemplateValue::Text(value), TemplateValue::Addresses(list)],
+        ) => Ok(TemplateValue::Addresses(filter_addresses(by, value, list)?.included)),
+        (
+            "exclude",
+            [TemplateValue::Text(by), TemplateValue::Text(value), TemplateValue::Addresses(list)],
+        ) => Ok(TemplateValue::Addresses(filter_addresses(by, value, list)?.excluded)),
+        ("sort", [TemplateValue::Text(by), TemplateValue::Addresses(list)]) => {
+            Ok(TemplateValue::Addresses(sort_addresses(by, list, interfaces, budget)?))
         }
-        ("exclude", [Item::Text(by), Item::Text(value), Item::Many(list)]) => {
-            Ok(Item::Many(choose(by, value, list)?.excluded))
+        ("unique", [TemplateValue::Text(by), TemplateValue::Addresses(list)]) => {
+            dedup_addresses(by, list).map(TemplateValue::Addresses)
         }
-        ("sort", [Item::Text(by), Item::Many(list)]) => {
-            Ok(Item::Many(sort(by, list, interfaces, budget)?))
-        }
-        ("unique", [Item::Text(by), Item::Many(list)]) => unique(by, list).map(Item::Many),
-        ("limit", [Item::Number(count), Item::Many(list)]) if 0 <= *count => {
+        ("limit", [TemplateValue::Number(count), TemplateValue::Addresses(list)])
+            if 0 <= *count =>
+        {
             let count = usize::try_from(*count).unwrap_or(usize::MAX);
-            Ok(Item::Many(list.iter().take(count).cloned().collect()))
+            Ok(TemplateValue::Addresses(list.iter().take(count).cloned().collect()))
         }
-        ("offset", [Item::Number(count), Item::Many(list)]) => offset(*count, list).map(Item::Many),
-        ("math", [Item::Text(what), Item::Text(value), Item::Many(list)]) => {
-            let results = list.iter().map(|address| calculate(what, value, address));
-            Ok(Item::Many(results.collect::<Result<_, _>>()?))
+        ("offset", [TemplateValue::Number(count), TemplateValue::Addresses(list)]) => {
+            skip_addresses(*count, list).map(TemplateValue::Addresses)
         }
-        ("attr", [Item::Text(name), Item::One(address)]) => {
-            attribute(name, address).map(Item::Text)
+        (
+            "math",
+            [
+                TemplateValue::Text(operation),
+                TemplateValue::Text(value),
+                TemplateValue::Addresses(list),
+            ],
+        ) => {
+            let results = list.iter().map(|address| apply_math(operation, value, address));
+            Ok(TemplateValue::Addresses(results.collect::<Result<_, _>>()?))
         }
-        ("attr", [Item::Text(name), Item::Many(list)]) => match list.first() {
-            Some(address) => attribute(name, address).map(Item::Text),
-            None => Ok(Item::Text(String::new())),
+        ("attr", [TemplateValue::Text(name), TemplateValue::Address(address)]) => {
+            format_attribute(name, address).map(TemplateValue::Text)
+        }
+        ("attr", [TemplateValue::Text(name), TemplateValue::Addresses(list)]) => match list.first()
+        {
+            Some(address) => format_attribute(name, address).map(TemplateValue::Text),
+            None => Ok(TemplateValue::Text(String::new())),
         },
-        ("join", [Item::Text(name), Item::Text(between), Item::Many(list)]) => {
-            joined(name, between, list).map(Item::Text)
+        (
+            "join",
+            [
+                TemplateValue::Text(name),
+                TemplateValue::Text(separator),
+                TemplateValue::Addresses(list),
+            ],
+        ) => join_attribute(name, separator, list).map(TemplateValue::Text),
+        (_, arguments) => {
+            call_go_builtin(name, arguments).unwrap_or_else(|| Err(usage_error(name, arguments)))
         }
-        (_, arguments) => general(name, arguments).unwrap_or_else(|| Err(misused(name, arguments))),
     }
 }
 
 /// The functions that begin with the machine's interfaces.
-fn source(
+fn call_interface_function(
     name: &str,
-    arguments: &[Item],
-    interfaces: &Interfaces,
+    arguments: &[TemplateValue],
+    interfaces: &NetworkInterfaces,
     budget: &mut TemplateBudget,
-) -> Option<Result<Item, String>> {
+) -> Option<Result<TemplateValue, String>> {
     let all = &interfaces.addresses;
-    let mut sorted = |by: &str, list: Vec<InterfaceAddress>| sort(by, &list, interfaces, budget);
+    let mut sorted =
+        |by: &str, list: Vec<InterfaceAddress>| sort_addresses(by, &list, interfaces, budget);
     // Those that could be a node's address, best first.
     let mut usable = |wants_private: bool| {
         let is_up = |address: &&InterfaceAddress| address.is_up() && is_forwardable(address);
@@ -138,19 +169,21 @@ fn source(
         list.retain(|address| is_private(address) == wants_private);
         Ok(list)
     };
-    let addresses = |list: Vec<InterfaceAddress>| joined("address", " ", &list).map(Item::Text);
+    let addresses = |list: Vec<InterfaceAddress>| {
+        join_attribute("address", " ", &list).map(TemplateValue::Text)
+    };
     let first = |list: Vec<InterfaceAddress>| addresses(list.into_iter().take(1).collect());
     Some(match (name, arguments) {
-        ("GetAllInterfaces", []) => Ok(Item::Many(all.clone())),
-        ("GetDefaultInterfaces", []) => match &interfaces.default {
+        ("GetAllInterfaces", []) => Ok(TemplateValue::Addresses(all.clone())),
+        ("GetDefaultInterfaces", []) => match &interfaces.default_interface {
             Some(name) => {
                 let list = all.iter().filter(|address| address.name == *name);
-                Ok(Item::Many(list.cloned().collect()))
+                Ok(TemplateValue::Addresses(list.cloned().collect()))
             }
             None => Err("this machine has no default route through a gateway".to_owned()),
         },
-        ("GetPrivateInterfaces", []) => usable(true).map(Item::Many),
-        ("GetPublicInterfaces", []) => usable(false).map(Item::Many),
+        ("GetPrivateInterfaces", []) => usable(true).map(TemplateValue::Addresses),
+        ("GetPublicInterfaces", []) => usable(false).map(TemplateValue::Addresses),
         ("GetPrivateIP", []) => usable(true).and_then(first),
         ("GetPublicIP", []) => usable(false).and_then(first),
         ("GetPrivateIPs", []) => sorted("type,size", all.clone()).and_then(|mut list| {
@@ -161,69 +194,75 @@ fn source(
             list.retain(|address| !is_private(address));
             addresses(list)
         }),
-        ("GetInterfaceIP", [Item::Text(name)]) => choose("name", name, all).and_then(|chosen| {
-            let list = chosen.included.into_iter().filter(is_forwardable).collect();
-            first(sorted("type,size", list)?)
-        }),
-        ("GetInterfaceIPs", [Item::Text(name)]) => choose("name", name, all)
-            .and_then(|chosen| addresses(sorted("type,size", chosen.included)?)),
+        ("GetInterfaceIP", [TemplateValue::Text(name)]) => filter_addresses("name", name, all)
+            .and_then(|filtered| {
+                let list = filtered.included.into_iter().filter(is_forwardable).collect();
+                first(sorted("type,size", list)?)
+            }),
+        ("GetInterfaceIPs", [TemplateValue::Text(name)]) => filter_addresses("name", name, all)
+            .and_then(|filtered| addresses(sorted("type,size", filtered.included)?)),
         _ => return None,
     })
 }
 
 /// Go's own functions, as far as they make sense here.
-fn general(name: &str, arguments: &[Item]) -> Option<Result<Item, String>> {
+fn call_go_builtin(
+    name: &str,
+    arguments: &[TemplateValue],
+) -> Option<Result<TemplateValue, String>> {
     Some(match (name, arguments) {
         ("and", [.., last]) => {
-            let empty = arguments.iter().find(|item| !item.is_something());
-            Ok(empty.unwrap_or(last).clone())
+            let falsy = arguments.iter().find(|item| !item.is_truthy());
+            Ok(falsy.unwrap_or(last).clone())
         }
         ("or", [.., last]) => {
-            let something = arguments.iter().find(|item| item.is_something());
-            Ok(something.unwrap_or(last).clone())
+            let truthy = arguments.iter().find(|item| item.is_truthy());
+            Ok(truthy.unwrap_or(last).clone())
         }
-        ("not", [item]) => Ok(Item::Flag(!item.is_something())),
+        ("not", [item]) => Ok(TemplateValue::Bool(!item.is_truthy())),
         ("eq", [first, others @ ..]) if !others.is_empty() => {
-            Ok(Item::Flag(others.contains(first)))
+            Ok(TemplateValue::Bool(others.contains(first)))
         }
-        ("ne", [first, second]) => Ok(Item::Flag(first != second)),
-        ("len", [Item::Many(list)]) => Ok(count(list.len())),
-        ("len", [Item::Text(text)]) => Ok(count(text.len())),
-        ("index", [Item::Many(list), Item::Number(index)]) => {
+        ("ne", [first, second]) => Ok(TemplateValue::Bool(first != second)),
+        ("len", [TemplateValue::Addresses(list)]) => Ok(length_to_value(list.len())),
+        ("len", [TemplateValue::Text(text)]) => Ok(length_to_value(text.len())),
+        ("index", [TemplateValue::Addresses(list), TemplateValue::Number(index)]) => {
             let address = usize::try_from(*index).ok().and_then(|index| list.get(index));
-            let found = address.cloned().map(Item::One);
+            let found = address.cloned().map(TemplateValue::Address);
             found.ok_or_else(|| format!("`index {index}`: there are only {}", list.len()))
         }
-        ("print", items) => printed(items, "").map(Item::Text),
-        ("println", items) => printed(items, " ").map(|text| Item::Text(text + "\n")),
-        ("printf", [Item::Text(format), items @ ..]) => formatted(format, items).map(Item::Text),
+        ("print", items) => print_values(items, "").map(TemplateValue::Text),
+        ("println", items) => print_values(items, " ").map(|text| TemplateValue::Text(text + "\n")),
+        ("printf", [TemplateValue::Text(format), items @ ..]) => {
+            printf(format, items).map(TemplateValue::Text)
+        }
         _ => return None,
     })
 }
 
-fn count(length: usize) -> Item {
-    Item::Number(i64::try_from(length).unwrap_or(i64::MAX))
+fn length_to_value(length: usize) -> TemplateValue {
+    TemplateValue::Number(i64::try_from(length).unwrap_or(i64::MAX))
 }
 
-fn printed(items: &[Item], between: &str) -> Result<String, String> {
-    Ok(items.iter().map(Item::print).collect::<Result<Vec<_>, _>>()?.join(between))
+fn print_values(items: &[TemplateValue], separator: &str) -> Result<String, String> {
+    Ok(items.iter().map(TemplateValue::to_text).collect::<Result<Vec<_>, _>>()?.join(separator))
 }
 
 /// `printf`, with the verbs that texts and whole numbers need.
-fn formatted(format: &str, items: &[Item]) -> Result<String, String> {
+fn printf(format: &str, items: &[TemplateValue]) -> Result<String, String> {
     let mut text = String::new();
     let mut items = items.iter();
-    let mut letters = format.chars();
-    while let Some(letter) = letters.next() {
-        if letter != '%' {
-            text.push(letter);
+    let mut chars = format.chars();
+    while let Some(ch) = chars.next() {
+        if ch != '%' {
+            text.push(ch);
             continue;
         }
-        match letters.next() {
+        match chars.next() {
             Some('%') => text.push('%'),
             Some('s' | 'v' | 'd') => {
                 let item = items.next().ok_or("`printf` has too few values")?;
-                text.push_str(&item.print()?);
+                text.push_str(&item.to_text()?);
             }
             _ => return Err("`printf` knows only `%s`, `%v`, `%d` and `%%`".to_owned()),
         }
@@ -232,7 +271,7 @@ fn formatted(format: &str, items: &[Item]) -> Result<String, String> {
 }
 
 /// Leaves out what is like the one before it.
-fn unique(by: &str, list: &[InterfaceAddress]) -> Result<Vec<InterfaceAddress>, String> {
+fn dedup_addresses(by: &str, list: &[InterfaceAddress]) -> Result<Vec<InterfaceAddress>, String> {
     let is_same = |one: &mut InterfaceAddress, other: &mut InterfaceAddress| match by {
         "name" => one.name == other.name,
         _ => one.net == other.net,
@@ -247,7 +286,7 @@ fn unique(by: &str, list: &[InterfaceAddress]) -> Result<Vec<InterfaceAddress>, 
 }
 
 /// The list without its beginning, or only its end for a negative number.
-fn offset(count: i64, list: &[InterfaceAddress]) -> Result<Vec<InterfaceAddress>, String> {
+fn skip_addresses(count: i64, list: &[InterfaceAddress]) -> Result<Vec<InterfaceAddress>, String> {
     let distance = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
     let start = if count < 0 { list.len().checked_sub(distance) } else { Some(distance) };
     let rest = start.and_then(|start| list.get(start..));
@@ -255,11 +294,11 @@ fn offset(count: i64, list: &[InterfaceAddress]) -> Result<Vec<InterfaceAddress>
         .ok_or_else(|| format!("`offset {count}`: there are only {}", list.len()))
 }
 
-fn misused(name: &str, arguments: &[Item]) -> String {
+fn usage_error(name: &str, arguments: &[TemplateValue]) -> String {
     let given = match arguments {
         [] => "nothing".to_owned(),
-        items => items.iter().map(Item::kind).collect::<Vec<_>>().join(", "),
+        items => items.iter().map(TemplateValue::describe).collect::<Vec<_>>().join(", "),
     };
-    let usage = find(name).unwrap_or_default();
+    let usage = lookup_usage(name).unwrap_or_default();
     format!("`{name}` was given {given}; write `{usage}`")
 }

@@ -13,25 +13,25 @@ use nix::sys::socket::SockaddrStorage;
 
 /// The interfaces of a machine that have addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Interfaces {
+pub(crate) struct NetworkInterfaces {
     /// By interface, those of one with IPv4 first.
     pub(super) addresses: Vec<InterfaceAddress>,
     /// The interface behind which the default gateway is.
-    pub(super) default: Option<Arc<str>>,
+    pub(super) default_interface: Option<Arc<str>>,
 }
 
 /// One address of an interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct InterfaceAddress {
     pub(super) name: Arc<str>,
-    /// Those of [`FLAGS`] that it has.
+    /// Those of [`FLAG_NAMES`] that it has.
     pub(super) flags: InterfaceFlags,
     /// The address with the length of its network's prefix.
     pub(super) net: IpNet,
 }
 
 /// The flags that Go knows, in its words and order.
-pub(super) const FLAGS: [(&str, InterfaceFlags); 5] = [
+pub(super) const FLAG_NAMES: [(&str, InterfaceFlags); 5] = [
     ("up", InterfaceFlags::IFF_UP),
     ("broadcast", InterfaceFlags::IFF_BROADCAST),
     ("loopback", InterfaceFlags::IFF_LOOPBACK),
@@ -39,9 +39,9 @@ pub(super) const FLAGS: [(&str, InterfaceFlags); 5] = [
     ("multicast", InterfaceFlags::IFF_MULTICAST),
 ];
 
-impl Interfaces {
+impl NetworkInterfaces {
     /// Asks the kernel. Without an answer there are no interfaces.
-    pub(crate) fn read() -> Self {
+    pub(crate) fn from_system() -> Self {
         let Ok(entries) = getifaddrs() else { return Self::default() };
         // The kernel lists the interfaces first, then the addresses of all of them, IPv4 before IPv6.
         let mut names: Vec<Arc<str>> = Vec::new();
@@ -49,12 +49,13 @@ impl Interfaces {
         for entry in entries {
             // An address can have a label of its own, `eth0:1`.
             let name = entry.interface_name.split(':').next().unwrap_or_default();
-            let index = names.iter().position(|known| **known == *name).unwrap_or_else(|| {
-                names.push(Arc::from(name));
-                names.len() - 1
-            });
+            let index =
+                names.iter().position(|existing| **existing == *name).unwrap_or_else(|| {
+                    names.push(Arc::from(name));
+                    names.len() - 1
+                });
             let Some(name) = names.get(index) else { continue };
-            if let Some(net) = network(&entry) {
+            if let Some(net) = interface_network(&entry) {
                 let name = Arc::clone(name);
                 addresses.push((index, InterfaceAddress { name, flags: entry.flags, net }));
             }
@@ -64,29 +65,32 @@ impl Interfaces {
             addresses.into_iter().map(|(_, address)| address).take(INTERFACE_ADDRESSES_MAX);
         // Absent where there is no Linux, or a unit hides it: no interface is the default one then.
         let routes = fs::read_to_string("/proc/net/route").unwrap_or_default();
-        Self { addresses: addresses.collect(), default: default_interface(&routes).map(Arc::from) }
+        Self {
+            addresses: addresses.collect(),
+            default_interface: parse_default_interface(&routes).map(Arc::from),
+        }
     }
 
     /// The addresses of interfaces that are up, as templates would find them.
-    pub(crate) fn ips_up(&self) -> impl Iterator<Item = IpAddr> {
+    pub(crate) fn active_ips(&self) -> impl Iterator<Item = IpAddr> {
         self.addresses.iter().filter(|address| address.is_up()).map(|address| address.net.addr())
     }
 }
 
 /// For people: `lo 127.0.0.1/8 ::1/128, eth0 10.0.0.5/24`.
-impl fmt::Display for Interfaces {
+impl fmt::Display for NetworkInterfaces {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut before: Option<&str> = None;
+        let mut previous: Option<&str> = None;
         for address in self.addresses.iter().take(INTERFACE_ADDRESSES_LISTED_MAX) {
-            if before != Some(&address.name) {
-                let comma = if before.is_some() { ", " } else { "" };
+            if previous != Some(&address.name) {
+                let comma = if previous.is_some() { ", " } else { "" };
                 write!(out, "{comma}{}", address.name)?;
             }
             write!(out, " {}", address.net)?;
-            before = Some(&address.name);
+            previous = Some(&address.name);
         }
         match self.addresses.len().saturating_sub(INTERFACE_ADDRESSES_LISTED_MAX) {
-            0 if before.is_none() => out.write_str("no interface with an address"),
+            0 if previous.is_none() => out.write_str("no interface with an address"),
             0 => Ok(()),
             more => write!(out, " and {more} more"),
         }
@@ -99,7 +103,7 @@ impl InterfaceAddress {
     }
 
     /// As go-sockaddr writes it: without the length of a prefix that holds only the address.
-    pub(super) fn text(&self) -> String {
+    pub(super) fn to_sockaddr_string(&self) -> String {
         let net = self.net;
         if net.prefix_len() == net.max_prefix_len() {
             return net.addr().to_string();
@@ -108,9 +112,9 @@ impl InterfaceAddress {
     }
 
     /// `up|loopback`, or `0`.
-    pub(super) fn flags_text(&self) -> String {
+    pub(super) fn format_flags(&self) -> String {
         let mut text = String::new();
-        for (name, _) in FLAGS.iter().filter(|(_, flag)| self.flags.contains(*flag)) {
+        for (name, _) in FLAG_NAMES.iter().filter(|(_, flag)| self.flags.contains(*flag)) {
             let bar = if text.is_empty() { "" } else { "|" };
             let _ = write!(text, "{bar}{name}");
         }
@@ -118,9 +122,9 @@ impl InterfaceAddress {
     }
 }
 
-fn network(entry: &Entry) -> Option<IpNet> {
-    let address = ip(entry.address.as_ref()?)?;
-    let length = match entry.netmask.as_ref().and_then(ip) {
+fn interface_network(entry: &Entry) -> Option<IpNet> {
+    let address = sockaddr_to_ip(entry.address.as_ref()?)?;
+    let length = match entry.netmask.as_ref().and_then(sockaddr_to_ip) {
         Some(IpAddr::V4(mask)) => u32::from(mask).count_ones(),
         Some(IpAddr::V6(mask)) => u128::from(mask).count_ones(),
         None => u32::from(IpNet::from(address).max_prefix_len()),
@@ -128,21 +132,22 @@ fn network(entry: &Entry) -> Option<IpNet> {
     IpNet::new(address, u8::try_from(length).ok()?).ok()
 }
 
-fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
+fn sockaddr_to_ip(address: &SockaddrStorage) -> Option<IpAddr> {
     let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
     v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
 }
 
 /// The interface of the first default route that leads through a gateway, as `ip route` lists them.
-pub(super) fn default_interface(routes: &str) -> Option<&str> {
+pub(super) fn parse_default_interface(routes: &str) -> Option<&str> {
     routes.lines().skip(1).find_map(|line| {
         let mut fields = line.split_whitespace();
         let (name, destination, gateway) = (fields.next()?, fields.next()?, fields.next()?);
         let mask = fields.nth(4)?;
-        let is_default = destination == NONE && mask == NONE && gateway != NONE;
+        let is_default =
+            destination == ZERO_ADDRESS && mask == ZERO_ADDRESS && gateway != ZERO_ADDRESS;
         is_default.then_some(name)
     })
 }
 
 /// An address of zeros, as the kernel's table of routes writes it.
-const NONE: &str = "00000000";
+const ZERO_ADDRESS: &str = "00000000";

@@ -2,18 +2,18 @@
 
 /// A part of the text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Piece {
+pub(super) enum TemplateChunk {
     /// What stands between actions, already trimmed where an action asks for it.
     Text(String),
     /// What stands between `{{` and `}}`.
-    Action(Vec<Token>),
+    Action(Vec<TemplateToken>),
 }
 
 /// A word of an action.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Token {
+pub(super) enum TemplateToken {
     /// A function or a keyword.
-    Word(String),
+    Identifier(String),
     /// `$` or `$name`, with the dollar.
     Variable(String),
     /// `.`
@@ -27,12 +27,12 @@ pub(super) enum Token {
     Text(String),
     Number(i64),
     /// One of `|`, `(`, `)`, `,`, `=`, and `:` for `:=`.
-    Sign(char),
+    Punct(char),
 }
 
 /// Cuts a text into its pieces.
-pub(super) fn pieces(text: &str) -> Result<Vec<Piece>, String> {
-    let mut pieces = Vec::new();
+pub(super) fn tokenize(text: &str) -> Result<Vec<TemplateChunk>, String> {
+    let mut chunks = Vec::new();
     let mut rest = text;
     let mut is_trimmed = false;
     while !rest.is_empty() {
@@ -40,33 +40,33 @@ pub(super) fn pieces(text: &str) -> Result<Vec<Piece>, String> {
             Some((before, action)) => (before, Some(action)),
             None => (rest, None),
         };
-        let before = if is_trimmed { before.trim_start_matches(SPACES) } else { before };
+        let before = if is_trimmed { before.trim_start_matches(WHITESPACE) } else { before };
         let trims = action.and_then(|action| action.strip_prefix('-'));
-        let trims = trims.filter(|inner| inner.starts_with(SPACES));
-        let before = if trims.is_some() { before.trim_end_matches(SPACES) } else { before };
+        let trims = trims.filter(|inner| inner.starts_with(WHITESPACE));
+        let before = if trims.is_some() { before.trim_end_matches(WHITESPACE) } else { before };
         if !before.is_empty() {
-            pieces.push(Piece::Text(before.to_owned()));
+            chunks.push(TemplateChunk::Text(before.to_owned()));
         }
         let Some(action) = action else { break };
-        let mut scanner = Scanner { rest: trims.unwrap_or(action), is_spaced: true };
-        let tokens = scanner.action()?;
+        let mut lexer = TemplateLexer { rest: trims.unwrap_or(action), follows_space: true };
+        let tokens = lexer.scan_action()?;
         if let Some(tokens) = tokens {
-            pieces.push(Piece::Action(tokens));
+            chunks.push(TemplateChunk::Action(tokens));
         }
-        (rest, is_trimmed) = scanner.end()?;
+        (rest, is_trimmed) = lexer.after_action()?;
     }
-    Ok(pieces)
+    Ok(chunks)
 }
 
-struct Scanner<'a> {
+struct TemplateLexer<'a> {
     rest: &'a str,
     /// Whether a space stands before `rest`.
-    is_spaced: bool,
+    follows_space: bool,
 }
 
-impl<'a> Scanner<'a> {
+impl<'a> TemplateLexer<'a> {
     /// The tokens up to the end of the action; `None` for a comment.
-    fn action(&mut self) -> Result<Option<Vec<Token>>, String> {
+    fn scan_action(&mut self) -> Result<Option<Vec<TemplateToken>>, String> {
         self.skip_spaces();
         if let Some(comment) = self.rest.strip_prefix("/*") {
             let (_, rest) = comment.split_once("*/").ok_or("a comment does not end with `*/`")?;
@@ -76,7 +76,7 @@ impl<'a> Scanner<'a> {
         }
         let mut tokens = Vec::new();
         while !self.is_at_end() {
-            let token = self.token()?;
+            let token = self.scan_token()?;
             tokens.push(token);
             self.skip_spaces();
         }
@@ -84,87 +84,87 @@ impl<'a> Scanner<'a> {
     }
 
     /// What follows the action, and whether its beginning is trimmed.
-    fn end(&self) -> Result<(&'a str, bool), String> {
+    fn after_action(&self) -> Result<(&'a str, bool), String> {
         let trims = self.rest.strip_prefix("-}}");
         let plain = self.rest.strip_prefix("}}").map(|rest| (rest, false));
-        trims.map(|rest| (rest, true)).or(plain).ok_or_else(unclosed)
+        trims.map(|rest| (rest, true)).or(plain).ok_or_else(unclosed_action_error)
     }
 
     fn is_at_end(&self) -> bool {
-        self.rest.starts_with("}}") || (self.is_spaced && self.rest.starts_with("-}}"))
+        self.rest.starts_with("}}") || (self.follows_space && self.rest.starts_with("-}}"))
     }
 
     fn skip_spaces(&mut self) {
-        let rest = self.rest.trim_start_matches(SPACES);
-        self.is_spaced = rest.len() < self.rest.len();
+        let rest = self.rest.trim_start_matches(WHITESPACE);
+        self.follows_space = rest.len() < self.rest.len();
         self.rest = rest;
     }
 
-    fn token(&mut self) -> Result<Token, String> {
-        let first = self.rest.chars().next().ok_or_else(unclosed)?;
+    fn scan_token(&mut self) -> Result<TemplateToken, String> {
+        let first = self.rest.chars().next().ok_or_else(unclosed_action_error)?;
         match first {
-            '"' => self.quoted(),
+            '"' => self.scan_string(),
             '`' => {
                 let inner = self.rest.get(1..).unwrap_or_default();
                 let (text, rest) =
                     inner.split_once('`').ok_or("a text does not end with `` ` ``")?;
                 self.rest = rest;
-                Ok(Token::Text(text.to_owned()))
+                Ok(TemplateToken::Text(text.to_owned()))
             }
             '|' | '(' | ')' | ',' | '=' => {
-                self.take(1);
-                Ok(Token::Sign(first))
+                self.consume(1);
+                Ok(TemplateToken::Punct(first))
             }
             ':' if self.rest.starts_with(":=") => {
-                self.take(2);
-                Ok(Token::Sign(':'))
+                self.consume(2);
+                Ok(TemplateToken::Punct(':'))
             }
             '$' => {
-                let name = self.name(1);
-                Ok(Token::Variable(name))
+                let name = self.scan_name(1);
+                Ok(TemplateToken::Variable(name))
             }
             '.' => {
-                let is_joined = !self.is_spaced;
-                let name = self.name(1);
+                let is_joined = !self.follows_space;
+                let name = self.scan_name(1);
                 let name = name.trim_start_matches('.');
                 Ok(match name {
-                    "" => Token::Dot,
-                    name => Token::Field { name: name.to_owned(), is_joined },
+                    "" => TemplateToken::Dot,
+                    name => TemplateToken::Field { name: name.to_owned(), is_joined },
                 })
             }
-            '0'..='9' | '+' | '-' => self.number(),
-            first if is_letter(first) => Ok(Token::Word(self.name(0))),
-            '}' => Err(unclosed()),
+            '0'..='9' | '+' | '-' => self.scan_number(),
+            first if is_identifier_char(first) => Ok(TemplateToken::Identifier(self.scan_name(0))),
+            '}' => Err(unclosed_action_error()),
             '\'' => Err("a text stands between `\"`, not `'`".to_owned()),
             first => Err(format!("`{}` has no meaning in a template", first.escape_default())),
         }
     }
 
     /// A name, with `before` characters that are no letters.
-    fn name(&mut self, before: usize) -> String {
+    fn scan_name(&mut self, before: usize) -> String {
         let tail = self.rest.get(before..).unwrap_or_default();
-        let length = tail.find(|letter| !is_letter(letter)).unwrap_or(tail.len());
-        self.take(before + length).to_owned()
+        let length = tail.find(|ch| !is_identifier_char(ch)).unwrap_or(tail.len());
+        self.consume(before + length).to_owned()
     }
 
-    fn number(&mut self) -> Result<Token, String> {
+    fn scan_number(&mut self) -> Result<TemplateToken, String> {
         let tail = self.rest.get(1..).unwrap_or_default();
-        let is_digit = |letter: char| is_letter(letter) || letter == '.';
-        let length = tail.find(|letter| !is_digit(letter)).unwrap_or(tail.len());
-        let text = self.take(1 + length);
-        text.parse().map(Token::Number).map_err(|_| format!("`{text}` is no whole number"))
+        let is_digit = |ch: char| is_identifier_char(ch) || ch == '.';
+        let length = tail.find(|ch| !is_digit(ch)).unwrap_or(tail.len());
+        let text = self.consume(1 + length);
+        text.parse().map(TemplateToken::Number).map_err(|_| format!("`{text}` is no whole number"))
     }
 
-    fn quoted(&mut self) -> Result<Token, String> {
+    fn scan_string(&mut self) -> Result<TemplateToken, String> {
         let mut text = String::new();
-        let mut letters = self.rest.char_indices().skip(1);
-        while let Some((at, letter)) = letters.next() {
-            match letter {
+        let mut chars = self.rest.char_indices().skip(1);
+        while let Some((at, ch)) = chars.next() {
+            match ch {
                 '"' => {
-                    self.take(at + 1);
-                    return Ok(Token::Text(text));
+                    self.consume(at + 1);
+                    return Ok(TemplateToken::Text(text));
                 }
-                '\\' => text.push(match letters.next() {
+                '\\' => text.push(match chars.next() {
                     Some((_, 'n')) => '\n',
                     Some((_, 't')) => '\t',
                     Some((_, 'r')) => '\r',
@@ -172,7 +172,7 @@ impl<'a> Scanner<'a> {
                     Some((_, digits @ ('x' | 'u'))) => {
                         let length = if digits == 'x' { 2 } else { 4 };
                         let digits: String =
-                            letters.by_ref().take(length).map(|(_, digit)| digit).collect();
+                            chars.by_ref().take(length).map(|(_, digit)| digit).collect();
                         let code = u32::from_str_radix(&digits, 16).ok().and_then(char::from_u32);
                         code.filter(|_| digits.len() == length)
                             .ok_or_else(|| format!("`{digits}` stands for no character"))?
@@ -185,26 +185,26 @@ impl<'a> Scanner<'a> {
                     }
                     None => break,
                 }),
-                letter => text.push(letter),
+                ch => text.push(ch),
             }
         }
         Err("a text does not end with `\"`".to_owned())
     }
 
-    fn take(&mut self, length: usize) -> &'a str {
-        let (taken, rest) = self.rest.split_at_checked(length).unwrap_or((self.rest, ""));
+    fn consume(&mut self, length: usize) -> &'a str {
+        let (consumed, rest) = self.rest.split_at_checked(length).unwrap_or((self.rest, ""));
         self.rest = rest;
-        taken
+        consumed
     }
 }
 
-fn is_letter(letter: char) -> bool {
-    letter.is_alphanumeric() || letter == '_'
+fn is_identifier_char(ch: char) -> bool {
+    ch.is_alphanumeric() || ch == '_'
 }
 
-fn unclosed() -> String {
+fn unclosed_action_error() -> String {
     "`{{` is not followed by `}}`".to_owned()
 }
 
 /// What Go trims and skips.
-const SPACES: [char; 4] = [' ', '\t', '\r', '\n'];
+const WHITESPACE: [char; 4] = [' ', '\t', '\r', '\n'];

@@ -7,48 +7,52 @@ use ipnet::IpNet;
 use crate::template::interfaces::InterfaceAddress;
 
 /// Does a sum with an address.
-pub(super) fn calculate(
-    what: &str,
+pub(super) fn apply_math(
+    operation: &str,
     value: &str,
     address: &InterfaceAddress,
 ) -> Result<InterfaceAddress, String> {
     let net = address.net;
-    let (ip, length) = match what.to_lowercase().as_str() {
-        "address" => (moved(net.addr(), signed(value, net)?), net.prefix_len()),
-        "network" => (counted(net, signed(value, net)?), net.prefix_len()),
+    let (ip, length) = match operation.to_lowercase().as_str() {
+        "address" => {
+            (offset_address(net.addr(), parse_signed_offset(value, net)?), net.prefix_len())
+        }
+        "network" => (nth_address(net, parse_signed_offset(value, net)?), net.prefix_len()),
         "mask" => {
             let bits: Option<u8> = value.parse().ok();
             let wider = bits.and_then(|bits| IpNet::new(net.addr(), bits).ok());
             let wider = wider.ok_or_else(|| {
-                format!("`{}` can have no mask of `{value}` bits", address.text())
+                format!("`{}` can have no mask of `{value}` bits", address.to_sockaddr_string())
             })?;
             (wider.network(), wider.prefix_len().min(net.prefix_len()))
         }
         _ => {
-            return Err(format!("`math` knows no {what:?}; known are address, mask and network"));
+            return Err(format!(
+                "`math` knows no {operation:?}; known are address, mask and network"
+            ));
         }
     };
-    let net = IpNet::new(ip, length).map_err(|fault| fault.to_string())?;
+    let net = IpNet::new(ip, length).map_err(|error| error.to_string())?;
     Ok(InterfaceAddress { net, ..address.clone() })
 }
 
 /// An address that many further on, around the end if need be.
-fn moved(ip: IpAddr, distance: i64) -> IpAddr {
+fn offset_address(ip: IpAddr, offset: i64) -> IpAddr {
     match ip {
         IpAddr::V4(v4) => {
             // The sum modulo 2^32 is that of the lower halves.
             #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "modulo")]
-            let distance = distance as u32;
-            IpAddr::V4(Ipv4Addr::from_bits(v4.to_bits().wrapping_add(distance)))
+            let offset = offset as u32;
+            IpAddr::V4(Ipv4Addr::from_bits(v4.to_bits().wrapping_add(offset)))
         }
         IpAddr::V6(v6) => {
-            IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits().wrapping_add_signed(distance.into())))
+            IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits().wrapping_add_signed(offset.into())))
         }
     }
 }
 
 /// The address of that number in a network; negative numbers count from its end, and too large ones go around.
-fn counted(net: IpNet, number: i64) -> IpAddr {
+fn nth_address(net: IpNet, number: i64) -> IpAddr {
     let hosts = match net.hostmask() {
         IpAddr::V4(mask) => u128::from(mask.to_bits()),
         IpAddr::V6(mask) => mask.to_bits(),
@@ -64,13 +68,13 @@ fn counted(net: IpNet, number: i64) -> IpAddr {
 }
 
 /// A number with its sign, that is no larger than all addresses of the family.
-fn signed(value: &str, net: IpNet) -> Result<i64, String> {
+fn parse_signed_offset(value: &str, net: IpNet) -> Result<i64, String> {
     let has_sign = value.starts_with(['+', '-']);
-    let fits = |number: &i64| match net {
+    let is_in_range = |number: &i64| match net {
         IpNet::V4(_) => (-(1 << 32)..1 << 32).contains(number),
         IpNet::V6(_) => true,
     };
-    let number = value.parse().ok().filter(fits).filter(|_| has_sign);
+    let number = value.parse().ok().filter(is_in_range).filter(|_| has_sign);
     number.ok_or_else(|| {
         format!("`math` takes a whole number with its sign, as \"+1\", not {value:?}")
     })

@@ -4,7 +4,7 @@
 //!   text ─ lexer ─► pieces ─ parser ─► nodes ─ run × functions × Interfaces ─► text
 //! ```
 //! Invariants
-//! - Pure, but for [`Interfaces::read`]: the interfaces come in as data, so that tests are tables.
+//! - Pure, but for [`NetworkInterfaces::read`]: the interfaces come in as data, so that tests are tables.
 //! - What a template gives is what Consul 1.8.7 makes of it on the same machine, its peculiarities included:
 //!   `include "flags" "forwardable|up"` means one of both, `exclude "type" "ipv4|ipv6"` excludes nothing.
 //!   Only for more than a dozen interface addresses that a `sort` finds equal is their order our own.
@@ -24,15 +24,15 @@ mod lexer;
 
 mod parser;
 
-mod run;
+mod eval;
 
 mod functions;
 
-mod choose;
+mod filter;
 
 mod reserved;
 
-mod order;
+mod sort;
 
 mod attribute;
 
@@ -40,7 +40,7 @@ mod math;
 
 use lictor_base::model::limits::TEMPLATE_BYTES_MAX;
 
-pub(crate) use self::interfaces::Interfaces;
+pub(crate) use self::interfaces::NetworkInterfaces;
 
 /// Whether a text holds a template.
 pub(crate) fn is_template(text: &str) -> bool {
@@ -51,15 +51,18 @@ pub(crate) fn is_template(text: &str) -> bool {
 ///
 /// # Errors
 /// What is wrong with a template, as half a sentence.
-pub(crate) fn fill(text: &str, interfaces: &Interfaces) -> Result<String, String> {
+pub(crate) fn render_template(
+    text: &str,
+    interfaces: &NetworkInterfaces,
+) -> Result<String, String> {
     if TEMPLATE_BYTES_MAX < text.len() {
         return Err(format!(
             "a template has at most {TEMPLATE_BYTES_MAX} bytes, this one {}",
             text.len()
         ));
     }
-    let nodes = parser::parse(lexer::pieces(text)?)?;
-    run::run(&nodes, interfaces)
+    let nodes = parser::parse_template(lexer::tokenize(text)?)?;
+    eval::evaluate(&nodes, interfaces)
 }
 
 #[cfg(test)]

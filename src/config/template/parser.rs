@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use lictor_base::model::limits::TEMPLATE_DEPTH_MAX;
 
 use crate::template::functions;
-use crate::template::lexer::{Piece, Token};
+use crate::template::lexer::{TemplateChunk, TemplateToken};
 
 /// A part of a template.
 #[derive(Clone, Debug)]
@@ -13,19 +13,19 @@ pub(super) enum TemplateNode {
     /// Text as it is.
     Text(String),
     /// `{{ pipeline }}`
-    Print(Pipeline),
+    Print(TemplatePipeline),
     /// `{{ if … }}`, `{{ with … }}` or `{{ range … }}`, up to its `{{ end }}`.
     Block {
-        kind: BlockKind,
-        pipeline: Pipeline,
+        kind: TemplateBlockKind,
+        pipeline: TemplatePipeline,
         body: Vec<TemplateNode>,
-        otherwise: Vec<TemplateNode>,
+        else_body: Vec<TemplateNode>,
     },
 }
 
 /// What a block does with its pipeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum BlockKind {
+pub(super) enum TemplateBlockKind {
     /// Its body stands where the value is not empty.
     If,
     /// The same, with the value as `.`.
@@ -36,18 +36,18 @@ pub(super) enum BlockKind {
 
 /// Commands, each of which gets the result of the one before it as its last argument.
 #[derive(Clone, Debug)]
-pub(super) struct Pipeline {
+pub(super) struct TemplatePipeline {
     /// What the result is called from now on.
     pub(super) variables: Vec<String>,
     /// Whether those names are new, `:=`, or known, `=`.
-    pub(super) is_new: bool,
+    pub(super) is_declaration: bool,
     /// Never empty; nor is one of them.
-    pub(super) commands: Vec<Vec<Operand>>,
+    pub(super) commands: Vec<Vec<TemplateOperand>>,
 }
 
 /// A word of a command.
 #[derive(Clone, Debug)]
-pub(super) enum Operand {
+pub(super) enum TemplateOperand {
     /// `.`
     Dot,
     /// `$name`
@@ -55,131 +55,138 @@ pub(super) enum Operand {
     Text(String),
     Number(i64),
     /// `true` or `false`.
-    Flag(bool),
+    Bool(bool),
     Function(String),
     /// `(…)`
-    Inner(Pipeline),
+    Parenthesized(TemplatePipeline),
     /// `….Name`
-    Field(Box<Operand>, String),
+    Field(Box<TemplateOperand>, String),
 }
 
 /// Builds the tree of a template.
-pub(super) fn parse(pieces: Vec<Piece>) -> Result<Vec<TemplateNode>, String> {
-    let mut parser = TemplateParser { pieces: pieces.into(), depth: 0 };
-    let (nodes, end) = parser.nodes()?;
+pub(super) fn parse_template(chunks: Vec<TemplateChunk>) -> Result<Vec<TemplateNode>, String> {
+    let mut parser = TemplateParser { chunks: chunks.into(), depth: 0 };
+    let (nodes, end) = parser.parse_nodes()?;
     match end {
         None => Ok(nodes),
-        Some(tokens) => Err(format!("`{{{{ {} }}}}` ends nothing", keyword(&tokens))),
+        Some(tokens) => Err(format!("`{{{{ {} }}}}` ends nothing", leading_keyword(&tokens))),
     }
 }
 
 struct TemplateParser {
-    pieces: VecDeque<Piece>,
+    chunks: VecDeque<TemplateChunk>,
     depth: usize,
 }
 
 impl TemplateParser {
     /// Nodes up to `end` or `else`, which is returned, or up to the end of the text.
-    fn nodes(&mut self) -> Result<(Vec<TemplateNode>, Option<Vec<Token>>), String> {
+    fn parse_nodes(&mut self) -> Result<(Vec<TemplateNode>, Option<Vec<TemplateToken>>), String> {
         let mut nodes = Vec::new();
-        while let Some(piece) = self.pieces.pop_front() {
-            let tokens = match piece {
-                Piece::Text(text) => {
+        while let Some(chunk) = self.chunks.pop_front() {
+            let tokens = match chunk {
+                TemplateChunk::Text(text) => {
                     nodes.push(TemplateNode::Text(text));
                     continue;
                 }
-                Piece::Action(tokens) => tokens,
+                TemplateChunk::Action(tokens) => tokens,
             };
-            match keyword(&tokens) {
+            match leading_keyword(&tokens) {
                 "end" | "else" => return Ok((nodes, Some(tokens))),
-                "if" => nodes.push(self.block(BlockKind::If, tokens, 1)?),
-                "with" => nodes.push(self.block(BlockKind::With, tokens, 1)?),
-                "range" => nodes.push(self.block(BlockKind::Range, tokens, 1)?),
+                "if" => nodes.push(self.parse_block(TemplateBlockKind::If, tokens, 1)?),
+                "with" => nodes.push(self.parse_block(TemplateBlockKind::With, tokens, 1)?),
+                "range" => nodes.push(self.parse_block(TemplateBlockKind::Range, tokens, 1)?),
                 word @ ("block" | "break" | "continue" | "define" | "template") => {
                     return Err(format!("`{{{{ {word} }}}}` is not supported"));
                 }
-                _ => nodes.push(TemplateNode::Print(self.pipeline(tokens)?)),
+                _ => nodes.push(TemplateNode::Print(self.parse_pipeline(tokens)?)),
             }
         }
         Ok((nodes, None))
     }
 
     /// A block, of whose first action `before` tokens are its keywords.
-    fn block(
+    fn parse_block(
         &mut self,
-        kind: BlockKind,
-        mut tokens: Vec<Token>,
-        before: usize,
+        kind: TemplateBlockKind,
+        mut tokens: Vec<TemplateToken>,
+        keyword_count: usize,
     ) -> Result<TemplateNode, String> {
-        self.deepen()?;
-        tokens.drain(..before);
-        let pipeline = self.pipeline(tokens)?;
-        let (body, end) = self.nodes()?;
+        self.enter_nested()?;
+        tokens.drain(..keyword_count);
+        let pipeline = self.parse_pipeline(tokens)?;
+        let (body, end) = self.parse_nodes()?;
         let end = end.ok_or("a block has no `{{ end }}`")?;
-        let mut otherwise = Vec::new();
-        if keyword(&end) == "else" {
+        let mut else_body = Vec::new();
+        if leading_keyword(&end) == "else" {
             match end.get(1) {
                 // `else if` shares the `end` of the first `if`.
-                Some(Token::Word(word)) if word == "if" => {
-                    otherwise.push(self.block(BlockKind::If, end, 2)?);
+                Some(TemplateToken::Identifier(word)) if word == "if" => {
+                    else_body.push(self.parse_block(TemplateBlockKind::If, end, 2)?);
                 }
-                Some(Token::Word(word)) if word == "with" => {
-                    otherwise.push(self.block(BlockKind::With, end, 2)?);
+                Some(TemplateToken::Identifier(word)) if word == "with" => {
+                    else_body.push(self.parse_block(TemplateBlockKind::With, end, 2)?);
                 }
                 Some(_) => return Err("`{{ else }}` takes only `if` or `with`".to_owned()),
                 None => {
-                    let (nodes, end) = self.nodes()?;
-                    if end.as_deref().map(keyword) != Some("end") {
+                    let (nodes, end) = self.parse_nodes()?;
+                    if end.as_deref().map(leading_keyword) != Some("end") {
                         return Err("a block has no `{{ end }}` after its `{{ else }}`".to_owned());
                     }
-                    otherwise = nodes;
+                    else_body = nodes;
                 }
             }
         }
         self.depth -= 1;
-        Ok(TemplateNode::Block { kind, pipeline, body, otherwise })
+        Ok(TemplateNode::Block { kind, pipeline, body, else_body })
     }
 
-    fn pipeline(&mut self, tokens: Vec<Token>) -> Result<Pipeline, String> {
+    fn parse_pipeline(&mut self, tokens: Vec<TemplateToken>) -> Result<TemplatePipeline, String> {
         let mut tokens = VecDeque::from(tokens);
-        let pipeline = self.commands(&mut tokens)?;
+        let pipeline = self.parse_commands(&mut tokens)?;
         if tokens.is_empty() { Ok(pipeline) } else { Err("`)` closes nothing".to_owned()) }
     }
 
     /// A pipeline up to its `)`, which stays, or to the end of the action.
-    fn commands(&mut self, tokens: &mut VecDeque<Token>) -> Result<Pipeline, String> {
-        let (variables, is_new) = declared(tokens)?;
+    fn parse_commands(
+        &mut self,
+        tokens: &mut VecDeque<TemplateToken>,
+    ) -> Result<TemplatePipeline, String> {
+        let (variables, is_declaration) = parse_assignment(tokens)?;
         let mut commands = Vec::new();
-        let mut command: Vec<Operand> = Vec::new();
+        let mut command: Vec<TemplateOperand> = Vec::new();
         while let Some(token) = tokens.pop_front() {
             match token {
-                Token::Sign('|') => commands.push(finished(std::mem::take(&mut command))?),
-                Token::Sign(')') => {
+                TemplateToken::Punct('|') => {
+                    commands.push(validate_command(std::mem::take(&mut command))?)
+                }
+                TemplateToken::Punct(')') => {
                     tokens.push_front(token);
                     break;
                 }
-                Token::Sign('(') => {
-                    self.deepen()?;
-                    let inner = self.commands(tokens)?;
+                TemplateToken::Punct('(') => {
+                    self.enter_nested()?;
+                    let inner = self.parse_commands(tokens)?;
                     tokens.pop_front().ok_or("`(` is not closed")?;
                     self.depth -= 1;
-                    command.push(Operand::Inner(inner));
+                    command.push(TemplateOperand::Parenthesized(inner));
                 }
-                Token::Field { name, is_joined: true } if !command.is_empty() => {
-                    let object = command.pop().unwrap_or(Operand::Dot);
-                    command.push(Operand::Field(Box::new(object), name));
+                TemplateToken::Field { name, is_joined: true } if !command.is_empty() => {
+                    let object = command.pop().unwrap_or(TemplateOperand::Dot);
+                    command.push(TemplateOperand::Field(Box::new(object), name));
                 }
-                token => command.push(operand(token)?),
+                token => command.push(parse_operand(token)?),
             }
         }
-        commands.push(finished(command)?);
-        if let Some(literal) = commands.iter().skip(1).find_map(|command| not_callable(command)) {
+        commands.push(validate_command(command)?);
+        if let Some(literal) =
+            commands.iter().skip(1).find_map(|command| describe_non_callable(command))
+        {
             return Err(format!("`| {literal}` does nothing: a function has to follow `|`"));
         }
-        Ok(Pipeline { variables, is_new, commands })
+        Ok(TemplatePipeline { variables, is_declaration, commands })
     }
 
-    fn deepen(&mut self) -> Result<(), String> {
+    fn enter_nested(&mut self) -> Result<(), String> {
         self.depth += 1;
         if TEMPLATE_DEPTH_MAX < self.depth {
             return Err(format!("the template is nested deeper than {TEMPLATE_DEPTH_MAX} levels"));
@@ -188,39 +195,45 @@ impl TemplateParser {
     }
 }
 
-fn operand(token: Token) -> Result<Operand, String> {
+fn parse_operand(token: TemplateToken) -> Result<TemplateOperand, String> {
     Ok(match token {
-        Token::Dot => Operand::Dot,
-        Token::Variable(name) => Operand::Variable(name),
-        Token::Text(text) => Operand::Text(text),
-        Token::Number(number) => Operand::Number(number),
-        Token::Field { name, .. } => Operand::Field(Box::new(Operand::Dot), name),
-        Token::Word(word) if word == "true" || word == "false" => Operand::Flag(word == "true"),
-        Token::Word(word) => match functions::find(&word) {
-            Ok(_) => Operand::Function(word),
+        TemplateToken::Dot => TemplateOperand::Dot,
+        TemplateToken::Variable(name) => TemplateOperand::Variable(name),
+        TemplateToken::Text(text) => TemplateOperand::Text(text),
+        TemplateToken::Number(number) => TemplateOperand::Number(number),
+        TemplateToken::Field { name, .. } => {
+            TemplateOperand::Field(Box::new(TemplateOperand::Dot), name)
+        }
+        TemplateToken::Identifier(word) if word == "true" || word == "false" => {
+            TemplateOperand::Bool(word == "true")
+        }
+        TemplateToken::Identifier(word) => match functions::lookup_usage(&word) {
+            Ok(_) => TemplateOperand::Function(word),
             Err(text) => return Err(text),
         },
-        Token::Sign(sign) => return Err(format!("`{sign}` stands where a value has to")),
+        TemplateToken::Punct(sign) => return Err(format!("`{sign}` stands where a value has to")),
     })
 }
 
 /// The names of `$name :=`, `$name =` and `$index, $name :=`.
-fn declared(tokens: &mut VecDeque<Token>) -> Result<(Vec<String>, bool), String> {
-    let sign = tokens.iter().take(4).position(|t| matches!(t, Token::Sign(':' | '=')));
+fn parse_assignment(tokens: &mut VecDeque<TemplateToken>) -> Result<(Vec<String>, bool), String> {
+    let sign = tokens.iter().take(4).position(|t| matches!(t, TemplateToken::Punct(':' | '=')));
     let Some(end) = sign else { return Ok((Vec::new(), true)) };
-    let is_new = tokens.get(end) == Some(&Token::Sign(':'));
-    let names: Vec<Token> = tokens.drain(..=end).take(end).collect();
+    let is_declaration = tokens.get(end) == Some(&TemplateToken::Punct(':'));
+    let names: Vec<TemplateToken> = tokens.drain(..=end).take(end).collect();
     match names.as_slice() {
-        [Token::Variable(name)] => Ok((vec![name.clone()], is_new)),
-        [Token::Variable(index), Token::Sign(','), Token::Variable(name)] => {
-            Ok((vec![index.clone(), name.clone()], is_new))
-        }
+        [TemplateToken::Variable(name)] => Ok((vec![name.clone()], is_declaration)),
+        [
+            TemplateToken::Variable(index),
+            TemplateToken::Punct(','),
+            TemplateToken::Variable(name),
+        ] => Ok((vec![index.clone(), name.clone()], is_declaration)),
         _ => Err("only variables as `$name` can be set".to_owned()),
     }
 }
 
-fn finished(command: Vec<Operand>) -> Result<Vec<Operand>, String> {
-    let is_call = matches!(command.first(), Some(Operand::Function(_)));
+fn validate_command(command: Vec<TemplateOperand>) -> Result<Vec<TemplateOperand>, String> {
+    let is_call = matches!(command.first(), Some(TemplateOperand::Function(_)));
     if command.is_empty() {
         return Err("a value is missing".to_owned());
     }
@@ -231,22 +244,22 @@ fn finished(command: Vec<Operand>) -> Result<Vec<Operand>, String> {
 }
 
 /// The value that stands where a function has to.
-fn not_callable(command: &[Operand]) -> Option<String> {
+fn describe_non_callable(command: &[TemplateOperand]) -> Option<String> {
     match command.first()? {
-        Operand::Text(text) => Some(format!("{text:?}")),
-        Operand::Number(number) => Some(number.to_string()),
-        Operand::Flag(flag) => Some(flag.to_string()),
-        Operand::Dot => Some(".".to_owned()),
-        Operand::Variable(name) => Some(name.clone()),
-        Operand::Inner(_) => Some("(…)".to_owned()),
-        Operand::Field(_, name) => Some(format!(".{name}")),
-        Operand::Function(_) => None,
+        TemplateOperand::Text(text) => Some(format!("{text:?}")),
+        TemplateOperand::Number(number) => Some(number.to_string()),
+        TemplateOperand::Bool(flag) => Some(flag.to_string()),
+        TemplateOperand::Dot => Some(".".to_owned()),
+        TemplateOperand::Variable(name) => Some(name.clone()),
+        TemplateOperand::Parenthesized(_) => Some("(…)".to_owned()),
+        TemplateOperand::Field(_, name) => Some(format!(".{name}")),
+        TemplateOperand::Function(_) => None,
     }
 }
 
-fn keyword(tokens: &[Token]) -> &str {
+fn leading_keyword(tokens: &[TemplateToken]) -> &str {
     match tokens.first() {
-        Some(Token::Word(word)) => word,
+        Some(TemplateToken::Identifier(word)) => word,
         _ => "",
     }
 }

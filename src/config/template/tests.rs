@@ -10,18 +10,19 @@ use fs_err as fs;
 use lictor_base::model::limits::{TEMPLATE_BYTES_MAX, TEMPLATE_DEPTH_MAX};
 use nix::net::if_::InterfaceFlags;
 
-use crate::template::interfaces::{FLAGS, InterfaceAddress, default_interface};
-use crate::template::{Interfaces, fill};
+use crate::template::interfaces::{FLAG_NAMES, InterfaceAddress, parse_default_interface};
+use crate::template::{NetworkInterfaces, render_template};
 
 /// The interfaces that lines describe: `interface eth0 up|broadcast 10.0.0.5/24 …` and `default eth0`.
-pub(crate) fn interfaces(text: &str) -> Interfaces {
-    let mut interfaces = Interfaces::default();
+pub(crate) fn parse_interfaces(text: &str) -> NetworkInterfaces {
+    let mut interfaces = NetworkInterfaces::default();
     for line in text.lines() {
         let words: Vec<&str> = line.split(' ').collect();
         match words.as_slice() {
             ["interface", name, flags, nets @ ..] => {
                 let is_set = |word: &str| flags.split('|').any(|flag| flag == word);
-                let flags = FLAGS.iter().filter(|(word, _)| is_set(word)).map(|(_, flag)| *flag);
+                let flags =
+                    FLAG_NAMES.iter().filter(|(word, _)| is_set(word)).map(|(_, flag)| *flag);
                 let flags: InterfaceFlags = flags.collect();
                 let name: Arc<str> = Arc::from(*name);
                 interfaces.addresses.extend(nets.iter().map(|net| InterfaceAddress {
@@ -30,83 +31,83 @@ pub(crate) fn interfaces(text: &str) -> Interfaces {
                     net: net.parse().unwrap(),
                 }));
             }
-            ["default", name] => interfaces.default = Some(Arc::from(*name)),
+            ["default", name] => interfaces.default_interface = Some(Arc::from(*name)),
             _ => panic!("`{line}` describes no interface"),
         }
     }
     interfaces
 }
 
-fn show(template: &str, interfaces: &Interfaces) -> String {
-    match fill(template, interfaces) {
-        Ok(filled) if filled.trim().is_empty() => "(nothing)".to_owned(),
-        Ok(filled) => filled.split_whitespace().collect::<Vec<_>>().join(" "),
+fn render_outcome(template: &str, interfaces: &NetworkInterfaces) -> String {
+    match render_template(template, interfaces) {
+        Ok(rendered) if rendered.trim().is_empty() => "(nothing)".to_owned(),
+        Ok(rendered) => rendered.split_whitespace().collect::<Vec<_>>().join(" "),
         Err(reason) => format!("! {reason}"),
     }
 }
 
 #[test]
-fn templates_give_what_consul_gives() {
-    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/templates");
+fn templates_render_like_consul() {
+    let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/templates");
     let mut count = 0;
-    for entry in fs::read_dir(folder).unwrap() {
+    for entry in fs::read_dir(dir).unwrap() {
         let file = entry.unwrap().path();
         let text = fs::read_to_string(&file).unwrap();
         let (head, templates) = text.split_once("\n\n").unwrap();
         let described: Vec<&str> = head.lines().filter(|line| !line.starts_with('#')).collect();
-        let interfaces = interfaces(&described.join("\n"));
-        let mut shown = format!("{head}\n\n");
+        let interfaces = parse_interfaces(&described.join("\n"));
+        let mut output = format!("{head}\n\n");
         for template in templates.lines().filter(|line| !line.starts_with("    ")) {
-            writeln!(shown, "{template}\n    {}", show(template, &interfaces)).unwrap();
+            writeln!(output, "{template}\n    {}", render_outcome(template, &interfaces)).unwrap();
             count += 1;
         }
-        expect_file![file].assert_eq(&shown);
+        expect_file![file].assert_eq(&output);
     }
     assert!(200 < count, "only {count} templates");
 }
 
 /// Any text is either filled in or refused.
 #[test]
-fn cut_templates_do_no_harm() {
+fn truncated_templates_do_not_panic() {
     let file = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/templates/busy.txt");
     let text = fs::read_to_string(file).unwrap();
-    let interfaces = interfaces("interface eth0 up 10.0.0.5/24 fd00::5/64\ndefault eth0");
-    let mut refused = 0;
+    let interfaces = parse_interfaces("interface eth0 up 10.0.0.5/24 fd00::5/64\ndefault eth0");
+    let mut rejected = 0;
     for template in text.lines().filter(|line| line.starts_with("{{")) {
         for (at, _) in template.char_indices() {
             let (before, after) = template.split_at(at);
             let middle = format!("{{{{ {} }}}}", after.trim_start_matches('{'));
-            refused += [before, after, &middle]
+            rejected += [before, after, &middle]
                 .iter()
-                .filter(|part| fill(part, &interfaces).is_err())
+                .filter(|part| render_template(part, &interfaces).is_err())
                 .count();
         }
     }
-    assert!(1_000 < refused, "only {refused} parts are refused");
+    assert!(1_000 < rejected, "only {rejected} parts are refused");
 }
 
 /// What would take too long, or too much of the stack.
 #[test]
-fn endless_templates_are_refused() {
+fn templates_over_limits_are_rejected() {
     let nets: Vec<String> = (0..2_040).map(|n| format!("10.0.{}.{}/8", n / 256, n % 256)).collect();
-    let interfaces = interfaces(&format!("interface eth0 up {}", nets.join(" ")));
-    let refused = |template: &str| fill(template, &interfaces).unwrap_err();
+    let interfaces = parse_interfaces(&format!("interface eth0 up {}", nets.join(" ")));
+    let rejected = |template: &str| render_template(template, &interfaces).unwrap_err();
     let nested = |count: usize| format!("{{{{ {}1{} }}}}", "(".repeat(count), ")".repeat(count));
-    assert_eq!(fill(&nested(TEMPLATE_DEPTH_MAX), &interfaces).unwrap(), "1");
-    assert!(refused(&nested(TEMPLATE_DEPTH_MAX + 1)).contains("nested deeper"));
-    assert!(refused(&"{{ if 1 }}".repeat(1_000)).contains("nested deeper"));
-    assert!(refused(&"{{ if 1 }}{{ else if 1 }}".repeat(500)).contains("nested deeper"));
-    assert!(refused(&" {{ 1 }}".repeat(TEMPLATE_BYTES_MAX)).contains("at most"));
-    assert!(refused("{{ range . }}{{ range $ }}{{ end }}{{ end }}").contains("steps"));
-    assert!(refused("{{ range . }}{{ . | attr \"binary\" }}{{ end }}").contains("bytes"));
+    assert_eq!(render_template(&nested(TEMPLATE_DEPTH_MAX), &interfaces).unwrap(), "1");
+    assert!(rejected(&nested(TEMPLATE_DEPTH_MAX + 1)).contains("nested deeper"));
+    assert!(rejected(&"{{ if 1 }}".repeat(1_000)).contains("nested deeper"));
+    assert!(rejected(&"{{ if 1 }}{{ else if 1 }}".repeat(500)).contains("nested deeper"));
+    assert!(rejected(&" {{ 1 }}".repeat(TEMPLATE_BYTES_MAX)).contains("at most"));
+    assert!(rejected("{{ range . }}{{ range $ }}{{ end }}{{ end }}").contains("steps"));
+    assert!(rejected("{{ range . }}{{ . | attr \"binary\" }}{{ end }}").contains("bytes"));
 }
 
 /// `/proc/net/route`, with the network's bytes in the machine's order.
 #[test]
-fn the_default_interface_is_that_of_the_first_gateway() {
+fn default_interface_is_first_gateway_route() {
     let routes = |lines: &str| {
         let head = "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\n";
-        default_interface(&format!("{head}{lines}")).map(str::to_owned)
+        parse_default_interface(&format!("{head}{lines}")).map(str::to_owned)
     };
     let through_tun = "tun0\t00000000\t00000000\t0001\t0\t0\t0\t00000000\t0\n";
     let network = "eth1\t0000000A\t0100000A\t0003\t0\t0\t0\t000000FF\t0\n";
@@ -118,11 +119,12 @@ fn the_default_interface_is_that_of_the_first_gateway() {
 }
 
 #[test]
-fn an_error_names_a_few_addresses() {
+fn interface_display_truncates_address_list() {
     let nets = ["10.0.0.5/24"; 30].join(" ");
-    let interfaces = interfaces(&format!("interface lo up 127.0.0.1/8\ninterface eth0 up {nets}"));
-    let shown = interfaces.to_string();
-    assert!(shown.starts_with("lo 127.0.0.1/8, eth0 10.0.0.5/24 10.0.0.5/24"), "{shown}");
-    assert!(shown.ends_with("10.0.0.5/24 and 7 more"), "{shown}");
-    assert_eq!(Interfaces::default().to_string(), "no interface with an address");
+    let interfaces =
+        parse_interfaces(&format!("interface lo up 127.0.0.1/8\ninterface eth0 up {nets}"));
+    let output = interfaces.to_string();
+    assert!(output.starts_with("lo 127.0.0.1/8, eth0 10.0.0.5/24 10.0.0.5/24"), "{output}");
+    assert!(output.ends_with("10.0.0.5/24 and 7 more"), "{output}");
+    assert_eq!(NetworkInterfaces::default().to_string(), "no interface with an address");
 }

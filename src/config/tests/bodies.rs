@@ -3,51 +3,51 @@
 use expect_test::{expect, expect_file};
 use lictor_base::model::definition::ServiceDefinition;
 
-use crate::tests::brief;
-use crate::{DecodeFault, check_from_json, service_from_json};
+use crate::tests::compact_json;
+use crate::{BodyDecodeError, check_from_json, service_from_json};
 
-fn show_service(result: Result<ServiceDefinition, DecodeFault>) -> String {
+fn render_service(result: Result<ServiceDefinition, BodyDecodeError>) -> String {
     match result {
-        Ok(service) => brief(&service),
-        Err(fault) => fault.to_string(),
+        Ok(service) => compact_json(&service),
+        Err(error) => error.to_string(),
     }
 }
 
 /// Each body, and what is said of it, against a file.
 fn check(file: &str, bodies: &[&str], decode: impl Fn(&[u8]) -> String) {
-    let shown = bodies.iter().map(|body| format!("{body}\n    {}\n", decode(body.as_bytes())));
+    let output = bodies.iter().map(|body| format!("{body}\n    {}\n", decode(body.as_bytes())));
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/config/");
-    expect_file![format!("{path}{file}")].assert_eq(&shown.collect::<String>());
+    expect_file![format!("{path}{file}")].assert_eq(&output.collect::<String>());
 }
 
 // Each body was put to Consul 1.8.7; where it accepts what cannot work (a port of 70000, the
 // ids `consul` and `serfHealth`, which are the leader's), this does not.
 #[test]
-fn service_bodies_are_taken_and_refused_as_by_consul() {
-    check("service_bodies.txt", SERVICE_BODIES, |body| show_service(service_from_json(body)));
+fn service_bodies_decode_like_consul() {
+    check("service_bodies.txt", SERVICE_BODIES, |body| render_service(service_from_json(body)));
 }
 
 #[test]
-fn check_bodies_are_taken_and_refused_as_by_consul() {
+fn check_bodies_decode_like_consul() {
     check("check_bodies.txt", CHECK_BODIES, |body| match check_from_json(body) {
-        Ok(definition) => brief(&definition),
-        Err(fault) => fault.to_string(),
+        Ok(definition) => compact_json(&definition),
+        Err(error) => error.to_string(),
     });
 }
 
 #[test]
-fn deep_and_large_bodies_are_refused() {
+fn deep_and_large_bodies_are_rejected() {
     let deep = format!("{{\"Name\":{}", "[".repeat(10_000));
     expect!["Request decode failed: recursion limit exceeded"]
-        .assert_eq(&show_service(service_from_json(deep.as_bytes())));
+        .assert_eq(&render_service(service_from_json(deep.as_bytes())));
     let many = (0..5_000).map(|n| format!("\"k{n}\":\"v\"")).collect::<Vec<_>>().join(",");
     let many = format!("{{\"Name\":\"x\",\"Meta\":{{{many}}}}}");
     expect![[r#"Request decode failed: json: field "Meta" has 5000 entries"#]]
-        .assert_eq(&show_service(service_from_json(many.as_bytes())));
+        .assert_eq(&render_service(service_from_json(many.as_bytes())));
 }
 
 #[test]
-fn what_is_no_unicode_becomes_replacement_characters() {
+fn invalid_unicode_becomes_replacement_characters() {
     // Each as Consul 1.8.7 reads it.
     let check = |name: &[u8], expected: &str| {
         let body = [&b"{\"Name\":\""[..], name, b"\"}"].concat();
@@ -65,31 +65,31 @@ fn what_is_no_unicode_becomes_replacement_characters() {
 }
 
 #[test]
-fn a_check_with_more_to_say_than_a_command_takes_is_refused() {
-    let notes = |bytes| {
+fn oversized_check_notes_are_rejected() {
+    let decode_with_notes = |bytes| {
         let body = format!(r#"{{"Name":"zz","TTL":"1s","Notes":"{}"}}"#, "x".repeat(bytes));
-        check_from_json(body.as_bytes()).map_err(|fault| fault.to_string())
+        check_from_json(body.as_bytes()).map_err(|error| error.to_string())
     };
-    assert!(notes(65_536).is_ok());
+    assert!(decode_with_notes(65_536).is_ok());
     let expected = "Invalid check: `notes` has 65537 bytes, 65536 are allowed";
-    assert_eq!(notes(65_537), Err(expected.to_owned()));
+    assert_eq!(decode_with_notes(65_537), Err(expected.to_owned()));
 }
 
 #[test]
-fn tags_that_no_command_takes_are_refused() {
+fn tags_over_limits_are_rejected() {
     let tags = |count: usize, bytes: usize| {
         let tags = vec![format!("\"{}\"", "x".repeat(bytes)); count].join(",");
         let body = format!(r#"{{"Name":"zz","Tags":[{tags}]}}"#);
         service_from_json(body.as_bytes())
-            .map_or_else(|fault| fault.to_string(), |_| "taken".into())
+            .map_or_else(|error| error.to_string(), |_| "taken".into())
     };
     assert_eq!([tags(512, 256), tags(2, 65_536)], ["taken", "taken"]);
-    let refused = [tags(513, 1), tags(1, 65_537), tags(512, 257)].join("\n");
+    let rejected = [tags(513, 1), tags(1, 65_537), tags(512, 257)].join("\n");
     expect![[r#"
         Invalid service tags: more than 512
         Invalid service tag: a name of 65537 bytes is too long, 65536 are allowed
         Invalid service tags: the tags have 131584 bytes, 131072 are allowed"#]]
-    .assert_eq(&refused);
+    .assert_eq(&rejected);
 }
 
 /// Bodies of `/v1/agent/service/register`.

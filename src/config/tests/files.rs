@@ -8,33 +8,34 @@ use fs_err as fs;
 use lictor_base::model::limits::CONFIG_FILE_BYTES_MAX;
 use lictor_base::model::name::NodeName;
 
-use crate::tests::show;
-use crate::{FlagSetting, Language, Sources, load};
+use crate::tests::render_load_result;
+use crate::{ConfigFormat, ConfigSources, FlagSetting, load};
 
-fn repository() -> PathBuf {
+fn repository_root() -> PathBuf {
     PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
 }
 
 #[test]
-fn files_say_what_stands_beside_them() {
-    let folder = repository().join("tests/config");
+fn config_files_match_golden_output() {
+    let dir = repository_root().join("tests/config");
     let mut files: Vec<PathBuf> =
-        fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+        fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.retain(|file| file.extension().is_some_and(|end| end == "json" || end == "hcl"));
     files.sort();
-    assert!(60 <= files.len(), "only {} files in {}", files.len(), folder.display());
+    assert!(60 <= files.len(), "only {} files in {}", files.len(), dir.display());
     for file in files {
-        let sources = Sources { dev: true, paths: vec![file.clone()], ..Sources::default() };
+        let sources =
+            ConfigSources { dev: true, paths: vec![file.clone()], ..ConfigSources::default() };
         let expected =
             file.with_file_name(format!("{}.txt", file.file_name().unwrap().to_str().unwrap()));
-        expect_file![expected].assert_eq(&show(&sources, &folder));
+        expect_file![expected].assert_eq(&render_load_result(&sources, &dir));
     }
 }
 
 #[test]
-fn the_example_folder_is_loaded_without_a_word() {
-    let folder = repository().join("zones/example");
-    let sources = Sources { dev: true, paths: vec![folder], ..Sources::default() };
+fn example_dir_loads_without_warnings() {
+    let dir = repository_root().join("zones/example");
+    let sources = ConfigSources { dev: true, paths: vec![dir], ..ConfigSources::default() };
     let loaded = load(&sources).unwrap();
     assert_eq!(loaded.warnings, Vec::<String>::new());
     let web = loaded.config.services.iter().filter(|s| s.name.as_str() == "web").count();
@@ -43,9 +44,9 @@ fn the_example_folder_is_loaded_without_a_word() {
 
 /// A folder with everything that can be wrong with a file.
 #[test]
-fn every_fault_of_every_file_is_reported_at_once() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name);
+fn errors_of_all_files_are_reported_together() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
     fs::write(path("a_good.json"), r#"{"service": {"name": "web", "port": 80}}"#).unwrap();
     fs::write(path("b_half.json"), r#"{"service": {"name": "web", "#).unwrap();
     fs::write(path("c_latin1.hcl"), b"# first\nnode_name = \"m\xfcnchen\"\n").unwrap();
@@ -62,10 +63,10 @@ fn every_fault_of_every_file_is_reported_at_once() {
     fs::write(path("l_again.hcl"), "service { name = \"web\" }\nports { dns = 70000 dsn = 1 }")
         .unwrap();
     let missing = path("missing.json");
-    let sources = Sources {
+    let sources = ConfigSources {
         dev: true,
-        paths: vec![folder.path().to_owned(), missing, path("e_readme.md")],
-        ..Sources::default()
+        paths: vec![dir.path().to_owned(), missing, path("e_readme.md")],
+        ..ConfigSources::default()
     };
     expect![[r#"
         b_half.json:1:28: invalid JSON: EOF while parsing a value
@@ -89,57 +90,60 @@ fn every_fault_of_every_file_is_reported_at_once() {
         l_again.hcl:1:9: service `web` is defined twice, first at a_good.json:1:13
           hint: give each an `id` of its own
     "#]]
-    .assert_eq(&show(&sources, folder.path()));
+    .assert_eq(&render_load_result(&sources, dir.path()));
 }
 
 #[test]
-fn the_column_of_a_byte_that_is_no_text_counts_letters() {
-    let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("a.hcl"), b"{}\n\xe7\x8b\x88\xe7\x8b\x88\xff").unwrap();
-    fs::write(folder.path().join("b.hcl"), b"# \xc3\xbc\xc3\xbc\0").unwrap();
+fn encoding_error_column_counts_characters() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("a.hcl"), b"{}\n\xe7\x8b\x88\xe7\x8b\x88\xff").unwrap();
+    fs::write(dir.path().join("b.hcl"), b"# \xc3\xbc\xc3\xbc\0").unwrap();
     let sources =
-        Sources { dev: true, paths: vec![folder.path().to_owned()], ..Sources::default() };
+        ConfigSources { dev: true, paths: vec![dir.path().to_owned()], ..ConfigSources::default() };
     expect![[r#"
         a.hcl:2:3: not UTF-8
           hint: save it as UTF-8
         b.hcl:1:5: a binary file: it holds a zero byte
           hint: if it is a text, part of it is UTF-16: save all of it as UTF-8
     "#]]
-    .assert_eq(&show(&sources, folder.path()));
+    .assert_eq(&render_load_result(&sources, dir.path()));
 }
 
 #[test]
-fn an_unreadable_file_is_a_fault() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("secret.json");
+fn unreadable_file_is_an_error() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("secret.json");
     fs::write(&file, "{}").unwrap();
     fs::set_permissions(&file, std::fs::Permissions::from_mode(0o000)).unwrap();
-    let shown = show(
-        &Sources { dev: true, paths: vec![file.clone()], ..Sources::default() },
-        folder.path(),
+    let output = render_load_result(
+        &ConfigSources { dev: true, paths: vec![file.clone()], ..ConfigSources::default() },
+        dir.path(),
     );
     // Root may read everything.
     let is_root = nix::unistd::geteuid().is_root();
     let denied = "secret.json: cannot be read: permission denied\n  hint: let this user read it\n";
-    assert_eq!(shown, if is_root { "all as by default\n" } else { denied });
+    assert_eq!(output, if is_root { "all as by default\n" } else { denied });
 }
 
 #[test]
-fn a_file_at_the_limit_is_read() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("large.json");
+fn file_at_size_limit_is_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("large.json");
     let size = usize::try_from(CONFIG_FILE_BYTES_MAX).unwrap();
     fs::write(&file, format!("{{}}{}", " ".repeat(size - 2))).unwrap();
     assert_eq!(
-        show(&Sources { dev: true, paths: vec![file], ..Sources::default() }, folder.path()),
+        render_load_result(
+            &ConfigSources { dev: true, paths: vec![file], ..ConfigSources::default() },
+            dir.path()
+        ),
         "all as by default\n"
     );
 }
 
 #[test]
 fn later_sources_win_and_lists_append() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name);
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
     fs::write(
         path("a.json"),
         r#"{"recursors": ["1.1.1.1"], "datacenter": "a", "node_meta": {"x": "1", "y": "1"}, "ports": {"dns": 1, "http": 2}}"#,
@@ -155,9 +159,9 @@ fn later_sources_win_and_lists_append() {
         key: key.to_owned(),
         value: value.to_owned(),
     };
-    let sources = Sources {
+    let sources = ConfigSources {
         dev: true,
-        paths: vec![folder.path().to_owned()],
+        paths: vec![dir.path().to_owned()],
         fragments: vec!["datacenter = \"c\"".to_owned(), "ports { http = 3 }".to_owned()],
         flags: vec![
             flag("-dns-port", "ports.dns", "0"),
@@ -166,7 +170,7 @@ fn later_sources_win_and_lists_append() {
             flag("-log-json", "log_json", ""),
             flag("-client", "client_addr", "127.0.0.1 ::1"),
         ],
-        ..Sources::default()
+        ..ConfigSources::default()
     };
     expect![[r#"
         ClientAddrs = ["127.0.0.1","::1"]
@@ -179,15 +183,15 @@ fn later_sources_win_and_lists_append() {
         Logging = {"EnableSyslog":false,"SyslogFacility":"LOCAL0","LogFilePath":"","LogJSON":true,"LogLevel":"DEBUG","LogRotateBytes":0,"LogRotateDuration":"0s","LogRotateMaxFiles":0}
         NodeMeta = {"x":"1","y":"2","z":"3"}
     "#]]
-    .assert_eq(&show(&sources, folder.path()));
-    let bad = Sources {
+    .assert_eq(&render_load_result(&sources, dir.path()));
+    let bad = ConfigSources {
         dev: true,
         flags: vec![
             flag("-dns-port", "ports.dns", "x"),
             flag("-bogus", "prots.dns", "1"),
             flag("-server", "server", "maybe"),
         ],
-        ..Sources::default()
+        ..ConfigSources::default()
     };
     expect![[r#"
         -dns-port: `ports.dns` must be a whole number, but is a string
@@ -195,22 +199,22 @@ fn later_sources_win_and_lists_append() {
           hint: did you mean `ports`?
         -server: `server` must be `true` or `false`, but is a string
     "#]]
-    .assert_eq(&show(&bad, folder.path()));
+    .assert_eq(&render_load_result(&bad, dir.path()));
 }
 
 #[test]
-fn an_agent_that_is_not_for_development_needs_a_data_dir() {
+fn data_dir_is_required_outside_dev_mode() {
     expect![[r#"
         data_dir cannot be empty
           hint: set `data_dir` or `-data-dir`, or use `-dev`, which keeps nothing on disk
     "#]]
-    .assert_eq(&show(&Sources::default(), Path::new("/nowhere")));
+    .assert_eq(&render_load_result(&ConfigSources::default(), Path::new("/nowhere")));
 }
 
 #[test]
-fn a_server_keeps_consuls_defaults() {
+fn server_defaults_match_consul() {
     let fragments = vec!["server = true bootstrap_expect = 1 data_dir = \"/x\"".to_owned()];
-    let sources = Sources { fragments, ..Sources::default() };
+    let sources = ConfigSources { fragments, ..ConfigSources::default() };
     expect![[r#"
         warning: other machines may join this server through ports 8300 and 8301: `bind_addr = "127.0.0.1"` keeps them out, and `encrypt` asks them for a key
         Bootstrap = true
@@ -221,31 +225,37 @@ fn a_server_keeps_consuls_defaults() {
         SkipLeaveOnInt = true
         Warnings = ["other machines may join this server through ports 8300 and 8301: `bind_addr = \"127.0.0.1\"` keeps them out, and `encrypt` asks them for a key"]
     "#]]
-    .assert_eq(&show(&sources, Path::new("/nowhere")));
+    .assert_eq(&render_load_result(&sources, Path::new("/nowhere")));
 }
 
 #[test]
-fn dns_settings_reach_the_answers() {
+fn dns_settings_propagate_to_dns_config() {
     let fragments = vec![
         "domain = \"Example.\" dns_config { service_ttl { \"w*\" = \"5s\" } only_passing = true }"
             .to_owned(),
     ];
-    let config = load(&Sources { dev: true, fragments, ..Sources::default() }).unwrap().config;
-    let dns = config.dns(&NodeName::new("n1").unwrap());
+    let config =
+        load(&ConfigSources { dev: true, fragments, ..ConfigSources::default() }).unwrap().config;
+    let dns = config.to_dns_config(&NodeName::new("n1").unwrap());
     assert_eq!((dns.domain.as_str(), dns.settings.only_passing), ("example", true));
     assert_eq!(dns.settings.service_ttl.lookup("web").0, 5);
     assert_eq!(dns.settings.service_ttl.lookup("db").0, 0);
 }
 
 #[test]
-fn a_stated_format_counts_whatever_the_name_says() {
-    let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("web"), "ports { dns = 53 }").unwrap();
-    let paths = vec![folder.path().to_owned()];
-    let sources = Sources { dev: true, paths, format: Some(Language::Hcl), ..Sources::default() };
+fn explicit_format_overrides_file_extension() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("web"), "ports { dns = 53 }").unwrap();
+    let paths = vec![dir.path().to_owned()];
+    let sources = ConfigSources {
+        dev: true,
+        paths,
+        format: Some(ConfigFormat::Hcl),
+        ..ConfigSources::default()
+    };
     expect![[r#"
         DNSAddrs = ["tcp://127.0.0.1:53","udp://127.0.0.1:53"]
         DNSPort = 53
     "#]]
-    .assert_eq(&show(&sources, folder.path()));
+    .assert_eq(&render_load_result(&sources, dir.path()));
 }

@@ -5,13 +5,13 @@ use std::path::Path;
 
 use expect_test::{Expect, expect};
 
-use crate::tests::show;
-use crate::{Sources, load};
+use crate::tests::render_load_result;
+use crate::{ConfigSources, load};
 
 fn check_hcl(fragment: &str, expected: &Expect) {
     let fragments = vec![fragment.to_owned()];
-    let sources = Sources { dev: true, fragments, ..Sources::default() };
-    expected.assert_eq(show(&sources, Path::new("/nowhere")).trim_end());
+    let sources = ConfigSources { dev: true, fragments, ..ConfigSources::default() };
+    expected.assert_eq(render_load_result(&sources, Path::new("/nowhere")).trim_end());
 }
 
 /// Many fragments, and what each says.
@@ -19,15 +19,15 @@ fn check_fragments(fragments: &[&str], expected: &Expect) {
     let mut out = String::new();
     for fragment in fragments {
         let fragments = vec![(*fragment).to_owned()];
-        let sources = Sources { dev: true, fragments, ..Sources::default() };
-        let shown = show(&sources, Path::new("/nowhere"));
-        writeln!(out, "{fragment:?}\n    {}", shown.trim_end().replace('\n', "\n    ")).unwrap();
+        let sources = ConfigSources { dev: true, fragments, ..ConfigSources::default() };
+        let output = render_load_result(&sources, Path::new("/nowhere"));
+        writeln!(out, "{fragment:?}\n    {}", output.trim_end().replace('\n', "\n    ")).unwrap();
     }
     expected.assert_eq(&out);
 }
 
 #[test]
-fn hcl_is_read_as_its_first_version() {
+fn hcl1_syntax_is_accepted() {
     check_fragments(
         &[
             r#"server = true data_dir = "/x" log_json = true"#,
@@ -100,7 +100,7 @@ fn hcl_is_read_as_its_first_version() {
 }
 
 #[test]
-fn bad_hcl_is_refused_with_its_place() {
+fn invalid_hcl_is_rejected_with_location() {
     check_fragments(
         &[
             "x = ",
@@ -236,7 +236,7 @@ fn bad_hcl_is_refused_with_its_place() {
 }
 
 #[test]
-fn deep_documents_are_refused() {
+fn deeply_nested_documents_are_rejected() {
     let expected = expect!["-hcl:1:133: nested deeper than 128 levels"];
     check_hcl(&format!("x = {}", "[".repeat(10_000)), &expected);
     check_hcl(&"a {".repeat(10_000), &expect!["-hcl:1:387: nested deeper than 128 levels"]);
@@ -248,27 +248,28 @@ fn deep_documents_are_refused() {
 }
 
 #[test]
-fn a_long_line_takes_no_longer_than_many_lines() {
+fn long_line_parses_in_linear_time() {
     // Columns counted from the line's start each time would take minutes.
     let items = vec!["{\"name\":\"web\",\"tags\":[\"a\",\"b\"]}"; 60_000].join(",");
-    let sources = Sources {
+    let sources = ConfigSources {
         dev: true,
         fragments: vec![format!("{{\"bogus\":[{items}]}}")],
-        ..Sources::default()
+        ..ConfigSources::default()
     };
-    let fault = load(&sources).unwrap_err();
-    assert_eq!(fault.to_string(), "-hcl:1:2: invalid config key `bogus`");
+    let error = load(&sources).unwrap_err();
+    assert_eq!(error.to_string(), "-hcl:1:2: invalid config key `bogus`");
 }
 
 #[test]
-fn endless_lists_of_mistakes_end_soon() {
+fn huge_invalid_documents_fail_quickly() {
     // Each unknown key is compared with all known ones, and each block with those before it.
     let unknown = (0..200_000).map(|n| format!("bogus{n} = 1\n")).collect::<Vec<_>>().concat();
     let blocks =
         (0..50_000).map(|n| format!("node_meta {{ k{n} = \"\" }}\n")).collect::<Vec<_>>().concat();
     let entries = (0..50_000).map(|n| format!("k{n} = \"\"\n")).collect::<Vec<_>>().concat();
     let last_line = |fragment: String| {
-        let sources = Sources { dev: true, fragments: vec![fragment], ..Sources::default() };
+        let sources =
+            ConfigSources { dev: true, fragments: vec![fragment], ..ConfigSources::default() };
         load(&sources).unwrap_err().to_string().lines().last().unwrap().to_owned()
     };
     expect!["and 900 more"].assert_eq(&last_line(unknown));
@@ -279,7 +280,7 @@ fn endless_lists_of_mistakes_end_soon() {
 }
 
 #[test]
-fn errors_and_warnings_quote_no_secret() {
+fn errors_and_warnings_do_not_leak_secrets() {
     let fragments = [
         "acl_token = s424242-x",
         "acl_token = 424242ab-b92e",
@@ -298,10 +299,13 @@ fn errors_and_warnings_quote_no_secret() {
         r#"dns_keys = [{ name = "a" secret = "424242!" }]"#,
     ];
     for fragment in fragments {
-        let sources =
-            Sources { dev: true, fragments: vec![fragment.to_owned()], ..Sources::default() };
-        let shown =
-            load(&sources).map_or_else(|fault| fault.to_string(), |it| it.warnings.concat());
-        assert!(shown.contains("-hcl:1:") && !shown.contains("424242"), "{fragment}: {shown}");
+        let sources = ConfigSources {
+            dev: true,
+            fragments: vec![fragment.to_owned()],
+            ..ConfigSources::default()
+        };
+        let output =
+            load(&sources).map_or_else(|error| error.to_string(), |it| it.warnings.concat());
+        assert!(output.contains("-hcl:1:") && !output.contains("424242"), "{fragment}: {output}");
     }
 }

@@ -6,53 +6,56 @@ use std::path::Path;
 use expect_test::expect_file;
 use fs_err as fs;
 
-use crate::keys::CONFIG;
-use crate::schema::{Effect, Table, Type};
+use crate::keys::CONFIG_SCHEMA;
+use crate::schema::{KeySupport, Schema, SchemaType};
 
 #[test]
-fn every_key_of_every_version_is_known() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/config/versions");
+fn keys_of_all_consul_versions_are_known() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/config/versions");
     let mut keys = 0;
     for version in ["0.7", "1.8", "1.22"] {
-        let file = folder.join(format!("{version}.txt"));
+        let file = dir.join(format!("{version}.txt"));
         let text = fs::read_to_string(&file).unwrap();
-        let mut shown = String::new();
+        let mut output = String::new();
         for line in text.lines() {
             match line.split_once(": ") {
                 Some((key, _)) if !line.starts_with('#') => {
-                    let effect = effect(&CONFIG, key);
-                    let effect = effect.unwrap_or_else(|| panic!("{version}: `{key}` is unknown"));
-                    writeln!(shown, "{key}: {effect}").unwrap();
+                    let support = describe_support(&CONFIG_SCHEMA, key);
+                    let support =
+                        support.unwrap_or_else(|| panic!("{version}: `{key}` is unknown"));
+                    writeln!(output, "{key}: {support}").unwrap();
                     keys += 1;
                 }
-                _ => writeln!(shown, "{line}").unwrap(),
+                _ => writeln!(output, "{line}").unwrap(),
             }
         }
-        expect_file![file].assert_eq(&shown);
+        expect_file![file].assert_eq(&output);
     }
     assert!(400 <= keys, "only {keys} keys");
-    assert_eq!(effect(&CONFIG, "ports.dsn"), None);
+    assert_eq!(describe_support(&CONFIG_SCHEMA, "ports.dsn"), None);
 }
 
 /// What becomes of a dotted key; keys may hold dots themselves.
-fn effect(table: &Table, path: &str) -> Option<&'static str> {
+fn describe_support(schema: &Schema, path: &str) -> Option<&'static str> {
     let ends = path.match_indices('.').map(|(at, _)| at).chain([path.len()]);
     let (key, rest) = ends.into_iter().find_map(|end| {
         let (name, rest) = path.split_at(end);
-        Some((table.find(name)?, rest.strip_prefix('.').unwrap_or_default()))
+        Some((schema.find_key(name)?, rest.strip_prefix('.').unwrap_or_default()))
     })?;
-    let own = match key.effect {
-        Effect::Works => "works",
-        Effect::Idle => "no effect, which is said at the start",
-        Effect::Ignored => "no effect",
+    let description = match key.support {
+        KeySupport::Supported => "works",
+        KeySupport::NoEffect => "no effect, which is said at the start",
+        KeySupport::Ignored => "no effect",
     };
-    match key.holds {
-        _ if rest.is_empty() => Some(own),
-        Type::Object(inner) | Type::Objects(inner) | Type::MapOfObjects(inner) => {
-            let inner = effect(inner, rest)?;
-            Some(if key.effect == Effect::Works { inner } else { own })
+    match key.value_type {
+        _ if rest.is_empty() => Some(description),
+        SchemaType::Object(inner)
+        | SchemaType::Objects(inner)
+        | SchemaType::MapOfObjects(inner) => {
+            let inner = describe_support(inner, rest)?;
+            Some(if key.support == KeySupport::Supported { inner } else { description })
         }
-        Type::Any => Some(own),
+        SchemaType::Any => Some(description),
         _ => None,
     }
 }

@@ -7,18 +7,18 @@ use std::path::Path;
 use expect_test::expect_file;
 use fs_err as fs;
 
-use crate::keys::CONFIG;
-use crate::probe::CHECK;
-use crate::schema::{Effect, Table, Type};
-use crate::service::SERVICE;
-use crate::settings::{Counts, ROWS};
-use crate::tests::show;
-use crate::{FlagSetting, Sources};
+use crate::keys::CONFIG_SCHEMA;
+use crate::probe::CHECK_SCHEMA;
+use crate::schema::{KeySupport, Schema, SchemaType};
+use crate::service::SERVICE_SCHEMA;
+use crate::settings::{AppliesOn, ROWS};
+use crate::tests::render_load_result;
+use crate::{ConfigSources, FlagSetting};
 
 /// `cargo golden` writes them.
 #[test]
-fn tables_of_the_configuration_page_are_made_of_the_rows() {
-    let page = page("configuration");
+fn manual_tables_match_setting_rows() {
+    let page = read_manual_page("configuration");
     let (mut section, mut paragraphs) = ("", Vec::new());
     for paragraph in page.split("\n\n") {
         section = paragraph.strip_prefix("## ").unwrap_or(section);
@@ -27,43 +27,47 @@ fn tables_of_the_configuration_page_are_made_of_the_rows() {
             paragraphs.push(paragraph.to_owned());
             continue;
         }
-        let mut table = paragraph.lines().take(2).collect::<Vec<_>>().join("\n");
-        let has_reload = table.contains("| reload |");
+        let mut schema = paragraph.lines().take(2).collect::<Vec<_>>().join("\n");
+        let has_reload = schema.contains("| reload |");
         for row in rows {
-            let reload = match row.counts {
-                Counts::Restart if !has_reload => "",
-                Counts::Restart => " no |",
-                Counts::Reload => " yes |",
-                Counts::ReloadOfTls => " TLS only |",
+            let reload = match row.applies_on {
+                AppliesOn::Restart if !has_reload => "",
+                AppliesOn::Restart => " no |",
+                AppliesOn::Reload => " yes |",
+                AppliesOn::TlsReload => " TLS only |",
             };
-            let (key, holds, default) = (row.key, word(row.holds), row.default);
-            write!(table, "\n| `{key}` | {holds} | {default} |{reload}{} |", row.meaning).unwrap();
+            let (key, value_type, default) =
+                (row.key, manual_type_name(row.value_type), row.default);
+            write!(schema, "\n| `{key}` | {value_type} | {default} |{reload}{} |", row.description)
+                .unwrap();
         }
-        paragraphs.push(table);
+        paragraphs.push(schema);
     }
     expect_file!["../../manual/configuration.md"].assert_eq(&paragraphs.join("\n\n"));
 }
 
 #[test]
-fn the_page_of_the_configuration_has_every_key() {
-    let page = page("configuration");
-    let mut keys = keys(&CONFIG, "");
-    keys.extend(self::keys(&SERVICE, "service."));
-    compare(&page, &keys);
+fn manual_documents_every_config_key() {
+    let page = read_manual_page("configuration");
+    let mut keys = collect_keys(&CONFIG_SCHEMA, "");
+    keys.extend(self::collect_keys(&SERVICE_SCHEMA, "service."));
+    assert_keys_documented(&page, &keys);
 }
 
 #[test]
-fn the_page_of_checks_has_every_key() {
-    compare(&page("checks"), &keys(&CHECK, ""));
+fn manual_documents_every_check_key() {
+    assert_keys_documented(&read_manual_page("checks"), &collect_keys(&CHECK_SCHEMA, ""));
 }
 
 #[test]
-fn the_page_of_the_configuration_has_the_defaults() {
-    let page = page("configuration");
-    let rows: BTreeMap<&str, &str> = page.lines().filter_map(row).collect();
-    let show = |flags| show(&Sources { flags, ..Sources::default() }, Path::new("/"));
+fn manual_defaults_match_actual_defaults() {
+    let page = read_manual_page("configuration");
+    let rows: BTreeMap<&str, &str> = page.lines().filter_map(parse_table_row).collect();
+    let render = |flags| {
+        render_load_result(&ConfigSources { flags, ..ConfigSources::default() }, Path::new("/"))
+    };
     let mut tried = 0;
-    for line in page.lines().filter(|line| row(line).is_some()) {
+    for line in page.lines().filter(|line| parse_table_row(line).is_some()) {
         let cells: Vec<&str> = line.split(" | ").collect();
         let (key, default) = (cells[0].trim_matches(['|', ' ', '`']), cells[2]);
         let literal = default.strip_prefix('`').and_then(|text| text.strip_suffix('`'));
@@ -75,7 +79,7 @@ fn the_page_of_the_configuration_has_the_defaults() {
             continue;
         };
         let setting = FlagSetting { flag: key.into(), key: key.into(), value: value.into() };
-        assert_eq!(show(vec![setting]), show(Vec::new()), "`{key}` is {value} by default");
+        assert_eq!(render(vec![setting]), render(Vec::new()), "`{key}` is {value} by default");
         tried += 1;
     }
     assert!(50 < tried, "only {tried} defaults were compared");
@@ -83,48 +87,50 @@ fn the_page_of_the_configuration_has_the_defaults() {
 
 /// Compares a page with keys: those that work have a row with their type, or are named in another one; those without
 /// effect are named below the tables.
-fn compare(page: &str, keys: &BTreeMap<String, (Effect, &str)>) {
-    let rows: BTreeMap<&str, &str> = page.lines().filter_map(row).collect();
-    let mut faults = Vec::new();
-    for (key, (effect, holds)) in keys {
-        let named = format!("`{key}`");
-        let in_row = page.lines().any(|line| line.starts_with('|') && line.contains(&named));
-        let below = page.lines().any(|line| !line.starts_with('|') && line.contains(&named));
-        match (effect, rows.get(key.as_str())) {
-            (Effect::Works, Some(written)) if written != holds => {
-                faults.push(format!("`{key}` is a {holds}, and the page says {written}"));
+fn assert_keys_documented(page: &str, keys: &BTreeMap<String, (KeySupport, &str)>) {
+    let rows: BTreeMap<&str, &str> = page.lines().filter_map(parse_table_row).collect();
+    let mut errors = Vec::new();
+    for (key, (support, value_type)) in keys {
+        let quoted = format!("`{key}`");
+        let in_row = page.lines().any(|line| line.starts_with('|') && line.contains(&quoted));
+        let below = page.lines().any(|line| !line.starts_with('|') && line.contains(&quoted));
+        match (support, rows.get(key.as_str())) {
+            (KeySupport::Supported, Some(documented)) if documented != value_type => {
+                errors.push(format!("`{key}` is a {value_type}, and the page says {documented}"));
             }
-            (Effect::Works, None) if !in_row => faults.push(format!("`{key}` has no row")),
-            (Effect::Idle | Effect::Ignored, _) if !below => {
-                faults.push(format!("`{key}` has no effect, and the page does not say so"));
+            (KeySupport::Supported, None) if !in_row => errors.push(format!("`{key}` has no row")),
+            (KeySupport::NoEffect | KeySupport::Ignored, _) if !below => {
+                errors.push(format!("`{key}` has no effect, and the page does not say so"));
             }
             _ => {}
         }
     }
     let unknown = rows.keys().filter(|key| !keys.contains_key(**key));
-    faults.extend(unknown.map(|key| format!("there is no `{key}`")));
-    assert!(faults.is_empty(), "\n{}", faults.join("\n"));
+    errors.extend(unknown.map(|key| format!("there is no `{key}`")));
+    assert!(errors.is_empty(), "\n{}", errors.join("\n"));
 }
 
 /// The key and the type of a row `| key | type |`.
-fn row(line: &str) -> Option<(&str, &str)> {
+fn parse_table_row(line: &str) -> Option<(&str, &str)> {
     let (key, rest) = line.strip_prefix("| `")?.split_once("` | ")?;
-    let (holds, _) = rest.split_once(" | ")?;
-    TYPES.contains(&holds).then_some((key, holds))
+    let (value_type, _) = rest.split_once(" | ")?;
+    TYPE_NAMES.contains(&value_type).then_some((key, value_type))
 }
 
 /// Every key of a table by its dotted name, with what it does and holds. Objects of which some keys work are left out:
 /// their keys stand for them.
-fn keys(table: &Table, before: &str) -> BTreeMap<String, (Effect, &'static str)> {
+fn collect_keys(schema: &Schema, prefix: &str) -> BTreeMap<String, (KeySupport, &'static str)> {
     let mut found = BTreeMap::new();
-    for key in table.keys {
-        let name = format!("{before}{}", key.name);
-        match key.holds {
-            Type::Object(inner) if key.effect == Effect::Works && key.name != "check" => {
-                found.extend(keys(inner, &format!("{name}.")));
+    for key in schema.keys {
+        let name = format!("{prefix}{}", key.name);
+        match key.value_type {
+            SchemaType::Object(inner)
+                if key.support == KeySupport::Supported && key.name != "check" =>
+            {
+                found.extend(collect_keys(inner, &format!("{name}.")));
             }
-            holds => {
-                found.insert(name, (key.effect, word(holds)));
+            value_type => {
+                found.insert(name, (key.support, manual_type_name(value_type)));
             }
         }
     }
@@ -132,24 +138,27 @@ fn keys(table: &Table, before: &str) -> BTreeMap<String, (Effect, &'static str)>
 }
 
 /// What the manual calls a type.
-fn word(holds: Type) -> &'static str {
-    match holds {
-        Type::Bool => "boolean",
-        Type::Integer | Type::Number => "number",
-        Type::Text => "text",
-        Type::Duration => "duration",
-        Type::Texts => "list",
-        Type::MapOfIntegers | Type::Map | Type::MapOfTexts | Type::MapOfObjects(_) => "map",
-        Type::Object(_) => "object",
-        Type::Objects(_) => "objects",
-        Type::Any => "any",
+fn manual_type_name(value_type: SchemaType) -> &'static str {
+    match value_type {
+        SchemaType::Bool => "boolean",
+        SchemaType::Integer | SchemaType::Number => "number",
+        SchemaType::Text => "text",
+        SchemaType::Duration => "duration",
+        SchemaType::Texts => "list",
+        SchemaType::MapOfIntegers
+        | SchemaType::Map
+        | SchemaType::MapOfTexts
+        | SchemaType::MapOfObjects(_) => "map",
+        SchemaType::Object(_) => "object",
+        SchemaType::Objects(_) => "objects",
+        SchemaType::Any => "any",
     }
 }
 
-fn page(name: &str) -> String {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../src/manual");
-    fs::read_to_string(folder.join(format!("{name}.md"))).unwrap()
+fn read_manual_page(name: &str) -> String {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../src/manual");
+    fs::read_to_string(dir.join(format!("{name}.md"))).unwrap()
 }
 
-const TYPES: &[&str] =
+const TYPE_NAMES: &[&str] =
     &["boolean", "number", "text", "duration", "list", "map", "object", "objects", "any"];

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::read::Notes;
-use crate::schema::Author;
-use crate::template::tests::interfaces;
-use crate::{Config, Loaded, Sources, load_with};
+use crate::read::Diagnostics;
+use crate::schema::InputOrigin;
+use crate::template::tests::parse_interfaces;
+use crate::{Config, ConfigSources, LoadedConfig, load_with_diagnostics};
 
 mod files;
 
@@ -28,23 +28,24 @@ mod zones;
 mod zone_files;
 
 /// What differs from the defaults, the definitions, and the warnings; or the faults.
-pub(super) fn show(sources: &Sources, hide: &Path) -> String {
-    let notes = Notes::on(Author::Operator, interfaces(INTERFACES));
-    let shown = match load_with(notes, sources) {
-        Ok(loaded) => show_loaded(&loaded, sources.dev),
-        Err(fault) => fault.to_string(),
+pub(super) fn render_load_result(sources: &ConfigSources, base_dir: &Path) -> String {
+    let diagnostics =
+        Diagnostics::with_interfaces(InputOrigin::Operator, parse_interfaces(INTERFACES));
+    let output = match load_with_diagnostics(diagnostics, sources) {
+        Ok(loaded) => render_loaded(&loaded, sources.dev),
+        Err(error) => error.to_string(),
     };
-    if shown.is_empty() {
+    if output.is_empty() {
         return "all as by default\n".to_owned();
     }
-    let hide = format!("{}/", hide.display());
-    shown.replace(&hide, "") + "\n"
+    let base_dir = format!("{}/", base_dir.display());
+    output.replace(&base_dir, "") + "\n"
 }
 
-fn show_loaded(loaded: &Loaded, dev: bool) -> String {
+fn render_loaded(loaded: &LoadedConfig, dev: bool) -> String {
     let mut lines: Vec<String> =
         loaded.warnings.iter().map(|warning| format!("warning: {warning}")).collect();
-    lines.extend(loaded.disabled.iter().map(|fault| format!("not for an agent: {fault}")));
+    lines.extend(loaded.disabled_checks.iter().map(|error| format!("not for an agent: {error}")));
     let before = Config::new(dev).debug_json();
     let after = loaded.config.debug_json();
     for (key, value) in after.as_object().unwrap() {
@@ -53,25 +54,25 @@ fn show_loaded(loaded: &Loaded, dev: bool) -> String {
         }
     }
     for service in &loaded.config.services {
-        lines.push(format!("service {}", brief(service)));
+        lines.push(format!("service {}", compact_json(service)));
     }
     for check in &loaded.config.checks {
-        lines.push(format!("check {}", brief(check)));
+        lines.push(format!("check {}", compact_json(check)));
     }
     lines.join("\n")
 }
 
 /// A definition without what it leaves unsaid.
-fn brief(definition: &impl serde::Serialize) -> String {
+fn compact_json(definition: &impl serde::Serialize) -> String {
     let mut value = serde_json::to_value(definition).unwrap();
-    prune(&mut value);
+    prune_defaults(&mut value);
     value.to_string()
 }
 
-fn prune(value: &mut Value) {
+fn prune_defaults(value: &mut Value) {
     match value {
         Value::Object(map) => {
-            map.values_mut().for_each(prune);
+            map.values_mut().for_each(prune_defaults);
             map.retain(|key, value| match value {
                 Value::Null => false,
                 Value::Bool(flag) => *flag,
@@ -82,7 +83,7 @@ fn prune(value: &mut Value) {
                 Value::Object(map) => !map.is_empty(),
             });
         }
-        Value::Array(items) => items.iter_mut().for_each(prune),
+        Value::Array(items) => items.iter_mut().for_each(prune_defaults),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
 }

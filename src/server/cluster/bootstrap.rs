@@ -12,7 +12,7 @@ use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::GoDuration;
 use lictor_cluster::leader::{BootstrapReadiness, ClusterTag, MissingCluster, bootstrap_readiness};
 use lictor_cluster::raft::RaftNode;
-use lictor_config::{Config, Seed};
+use lictor_config::{Config, SeedAddress};
 use lictor_state::cluster::RaftPeer;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -27,7 +27,7 @@ pub(crate) struct Bootstrap {
     /// `bootstrap_wait`.
     wait: Duration,
     /// `retry_join`.
-    seeds: Vec<Seed>,
+    seeds: Vec<SeedAddress>,
     members: Members,
     raft: RaftNode,
     state: Mutex<BootstrapState>,
@@ -47,7 +47,7 @@ impl Bootstrap {
             datacenter: config.datacenter.clone(),
             expect: if config.bootstrap { 0 } else { config.bootstrap_expect },
             wait: config.settings.bootstrap_wait,
-            seeds: config.join.retry.clone(),
+            seeds: config.join.retry_join.clone(),
             members: members.clone(),
             raft: raft.clone(),
             state: Mutex::default(),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lictor_base::model::member::{Member, MemberStatus};
-use lictor_config::{JoinSettings, Seed};
+use lictor_config::{JoinSettings, SeedAddress};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -41,8 +41,9 @@ impl Joining {
     /// The same for servers of other datacenters. None of them may hold up this one, so that those that are named for
     /// the start are tried as often as the others.
     pub(super) fn wan(settings: &JoinSettings, members: &Members) -> Self {
-        let retry = settings.start.iter().chain(&settings.retry).cloned().collect();
-        let settings = JoinSettings { start: Vec::new(), retry, ..settings.clone() };
+        let retry = settings.start_join.iter().chain(&settings.retry_join).cloned().collect();
+        let settings =
+            JoinSettings { start_join: Vec::new(), retry_join: retry, ..settings.clone() };
         Self { settings, members: members.clone(), requests: None, is_alone: true }
     }
 
@@ -51,7 +52,7 @@ impl Joining {
     /// # Errors
     /// Why none of them answered, unless this server works without them.
     pub(super) async fn first(&self) -> Result<(), String> {
-        let seeds = &self.settings.start;
+        let seeds = &self.settings.start_join;
         if seeds.is_empty() {
             return Ok(());
         }
@@ -72,7 +73,7 @@ impl Joining {
     /// come back elsewhere under the same names: while no other server is there, it goes on trying.
     pub(super) async fn run(self, stop: CancellationToken) {
         let work = async {
-            if !self.settings.retry.is_empty() && self.join().await {
+            if !self.settings.retry_join.is_empty() && self.join().await {
                 let mut members = self.members.clone();
                 loop {
                     self.find_servers().await;
@@ -89,7 +90,7 @@ impl Joining {
     /// Tries until one answers, unless all tries are used up. Servers that start together find each other within a moment:
     /// the first tries follow each other quickly.
     async fn join(&self) -> bool {
-        let JoinSettings { retry: seeds, retry_interval, retry_max, .. } = &self.settings;
+        let JoinSettings { retry_join: seeds, retry_interval, retry_max, .. } = &self.settings;
         let tries = u32::try_from(*retry_max).ok().filter(|tries| 0 < *tries);
         let give_up = tries.map(|tries| Instant::now() + retry_interval.saturating_mul(tries));
         let (mut pauses, mut warn_at) = (pauses(*retry_interval), Instant::now() + RETRY_QUIET);
@@ -125,7 +126,7 @@ impl Joining {
 
     /// Tries until another server is there.
     async fn find_servers(&self) {
-        let JoinSettings { retry: seeds, retry_interval, .. } = &self.settings;
+        let JoinSettings { retry_join: seeds, retry_interval, .. } = &self.settings;
         let mut pauses = pauses(*retry_interval);
         while !self.members.have_servers() {
             if let Err(reason) = self.members.join(seeds).await {
@@ -141,7 +142,7 @@ impl Joining {
         let mut known = BTreeSet::new();
         while self.members.load().first().is_some_and(Member::is_server) {
             sleep(STRANGERS_INTERVAL).await;
-            self.members.join_strangers(&self.settings.retry, &mut known).await;
+            self.members.join_strangers(&self.settings.retry_join, &mut known).await;
         }
         std::future::pending::<()>().await;
     }
@@ -178,15 +179,17 @@ pub(super) async fn join_own(mut agents: Members, servers: Members, stop: Cancel
 }
 
 /// Where the servers are that the pool of all datacenters lacks.
-fn missing(agents: &[Member], servers: &[Member]) -> Vec<Seed> {
+fn missing(agents: &[Member], servers: &[Member]) -> Vec<SeedAddress> {
     let known = |wide: &Member| servers.iter().any(|server| server.name == wide.name);
     let alive = agents.iter().filter(|member| member.status == MemberStatus::Alive);
     let wide = alive.filter_map(Member::to_wan_member).filter(|wide| wide.port != 0);
     let missing = wide.filter(|wide| !known(wide));
-    missing.map(|wide| Seed { host: wide.address.to_string(), port: Some(wide.port) }).collect()
+    missing
+        .map(|wide| SeedAddress { host: wide.address.to_string(), port: Some(wide.port) })
+        .collect()
 }
 
-fn list(seeds: &[Seed]) -> String {
+fn list(seeds: &[SeedAddress]) -> String {
     seeds.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 

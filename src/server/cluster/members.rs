@@ -16,7 +16,7 @@ use lictor_cluster::gossip::{
     BlockedUdp, GossipError, GossipPool, GossipTiming, Keyring, MemberFile, PoolOptions,
     PoolSockets,
 };
-use lictor_config::{Config, GossipEncryption, Seed};
+use lictor_config::{Config, GossipEncryption, SeedAddress};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -72,7 +72,7 @@ impl Members {
         let options = PoolOptions {
             local_member: own,
             datacenter,
-            allowed_networks: join.allowed.clone(),
+            allowed_networks: join.allowed_cidrs.clone(),
             timing: GossipTiming { failed_retention: join.reconnect_timeout, ..timing },
             member_file: file,
             has_coordinates: !config.settings.disable_coordinates,
@@ -149,7 +149,7 @@ impl Members {
     ///
     /// # Errors
     /// Why none of them did.
-    pub(in crate::server) async fn join(&self, seeds: &[Seed]) -> Result<usize, String> {
+    pub(in crate::server) async fn join(&self, seeds: &[SeedAddress]) -> Result<usize, String> {
         let Some(pool) = &self.pool else {
             let key = self.kind.port_key();
             return Err(format!("this agent has no port for other agents (`{key}`)"));
@@ -165,7 +165,11 @@ impl Members {
 
     /// Joins the agents at these places that are not in the pool. `known` has the addresses where members answer that state
     /// another address themselves.
-    pub(super) async fn join_strangers(&self, seeds: &[Seed], known: &mut BTreeSet<SocketAddr>) {
+    pub(super) async fn join_strangers(
+        &self,
+        seeds: &[SeedAddress],
+        known: &mut BTreeSet<SocketAddr>,
+    ) {
         let Some(pool) = &self.pool else { return };
         let (addresses, _) = self.look_up(pool, seeds).await;
         let members = self.load();
@@ -186,7 +190,7 @@ impl Members {
     /// The seeds that do not answer, if other machines take their place: that is, if one of `servers` is no seed.
     pub(super) async fn find_replaced_seeds(
         &self,
-        seeds: &[Seed],
+        seeds: &[SeedAddress],
         mut servers: impl Iterator<Item = &Member>,
     ) -> Vec<String> {
         let Some(pool) = &self.pool else { return Vec::new() };
@@ -219,7 +223,11 @@ impl Members {
     }
 
     /// Where the agents are, and whom the system does not know.
-    async fn look_up(&self, pool: &GossipPool, seeds: &[Seed]) -> (Vec<SocketAddr>, Vec<String>) {
+    async fn look_up(
+        &self,
+        pool: &GossipPool,
+        seeds: &[SeedAddress],
+    ) -> (Vec<SocketAddr>, Vec<String>) {
         let (mut addresses, mut faults) = (Vec::new(), Vec::new());
         for seed in seeds {
             let port = seed.port.unwrap_or(self.kind.usual_port());
@@ -337,7 +345,12 @@ fn has_servers(members: &[Member], kind: PoolKind) -> bool {
 /// How the pool is encrypted. Its keys are kept where Consul has them.
 fn seal(kind: PoolKind, config: &Config) -> Keyring {
     let Some(encryption) = &config.encryption else { return Keyring::default() };
-    let GossipEncryption { key, verifies_incoming, encrypts_outgoing, keeps_changes } = encryption;
+    let GossipEncryption {
+        key,
+        verifies_incoming,
+        encrypts_outgoing,
+        persists_keyring: keeps_changes,
+    } = encryption;
     let name = match kind {
         PoolKind::Lan => "serf/local.keyring",
         PoolKind::Wan => "serf/remote.keyring",

@@ -128,7 +128,7 @@ impl Dns {
         let forwarder = Forwarder::new(&config.forward, listeners, questions_max, seed).await?;
         let forwarder = Arc::new(forwarder);
         let zone_files = ZoneFiles::default().read(config.settings.zones_dir.clone()).await;
-        let (dns, zones) = (config.dns(node), zone_files.zones());
+        let (dns, zones) = (config.to_dns_config(node), zone_files.zones());
         let tokens = Arc::clone(tokens);
         let front =
             Arc::new(Front::new(catalog.into(), tokens, dns, zones, Arc::clone(&forwarder), rng));
@@ -163,7 +163,7 @@ impl Dns {
     pub(in crate::server) async fn reload(&mut self, config: &Config, node: &NodeName) {
         let zone_files = std::mem::take(&mut self.zone_files);
         self.zone_files = zone_files.read(config.settings.zones_dir.clone()).await;
-        self.front.configure(config.dns(node), self.zone_files.zones());
+        self.front.configure(config.to_dns_config(node), self.zone_files.zones());
     }
 
     /// Takes no more queries, and waits for answers that are under way.

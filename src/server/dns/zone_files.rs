@@ -23,7 +23,7 @@ impl ZoneFiles {
             report(&folder, lictor_config::load_zones(&folder))
         });
         match loaded.await {
-            Ok(loaded) => Self { zones: loaded.after(&self.zones) },
+            Ok(loaded) => Self { zones: loaded.merge_with_previous(&self.zones) },
             Err(fault) => {
                 tracing::error!(error = %fault, "the zone files could not be read; this is a bug");
                 self
@@ -41,8 +41,8 @@ fn report(folder: &Path, loaded: LoadedZones) -> LoadedZones {
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }
-    for refused in &loaded.refused {
-        for fault in &refused.faults {
+    for refused in &loaded.rejected {
+        for fault in &refused.errors {
             tracing::error!("{fault}");
         }
         let file = refused.path.display();

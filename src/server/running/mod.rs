@@ -11,7 +11,7 @@ use lictor_agent::Agent;
 use lictor_api::{OutlineOf, Rules};
 use lictor_base::accept::ConnectionLimiter;
 use lictor_base::tls::AgentTls;
-use lictor_config::{Config, Outline, Sources};
+use lictor_config::{Config, ConfigOutline, ConfigSources};
 use serde_json::Value;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
@@ -32,9 +32,9 @@ use crate::server::watches::Watches;
 /// All that has to be stopped, and what a reload changes.
 pub(in crate::server) struct Running {
     /// Where the configuration came from.
-    pub(in crate::server) sources: Sources,
+    pub(in crate::server) sources: ConfigSources,
     /// What its files stated, as far as it is in use.
-    pub(in crate::server) outline: Outline,
+    pub(in crate::server) outline: ConfigOutline,
     /// The configuration in use.
     pub(in crate::server) config: Config,
     /// The same as JSON, for the API.
@@ -116,7 +116,7 @@ enum Wake {
     },
     /// To read the configuration again, and whom to tell what came of it.
     Reload(Option<oneshot::Sender<Result<(), String>>>),
-    Outline(OutlineOf, oneshot::Sender<Result<Outline, String>>),
+    Outline(OutlineOf, oneshot::Sender<Result<ConfigOutline, String>>),
     /// The consensus has ended, for this reason.
     Broken(String),
     /// This agent cannot do its work, for this reason.

@@ -7,7 +7,9 @@ use lictor_agent::LocalView;
 use lictor_api::OutlineOf;
 use lictor_base::supervise::catch_panic_async;
 use lictor_base::tls::AgentTls;
-use lictor_config::{Config, HttpConfig, LoadFault, Loaded, Outline, Sources};
+use lictor_config::{
+    Config, ConfigLoadError, ConfigOutline, ConfigSources, HttpConfig, LoadedConfig,
+};
 use serde_json::Value;
 
 use crate::server::running::Running;
@@ -45,7 +47,7 @@ impl Running {
         }
         self.shown.store(Arc::new(debug_config::shown(&loaded.config, &self.identity)));
         self.config = loaded.config;
-        self.outline.reload(loaded.outline);
+        self.outline.apply_reload(loaded.outline);
         tell_reload(&before, &self.agent.local(), &settings);
         if self.config.tls.files().any(|files| files.cert_file.is_some()) {
             tracing::info!(
@@ -56,7 +58,7 @@ impl Running {
     }
 
     /// Outlines the configuration, and changes nothing. Large zones take seconds, so that another thread does it.
-    pub(super) async fn outline(&self, of: OutlineOf) -> Result<Outline, String> {
+    pub(super) async fn outline(&self, of: OutlineOf) -> Result<ConfigOutline, String> {
         let (sources, mut outline, zones) =
             (self.sources.clone(), self.outline.clone(), self.dns.zone_files.zones());
         let work = move || match of {
@@ -71,19 +73,19 @@ impl Running {
 }
 
 /// Reads the files, and the certificates that they name.
-fn read(sources: &Sources) -> Result<(Loaded, AgentTls), String> {
-    let loaded = lictor_config::load(sources).and_then(Loaded::for_agent);
+fn read(sources: &ConfigSources) -> Result<(LoadedConfig, AgentTls), String> {
+    let loaded = lictor_config::load(sources).and_then(LoadedConfig::reject_disabled_checks);
     let loaded = loaded.map_err(|fault| fault.to_string())?;
     let tls = AgentTls::new(&loaded.config.tls, settings::server_names(&loaded.config));
     Ok((loaded, tls.map_err(|fault| fault.to_string())?))
 }
 
-fn outline_files(sources: &Sources) -> Result<Outline, String> {
-    let (Loaded { config, mut outline, .. }, _) = read(sources)?;
+fn outline_files(sources: &ConfigSources) -> Result<ConfigOutline, String> {
+    let (LoadedConfig { config, mut outline, .. }, _) = read(sources)?;
     let loaded =
         config.settings.zones_dir.as_deref().map(lictor_config::load_zones).unwrap_or_default();
-    if !loaded.refused.is_empty() {
-        return Err(LoadFault { faults: loaded.faults().cloned().collect() }.to_string());
+    if !loaded.rejected.is_empty() {
+        return Err(ConfigLoadError { errors: loaded.errors().cloned().collect() }.to_string());
     }
     outline.add_zones(loaded.zones.iter().map(|(_, zone)| zone));
     Ok(outline)
@@ -123,8 +125,8 @@ pub(super) fn changed_for_next_start(before: &Config, after: &Config) -> Vec<Str
     fixed.tls.clone_from(&before.tls);
     fixed.alt_domain.clone_from(&before.alt_domain);
     fixed.log.level = before.log.level;
-    let head_bytes_max = fixed.http.head_bytes_max;
-    fixed.http = HttpConfig { head_bytes_max, ..before.http.clone() };
+    let head_bytes_max = fixed.http.header_bytes_max;
+    fixed.http = HttpConfig { header_bytes_max: head_bytes_max, ..before.http.clone() };
     fixed.limits.http_max_conns_per_client = before.limits.http_max_conns_per_client;
     fixed.leave_on_terminate = before.leave_on_terminate;
     fixed.skip_leave_on_interrupt = before.skip_leave_on_interrupt;

@@ -43,7 +43,7 @@ fn panic_in_consensus() {
         FlagSetting { flag, key, value: value.to_owned() }
     };
     let flags = vec![flag("ports.http", "0"), flag("ports.dns", "0")];
-    let sources = Sources { dev: true, flags, ..Sources::default() };
+    let sources = ConfigSources { dev: true, flags, ..ConfigSources::default() };
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let code = runtime.block_on(async {
         let signals = AgentSignals::take().unwrap();
@@ -78,8 +78,8 @@ fn only_what_a_reload_does_not_apply_is_said_to_wait() {
     check(|config| config.domain = "example".to_owned(), &[]);
     check(|config| config.dns.only_passing = true, &[]);
     check(|config| config.log.level = LogLevel::Debug, &[]);
-    check(|config| config.http.blocked = vec!["/v1/kv".to_owned()], &[]);
+    check(|config| config.http.blocked_endpoints = vec!["/v1/kv".to_owned()], &[]);
     check(|config| config.limits.http_max_conns_per_client = 1, &[]);
-    check(|config| config.http.head_bytes_max = 8_192, &["HTTPMaxHeaderBytes"]);
+    check(|config| config.http.header_bytes_max = 8_192, &["HTTPMaxHeaderBytes"]);
     check(|config| config.ports.http = Some(1), &["HTTPAddrs", "HTTPPort"]);
 }

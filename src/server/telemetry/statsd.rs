@@ -23,7 +23,8 @@ pub(in crate::server) fn spawn(
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) {
-    let StatsdSettings { address, dog_address, dog_tags } = settings.clone();
+    let StatsdSettings { address, dogstatsd_address: dog_address, dogstatsd_tags: dog_tags } =
+        settings.clone();
     let sinks = [
         StatsdSink { address, tags: None },
         StatsdSink { address: dog_address, tags: Some(dog_tags) },

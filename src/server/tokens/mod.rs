@@ -70,8 +70,8 @@ impl KnownTokens {
     ) -> Self {
         let rules = RuleSettings {
             datacenter: config.datacenter.clone(),
-            default: config.acl.default,
-            enable_key_list_policy: config.acl.lists_keys_by_rule,
+            default: config.acl.default_policy,
+            enable_key_list_policy: config.acl.enable_key_list_policy,
             missing_rules: config
                 .settings
                 .log_missing_rules
@@ -94,8 +94,8 @@ impl KnownTokens {
 
     /// The same, but while nobody says what a token may do, it may do nothing, whatever `down_policy` is.
     pub(in crate::server) fn allowing_no_strangers(mut self) -> Self {
-        if self.config.down == DownPolicy::Allow {
-            self.config.down = DownPolicy::ExtendCache;
+        if self.config.down_policy == DownPolicy::Allow {
+            self.config.down_policy = DownPolicy::ExtendCache;
         }
         self
     }
@@ -121,7 +121,7 @@ impl KnownTokens {
     ) -> Option<Result<Authorizer, TokenError>> {
         let held = self.held.as_ref()?;
         let is_known = view.covers_token(secret);
-        match self.config.down {
+        match self.config.down_policy {
             DownPolicy::Allow if !is_known => Some(Ok(Authorizer::allow_all())),
             DownPolicy::Deny if self.config.token_ttl < held.age() => Some(Err(TokenError::Denied)),
             _ => (!is_known).then_some(Err(TokenError::Denied)),

@@ -24,7 +24,7 @@ struct OwnTokensInner {
 
 impl OwnTokens {
     pub(in crate::server) fn open(config: &Config) -> Self {
-        let folder = config.data_dir.as_ref().filter(|_| config.acl.keeps_tokens);
+        let folder = config.data_dir.as_ref().filter(|_| config.acl.persists_tokens);
         let kept_in = folder.map(|folder| folder.join(file::NAME));
         let mut tokens = config.acl.tokens.clone();
         if let Some(path) = &kept_in {

@@ -1,7 +1,7 @@
 //! Bytes as configuration, JSON and HCL, and as bodies of definitions: what is wrong has a place inside the file.
 
 use fs_err as fs;
-use lictor_config::{Sources, check_from_json, load, service_from_json};
+use lictor_config::{ConfigSources, check_from_json, load, service_from_json};
 
 /// Reads bytes as whatever an operator or a client may hand in.
 pub(crate) fn config(bytes: &[u8]) {
@@ -13,12 +13,13 @@ pub(crate) fn config(bytes: &[u8]) {
     for name in ["file.json", "file.hcl"] {
         let path = folder.path().join(name);
         fs::write(&path, bytes).unwrap();
-        let sources = Sources { dev: true, paths: vec![path.clone()], ..Sources::default() };
+        let sources =
+            ConfigSources { dev: true, paths: vec![path.clone()], ..ConfigSources::default() };
         let Err(refused) = load(&sources) else { continue };
-        assert!(!refused.faults.is_empty() && !refused.to_string().is_empty());
+        assert!(!refused.errors.is_empty() && !refused.to_string().is_empty());
         let lines = line_lengths(bytes);
         let path = path.display().to_string();
-        for place in refused.faults.iter().filter_map(|fault| fault.location.as_ref()) {
+        for place in refused.errors.iter().filter_map(|fault| fault.location.as_ref()) {
             // The whole file, or a flag's default.
             if place.line == 0 {
                 continue;

@@ -2,18 +2,18 @@
 
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_config::{acl_rules, legacy_acl_rules, translate_acl_rules};
+use lictor_config::{parse_acl_rules, parse_legacy_acl_rules, translate_acl_rules};
 use lictor_state::acl::{AccessLevel, DefaultPolicy, RuleSettings, RuleSubject, TokenGrants};
 
 /// Reads bytes as rules, and asks for everything that they name.
 pub(crate) fn rules(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    let rules = match acl_rules(&text) {
+    let rules = match parse_acl_rules(&text) {
         Ok(rules) => rules,
         Err(fault) => return assert!(!fault.is_empty()),
     };
     let translated = translate_acl_rules(&text).expect("it was understood");
-    assert_eq!(acl_rules(&translated), legacy_acl_rules(&text), "{translated}");
+    assert_eq!(parse_acl_rules(&translated), parse_legacy_acl_rules(&text), "{translated}");
     let datacenter = Datacenter::new("dc1").unwrap();
     let accessor = UuidText::new("00000000-0000-0000-0000-000000000009").unwrap();
     let grants =

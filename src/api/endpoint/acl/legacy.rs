@@ -7,7 +7,7 @@ use axum::body::{Body, Bytes};
 use axum::http::Method;
 use axum::response::Response;
 use lictor_base::model::principal::TokenSecret;
-use lictor_config::{legacy_acl_rules, translate_acl_rules};
+use lictor_config::{parse_legacy_acl_rules, translate_acl_rules};
 use lictor_state::acl::TokenError;
 use lictor_state::acl::stored::{AclToken, LegacyRules, SecretHash};
 use lictor_state::catalog::Command;
@@ -148,7 +148,7 @@ async fn store(
         "management" => true,
         _ => return Err(Fault::Refused("Invalid ACL Type".to_owned())),
     };
-    let rules = legacy_acl_rules(&text)
+    let rules = parse_legacy_acl_rules(&text)
         .map_err(|fault| Fault::Refused(format!("ACL rule compilation failed: {fault}")))?;
     let before = api.services.reader.load().acl_token_by_secret(SecretHash::from_secret(&id));
     let token = match before {

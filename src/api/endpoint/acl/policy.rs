@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::response::Response;
 use lictor_base::model::number::Revision;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_config::acl_rules;
+use lictor_config::parse_acl_rules;
 use lictor_state::acl::stored::AclPolicy;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::AclDelete;
@@ -104,7 +104,7 @@ async fn store(
         id: id.clone(),
         name,
         description,
-        rules: acl_rules(&text).map_err(Fault::Refused)?,
+        rules: parse_acl_rules(&text).map_err(Fault::Refused)?,
         text,
         datacenters,
         create_revision: Revision(0),

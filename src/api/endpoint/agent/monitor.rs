@@ -17,7 +17,7 @@ pub(crate) async fn monitor(api: Api, call: Call) -> Result<Response, Fault> {
     call.acl.can_read_agent(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
     let level = match call.params.stated("loglevel") {
         None => LogLevel::Info,
-        Some(word) => LogLevel::from_word(word)
+        Some(word) => LogLevel::parse(word)
             .ok_or_else(|| Fault::Invalid(format!("Bad request: Unknown log level: {word}")))?,
     };
     let watched = api.services.program.monitor(level, call.params.has("logjson"));

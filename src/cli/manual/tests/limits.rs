@@ -202,7 +202,7 @@ fn http() -> Vec<(&'static str, String)> {
             "connections of one client address",
             number(wide(config.limits.http_max_conns_per_client.into())),
         ),
-        ("request line and headers", bytes(config.http.head_bytes_max)),
+        ("request line and headers", bytes(config.http.header_bytes_max)),
         ("request body, except the value of a key", bytes(max::HTTP_BODY_BYTES_MAX)),
         ("file in `ui_config.dir`", bytes(max::UI_FILE_BYTES_MAX.try_into().unwrap())),
         ("wait of a blocking query", time(config.max_query_time)),

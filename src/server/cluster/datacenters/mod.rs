@@ -60,7 +60,7 @@ impl KnownDatacenters {
         stop: CancellationToken,
     ) -> Self {
         let (own, hold) = (config.datacenter.clone(), config.settings.leader_hold);
-        let JoinSettings { start, retry, .. } = &config.join_wan;
+        let JoinSettings { start_join: start, retry_join: retry, .. } = &config.join_wan;
         let joins_others = !start.is_empty() || !retry.is_empty();
         let primary = config.primary_datacenter().map(|name| (name.clone(), new_route()));
         let places = ArcSwap::default();

@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _}
 use std::path::{Path, PathBuf};
 
 use lictor_base::accept::Accept;
-use lictor_config::UnixSockets;
+use lictor_config::UnixSocketPermissions;
 use nix::unistd::{Gid, Uid, chown};
 use socket2::{Domain, SockAddr, Socket, Type};
 use tokio::net::{UnixListener, UnixStream};
@@ -26,7 +26,7 @@ pub(in crate::server) struct SocketListener {
 /// # Errors
 /// The system's; [`io::ErrorKind::AddrInUse`] where somebody listens there, [`io::ErrorKind::AlreadyExists`] where
 /// something else has the name.
-pub(super) fn bind(path: &Path, settings: &UnixSockets) -> io::Result<SocketListener> {
+pub(super) fn bind(path: &Path, settings: &UnixSocketPermissions) -> io::Result<SocketListener> {
     remove_stale(path)?;
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     socket.set_nonblocking(true)?;
@@ -92,7 +92,7 @@ fn remove_stale(path: &Path) -> io::Result<()> {
 }
 
 /// Gives a socket's file the owner and mode that are stated, and says which file it is.
-fn prepare(path: &Path, settings: &UnixSockets) -> io::Result<(u64, u64)> {
+fn prepare(path: &Path, settings: &UnixSocketPermissions) -> io::Result<(u64, u64)> {
     let (user, group) = (settings.user.map(Uid::from_raw), settings.group.map(Gid::from_raw));
     if user.is_some() || group.is_some() {
         chown(path, user, group)?;

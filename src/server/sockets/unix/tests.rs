@@ -1,7 +1,7 @@
 use super::*;
 
 fn bind_at(path: &Path) -> io::Result<SocketListener> {
-    bind(path, &UnixSockets::default())
+    bind(path, &UnixSocketPermissions::default())
 }
 
 /// A name in a folder that vanishes.
@@ -42,7 +42,7 @@ async fn what_is_no_socket_stays() {
 #[tokio::test]
 async fn the_mode_is_as_stated() {
     let (_folder, path) = place();
-    let settings = UnixSockets { mode: Some(0o640), ..UnixSockets::default() };
+    let settings = UnixSocketPermissions { mode: Some(0o640), ..UnixSocketPermissions::default() };
     let _listener = bind(&path, &settings).unwrap();
     assert_eq!(fs_err::metadata(&path).unwrap().permissions().mode() & 0o777, 0o640);
 }
@@ -51,7 +51,7 @@ async fn the_mode_is_as_stated() {
 async fn an_owner_who_cannot_be_leaves_no_socket_behind() {
     let (_folder, path) = place();
     let user = if Uid::effective().is_root() { u32::MAX - 1 } else { 0 };
-    let settings = UnixSockets { user: Some(user), ..UnixSockets::default() };
+    let settings = UnixSocketPermissions { user: Some(user), ..UnixSocketPermissions::default() };
     match bind(&path, &settings) {
         Ok(_listener) => assert_eq!(fs_err::metadata(&path).unwrap().uid(), user),
         Err(_) => assert!(!path.exists()),

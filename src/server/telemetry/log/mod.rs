@@ -53,7 +53,7 @@ pub(in crate::server) fn start(settings: &LogSettings) -> io::Result<LogHandle> 
         layers.push(layer(form, writer));
         queues.push(queue);
     }
-    if settings.has_syslog {
+    if settings.enable_syslog {
         let (writer, queue) = LogQueue::start(SyslogWriter::open()?, LOG_LINES_QUEUED_MAX);
         layers.push(layer(SyslogForm(form, settings.facility), writer));
         queues.push(queue);

@@ -41,7 +41,7 @@ impl LogFile {
         now: Now,
     ) -> io::Result<Self> {
         let stamp = nanoseconds(now);
-        let file = append_to(&path.named.clone().unwrap_or_else(|| stamped(path, stamp)))?;
+        let file = append_to(&path.active_file.clone().unwrap_or_else(|| stamped(path, stamp)))?;
         let metadata = file.metadata()?;
         // A terminal or pipe has no size, and stays where it is.
         let rotation = if metadata.is_file() { rotation } else { LogRotation::default() };
@@ -77,7 +77,7 @@ impl LogFile {
     }
 
     fn rotate(&mut self, now: Now) -> io::Result<()> {
-        let next = match &self.path.named {
+        let next = match &self.path.active_file {
             Some(named) => {
                 self.stamp = nanoseconds(self.begun).max(self.stamp + 1);
                 match fs::rename(named, stamped(&self.path, self.stamp)) {
@@ -120,20 +120,20 @@ impl Write for LogFile {
 
 /// The timestamps in the names of this log's files.
 fn stamps(path: &LogPath) -> io::Result<Vec<u64>> {
-    let folder = if path.folder.as_os_str().is_empty() { Path::new(".") } else { &path.folder };
+    let folder = if path.dir.as_os_str().is_empty() { Path::new(".") } else { &path.dir };
     let mut stamps = Vec::new();
     for entry in fs::read_dir(folder)? {
         let name = entry?.file_name();
-        let stamp: Option<u64> = name
-            .to_str()
-            .and_then(|name| name.strip_prefix(&path.start)?.strip_suffix(&path.end)?.parse().ok());
+        let stamp: Option<u64> = name.to_str().and_then(|name| {
+            name.strip_prefix(&path.name_prefix)?.strip_suffix(&path.name_suffix)?.parse().ok()
+        });
         stamps.extend(stamp);
     }
     Ok(stamps)
 }
 
 fn stamped(path: &LogPath, stamp: u64) -> PathBuf {
-    path.folder.join(format!("{}{stamp}{}", path.start, path.end))
+    path.dir.join(format!("{}{stamp}{}", path.name_prefix, path.name_suffix))
 }
 
 fn nanoseconds(now: Now) -> u64 {

@@ -123,11 +123,11 @@ fn only_so_many_old_files_stay() {
 fn a_log_that_cannot_begin_anew_goes_on() {
     let folder = tempfile::tempdir().unwrap();
     let path = LogPath::new(&format!("{}/logs/", folder.path().display()));
-    fs::create_dir(&path.folder).unwrap();
+    fs::create_dir(&path.dir).unwrap();
     let rotation = LogRotation { bytes_max: Some(1), ..LogRotation::default() };
     let mut log = LogFile::open(&path, rotation, Now(0)).unwrap();
     let moved = folder.path().join("moved");
-    fs::rename(&path.folder, &moved).unwrap();
+    fs::rename(&path.dir, &moved).unwrap();
     for line in ["one\n", "two\n"] {
         log.write_line(Now(0), line.as_bytes()).unwrap();
     }

@@ -4,66 +4,78 @@
 
 use std::path::PathBuf;
 
-use crate::build::set;
-use crate::read::{self, Notes};
-use crate::value::Value;
+use crate::build::set_if_some;
+use crate::read::{self, Diagnostics};
+use crate::value::ConfigValue;
 
 /// `ui_config`, and the keys that Consul had for it before 1.9.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PageSettings {
+pub struct UiSettings {
     pub is_enabled: bool,
     /// With a slash at both ends.
-    pub path: String,
+    pub content_path: String,
     /// Files to serve in the place of the built-in ones.
-    pub folder: Option<PathBuf>,
+    pub dir: Option<PathBuf>,
     /// Template of the link on the page of a service; empty for none.
-    pub dashboard: String,
+    pub dashboard_url: String,
 }
 
-impl PageSettings {
+impl UiSettings {
     #[must_use]
     pub fn new(is_enabled: bool) -> Self {
-        Self { is_enabled, path: "/ui/".to_owned(), folder: None, dashboard: String::new() }
+        Self {
+            is_enabled,
+            content_path: "/ui/".to_owned(),
+            dir: None,
+            dashboard_url: String::new(),
+        }
     }
 }
 
-pub(crate) fn read(notes: &mut Notes, root: &Value, page: &mut PageSettings) {
-    read_keys(notes, root, ["ui", "ui_content_path", "ui_dir"], page);
-    if let Some(stanza) = root.entry("ui_config") {
-        read_keys(notes, stanza, ["enabled", "content_path", "dir"], page);
-        let link = read::map(stanza, DASHBOARDS).remove("service").unwrap_or_default();
+pub(crate) fn read_ui_settings(
+    diagnostics: &mut Diagnostics,
+    root: &ConfigValue,
+    ui: &mut UiSettings,
+) {
+    read_ui_keys(diagnostics, root, ["ui", "ui_content_path", "ui_dir"], ui);
+    if let Some(stanza) = root.get("ui_config") {
+        read_ui_keys(diagnostics, stanza, ["enabled", "content_path", "dir"], ui);
+        let link =
+            read::get_string_map(stanza, DASHBOARDS_KEY).remove("service").unwrap_or_default();
         let scheme = link.split("://").next().unwrap_or_default().to_ascii_lowercase();
         if link.is_empty() || ["http", "https"].contains(&scheme.as_str()) {
-            page.dashboard = without_credentials(&link);
-            if page.dashboard != link {
+            ui.dashboard_url = without_credentials(&link);
+            if ui.dashboard_url != link {
                 let text = "credentials are removed from the dashboard link: the web page shows it without a token";
-                notes.warn(read::place(stanza, DASHBOARDS), text);
+                diagnostics.warn(read::key_location(stanza, DASHBOARDS_KEY), text);
             }
         } else {
             let text =
                 "the link to a dashboard is left out: it must begin with http:// or https://";
-            notes.warn(read::place(stanza, DASHBOARDS), text);
+            diagnostics.warn(read::key_location(stanza, DASHBOARDS_KEY), text);
         }
     }
-    page.is_enabled |= page.folder.is_some();
+    ui.is_enabled |= ui.dir.is_some();
 }
 
-fn read_keys(
-    notes: &mut Notes,
-    object: &Value,
-    [enabled, path, folder]: [&str; 3],
-    page: &mut PageSettings,
+fn read_ui_keys(
+    diagnostics: &mut Diagnostics,
+    object: &ConfigValue,
+    [enabled, path, dir]: [&str; 3],
+    ui: &mut UiSettings,
 ) {
-    let stated = |key| Some(read::text(object, key)).filter(|text| !text.is_empty());
-    set(&mut page.is_enabled, read::flag(object, enabled));
-    set(&mut page.folder, stated(folder).map(|text| Some(text.into())));
-    match stated(path).map(|text| text.trim_matches('/')) {
+    let configured = |key| Some(read::get_str(object, key)).filter(|text| !text.is_empty());
+    set_if_some(&mut ui.is_enabled, read::get_bool(object, enabled));
+    set_if_some(&mut ui.dir, configured(dir).map(|text| Some(text.into())));
+    match configured(path).map(|text| text.trim_matches('/')) {
         None => {}
-        Some(text) if text.split('/').all(is_path_piece) => page.path = format!("/{text}/"),
+        Some(text) if text.split('/').all(is_valid_path_segment) => {
+            ui.content_path = format!("/{text}/")
+        }
         Some(_) => {
             let rule = "takes letters, digits, `-` and `_` between slashes, and no part like `v1`";
-            let text = format!("the web page stays at {}: `{path}` {rule}", page.path);
-            notes.warn(read::place(object, path), text);
+            let text = format!("the web page stays at {}: `{path}` {rule}", ui.content_path);
+            diagnostics.warn(read::key_location(object, path), text);
         }
     }
 }
@@ -90,12 +102,12 @@ fn is_secret_parameter(parameter: &str) -> bool {
 }
 
 /// `v1` and its like belong to the API.
-fn is_path_piece(piece: &str) -> bool {
-    !matches!(piece.as_bytes(), [] | [b'v', b'0'..=b'9', ..])
-        && piece.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+fn is_valid_path_segment(segment: &str) -> bool {
+    !matches!(segment.as_bytes(), [] | [b'v', b'0'..=b'9', ..])
+        && segment.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }
 
-const DASHBOARDS: &str = "dashboard_url_templates";
+const DASHBOARDS_KEY: &str = "dashboard_url_templates";
 
 const SECRET_SUFFIXES: [&str; 6] = ["password", "passwd", "pwd", "secret", "token", "apikey"];
 

@@ -8,20 +8,20 @@ use lictor_base::model::limits::ERRORS_PRINTED_MAX;
 /// What is wrong with a configuration: every fault that was found, never none. Display prints a line
 /// each, at most [`ERRORS_PRINTED_MAX`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub struct LoadFault {
+pub struct ConfigLoadError {
     /// In the order of the sources.
-    pub faults: Vec<ConfigError>,
+    pub errors: Vec<ConfigError>,
 }
 
-impl fmt::Display for LoadFault {
+impl fmt::Display for ConfigLoadError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, fault) in self.faults.iter().take(ERRORS_PRINTED_MAX).enumerate() {
+        for (index, error) in self.errors.iter().take(ERRORS_PRINTED_MAX).enumerate() {
             if 0 < index {
                 out.write_str("\n")?;
             }
-            fault.fmt(out)?;
+            error.fmt(out)?;
         }
-        match self.faults.len().saturating_sub(ERRORS_PRINTED_MAX) {
+        match self.errors.len().saturating_sub(ERRORS_PRINTED_MAX) {
             0 => Ok(()),
             more => write!(out, "\nand {more} more"),
         }

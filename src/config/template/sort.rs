@@ -4,9 +4,9 @@ use std::cmp::Ordering;
 
 use ipnet::IpNet;
 
-use crate::template::choose::is_private;
-use crate::template::interfaces::{InterfaceAddress, Interfaces};
-use crate::template::run::TemplateBudget;
+use crate::template::eval::TemplateBudget;
+use crate::template::filter::is_private;
+use crate::template::interfaces::{InterfaceAddress, NetworkInterfaces};
 
 /// Sorts by one key after the other.
 ///
@@ -14,16 +14,16 @@ use crate::template::run::TemplateBudget;
 /// size, and each private one comes before the other), which the library's sort may answer with a panic; and
 /// which one of several equal addresses is the first is part of the result. So this is the insertion sort that
 /// Go uses for lists of a dozen.
-pub(super) fn sort(
+pub(super) fn sort_addresses(
     by: &str,
     list: &[InterfaceAddress],
-    interfaces: &Interfaces,
+    interfaces: &NetworkInterfaces,
     budget: &mut TemplateBudget,
 ) -> Result<Vec<InterfaceAddress>, String> {
-    let keys: Vec<Key> = by.split(',').map(Key::parse).collect::<Result<_, _>>()?;
-    let default = interfaces.default.as_deref();
-    let comes_before = |one: &InterfaceAddress, other: &InterfaceAddress| {
-        let orders = keys.iter().map(|key| key.compare(one, other, default));
+    let keys: Vec<SortKey> = by.split(',').map(SortKey::parse).collect::<Result<_, _>>()?;
+    let default_interface = interfaces.default_interface.as_deref();
+    let comes_before = |left: &InterfaceAddress, right: &InterfaceAddress| {
+        let orders = keys.iter().map(|key| key.compare(left, right, default_interface));
         orders.fold(Ordering::Equal, Ordering::then) == Ordering::Less
     };
     let mut list = list.to_vec();
@@ -52,16 +52,16 @@ fn swap_if<T>(
     comes_before: impl Fn(&T, &T) -> bool,
 ) -> bool {
     let pair = list.get(later).zip(list.get(earlier));
-    let is_wrong = pair.is_some_and(|(later, earlier)| comes_before(later, earlier));
-    if is_wrong {
+    let is_out_of_order = pair.is_some_and(|(later, earlier)| comes_before(later, earlier));
+    if is_out_of_order {
         list.swap(earlier, later);
     }
-    is_wrong
+    is_out_of_order
 }
 
 /// What to sort by.
 #[derive(Clone, Copy, Debug)]
-struct Key {
+struct SortKey {
     field: SortField,
     is_reversed: bool,
 }
@@ -77,7 +77,7 @@ enum SortField {
     Type,
 }
 
-impl Key {
+impl SortKey {
     fn parse(text: &str) -> Result<Self, String> {
         let word = text.trim().to_lowercase();
         let is_reversed = word.starts_with('-');
@@ -101,24 +101,25 @@ impl Key {
 
     fn compare(
         self,
-        one: &InterfaceAddress,
-        other: &InterfaceAddress,
-        default: Option<&str>,
+        left: &InterfaceAddress,
+        right: &InterfaceAddress,
+        default_interface: Option<&str>,
     ) -> Ordering {
-        let is_same_type = one.net.addr().is_ipv4() == other.net.addr().is_ipv4();
+        let is_same_type = left.net.addr().is_ipv4() == right.net.addr().is_ipv4();
         let order = match self.field {
-            SortField::Address if is_same_type => one.net.addr().cmp(&other.net.addr()),
-            SortField::Size if is_same_type => one.net.prefix_len().cmp(&other.net.prefix_len()),
+            SortField::Address if is_same_type => left.net.addr().cmp(&right.net.addr()),
+            SortField::Size if is_same_type => left.net.prefix_len().cmp(&right.net.prefix_len()),
             SortField::Default => {
-                let is_other = |address: &InterfaceAddress| Some(&*address.name) != default;
-                is_other(one).cmp(&is_other(other))
+                let is_other =
+                    |address: &InterfaceAddress| Some(&*address.name) != default_interface;
+                is_other(left).cmp(&is_other(right))
             }
-            SortField::Name => one.name.cmp(&other.name),
-            SortField::Private if is_same_type => is_private(other).cmp(&is_private(one)),
+            SortField::Name => left.name.cmp(&right.name),
+            SortField::Private if is_same_type => is_private(right).cmp(&is_private(left)),
             // Only the first counts.
-            SortField::Private if is_private(one) => Ordering::Less,
+            SortField::Private if is_private(left) => Ordering::Less,
             SortField::Type => {
-                matches!(one.net, IpNet::V6(_)).cmp(&matches!(other.net, IpNet::V6(_)))
+                matches!(left.net, IpNet::V6(_)).cmp(&matches!(right.net, IpNet::V6(_)))
             }
             SortField::Address | SortField::Size | SortField::Port | SortField::Private => {
                 Ordering::Equal

@@ -1,0 +1,147 @@
+//! Objects that state a key twice → objects that state each key once, and where it stood before.
+//!
+//! Seen on Consul 1.8.7: in JSON the last value counts, whatever it is. In HCL the last number, text or boolean counts,
+//! lists add up, and so do blocks where the key holds several objects. Blocks of a key that holds one object are refused
+//! there, and merged here by the same rules.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use lictor_base::model::limits::{ERRORS_COLLECTED_MAX, KEY_PRINTED_CHARS_MAX};
+
+use crate::error::SourceLocation;
+use crate::sources::ConfigFormat;
+use crate::value::{ConfigField, ConfigValue, ValueKind};
+
+/// A key that an object states twice; Display is what the operator reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct DuplicateKey {
+    /// As it was written.
+    key: String,
+    /// Where it stands first.
+    first_location: SourceLocation,
+    /// Where it stands again.
+    second_location: SourceLocation,
+    /// What becomes of the two values.
+    outcome: MergeOutcome,
+}
+
+/// What becomes of two values of one key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum MergeOutcome {
+    /// The later one counts.
+    Replaced,
+    Appended,
+    /// Both count, as they do wherever blocks are repeated.
+    RepeatedBlock,
+}
+
+impl fmt::Display for DuplicateKey {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { key, first_location, second_location, outcome } = self;
+        let key: String = key.chars().take(KEY_PRINTED_CHARS_MAX).collect();
+        let effect = match outcome {
+            MergeOutcome::Replaced => "only this one counts",
+            MergeOutcome::Appended | MergeOutcome::RepeatedBlock => "both count",
+        };
+        write!(
+            out,
+            "{second_location}: `{key}` is stated twice, first at {first_location}; {effect}"
+        )
+    }
+}
+
+/// Leaves each key of a document once in its object, and notes those that stood there twice.
+pub(crate) fn merge_duplicate_keys(
+    document: &mut ConfigValue,
+    format: ConfigFormat,
+    duplicates: &mut Vec<DuplicateKey>,
+) {
+    match &mut document.kind {
+        ValueKind::List(items) | ValueKind::Blocks(items) => {
+            for item in items {
+                merge_duplicate_keys(item, format, duplicates);
+            }
+        }
+        ValueKind::Object(entries) => {
+            *entries = dedup_fields(std::mem::take(entries), format, duplicates);
+            for entry in entries {
+                merge_duplicate_keys(&mut entry.value, format, duplicates);
+            }
+        }
+        ValueKind::Null | ValueKind::Bool(_) | ValueKind::Number(_) | ValueKind::Text(_) => {}
+    }
+}
+
+/// The entries of one object, each key once.
+pub(crate) fn dedup_fields(
+    entries: Vec<ConfigField>,
+    format: ConfigFormat,
+    duplicates: &mut Vec<DuplicateKey>,
+) -> Vec<ConfigField> {
+    let mut unique: Vec<ConfigField> = Vec::with_capacity(entries.len());
+    let mut indexes: BTreeMap<String, usize> = BTreeMap::new();
+    for ConfigField { key, location, value } in entries {
+        let Some(existing) = indexes.get(&key).and_then(|index| unique.get_mut(*index)) else {
+            indexes.insert(key.clone(), unique.len());
+            unique.push(ConfigField { key, location, value });
+            continue;
+        };
+        let outcome = match format {
+            ConfigFormat::Json => {
+                existing.value = value;
+                MergeOutcome::Replaced
+            }
+            ConfigFormat::Hcl => merge_hcl_value(&mut existing.value, value),
+        };
+        if outcome != MergeOutcome::RepeatedBlock && duplicates.len() < ERRORS_COLLECTED_MAX {
+            let first_location = existing.location.clone();
+            duplicates.push(DuplicateKey {
+                key,
+                first_location,
+                second_location: location.clone(),
+                outcome,
+            });
+        }
+        if outcome == MergeOutcome::Replaced {
+            existing.location = location;
+        }
+    }
+    unique
+}
+
+/// Adds a later value of the same key in HCL.
+fn merge_hcl_value(existing: &mut ConfigValue, later: ConfigValue) -> MergeOutcome {
+    match (&mut existing.kind, later.kind) {
+        (ValueKind::List(items), ValueKind::List(more)) => {
+            items.extend(more);
+            MergeOutcome::Appended
+        }
+        (ValueKind::List(items), kind @ ValueKind::Object(_)) => {
+            items.push(ConfigValue { kind, location: later.location });
+            MergeOutcome::Appended
+        }
+        (ValueKind::Blocks(blocks), ValueKind::List(more)) => {
+            let blocks = std::mem::take(blocks);
+            existing.kind = ValueKind::List(blocks.into_iter().chain(more).collect());
+            MergeOutcome::Appended
+        }
+        (ValueKind::Blocks(blocks), kind @ ValueKind::Object(_)) => {
+            blocks.push(ConfigValue { kind, location: later.location });
+            MergeOutcome::RepeatedBlock
+        }
+        (ValueKind::Object(_), kind @ (ValueKind::Object(_) | ValueKind::List(_))) => {
+            let location = existing.location.clone();
+            let first = std::mem::replace(
+                existing,
+                ConfigValue { kind: ValueKind::Blocks(Vec::new()), location },
+            );
+            existing.kind = ValueKind::Blocks(vec![first]);
+            merge_hcl_value(existing, ConfigValue { kind, location: later.location })
+        }
+        (_, kind) => {
+            *existing = ConfigValue { kind, location: later.location };
+            MergeOutcome::Replaced
+        }
+    }
+}
