@@ -7,16 +7,16 @@ use lictor_base::model::history::{FLAP_FAILURES, is_flapping};
 use lictor_base::model::time::Now;
 
 #[derive(Debug, Default)]
-pub(crate) struct Damping {
+pub(crate) struct FlapDamper {
     /// The last [`FLAP_FAILURES`] moments at which good results ended.
     failures: Vec<Now>,
     /// Since when no result was critical; nothing while the last one is.
     good_since: Option<Now>,
 }
 
-impl Damping {
+impl FlapDamper {
     /// Notes a result. Returns whether it is a good one that does not count yet; a failure always counts at once.
-    pub(crate) fn holds(&mut self, status: HealthStatus, hold: Duration, now: Now) -> bool {
+    pub(crate) fn should_hold(&mut self, status: HealthStatus, hold: Duration, now: Now) -> bool {
         if status != HealthStatus::Critical {
             return now.since(*self.good_since.get_or_insert(now)) < hold
                 && is_flapping(&self.failures);
@@ -37,20 +37,20 @@ mod tests {
 
     /// One result each five minutes: `.` is good, `x` critical, and `h` good but held.
     fn check(expected: &str) {
-        let (mut damping, hold) = (Damping::default(), Duration::from_secs(600));
+        let (mut damper, hold) = (FlapDamper::default(), Duration::from_secs(600));
         let found = expected.chars().zip(0..).map(|(letter, step)| {
             let (status, letter) = if letter == 'x' {
                 (HealthStatus::Critical, 'x')
             } else {
                 (HealthStatus::Passing, '.')
             };
-            if damping.holds(status, hold, Now(step * 300_000)) { 'h' } else { letter }
+            if damper.should_hold(status, hold, Now(step * 300_000)) { 'h' } else { letter }
         });
         assert_eq!(found.collect::<String>(), expected);
     }
 
     #[test]
-    fn the_third_failure_in_an_hour_lasts_until_the_check_is_steady() {
+    fn flapping_check_stays_critical_until_stable() {
         check(".x.x.xhxhh..............x.");
         check("xxx.xxx.xxx.");
         check(".x......x......x.");

@@ -26,9 +26,9 @@ use lictor_state::publish::{ViewPublisher, ViewReader, view_channel};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::probe::{ProbeResult, ProbeRun, Prober};
+use crate::probe::{ProbeFuture, ProbeResult, Prober};
 use crate::{
-    Agent, AgentFault, AgentOptions, ChecksRunning, FileDefinitions, LocalView, ScriptPolicy,
+    Agent, AgentError, AgentOptions, CheckConcurrency, FileDefinitions, LocalView, ScriptPolicy,
 };
 
 pub(crate) fn node(name: &str) -> NodeName {
@@ -43,7 +43,7 @@ pub(crate) fn check_id(id: &str) -> CheckId {
     CheckId::new(id).unwrap()
 }
 
-pub(crate) fn machine() -> NodeAttributes {
+pub(crate) fn node_info() -> NodeAttributes {
     NodeAttributes {
         id: "11111111-2222-3333-4444-555555555555".to_owned(),
         address: Address::Ip(IpAddr::V4(Ipv4Addr::LOCALHOST)),
@@ -55,7 +55,7 @@ pub(crate) fn machine() -> NodeAttributes {
 /// A service of an id and a name that are the same.
 pub(crate) fn service(id: &str, checks: Vec<CheckDefinition>) -> ServiceDefinition {
     let checks = checks.into_iter();
-    let own = |check| CheckDefinition { service_id: Some(service_id(id)), ..check };
+    let with_service = |check| CheckDefinition { service_id: Some(service_id(id)), ..check };
     ServiceDefinition {
         id: service_id(id),
         name: ServiceName::new(id).unwrap(),
@@ -67,7 +67,7 @@ pub(crate) fn service(id: &str, checks: Vec<CheckDefinition>) -> ServiceDefiniti
         weights: Weights::default(),
         enable_tag_override: false,
         mesh: None,
-        checks: checks.map(own).collect(),
+        checks: checks.map(with_service).collect(),
         token: String::new(),
     }
 }
@@ -89,30 +89,30 @@ pub(crate) fn check(id: &str, probe: Probe) -> CheckDefinition {
     }
 }
 
-pub(crate) fn ttl(id: &str, seconds: u64) -> CheckDefinition {
+pub(crate) fn ttl_check(id: &str, seconds: u64) -> CheckDefinition {
     check(id, Probe::Ttl { ttl: Duration::from_secs(seconds) })
 }
 
 /// A check that runs by the clock; what it finds is the fake prober's business.
-pub(crate) fn timed(id: &str, interval_s: u64) -> CheckDefinition {
+pub(crate) fn interval_check(id: &str, interval_s: u64) -> CheckDefinition {
     let timing =
         ProbeTiming { interval: Duration::from_secs(interval_s), timeout: Duration::from_secs(10) };
     check(id, Probe::Tcp { address: String::new(), tls: None, timing })
 }
 
-pub(crate) fn script(id: &str) -> CheckDefinition {
+pub(crate) fn script_check(id: &str) -> CheckDefinition {
     let second = Duration::from_secs(1);
     let timing = ProbeTiming { interval: second, timeout: second };
     check(id, Probe::Script { args: vec!["/bin/true".to_owned()], timing })
 }
 
-pub(crate) fn alias(id: &str, node: Option<&str>, service: Option<&str>) -> CheckDefinition {
+pub(crate) fn alias_check(id: &str, node: Option<&str>, service: Option<&str>) -> CheckDefinition {
     let node = node.map(|name| NodeName::new(name).unwrap());
     check(id, Probe::Alias { node, service: service.map(service_id) })
 }
 
 /// One line a service and check: what is stated, for comparison.
-pub(crate) fn show(local: &LocalView) -> String {
+pub(crate) fn format_local(local: &LocalView) -> String {
     let mut lines = Vec::new();
     for (id, service) in &local.services {
         let port = service.definition.port;
@@ -126,7 +126,7 @@ pub(crate) fn show(local: &LocalView) -> String {
 }
 
 /// The same of a node in the catalog.
-pub(crate) fn show_catalog(view: &View, node: &str) -> String {
+pub(crate) fn format_catalog(view: &View, node: &str) -> String {
     let Some(entry) = view.node(node) else { return "no node".to_owned() };
     let mut lines = Vec::new();
     for service in entry.services.values() {
@@ -147,7 +147,7 @@ pub(crate) struct FakeCluster {
     /// Commands that were applied.
     pub(crate) applied: Mutex<Vec<Command>>,
     /// Whether the next command panics.
-    pub(crate) has_bug: AtomicBool,
+    pub(crate) should_panic: AtomicBool,
 }
 
 impl FakeCluster {
@@ -156,8 +156,8 @@ impl FakeCluster {
         publisher.replace(View::new(Catalog::default()));
         let state = Mutex::new((Catalog::default(), publisher));
         let has_leader = AtomicBool::new(true);
-        let (applied, has_bug) = (Mutex::default(), AtomicBool::new(false));
-        (Arc::new(Self { state, has_leader, applied, has_bug }), reader)
+        let (applied, should_panic) = (Mutex::default(), AtomicBool::new(false));
+        (Arc::new(Self { state, has_leader, applied, should_panic }), reader)
     }
 
     pub(crate) fn apply(&self, command: Command) -> Reply {
@@ -181,10 +181,10 @@ impl Proposer for FakeCluster {
         principal: &'a Principal,
         command: Command,
     ) -> ProposeFuture<'a, Reply> {
-        let is_own = matches!(principal, Principal::Agent | Principal::Services);
-        assert!(is_own, "an agent writes in its own name");
+        let is_agent = matches!(principal, Principal::Agent | Principal::Services);
+        assert!(is_agent, "an agent writes in its own name");
         Box::pin(async move {
-            assert!(!self.has_bug.swap(false, Ordering::SeqCst), "a bug of the catalog");
+            assert!(!self.should_panic.swap(false, Ordering::SeqCst), "a bug of the catalog");
             if !self.has_leader.load(Ordering::SeqCst) {
                 return Err(ProposeError::NoLeader);
             }
@@ -221,14 +221,14 @@ impl Proposer for FakeCluster {
 #[derive(Default)]
 pub(crate) struct FakeProber {
     /// What checks find, by the beginning of their id; passing with an empty output unless stated.
-    pub(crate) findings: Mutex<BTreeMap<String, (HealthStatus, String)>>,
+    pub(crate) results: Mutex<BTreeMap<String, (HealthStatus, String)>>,
     /// Every run, by its check, at its time.
     pub(crate) runs: Mutex<Vec<(String, Instant)>>,
 }
 
 impl FakeProber {
-    pub(crate) fn find(&self, id: &str, status: HealthStatus, output: &str) {
-        self.findings.lock().unwrap().insert(id.to_owned(), (status, output.to_owned()));
+    pub(crate) fn set_result(&self, id: &str, status: HealthStatus, output: &str) {
+        self.results.lock().unwrap().insert(id.to_owned(), (status, output.to_owned()));
     }
 
     pub(crate) fn run_count(&self, id: &str) -> usize {
@@ -237,24 +237,24 @@ impl FakeProber {
 }
 
 impl Prober for FakeProber {
-    fn run(&self, definition: Arc<CheckDefinition>, _output_bytes_max: usize) -> ProbeRun {
+    fn run(&self, definition: Arc<CheckDefinition>, _output_bytes_max: usize) -> ProbeFuture {
         let id = definition.id.to_string();
         self.runs.lock().unwrap().push((id.clone(), Instant::now()));
         assert!(!id.starts_with("torn") || 1 < self.run_count(&id), "a bug of the schedule");
-        let found = self.findings.lock().unwrap().get(&id).cloned();
+        let result = self.results.lock().unwrap().get(&id).cloned();
         Box::pin(async move {
             if id.starts_with("hang") {
                 std::future::pending::<()>().await;
             }
             assert!(!id.starts_with("bug"), "a bug of the probe");
-            let (status, output) = found.unwrap_or((HealthStatus::Passing, String::new()));
+            let (status, output) = result.unwrap_or((HealthStatus::Passing, String::new()));
             Some(ProbeResult { status, output })
         })
     }
 }
 
 /// An agent with all that it needs.
-pub(crate) struct Bench {
+pub(crate) struct AgentHarness {
     pub(crate) agent: Agent,
     pub(crate) cluster: Arc<FakeCluster>,
     /// What the cluster published.
@@ -265,12 +265,12 @@ pub(crate) struct Bench {
 
 /// What a test may state of its agent.
 #[derive(Default)]
-pub(crate) struct Setup<'a> {
+pub(crate) struct HarnessOptions<'a> {
     /// Where it keeps things.
     pub(crate) data_dir: Option<&'a Path>,
     pub(crate) files: FileDefinitions,
     /// Which checks may run programs; none unless stated.
-    pub(crate) scripts: Option<ScriptPolicy>,
+    pub(crate) script_policy: Option<ScriptPolicy>,
     /// Whether the cluster begins without a leader.
     pub(crate) is_leaderless: bool,
     /// Whether it runs the jobs of `exec`.
@@ -281,26 +281,26 @@ pub(crate) struct Setup<'a> {
     pub(crate) check_update_interval_s: Option<u64>,
 }
 
-impl Bench {
-    pub(crate) fn start(setup: Setup<'_>) -> Self {
+impl AgentHarness {
+    pub(crate) fn start(setup: HarnessOptions<'_>) -> Self {
         Self::try_start(setup).unwrap()
     }
 
-    pub(crate) fn try_start(setup: Setup<'_>) -> Result<Self, AgentFault> {
+    pub(crate) fn try_start(setup: HarnessOptions<'_>) -> Result<Self, AgentError> {
         let (cluster, reader) = FakeCluster::start();
         cluster.has_leader.store(!setup.is_leaderless, Ordering::SeqCst);
         let options = AgentOptions {
             node: node("n1"),
-            machine: machine(),
+            node_info: node_info(),
             datacenter: Datacenter::new("dc1").unwrap(),
             data_dir: setup.data_dir.map(Path::to_owned),
-            scripts: setup.scripts.unwrap_or(ScriptPolicy::Never),
+            script_policy: setup.script_policy.unwrap_or(ScriptPolicy::Never),
             docker_host: String::new(),
             tls: lictor_base::tls::AgentTls::default(),
             check_output_bytes_max: 4096,
             discard_check_output: setup.discard_check_output,
             flap_hold: Duration::ZERO,
-            checks_running: ChecksRunning::MOST,
+            check_concurrency: CheckConcurrency::MAX,
             check_update_interval: Duration::from_secs(
                 setup.check_update_interval_s.unwrap_or(300),
             ),
@@ -309,7 +309,7 @@ impl Bench {
         };
         let prober = Arc::new(FakeProber::default());
         let stop = CancellationToken::new();
-        let agent = Agent::start_with(
+        let agent = Agent::start_with_prober(
             prober.clone(),
             options,
             setup.files,
@@ -321,35 +321,43 @@ impl Bench {
     }
 
     /// What the agent states.
-    pub(crate) fn local(&self) -> String {
-        show(&self.agent.local())
+    pub(crate) fn format_local(&self) -> String {
+        format_local(&self.agent.local())
     }
 
     /// What the catalog has on its node.
-    pub(crate) fn catalog(&self) -> String {
-        show_catalog(&self.reader.load(), "n1")
+    pub(crate) fn format_catalog(&self) -> String {
+        format_catalog(&self.reader.load(), "n1")
     }
 
     /// Waits on the virtual clock until something is true; how long that took.
-    pub(crate) async fn until(&self, what: &str, is_true: impl Fn(&Self) -> bool) -> Duration {
-        let begin = Instant::now();
-        while !is_true(self) {
-            assert!(begin.elapsed() < Duration::from_secs(3600), "never {what}: {}", self.local());
+    pub(crate) async fn wait_until(
+        &self,
+        what: &str,
+        condition: impl Fn(&Self) -> bool,
+    ) -> Duration {
+        let started = Instant::now();
+        while !condition(self) {
+            assert!(
+                started.elapsed() < Duration::from_secs(3600),
+                "never {what}: {}",
+                self.format_local()
+            );
             // Ever longer steps: exact for what is soon, cheap for what is late.
-            pass((begin.elapsed() / 50).max(Duration::from_millis(10))).await;
+            advance_time((started.elapsed() / 50).max(Duration::from_millis(10))).await;
         }
-        begin.elapsed()
+        started.elapsed()
     }
 
     /// Stops the agent, and waits until all of it ended.
-    pub(crate) async fn end(self) {
+    pub(crate) async fn shutdown(self) {
         self.stop.cancel();
-        self.agent.stopped().await;
+        self.agent.wait_until_stopped().await;
     }
 }
 
 /// Lets the virtual clock run.
-pub(crate) async fn pass(duration: Duration) {
+pub(crate) async fn advance_time(duration: Duration) {
     tokio::time::sleep(duration).await;
 }
 
@@ -360,13 +368,13 @@ fn is_running(pid: &str) -> bool {
 }
 
 /// Waits until the system has done away with killed processes; fails after a while.
-pub(crate) async fn wait_until_gone(pids: &str) {
-    let gone = async {
+pub(crate) async fn wait_for_exit(pids: &str) {
+    let exited = async {
         while pids.lines().any(is_running) {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), gone)
+    tokio::time::timeout(Duration::from_secs(20), exited)
         .await
         .unwrap_or_else(|_| panic!("still there: {pids}"));
 }

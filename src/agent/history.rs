@@ -8,7 +8,7 @@ use lictor_base::model::time::Now;
 
 use crate::LocalView;
 
-pub(crate) fn changes(
+pub(crate) fn status_changes(
     node: &NodeName,
     before: &LocalView,
     after: &LocalView,

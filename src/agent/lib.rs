@@ -15,7 +15,7 @@
 //!   ([`SCRIPTS_RUNNING_MAX`] programs and [`NETWORK_PROBES_RUNNING_MAX`] others at a time, each ended by its
 //!   timeout).
 //!
-//! Words: a `Probe` runs and has a `ProbeResult`; after a `Threshold` of equal results, the check takes its status.
+//! Words: a `Probe` runs and has a `ProbeResult`; after a `StatusThreshold` of equal results, the check takes its status.
 //! `AdoptedTags` are tags that others wrote to the catalog and that the agent now states itself.
 //!
 //! Deliberately absent: Raft, HTTP's JSON, sockets outside `probe`, and processes outside `program`. Everything but
@@ -27,7 +27,7 @@ mod local;
 
 mod task;
 
-mod run;
+mod tracker;
 
 mod schedule;
 
@@ -49,7 +49,7 @@ mod remote_job;
 
 mod reap;
 
-mod keep;
+mod store;
 
 mod sync;
 
@@ -73,10 +73,10 @@ use lictor_base::model::limits::{NETWORK_PROBES_RUNNING_MAX, SCRIPTS_RUNNING_MAX
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId};
 use lictor_state::catalog::command::NodeAttributes;
 
-pub use self::change_log::CheckWord;
-pub use self::handle::{Agent, Restated};
-pub use self::keep::inherit::{inherit, is_first_start};
-pub use self::probe::handler::WatchHandlers;
+pub use self::change_log::CheckStatusChange;
+pub use self::handle::{Agent, LocalViewWatcher};
+pub use self::probe::handler::WatchHandlerRunner;
+pub use self::store::import::{import_state, is_first_start};
 
 /// Where scripts may come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +91,7 @@ pub enum ScriptPolicy {
 
 /// Who states a definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum DefinitionSource {
     /// The configuration files; gone when a reload finds it there no more.
     File,
     /// The API; kept in the data dir.
@@ -104,12 +104,12 @@ pub struct AgentOptions {
     /// The name of its node.
     pub node: NodeName,
     /// What the catalog is told of the machine.
-    pub machine: NodeAttributes,
+    pub node_info: NodeAttributes,
     pub datacenter: Datacenter,
     /// Where HTTP registrations and check states are kept; nowhere without it.
     pub data_dir: Option<PathBuf>,
     /// Which checks may run programs.
-    pub scripts: ScriptPolicy,
+    pub script_policy: ScriptPolicy,
     /// Where Docker listens, in the form of its `DOCKER_HOST`; at its usual socket where it is empty.
     pub docker_host: String,
     /// The agent's certificates, which checks use with `enable_agent_tls_for_checks`.
@@ -119,7 +119,7 @@ pub struct AgentOptions {
     /// Whether no output is kept at all (`discard_check_output`).
     pub discard_check_output: bool,
     /// How many checks may run at one time.
-    pub checks_running: ChecksRunning,
+    pub check_concurrency: CheckConcurrency,
     /// How long a change of output alone may wait before the catalog is told (`check_update_interval`);
     /// zero for not at all.
     pub check_update_interval: Duration,
@@ -133,16 +133,16 @@ pub struct AgentOptions {
 
 /// How many checks may run at one time: programs, and all others, each of which holds sockets open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ChecksRunning {
+pub struct CheckConcurrency {
     /// Checks that run a program.
-    pub programs: usize,
-    pub others: usize,
+    pub scripts_max: usize,
+    pub sockets_max: usize,
 }
 
-impl ChecksRunning {
+impl CheckConcurrency {
     /// As many as ever run, however many files the process may open.
-    pub const MOST: Self =
-        Self { programs: SCRIPTS_RUNNING_MAX, others: NETWORK_PROBES_RUNNING_MAX };
+    pub const MAX: Self =
+        Self { scripts_max: SCRIPTS_RUNNING_MAX, sockets_max: NETWORK_PROBES_RUNNING_MAX };
 }
 
 #[derive(Clone, Debug, Default)]
@@ -158,7 +158,7 @@ pub struct FileDefinitions {
 pub struct LocalService {
     /// As it was stated, but for its checks: those stand in [`LocalView::checks`].
     pub definition: Arc<ServiceDefinition>,
-    pub origin: Origin,
+    pub origin: DefinitionSource,
 }
 
 impl PartialEq for LocalService {
@@ -174,7 +174,7 @@ impl PartialEq for LocalService {
 pub struct LocalCheck {
     /// As it was stated.
     pub definition: Arc<CheckDefinition>,
-    pub origin: Origin,
+    pub origin: DefinitionSource,
     pub status: HealthStatus,
     /// What it last printed, cut to its limit.
     pub output: String,
@@ -191,7 +191,7 @@ pub struct LocalView {
 
 /// Why a call was refused. Texts are Consul's where it has one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AgentFault {
+pub enum AgentError {
     /// No service of this id.
     #[error("No service registered with ID \"{0}\"")]
     UnknownService(String),

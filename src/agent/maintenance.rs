@@ -9,16 +9,21 @@ use lictor_base::model::name::{CheckId, NameError, ServiceId};
 ///
 /// # Errors
 /// [`NameError`], where the id is so long that no check id can hold it.
-pub(crate) fn of_service(id: &ServiceId, reason: &str) -> Result<CheckDefinition, NameError> {
+pub(crate) fn service_check(id: &ServiceId, reason: &str) -> Result<CheckDefinition, NameError> {
     Ok(CheckDefinition {
         service_id: Some(id.clone()),
-        ..check(service_check_id(id)?, "Service Maintenance Mode", reason, SERVICE_REASON)
+        ..build_check(
+            service_check_id(id)?,
+            "Service Maintenance Mode",
+            reason,
+            DEFAULT_SERVICE_REASON,
+        )
     })
 }
 
 /// The check that takes the whole node out of every answer.
-pub(crate) fn of_node(reason: &str) -> Result<CheckDefinition, NameError> {
-    Ok(check(node_check_id()?, "Node Maintenance Mode", reason, NODE_REASON))
+pub(crate) fn node_check(reason: &str) -> Result<CheckDefinition, NameError> {
+    Ok(build_check(node_check_id()?, "Node Maintenance Mode", reason, DEFAULT_NODE_REASON))
 }
 
 pub(crate) fn service_check_id(id: &ServiceId) -> Result<CheckId, NameError> {
@@ -29,7 +34,7 @@ pub(crate) fn node_check_id() -> Result<CheckId, NameError> {
     CheckId::new(NODE_MAINTENANCE)
 }
 
-fn check(id: CheckId, name: &str, reason: &str, reason_default: &str) -> CheckDefinition {
+fn build_check(id: CheckId, name: &str, reason: &str, reason_default: &str) -> CheckDefinition {
     CheckDefinition {
         id,
         name: name.to_owned(),
@@ -47,9 +52,9 @@ fn check(id: CheckId, name: &str, reason: &str, reason_default: &str) -> CheckDe
 }
 
 /// Consul's note where no reason was given, which dashboards show.
-const SERVICE_REASON: &str = "Maintenance mode is enabled for this service, but no reason was \
+const DEFAULT_SERVICE_REASON: &str = "Maintenance mode is enabled for this service, but no reason was \
     provided. This is a default message.";
 
 /// The same for a node.
-const NODE_REASON: &str = "Maintenance mode is enabled for this node, but no reason was provided. \
+const DEFAULT_NODE_REASON: &str = "Maintenance mode is enabled for this node, but no reason was provided. \
     This is a default message.";

@@ -29,19 +29,19 @@ pub(crate) struct RunningProgram {
 /// What a program did.
 pub(crate) enum ProgramEvent {
     /// It printed so many bytes, which are in the buffer.
-    Printed(usize),
+    Output(usize),
     /// It ended, and all that it printed was read.
-    Ended(ExitStatus),
+    Exited(ExitStatus),
 }
 
 impl RunningProgram {
     /// Starts a program with its arguments. It reads nothing.
     pub(crate) fn start(program: &str, args: &[String]) -> io::Result<Self> {
-        Self::start_as(Command::new(program).args(args).stdin(Stdio::null()))
+        Self::start_command(Command::new(program).args(args).stdin(Stdio::null()))
     }
 
     /// Starts a program whose input and environment the caller has chosen.
-    pub(crate) fn start_as(command: &mut Command) -> io::Result<Self> {
+    pub(crate) fn start_command(command: &mut Command) -> io::Result<Self> {
         // One pipe for both streams, so that lines stand in the order in which they were printed.
         let (reader, writer) = io::pipe()?;
         let pipe = Receiver::from_owned_fd(reader.into())?;
@@ -56,7 +56,7 @@ impl RunningProgram {
     }
 
     /// Waits until it prints something, or has ended. Nothing is lost where this is dropped before it returns.
-    pub(crate) async fn next(&mut self, buffer: &mut [u8]) -> io::Result<ProgramEvent> {
+    pub(crate) async fn next_event(&mut self, buffer: &mut [u8]) -> io::Result<ProgramEvent> {
         let status = loop {
             if let Some(status) = self.status {
                 break status;
@@ -66,7 +66,7 @@ impl RunningProgram {
                 // Output first: what was printed before the end belongs to the run.
                 read = self.pipe.read(buffer), if self.is_pipe_open => match read? {
                     0 => self.is_pipe_open = false,
-                    count => return Ok(ProgramEvent::Printed(count)),
+                    count => return Ok(ProgramEvent::Output(count)),
                 },
                 status = self.child.wait() => {
                     self.group = None;
@@ -80,11 +80,11 @@ impl RunningProgram {
                 Ok(0) | Err(_) => self.is_pipe_open = false,
                 Ok(count) => {
                     self.drained += count;
-                    return Ok(ProgramEvent::Printed(count));
+                    return Ok(ProgramEvent::Output(count));
                 }
             }
         }
-        Ok(ProgramEvent::Ended(status))
+        Ok(ProgramEvent::Exited(status))
     }
 
     /// Kills it with its group, and waits until it has ended.

@@ -14,7 +14,7 @@ pub(crate) const REAP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The services that have a check which was critical for longer than it may be. `critical_since` knows
 /// when a check turned critical.
-pub(crate) fn overdue(
+pub(crate) fn services_to_reap(
     local: &LocalView,
     critical_since: impl Fn(&CheckId) -> Option<Now>,
     now: Now,

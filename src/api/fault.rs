@@ -10,7 +10,7 @@ use lictor_state::cluster::ProposeError;
 
 use crate::relay::RelayFault;
 use crate::request::filter::{FilterFault, Unfit};
-use lictor_agent::AgentFault;
+use lictor_agent::AgentError;
 
 /// Why a request is not answered as it wished.
 #[derive(Debug, thiserror::Error)]
@@ -76,7 +76,7 @@ pub(crate) enum Fault {
     Reject(Rejection),
     /// The agent could not do it.
     #[error(transparent)]
-    Agent(#[from] AgentFault),
+    Agent(#[from] AgentError),
     /// A bug of ours: 500.
     #[error("internal error: {0}")]
     Bug(String),
@@ -128,13 +128,13 @@ impl Fault {
                 RelayFault::NoServers | RelayFault::Unanswered => StatusCode::INTERNAL_SERVER_ERROR,
             },
             Self::Agent(fault) => match fault {
-                AgentFault::UnknownService(_) => StatusCode::NOT_FOUND,
-                AgentFault::ScriptsDisabled
-                | AgentFault::RemoteScriptsDisabled
-                | AgentFault::UnknownCheck(_)
-                | AgentFault::NotTtl(_)
-                | AgentFault::ServiceMissing(_)
-                | AgentFault::Storage(_) => StatusCode::INTERNAL_SERVER_ERROR,
+                AgentError::UnknownService(_) => StatusCode::NOT_FOUND,
+                AgentError::ScriptsDisabled
+                | AgentError::RemoteScriptsDisabled
+                | AgentError::UnknownCheck(_)
+                | AgentError::NotTtl(_)
+                | AgentError::ServiceMissing(_)
+                | AgentError::Storage(_) => StatusCode::INTERNAL_SERVER_ERROR,
             },
         }
     }

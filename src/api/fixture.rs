@@ -42,7 +42,7 @@ use crate::{
     ApiOptions, Caller, Explained, Gathered, KeyAnswers, LogLines, Metric, MetricsSnapshot,
     MetricsSpan, OutlineOf, Program, ProgramAnswer, Rules, Sample, Services, router,
 };
-use lictor_agent::{Agent, AgentOptions, ChecksRunning, FileDefinitions, ScriptPolicy};
+use lictor_agent::{Agent, AgentOptions, CheckConcurrency, FileDefinitions, ScriptPolicy};
 
 /// A leader of its own: applies and publishes, one command after the other.
 struct Single {
@@ -160,7 +160,7 @@ impl Program for Quiet {
         Box::pin(async { Err("this server is not waiting for an earlier cluster".to_owned()) })
     }
     fn fire_event(&self, event: UserEvent) -> ProgramAnswer<'_> {
-        self.agent.receive_event(event);
+        self.agent.handle_event(event);
         Box::pin(async { Ok(()) })
     }
     fn debug_config(&self) -> serde_json::Value {
@@ -324,16 +324,16 @@ fn agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
     };
     let options = AgentOptions {
         node: node.clone(),
-        machine,
+        node_info: machine,
         datacenter: datacenter.clone(),
         data_dir: None,
-        scripts: ScriptPolicy::Never,
+        script_policy: ScriptPolicy::Never,
         docker_host: String::new(),
         tls: lictor_base::tls::AgentTls::default(),
         check_output_bytes_max: 4096,
         discard_check_output: false,
         flap_hold: Duration::ZERO,
-        checks_running: ChecksRunning::MOST,
+        check_concurrency: CheckConcurrency::MAX,
         check_update_interval: Duration::from_secs(300),
         runs_remote_jobs: false,
         seed: 1,

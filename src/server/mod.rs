@@ -87,7 +87,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use lictor_agent::AgentFault;
+use lictor_agent::AgentError;
 use lictor_base::tls::TlsError;
 use lictor_cluster::gossip::GossipError;
 use lictor_cluster::raft::RaftNodeError;
@@ -200,7 +200,7 @@ pub enum ServerFault {
     Forward(#[from] forward::ForwardError),
     /// The agent cannot start.
     #[error(transparent)]
-    Agent(#[from] AgentFault),
+    Agent(#[from] AgentError),
 }
 
 impl ServerFault {

@@ -4,7 +4,7 @@
 //! restart. So what the databases and the program itself need is set aside first, and the others divide the rest. All
 //! shares together stay below the limit, unless that is less than [`OPEN_FILES_MIN`].
 
-use lictor_agent::ChecksRunning;
+use lictor_agent::CheckConcurrency;
 use lictor_base::model::limits::{
     CONNECTIONS_REFUSED_MAX, DNS_TCP_CONNECTIONS_MAX, DNS_TCP_EVICTING_MAX, FORWARDS_MAX,
     NETWORK_PROBES_RUNNING_MAX, OPEN_FILES_MIN, RPC_CONNECTIONS_MAX, SCRIPTS_RUNNING_MAX,
@@ -22,7 +22,7 @@ pub(crate) struct OpenFiles {
     pub(crate) rpc_connections: usize,
     /// Questions under way to recursors.
     pub(crate) forwarded_questions: usize,
-    pub(crate) checks: ChecksRunning,
+    pub(crate) checks: CheckConcurrency,
 }
 
 impl OpenFiles {
@@ -58,7 +58,7 @@ impl OpenFiles {
             dns_connections: without(DNS_TCP_EVICTING_MAX, dns_files),
             rpc_connections: without(CONNECTIONS_REFUSED_MAX, rpc_files),
             forwarded_questions,
-            checks: ChecksRunning { programs, others },
+            checks: CheckConcurrency { scripts_max: programs, sockets_max: others },
         }
     }
 }
@@ -103,13 +103,13 @@ mod tests {
             let OpenFiles { http_connections: http, dns_connections: dns, .. } = files;
             let (rpc, questions, checks) =
                 (files.rpc_connections, files.forwarded_questions, files.checks);
-            let shares = [http, dns, rpc, questions, checks.programs, checks.others];
+            let shares = [http, dns, rpc, questions, checks.scripts_max, checks.sockets_max];
             assert_eq!(shares, expected, "{limit}");
             assert!(shares.iter().all(|share| 0 < *share), "{limit}: {shares:?}");
             let ending = http.min(CONNECTIONS_REFUSED_MAX)
                 + dns.min(DNS_TCP_EVICTING_MAX)
                 + rpc.min(CONNECTIONS_REFUSED_MAX);
-            let checks = checks.programs * FILES_A_PROGRAM + checks.others * FILES_A_CHECK;
+            let checks = checks.scripts_max * FILES_A_PROGRAM + checks.sockets_max * FILES_A_CHECK;
             let all =
                 DATABASES_FILES + PROGRAM_FILES + http + dns + rpc + ending + questions + checks;
             assert!(u64::try_from(all).unwrap() <= limit, "{limit}: {all}");

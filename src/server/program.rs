@@ -199,7 +199,7 @@ impl Program for ProgramHandle {
     fn fire_event(&self, mut event: UserEvent) -> ProgramAnswer<'_> {
         Box::pin(async move {
             self.members.fire(&mut event).await?;
-            self.agent.receive_event(event);
+            self.agent.handle_event(event);
             Ok(())
         })
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderName, HeaderValue};
-use lictor_agent::{AgentOptions, ChecksRunning, FileDefinitions, ScriptPolicy};
+use lictor_agent::{AgentOptions, CheckConcurrency, FileDefinitions, ScriptPolicy};
 use lictor_api::{ApiOptions, Rules};
 use lictor_base::model::address::Address;
 use lictor_base::model::member::{Member, MemberStatus};
@@ -72,7 +72,7 @@ pub(in crate::server) fn raft_options(
 pub(in crate::server) fn agent_options(
     config: &Config,
     identity: &Identity,
-    checks_running: ChecksRunning,
+    checks_running: CheckConcurrency,
     tls: &AgentTls,
     seed: u64,
 ) -> AgentOptions {
@@ -84,17 +84,17 @@ pub(in crate::server) fn agent_options(
         };
     AgentOptions {
         node: identity.node.clone(),
-        machine: machine(config, identity),
+        node_info: machine(config, identity),
         datacenter: config.datacenter.clone(),
         data_dir: config.data_dir.clone(),
-        scripts,
+        script_policy: scripts,
         docker_host: std::env::var("DOCKER_HOST").unwrap_or_default(),
         tls: tls.clone(),
         check_output_bytes_max: config.check_output_max_size,
         discard_check_output: config.settings.discard_check_output,
         check_update_interval: config.settings.check_update_interval,
         flap_hold: config.settings.check_flap_hold,
-        checks_running,
+        check_concurrency: checks_running,
         runs_remote_jobs: !config.settings.disable_remote_exec,
         seed,
     }

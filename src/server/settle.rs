@@ -27,7 +27,7 @@ pub(in crate::server) async fn settle(
 ) {
     let reader = &catalog.reader;
     let settled = async {
-        agent.synchronised().await;
+        agent.wait_until_synced().await;
         let topics =
             vec![Topic::Node(node.clone()), Topic::NodeCoordinates(node.clone()), Topic::Acl];
         let mut changed = reader.register_waiter(topics);

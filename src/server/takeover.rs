@@ -65,7 +65,7 @@ impl<'a> Takeover<'a> {
             tracing::warn!("{warning}");
         }
         let (services, checks) = (inheritance.services.len(), inheritance.checks.len());
-        lictor_agent::inherit(self.target, options, files, inheritance).await?;
+        lictor_agent::import_state(self.target, options, files, inheritance).await?;
         tracing::info!(from = %self.source.display(), services, checks, "took over from Consul's agent");
         Ok(())
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode};
-use lictor_agent::WatchHandlers;
+use lictor_agent::WatchHandlerRunner;
 use lictor_api::Caller;
 use lictor_api::router::Respond;
 use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
@@ -31,12 +31,12 @@ pub(in crate::server) struct Watches {
 
 struct WatchRunner {
     api: Arc<dyn Respond>,
-    handlers: WatchHandlers,
+    handlers: WatchHandlerRunner,
 }
 
 impl Watches {
     pub(in crate::server) fn start(api: Arc<dyn Respond>, definitions: &[WatchDefinition]) -> Self {
-        let runner = Arc::new(WatchRunner { api, handlers: WatchHandlers::default() });
+        let runner = Arc::new(WatchRunner { api, handlers: WatchHandlerRunner::default() });
         let mut watches = Self { runner, running: Vec::new(), tasks: JoinSet::new() };
         watches.configure(definitions);
         watches

@@ -28,16 +28,16 @@ pub(crate) struct AliasState {
 #[derive(Debug, Default)]
 pub(crate) struct AliasIndex {
     /// The checks that this was brought in line with.
-    seen: OrdMap<CheckId, Arc<LocalCheck>>,
+    indexed: OrdMap<CheckId, Arc<LocalCheck>>,
     aliases: BTreeSet<CheckId>,
     /// Every check by what it is about.
-    checks: BTreeMap<Option<ServiceId>, BTreeSet<CheckId>>,
+    checks_by_service: BTreeMap<Option<ServiceId>, BTreeSet<CheckId>>,
 }
 
 impl AliasIndex {
     /// Takes notice of what changed since the last time.
-    pub(crate) fn align(&mut self, local: &LocalView) {
-        let before = std::mem::replace(&mut self.seen, local.checks.clone());
+    pub(crate) fn update(&mut self, local: &LocalView) {
+        let before = std::mem::replace(&mut self.indexed, local.checks.clone());
         for difference in before.diff(&local.checks) {
             let (old, new) = match difference {
                 DiffItem::Add(_, new) => (None, Some(new)),
@@ -54,38 +54,41 @@ impl AliasIndex {
         if definition.probe.alias_target().is_some() {
             self.aliases.insert(definition.id.clone());
         }
-        self.checks.entry(definition.service_id.clone()).or_default().insert(definition.id.clone());
+        self.checks_by_service
+            .entry(definition.service_id.clone())
+            .or_default()
+            .insert(definition.id.clone());
     }
 
     fn remove(&mut self, check: &LocalCheck) {
         let definition = &check.definition;
         self.aliases.remove(&definition.id);
-        if let Some(checks) = self.checks.get_mut(&definition.service_id) {
+        if let Some(checks) = self.checks_by_service.get_mut(&definition.service_id) {
             checks.remove(&definition.id);
             if checks.is_empty() {
-                self.checks.remove(&definition.service_id);
+                self.checks_by_service.remove(&definition.service_id);
             }
         }
     }
 }
 
 /// Brings every alias check up to date; whether any of them changed. `node` is this agent's.
-pub(crate) fn settle(
+pub(crate) fn update_aliases(
     local: &mut LocalView,
     index: &mut AliasIndex,
     view: &View,
     node: &NodeName,
 ) -> bool {
-    index.align(local);
-    let follow = |id: &CheckId| (id.clone(), follow(local, index, view, node, id));
-    let words: Vec<(CheckId, AliasState)> = index.aliases.iter().map(follow).collect();
+    index.update(local);
+    let evaluate = |id: &CheckId| (id.clone(), evaluate_alias(local, index, view, node, id));
+    let states: Vec<(CheckId, AliasState)> = index.aliases.iter().map(evaluate).collect();
     let mut is_changed = false;
-    for (id, word) in words {
+    for (id, state) in states {
         let Some(check) = local.checks.get_mut(&id) else { continue };
-        if check.status != word.status || check.output != word.output {
+        if check.status != state.status || check.output != state.output {
             let check = Arc::make_mut(check);
-            check.status = word.status;
-            check.output = word.output;
+            check.status = state.status;
+            check.output = state.output;
             is_changed = true;
         }
     }
@@ -93,48 +96,49 @@ pub(crate) fn settle(
 }
 
 /// The other nodes that this agent's aliases follow.
-pub(crate) fn nodes_followed(
+pub(crate) fn aliased_nodes(
     local: &LocalView,
     index: &mut AliasIndex,
     node: &NodeName,
 ) -> BTreeSet<NodeName> {
-    index.align(local);
+    index.update(local);
     let checks = index.aliases.iter().filter_map(|id| local.checks.get(id));
     let nodes = checks.filter_map(|check| check.definition.probe.alias_target()?.0.cloned());
-    nodes.filter(|followed| followed != node).collect()
+    nodes.filter(|aliased| aliased != node).collect()
 }
 
 /// What one alias check says.
-fn follow(
+fn evaluate_alias(
     local: &LocalView,
     index: &AliasIndex,
     view: &View,
     node: &NodeName,
     id: &CheckId,
 ) -> AliasState {
-    let mut search = Search { local, index, view, node, seen: BTreeSet::new(), found: Vec::new() };
-    let mut waiting = vec![id.clone()];
+    let mut resolver =
+        AliasResolver { local, index, view, node, visited: BTreeSet::new(), targets: Vec::new() };
+    let mut pending = vec![id.clone()];
     // Each check is expanded once, so this ends after at most as many steps as there are checks.
-    while let Some(id) = waiting.pop() {
-        if !search.seen.insert(id.clone()) {
+    while let Some(id) = pending.pop() {
+        if !resolver.visited.insert(id.clone()) {
             continue;
         }
         let Some(check) = local.checks.get(&id) else { continue };
         let Some((node, service)) = check.definition.probe.alias_target() else {
             let name = &check.definition.name;
-            search.found.push((check.status, name.clone(), check.output.clone()));
+            resolver.targets.push((check.status, name.clone(), check.output.clone()));
             continue;
         };
-        match search.expand(node, service) {
-            Ok(ids) => waiting.extend(ids),
+        match resolver.expand_alias(node, service) {
+            Ok(ids) => pending.extend(ids),
             Err(output) => return AliasState { status: HealthStatus::Critical, output },
         }
     }
-    conclude(search.found)
+    worst_state(resolver.targets)
 }
 
 /// A walk from one alias to the checks behind it.
-struct Search<'a> {
+struct AliasResolver<'a> {
     /// What this agent states.
     local: &'a LocalView,
     /// The same by what it is about.
@@ -143,29 +147,29 @@ struct Search<'a> {
     view: &'a View,
     node: &'a NodeName,
     /// Checks of this agent that were looked at.
-    seen: BTreeSet<CheckId>,
+    visited: BTreeSet<CheckId>,
     /// What was found: status, name and output of checks that are no aliases.
-    found: Vec<(HealthStatus, String, String)>,
+    targets: Vec<(HealthStatus, String, String)>,
 }
 
-impl Search<'_> {
+impl AliasResolver<'_> {
     /// This agent's checks that an alias follows; those of another node go right into `found`.
-    fn expand(
+    fn expand_alias(
         &mut self,
         node: Option<&NodeName>,
         service: Option<&ServiceId>,
     ) -> Result<Vec<CheckId>, String> {
-        let follows = |of: Option<&ServiceId>| of.is_none() || of == service;
+        let is_target = |checks_of: Option<&ServiceId>| checks_of.is_none() || checks_of == service;
         match node.filter(|node| *node != self.node) {
             None => {
                 if let Some(id) = service.filter(|id| !self.local.services.contains_key(*id)) {
                     return Err(format!("Service {id} could not be found on node {}", self.node));
                 }
-                let of = |service: &Option<ServiceId>| {
-                    self.index.checks.get(service).into_iter().flatten().cloned()
+                let checks_of = |service: &Option<ServiceId>| {
+                    self.index.checks_by_service.get(service).into_iter().flatten().cloned()
                 };
-                let own = service.map(|service| of(&Some(service.clone())));
-                Ok(of(&None).chain(own.into_iter().flatten()).collect())
+                let service_checks = service.map(|service| checks_of(&Some(service.clone())));
+                Ok(checks_of(&None).chain(service_checks.into_iter().flatten()).collect())
             }
             Some(node) => {
                 let Some(entry) = self.view.node(node.folded()) else {
@@ -175,8 +179,9 @@ impl Search<'_> {
                     return Err(format!("Service {id} could not be found on node {node}"));
                 }
                 let checks = entry.checks.values();
-                let checks = checks.filter(|check| follows(check.service.as_ref().map(|s| &s.id)));
-                self.found.extend(checks.map(|c| (c.status, c.name.clone(), c.output.clone())));
+                let checks =
+                    checks.filter(|check| is_target(check.service.as_ref().map(|s| &s.id)));
+                self.targets.extend(checks.map(|c| (c.status, c.name.clone(), c.output.clone())));
                 Ok(Vec::new())
             }
         }
@@ -184,9 +189,9 @@ impl Search<'_> {
 }
 
 /// The worst of what was found, in Consul's words.
-fn conclude(found: Vec<(HealthStatus, String, String)>) -> AliasState {
-    let is_empty = found.is_empty();
-    let worst = found.into_iter().max_by(|(one, ..), (other, ..)| one.cmp(other));
+fn worst_state(targets: Vec<(HealthStatus, String, String)>) -> AliasState {
+    let is_empty = targets.is_empty();
+    let worst = targets.into_iter().max_by(|(one, ..), (other, ..)| one.cmp(other));
     match worst {
         Some((status @ (HealthStatus::Warning | HealthStatus::Critical), name, output)) => {
             AliasState { status, output: format!("Aliased check {name:?} failing: {output}") }

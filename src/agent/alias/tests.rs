@@ -3,42 +3,49 @@ use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_state::catalog::View;
 
-use super::{AliasIndex, nodes_followed, settle};
-use crate::fixture::{alias, check_id, node, service, show, ttl};
-use crate::local::{self, OldChecks};
-use crate::{LocalView, Origin, ScriptPolicy};
+use super::{AliasIndex, aliased_nodes, update_aliases};
+use crate::fixture::{alias_check, check_id, format_local, node, service, ttl_check};
+use crate::local::{self, ExistingChecks};
+use crate::{DefinitionSource, LocalView, ScriptPolicy};
 
 /// States services and checks of the node, gives some checks words, and shows what the aliases say.
 fn check(
     services: Vec<ServiceDefinition>,
     checks: Vec<CheckDefinition>,
-    words: &[(&str, HealthStatus)],
+    statuses: &[(&str, HealthStatus)],
     expected: &Expect,
 ) {
     let mut local = LocalView::default();
     let policy = ScriptPolicy::Never;
     for service in services {
-        local::put_service(&mut local, service, Origin::Http, OldChecks::Keep, policy).unwrap();
+        local::put_service(
+            &mut local,
+            service,
+            DefinitionSource::Http,
+            ExistingChecks::Keep,
+            policy,
+        )
+        .unwrap();
     }
     for check in checks {
-        local::put_check(&mut local, check, Origin::Http, policy).unwrap();
+        local::put_check(&mut local, check, DefinitionSource::Http, policy).unwrap();
     }
-    for (id, status) in words {
-        local::set_word(&mut local, &check_id(id), *status, format!("out of {id}"));
+    for (id, status) in statuses {
+        local::set_check_result(&mut local, &check_id(id), *status, format!("out of {id}"));
     }
     let mut index = AliasIndex::default();
-    settle(&mut local, &mut index, &View::unready(), &node("n1"));
-    let is_changed = settle(&mut local, &mut index, &View::unready(), &node("n1"));
-    assert!(!is_changed, "it does not settle: {}", show(&local));
-    let shown = show(&local);
-    let lines: Vec<&str> = shown.lines().filter(|line| line.contains("check alias")).collect();
+    update_aliases(&mut local, &mut index, &View::unready(), &node("n1"));
+    let is_changed = update_aliases(&mut local, &mut index, &View::unready(), &node("n1"));
+    assert!(!is_changed, "it does not settle: {}", format_local(&local));
+    let rendered = format_local(&local);
+    let lines: Vec<&str> = rendered.lines().filter(|line| line.contains("check alias")).collect();
     expected.assert_eq(&lines.join("\n"));
 }
 
 #[test]
-fn an_alias_says_the_worst_of_its_service_and_the_node() {
-    let web = || service("web", vec![ttl("a", 1), ttl("b", 1)]);
-    let proxy = || service("proxy", vec![alias("alias", None, Some("web"))]);
+fn alias_has_worst_status_of_service_and_node() {
+    let web = || service("web", vec![ttl_check("a", 1), ttl_check("b", 1)]);
+    let proxy = || service("proxy", vec![alias_check("alias", None, Some("web"))]);
     let (passing, warning, critical) =
         (HealthStatus::Passing, HealthStatus::Warning, HealthStatus::Critical);
     check(
@@ -55,7 +62,7 @@ fn an_alias_says_the_worst_of_its_service_and_the_node() {
     );
     check(
         vec![web(), proxy()],
-        vec![ttl("n", 1)],
+        vec![ttl_check("n", 1)],
         &[("a", warning), ("b", passing), ("n", critical)],
         &expect![[r#"check alias Http critical "Aliased check \"n\" failing: out of n""#]],
     );
@@ -74,16 +81,16 @@ fn an_alias_says_the_worst_of_its_service_and_the_node() {
 }
 
 #[test]
-fn aliases_in_a_ring_do_not_hold_each_other_down() {
+fn alias_cycle_does_not_stay_critical() {
     let services = || {
         vec![
-            service("one", vec![alias("alias1", None, Some("two"))]),
-            service("two", vec![alias("alias2", None, Some("one")), ttl("t", 1)]),
+            service("one", vec![alias_check("alias1", None, Some("two"))]),
+            service("two", vec![alias_check("alias2", None, Some("one")), ttl_check("t", 1)]),
         ]
     };
     check(
         services(),
-        vec![alias("alias-of-itself", Some("n1"), None)],
+        vec![alias_check("alias-of-itself", Some("n1"), None)],
         &[("t", HealthStatus::Critical)],
         &expect![[r#"
             check alias-of-itself Http passing "No checks found."
@@ -101,18 +108,15 @@ fn aliases_in_a_ring_do_not_hold_each_other_down() {
 }
 
 #[test]
-fn only_other_nodes_are_watched() {
+fn only_remote_nodes_are_watched() {
     let mut local = LocalView::default();
     for check in [
-        alias("a", Some("n2"), None),
-        alias("b", Some("N1"), None),
-        alias("c", None, None),
-        ttl("t", 1),
+        alias_check("a", Some("n2"), None),
+        alias_check("b", Some("N1"), None),
+        alias_check("c", None, None),
+        ttl_check("t", 1),
     ] {
-        local::put_check(&mut local, check, Origin::Http, ScriptPolicy::Never).unwrap();
+        local::put_check(&mut local, check, DefinitionSource::Http, ScriptPolicy::Never).unwrap();
     }
-    assert_eq!(
-        nodes_followed(&local, &mut AliasIndex::default(), &node("n1")),
-        [node("n2")].into()
-    );
+    assert_eq!(aliased_nodes(&local, &mut AliasIndex::default(), &node("n1")), [node("n2")].into());
 }

@@ -4,9 +4,9 @@
 //! Messages are Consul's where it has one, since people search for them. What changes again and again is summed up
 //! ([`RepeatSuppressor`]): the line then says how many changes there were, and how it stands now.
 
-mod difference;
+mod diff;
 
-mod word;
+mod status;
 
 use lictor_base::model::check::{maintenance_reason, output_headline};
 use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition};
@@ -15,8 +15,8 @@ use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::repeats::{RepeatSummary, RepeatSuppressor};
 use lictor_base::model::time::{GoDuration, Now};
 
-use crate::change_log::difference::{Changed, differences};
-pub use crate::change_log::word::CheckWord;
+use crate::change_log::diff::{DefinitionChange, diff_definitions};
+pub use crate::change_log::status::CheckStatusChange;
 use crate::{LocalCheck, LocalView};
 
 /// What of it was told.
@@ -24,7 +24,7 @@ use crate::{LocalCheck, LocalView};
 pub(crate) struct ChangeLog {
     definitions: RepeatSuppressor<DefinitionId>,
     /// Changes of what checks say.
-    words: RepeatSuppressor<CheckId>,
+    statuses: RepeatSuppressor<CheckId>,
 }
 
 /// The id of a service or of a check.
@@ -36,66 +36,70 @@ pub(super) enum DefinitionId {
 
 /// Who changed the definitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ChangeAuthor {
+pub(crate) enum ChangeSource {
     File,
     /// A client of this agent.
     Api,
     /// Others, who may change a service's tags in the catalog.
     Catalog,
     /// The agent, where a check was critical for too long.
-    Overdue,
+    Reaper,
 }
 
 impl ChangeLog {
     /// Tells what differs between two views.
-    pub(crate) fn note_definitions(
+    pub(crate) fn log_definition_changes(
         &mut self,
         before: &LocalView,
         after: &LocalView,
-        author: ChangeAuthor,
+        source: ChangeSource,
         now: Now,
     ) {
-        for (subject, changed) in differences(before, after) {
+        for (subject, change) in diff_definitions(before, after) {
             if self.definitions.record(&subject, now) {
-                tell_definition(&changed, author);
+                log_definition_change(&change, source);
             }
         }
     }
 
     /// Tells that a check says something else, or something bad for the first time.
-    pub(crate) fn note_word(
+    pub(crate) fn log_status_change(
         &mut self,
         id: &CheckId,
         check: &LocalCheck,
         before: Option<HealthStatus>,
         now: Now,
     ) {
-        if self.words.record(id, now) {
-            CheckWord::of(check).after(before).tell();
+        if self.statuses.record(id, now) {
+            CheckStatusChange::from_local(check).with_previous(before).log();
         }
     }
 
     /// Tells that nobody spoke for a TTL check in time.
-    pub(crate) fn note_expiry(&mut self, id: &CheckId, check: &LocalCheck, now: Now) {
-        if self.words.record(id, now) {
-            let (service, output) = (service_of(&check.definition), output_headline(&check.output));
+    pub(crate) fn log_ttl_expiry(&mut self, id: &CheckId, check: &LocalCheck, now: Now) {
+        if self.statuses.record(id, now) {
+            let (service, output) =
+                (service_id_of(&check.definition), output_headline(&check.output));
             let check = id.as_str();
             tracing::warn!(check, service, output, "Check missed TTL, is now critical");
         }
     }
 
-    /// When to call [`ChangeLog::catch_up`] next, if ever.
-    pub(crate) fn next(&self) -> Option<Now> {
-        [self.definitions.next_deadline(), self.words.next_deadline()].into_iter().flatten().min()
+    /// When to call [`ChangeLog::flush_summaries`] next, if ever.
+    pub(crate) fn next_deadline(&self) -> Option<Now> {
+        [self.definitions.next_deadline(), self.statuses.next_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Sums up what was not told, with how it stands now.
-    pub(crate) fn catch_up(&mut self, local: &LocalView, now: Now) {
-        for RepeatSummary { subject, count, span } in self.words.poll(now) {
+    pub(crate) fn flush_summaries(&mut self, local: &LocalView, now: Now) {
+        for RepeatSummary { subject, count, span } in self.statuses.poll(now) {
             let check = subject.as_ref().and_then(|id| local.checks.get(id));
             match (check, subject) {
                 (Some(check), _) => {
-                    CheckWord::of(check).repeated(count, span).tell();
+                    CheckStatusChange::from_local(check).with_repeats(count, span).log();
                 }
                 // Its end was told.
                 (None, Some(_)) => {}
@@ -111,77 +115,81 @@ impl ChangeLog {
                 Some(DefinitionId::Check(id)) => (None, Some(id.as_str())),
                 None => (None, None),
             };
-            let is_there = subject.as_ref().map(|subject| match subject {
+            let is_registered = subject.as_ref().map(|subject| match subject {
                 DefinitionId::Service(id) => local.services.contains_key(id),
                 DefinitionId::Check(id) => local.checks.contains_key(id),
             });
             tracing::info!(
-                service, check, changes = count, %during, registered = is_there,
+                service, check, changes = count, %during, registered = is_registered,
                 "Registrations change again and again"
             );
         }
     }
 }
 
-impl ChangeAuthor {
+impl ChangeSource {
     fn as_str(self) -> &'static str {
         match self {
             Self::File => "file",
             Self::Api => "api",
             Self::Catalog => "catalog",
-            Self::Overdue => "deregister_critical_service_after",
+            Self::Reaper => "deregister_critical_service_after",
         }
     }
 }
 
-fn tell_definition(changed: &Changed<'_>, author: ChangeAuthor) {
-    let by = author.as_str();
-    match changed {
-        Changed::ServiceCame { service, checks } => {
+fn log_definition_change(change: &DefinitionChange<'_>, source: ChangeSource) {
+    let by = source.as_str();
+    match change {
+        DefinitionChange::ServiceAdded { service, checks } => {
             let ServiceDefinition { id, name, port, .. } = service;
             let (service, name) = (id.as_str(), name.as_str());
             tracing::info!(service, name, port, checks, by, "Registered service");
         }
-        Changed::Service { service, what } => {
-            let (service, what) = (service.id.as_str(), what.join(","));
-            tracing::info!(service, changed = what, by, "Changed service");
+        DefinitionChange::ServiceUpdated { service, fields } => {
+            let (service, fields) = (service.id.as_str(), fields.join(","));
+            tracing::info!(service, changed = fields, by, "Changed service");
         }
-        Changed::ServiceWent(id) => {
+        DefinitionChange::ServiceRemoved(id) => {
             tracing::info!(service = id.as_str(), by, "Removed service");
         }
-        Changed::CheckCame(check) | Changed::Check(check) if is_maintenance(check) => {
+        DefinitionChange::CheckAdded(check) | DefinitionChange::CheckUpdated(check)
+            if is_maintenance(check) =>
+        {
             let reason = maintenance_reason(&check.notes);
-            match service_of(check) {
+            match service_id_of(check) {
                 Some(service) => {
                     tracing::info!(service, reason, "Service entered maintenance mode");
                 }
                 None => tracing::info!(reason, "Node entered maintenance mode"),
             }
         }
-        Changed::CheckWent(check) if is_maintenance(check) => match service_of(check) {
-            Some(service) => tracing::info!(service, "Service left maintenance mode"),
-            None => tracing::info!("Node left maintenance mode"),
-        },
-        Changed::CheckCame(check) => {
+        DefinitionChange::CheckRemoved(check) if is_maintenance(check) => {
+            match service_id_of(check) {
+                Some(service) => tracing::info!(service, "Service left maintenance mode"),
+                None => tracing::info!("Node left maintenance mode"),
+            }
+        }
+        DefinitionChange::CheckAdded(check) => {
             tracing::info!(
                 check = check.id.as_str(),
-                service = service_of(check),
+                service = service_id_of(check),
                 by,
                 "Registered check"
             );
         }
-        Changed::Check(check) => {
+        DefinitionChange::CheckUpdated(check) => {
             tracing::info!(
                 check = check.id.as_str(),
-                service = service_of(check),
+                service = service_id_of(check),
                 by,
                 "Changed check"
             );
         }
-        Changed::CheckWent(check) => {
+        DefinitionChange::CheckRemoved(check) => {
             tracing::info!(
                 check = check.id.as_str(),
-                service = service_of(check),
+                service = service_id_of(check),
                 by,
                 "Removed check"
             );
@@ -193,7 +201,7 @@ fn is_maintenance(check: &CheckDefinition) -> bool {
     matches!(check.probe, Probe::Maintenance)
 }
 
-fn service_of(check: &CheckDefinition) -> Option<&str> {
+fn service_id_of(check: &CheckDefinition) -> Option<&str> {
     check.service_id.as_ref().map(ServiceId::as_str)
 }
 

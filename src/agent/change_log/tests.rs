@@ -11,17 +11,20 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 
 use crate::FileDefinitions;
-use crate::fixture::{Bench, Setup, check_id, pass, service, service_id, timed, ttl};
+use crate::fixture::{
+    AgentHarness, HarnessOptions, advance_time, check_id, interval_check, service, service_id,
+    ttl_check,
+};
 
 /// What this thread says in the log from `info` on, without times.
 #[derive(Clone, Default)]
-struct Lines(Arc<Mutex<String>>);
+struct LogCapture(Arc<Mutex<String>>);
 
-impl Lines {
-    fn begin() -> (Self, DefaultGuard) {
-        let lines = Self::default();
-        let guard = set_default(tracing_subscriber::registry().with(lines.clone()));
-        (lines, guard)
+impl LogCapture {
+    fn start() -> (Self, DefaultGuard) {
+        let capture = Self::default();
+        let guard = set_default(tracing_subscriber::registry().with(capture.clone()));
+        (capture, guard)
     }
 
     /// What came since the last look.
@@ -30,54 +33,54 @@ impl Lines {
     }
 }
 
-impl<S: Subscriber> Layer<S> for Lines {
+impl<S: Subscriber> Layer<S> for LogCapture {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let is_ours = event.metadata().target().starts_with("lictor_agent");
-        if !is_ours || Level::INFO < *event.metadata().level() {
+        let is_from_agent = event.metadata().target().starts_with("lictor_agent");
+        if !is_from_agent || Level::INFO < *event.metadata().level() {
             return;
         }
-        let mut words = Words::default();
-        event.record(&mut words);
-        writeln!(self.0.lock().unwrap(), "{}:{}", words.message, words.others).unwrap();
+        let mut fields = LogFields::default();
+        event.record(&mut fields);
+        writeln!(self.0.lock().unwrap(), "{}:{}", fields.message, fields.fields).unwrap();
     }
 }
 
 #[derive(Default)]
-struct Words {
+struct LogFields {
     message: String,
-    others: String,
+    fields: String,
 }
 
-impl Visit for Words {
+impl Visit for LogFields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         match field.name() {
             "message" => self.message = format!("{value:?}"),
-            name => write!(self.others, " {name}={value:?}").unwrap(),
+            name => write!(self.fields, " {name}={value:?}").unwrap(),
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_change_is_told_with_who_made_it() {
-    let (lines, _guard) = Lines::begin();
-    let bench = Bench::start(Setup::default());
-    let agent = &bench.agent;
-    let web = || service("web", vec![ttl("w", 3_600)]);
+async fn each_change_is_logged_with_its_source() {
+    let (capture, _guard) = LogCapture::start();
+    let harness = AgentHarness::start(HarnessOptions::default());
+    let agent = &harness.agent;
+    let web = || service("web", vec![ttl_check("w", 3_600)]);
     agent.register_service(web(), false).await.unwrap();
     agent.register_service(web(), false).await.unwrap();
-    lines.check(&expect![[r#"
+    capture.check(&expect![[r#"
         Synced node info:
         Registered service: service="web" name="web" port=80 checks=1 by="api"
         Synced service: service="web"
     "#]]);
-    let word = async |status, output: &str| {
+    let update_ttl = async |status, output: &str| {
         agent.update_ttl(&check_id("w"), status, output.to_owned()).await.unwrap();
     };
-    word(HealthStatus::Passing, "").await;
-    word(HealthStatus::Passing, "still").await;
-    word(HealthStatus::Critical, "\n disk full\nmore").await;
-    word(HealthStatus::Critical, "disk full").await;
-    lines.check(&expect![[r#"
+    update_ttl(HealthStatus::Passing, "").await;
+    update_ttl(HealthStatus::Passing, "still").await;
+    update_ttl(HealthStatus::Critical, "\n disk full\nmore").await;
+    update_ttl(HealthStatus::Critical, "disk full").await;
+    capture.check(&expect![[r#"
         Check is now passing: check="w" service="web" status="passing" was="critical"
         Check is now critical: check="w" service="web" status="critical" was="passing" output="disk full"
     "#]]);
@@ -86,21 +89,21 @@ async fn each_change_is_told_with_who_made_it() {
     agent.set_service_maintenance(&service_id("web"), None).await.unwrap();
     agent.set_node_maintenance(Some(String::new())).await.unwrap();
     agent.set_node_maintenance(None).await.unwrap();
-    lines.check(&expect![[r#"
+    capture.check(&expect![[r#"
         Service entered maintenance mode: service="web" reason="new disk"
         Service left maintenance mode: service="web"
         Node entered maintenance mode:
         Node left maintenance mode:
     "#]]);
-    agent.register_check(ttl("n", 10)).await.unwrap();
-    pass(Duration::from_secs(11)).await;
+    agent.register_check(ttl_check("n", 10)).await.unwrap();
+    advance_time(Duration::from_secs(11)).await;
     agent.deregister_check(&check_id("n")).await.unwrap();
     let mut other = web();
     other.port = 81;
     let files = FileDefinitions { services: vec![other], checks: Vec::new() };
     agent.reload(files).await.unwrap();
     agent.reload(FileDefinitions::default()).await.unwrap();
-    lines.check(&expect![[r#"
+    capture.check(&expect![[r#"
         Registered check: check="n" by="api"
         Check missed TTL, is now critical: check="n" output="TTL expired"
         Removed check: check="n" by="api"
@@ -109,39 +112,39 @@ async fn each_change_is_told_with_who_made_it() {
         Removed service: service="web" by="file"
         Deregistered service: service="web"
     "#]]);
-    bench.end().await;
+    harness.shutdown().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_check_that_fails_from_the_start_is_told_once() {
-    let (lines, _guard) = Lines::begin();
-    let bench = Bench::start(Setup::default());
-    bench.prober.find("bad", HealthStatus::Critical, "");
-    bench.agent.register_check(timed("bad", 10)).await.unwrap();
-    pass(Duration::from_secs(60)).await;
-    lines.check(&expect![[r#"
+async fn initial_failure_is_logged_once() {
+    let (capture, _guard) = LogCapture::start();
+    let harness = AgentHarness::start(HarnessOptions::default());
+    harness.prober.set_result("bad", HealthStatus::Critical, "");
+    harness.agent.register_check(interval_check("bad", 10)).await.unwrap();
+    advance_time(Duration::from_secs(60)).await;
+    capture.check(&expect![[r#"
         Synced node info:
         Registered check: check="bad" by="api"
         Check is now critical: check="bad" status="critical"
     "#]]);
-    bench.end().await;
+    harness.shutdown().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_changes_every_second_for_an_hour_takes_few_lines() {
-    let (lines, _guard) = Lines::begin();
-    let bench = Bench::start(Setup::default());
-    bench.agent.register_check(ttl("flaps", 10)).await.unwrap();
+async fn frequent_changes_are_summarized() {
+    let (capture, _guard) = LogCapture::start();
+    let harness = AgentHarness::start(HarnessOptions::default());
+    harness.agent.register_check(ttl_check("flaps", 10)).await.unwrap();
     for second in 0..3_600 {
         let status = if second % 2 == 0 { HealthStatus::Passing } else { HealthStatus::Critical };
         let port = 1_000 + second;
-        bench.agent.update_ttl(&check_id("flaps"), status, String::new()).await.unwrap();
+        harness.agent.update_ttl(&check_id("flaps"), status, String::new()).await.unwrap();
         let mut service = service("loops", Vec::new());
         service.port = port;
-        bench.agent.register_service(service, false).await.unwrap();
-        pass(Duration::from_secs(1)).await;
+        harness.agent.register_service(service, false).await.unwrap();
+        advance_time(Duration::from_secs(1)).await;
     }
-    lines.check(&expect![[r#"
+    capture.check(&expect![[r#"
         Synced node info:
         Registered check: check="flaps" by="api"
         Check is now passing: check="flaps" status="passing" was="critical"
@@ -170,5 +173,5 @@ async fn what_changes_every_second_for_an_hour_takes_few_lines() {
         Registrations change again and again: service="loops" changes=600 during=10m0s registered=true
         Check is now critical: check="flaps" status="critical" changes=601 during="10m0s"
     "#]]);
-    bench.end().await;
+    harness.shutdown().await;
 }

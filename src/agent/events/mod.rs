@@ -1,8 +1,8 @@
 //! User events × what this agent states → those that are for it; the last of them are kept, and those that announce a
 //! remote job are handed on.
 //!
-//! [`EventLog`] decides and does no I/O: the API hands in what is fired here, and the pool what others fired.
-//! [`Events`] shares it, and wakes who waits.
+//! [`UserEventLog`] decides and does no I/O: the API hands in what is fired here, and the pool what others fired.
+//! [`SharedEventLog`] shares it, and wakes who waits.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -18,41 +18,41 @@ use crate::LocalView;
 
 /// The events that an agent got.
 #[derive(Debug)]
-pub(crate) struct EventLog {
+pub(crate) struct UserEventLog {
     node: NodeName,
     /// The last events that were for it, at most [`EVENTS_RETAINED_MAX`].
-    kept: VecDeque<Arc<UserEvent>>,
+    events: VecDeque<Arc<UserEvent>>,
     /// Lamport's clock: later than every event that was seen.
     clock: u64,
 }
 
-impl EventLog {
+impl UserEventLog {
     /// Nothing was seen yet.
     pub(crate) fn new(node: NodeName) -> Self {
-        Self { node, kept: VecDeque::new(), clock: 1 }
+        Self { node, events: VecDeque::new(), clock: 1 }
     }
 
     /// Takes an event, wherever it was fired.
-    pub(crate) fn receive(&mut self, mut event: UserEvent, local: &LocalView) -> Receipt {
+    pub(crate) fn receive(&mut self, mut event: UserEvent, local: &LocalView) -> EventOutcome {
         if event.lamport_time == 0 {
             // It was fired by an agent without a pool, which gives events their time otherwise.
             event.lamport_time = self.clock;
         }
         self.clock = self.clock.max(event.lamport_time.saturating_add(1));
-        if !self.is_for_us(&event, local) {
-            return Receipt::ForOthers;
+        if !self.matches_filters(&event, local) {
+            return EventOutcome::Filtered;
         }
         if event.name == REMOTE_JOB_EVENT {
-            return Receipt::RemoteJob(event);
+            return EventOutcome::RemoteJob(event);
         }
-        if EVENTS_RETAINED_MAX <= self.kept.len() {
-            self.kept.pop_front();
+        if EVENTS_RETAINED_MAX <= self.events.len() {
+            self.events.pop_front();
         }
-        self.kept.push_back(Arc::new(event));
-        Receipt::Kept
+        self.events.push_back(Arc::new(event));
+        EventOutcome::Stored
     }
 
-    fn is_for_us(&self, event: &UserEvent, local: &LocalView) -> bool {
+    fn matches_filters(&self, event: &UserEvent, local: &LocalView) -> bool {
         let audience = &event.filter;
         let has_service = || {
             local.services.values().any(|service| {
@@ -67,45 +67,45 @@ impl EventLog {
 
 /// What became of an event.
 #[derive(Debug)]
-pub(crate) enum Receipt {
+pub(crate) enum EventOutcome {
     /// This agent is none of those that it is for.
-    ForOthers,
+    Filtered,
     /// Clients find it in the list.
-    Kept,
+    Stored,
     /// It announces a job, and clients do not see it.
     RemoteJob(UserEvent),
 }
 
 /// The events that an agent got, for all who want to know.
 #[derive(Debug)]
-pub(crate) struct Events {
-    log: Mutex<EventLog>,
+pub(crate) struct SharedEventLog {
+    log: Mutex<UserEventLog>,
     /// How many came, to wait for more.
     count: watch::Sender<u64>,
 }
 
-impl Events {
+impl SharedEventLog {
     /// Nothing was seen yet.
     pub(crate) fn new(node: NodeName) -> Self {
-        Self { log: Mutex::new(EventLog::new(node)), count: watch::Sender::new(0) }
+        Self { log: Mutex::new(UserEventLog::new(node)), count: watch::Sender::new(0) }
     }
 
     /// Takes an event, wherever it was fired, and wakes who waits for those that are kept.
-    pub(crate) fn receive(&self, event: UserEvent, local: &LocalView) -> Receipt {
-        let receipt = self.lock().receive(event, local);
-        if matches!(receipt, Receipt::Kept) {
+    pub(crate) fn receive(&self, event: UserEvent, local: &LocalView) -> EventOutcome {
+        let outcome = self.lock().receive(event, local);
+        if matches!(outcome, EventOutcome::Stored) {
             self.count.send_modify(|count| *count += 1);
         }
-        receipt
+        outcome
     }
 
     /// The events that are kept, the oldest first.
-    pub(crate) fn kept(&self) -> Vec<Arc<UserEvent>> {
-        self.lock().kept.iter().cloned().collect()
+    pub(crate) fn list(&self) -> Vec<Arc<UserEvent>> {
+        self.lock().events.iter().cloned().collect()
     }
 
     /// Lamport's time: later than every event that was seen.
-    pub(crate) fn time(&self) -> u64 {
+    pub(crate) fn lamport_time(&self) -> u64 {
         self.lock().clock
     }
 
@@ -114,7 +114,7 @@ impl Events {
         self.count.subscribe()
     }
 
-    fn lock(&self) -> MutexGuard<'_, EventLog> {
+    fn lock(&self) -> MutexGuard<'_, UserEventLog> {
         lock(&self.log)
     }
 }

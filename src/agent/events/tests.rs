@@ -2,8 +2,8 @@ use lictor_base::model::event::{EventFilter, UserEvent};
 use lictor_base::model::limits::EVENTS_RETAINED_MAX;
 use lictor_base::model::name::NodeName;
 
-use crate::events::{EventLog, Events, Receipt};
-use crate::{LocalService, LocalView, Origin};
+use crate::events::{EventOutcome, SharedEventLog, UserEventLog};
+use crate::{DefinitionSource, LocalService, LocalView};
 
 fn node() -> NodeName {
     NodeName::new("n1").unwrap()
@@ -14,23 +14,23 @@ fn event(name: &str, (node, service, tag): (&str, &str, &str)) -> UserEvent {
 }
 
 /// An agent that states `web` with the tag `v1`, and `db` with `v2`.
-fn local() -> LocalView {
+fn local_view() -> LocalView {
     let mut local = LocalView::default();
     for body in [r#"{"Name":"web","Tags":["v1"]}"#, r#"{"Name":"db","Tags":["v2"]}"#] {
         let definition = lictor_config::service_from_json(body.as_bytes()).unwrap();
         let id = definition.id.clone();
-        let (definition, origin) = (definition.into(), Origin::Http);
+        let (definition, origin) = (definition.into(), DefinitionSource::Http);
         local.services.insert(id, LocalService { definition, origin });
     }
     local
 }
 
-fn is_kept(event: UserEvent, local: &LocalView) -> bool {
-    matches!(EventLog::new(node()).receive(event, local), Receipt::Kept)
+fn is_stored(event: UserEvent, local: &LocalView) -> bool {
+    matches!(UserEventLog::new(node()).receive(event, local), EventOutcome::Stored)
 }
 
 #[test]
-fn an_event_is_kept_where_all_conditions_hold() {
+fn event_is_stored_if_all_filters_match() {
     let cases = [
         (("", "", ""), true),
         (("n1", "", ""), true),
@@ -44,40 +44,43 @@ fn an_event_is_kept_where_all_conditions_hold() {
         (("n2", "db", "v2"), false),
     ];
     for (audience, expected) in cases {
-        assert_eq!(is_kept(event("e", audience), &local()), expected, "{audience:?}");
+        assert_eq!(is_stored(event("e", audience), &local_view()), expected, "{audience:?}");
     }
-    assert!(is_kept(event("e", ("", "", "")), &LocalView::default()));
-    assert!(!is_kept(event("e", ("", ".*", "")), &LocalView::default()), "no service at all");
+    assert!(is_stored(event("e", ("", "", "")), &LocalView::default()));
+    assert!(!is_stored(event("e", ("", ".*", "")), &LocalView::default()), "no service at all");
 }
 
 #[test]
-fn the_last_events_are_kept() {
-    let events = Events::new(node());
+fn only_latest_events_are_retained() {
+    let events = SharedEventLog::new(node());
     for number in 0..EVENTS_RETAINED_MAX + 10 {
         events.receive(event(&number.to_string(), ("", "", "")), &LocalView::default());
     }
-    let kept = events.kept();
-    assert_eq!(kept.len(), EVENTS_RETAINED_MAX);
-    assert_eq!(kept.first().unwrap().name, "10");
-    assert!(kept.windows(2).all(|pair| pair[0].lamport_time < pair[1].lamport_time));
+    let stored = events.list();
+    assert_eq!(stored.len(), EVENTS_RETAINED_MAX);
+    assert_eq!(stored.first().unwrap().name, "10");
+    assert!(stored.windows(2).all(|pair| pair[0].lamport_time < pair[1].lamport_time));
 }
 
 #[test]
-fn what_is_fired_is_later_than_what_was_seen() {
-    let mut log = EventLog::new(node());
+fn fired_event_gets_later_lamport_time() {
+    let mut log = UserEventLog::new(node());
     let mut seen = event("seen", ("n2", "", ""));
     seen.lamport_time = 41;
     log.receive(seen, &LocalView::default());
     log.receive(event("fired", ("", "", "")), &LocalView::default());
-    assert_eq!(log.kept.back().unwrap().lamport_time, 42);
+    assert_eq!(log.events.back().unwrap().lamport_time, 42);
     let mut end_of_time = event("x", ("", "", ""));
     end_of_time.lamport_time = u64::MAX;
-    assert!(matches!(log.receive(end_of_time, &LocalView::default()), Receipt::Kept), "survived");
+    assert!(
+        matches!(log.receive(end_of_time, &LocalView::default()), EventOutcome::Stored),
+        "survived"
+    );
 }
 
 #[test]
-fn only_what_is_kept_wakes() {
-    let events = Events::new(node());
+fn only_stored_events_wake_watchers() {
+    let events = SharedEventLog::new(node());
     let count = events.count();
     events.receive(event("e", ("n2", "", "")), &LocalView::default());
     assert!(!count.has_changed().unwrap());
@@ -86,10 +89,10 @@ fn only_what_is_kept_wakes() {
 }
 
 #[test]
-fn a_remote_job_is_handed_on_to_those_that_it_is_for() {
-    let events = Events::new(node());
-    let (ours, others) = (event("_rexec", ("n1", "", "")), event("_rexec", ("n2", "", "")));
-    assert!(matches!(events.receive(ours, &LocalView::default()), Receipt::RemoteJob(_)));
-    assert!(matches!(events.receive(others, &LocalView::default()), Receipt::ForOthers));
-    assert!(events.kept().is_empty(), "clients do not see it");
+fn remote_job_is_dispatched_only_if_filters_match() {
+    let events = SharedEventLog::new(node());
+    let (matching, filtered) = (event("_rexec", ("n1", "", "")), event("_rexec", ("n2", "", "")));
+    assert!(matches!(events.receive(matching, &LocalView::default()), EventOutcome::RemoteJob(_)));
+    assert!(matches!(events.receive(filtered, &LocalView::default()), EventOutcome::Filtered));
+    assert!(events.list().is_empty(), "clients do not see it");
 }

@@ -12,12 +12,13 @@ use lictor_base::model::service::TaggedAddress;
 
 use crate::sync::AdoptedTags;
 use crate::{
-    AgentFault, FileDefinitions, LocalCheck, LocalService, LocalView, Origin, ScriptPolicy,
+    AgentError, DefinitionSource, FileDefinitions, LocalCheck, LocalService, LocalView,
+    ScriptPolicy,
 };
 
 /// What becomes of checks that a service had and its new definition does not state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OldChecks {
+pub(crate) enum ExistingChecks {
     Keep,
     /// They go (`?replace-existing-checks`).
     Drop,
@@ -25,19 +26,19 @@ pub(crate) enum OldChecks {
 
 /// What a new word changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WordChange {
+pub(crate) enum CheckChange {
     /// Nothing, or the check is gone.
-    Nothing,
+    Unchanged,
     /// Only the output.
     Output,
     /// Only the output, of a check that does not pass: why that is.
-    Reason,
+    FailureOutput,
     Status,
 }
 
 /// A check of a file that was left out, since its service is not there.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Orphan {
+pub(crate) struct OrphanedCheck {
     pub(crate) check: CheckId,
     /// The id of the service.
     pub(crate) service: String,
@@ -46,41 +47,41 @@ pub(crate) struct Orphan {
 /// Puts a service in place. Checks that stay keep what they say.
 ///
 /// # Errors
-/// [`AgentFault::ScriptsDisabled`] and [`AgentFault::Storage`], where there is no room for more.
+/// [`AgentError::ScriptsDisabled`] and [`AgentError::Storage`], where there is no room for more.
 pub(crate) fn put_service(
     local: &mut LocalView,
     definition: ServiceDefinition,
-    origin: Origin,
-    old_checks: OldChecks,
-    scripts: ScriptPolicy,
-) -> Result<(), AgentFault> {
+    origin: DefinitionSource,
+    existing_checks: ExistingChecks,
+    script_policy: ScriptPolicy,
+) -> Result<(), AgentError> {
     let id = definition.id.clone();
     let checks = definition.checks.clone();
     for check in &checks {
-        check_scripts(check, origin, scripts)?;
+        enforce_script_policy(check, origin, script_policy)?;
     }
-    check_room(local.services.len(), local.services.contains_key(&id), "services")?;
+    ensure_capacity(local.services.len(), local.services.contains_key(&id), "services")?;
     let mut definition = ServiceDefinition { checks: Vec::new(), ..definition };
-    tag_address(&mut definition);
+    add_tagged_addresses(&mut definition);
     let before = local.services.get(&id).map(|service| &service.definition);
     let before = before.filter(|before| before.is_identical(&definition));
-    let definition = keep_equal(before, definition);
+    let definition = reuse_if_equal(before, definition);
     local.services.insert(id.clone(), LocalService { definition, origin });
-    if old_checks == OldChecks::Drop {
-        let stated: BTreeSet<&CheckId> = checks.iter().map(|check| &check.id).collect();
+    if existing_checks == ExistingChecks::Drop {
+        let defined: BTreeSet<&CheckId> = checks.iter().map(|check| &check.id).collect();
         remove_checks(local, |check_id, check| {
-            check.definition.service_id.as_ref() == Some(&id) && !stated.contains(check_id)
+            check.definition.service_id.as_ref() == Some(&id) && !defined.contains(check_id)
         });
     }
     for check in checks {
-        put_check(local, check, origin, scripts)?;
+        put_check(local, check, origin, script_policy)?;
     }
     Ok(())
 }
 
 /// Tells a service's address once more, as that for each network in its family, unless another is stated: Consul's
 /// agents do, and templates read it there.
-fn tag_address(definition: &mut ServiceDefinition) {
+fn add_tagged_addresses(definition: &mut ServiceDefinition) {
     let Some(address) = definition.address.as_ref().map(ToString::to_string) else { return };
     let networks = match address.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
         Ok(IpAddr::V4(_)) => ["lan_ipv4", "wan_ipv4"],
@@ -95,7 +96,7 @@ fn tag_address(definition: &mut ServiceDefinition) {
 }
 
 /// Gives services the tags that others gave them, but not where they were stated anew since.
-pub(crate) fn adopt(local: &mut LocalView, adopted: &[AdoptedTags]) {
+pub(crate) fn adopt_tags(local: &mut LocalView, adopted: &[AdoptedTags]) {
     for AdoptedTags { before, after } in adopted {
         let Some(service) = local.services.get_mut(&before.id) else { continue };
         if Arc::ptr_eq(&service.definition, before) {
@@ -108,25 +109,25 @@ pub(crate) fn adopt(local: &mut LocalView, adopted: &[AdoptedTags]) {
 /// a status: clients register again and again, and must not hide a failure each time. So does Consul.
 ///
 /// # Errors
-/// [`AgentFault`], where its service is missing, it may not run programs, or there is no room.
+/// [`AgentError`], where its service is missing, it may not run programs, or there is no room.
 pub(crate) fn put_check(
     local: &mut LocalView,
     definition: CheckDefinition,
-    origin: Origin,
-    scripts: ScriptPolicy,
-) -> Result<(), AgentFault> {
-    check_scripts(&definition, origin, scripts)?;
+    origin: DefinitionSource,
+    script_policy: ScriptPolicy,
+) -> Result<(), AgentError> {
+    enforce_script_policy(&definition, origin, script_policy)?;
     if let Some(id) = &definition.service_id
         && !local.services.contains_key(id)
     {
-        return Err(AgentFault::ServiceMissing(id.to_string()));
+        return Err(AgentError::ServiceMissing(id.to_string()));
     }
     let id = definition.id.clone();
     let before = local.checks.get(&id);
-    check_room(local.checks.len(), before.is_some(), "checks")?;
+    ensure_capacity(local.checks.len(), before.is_some(), "checks")?;
     let status = before.map(|check| check.status).or(definition.initial_status);
     let output = before.map(|check| check.output.clone()).unwrap_or_default();
-    let definition = keep_equal(before.map(|check| &check.definition), definition);
+    let definition = reuse_if_equal(before.map(|check| &check.definition), definition);
     let after =
         LocalCheck { definition, origin, status: status.unwrap_or(HealthStatus::Critical), output };
     if before.is_none_or(|before| **before != after) {
@@ -138,18 +139,18 @@ pub(crate) fn put_check(
 /// Takes a service away, with its checks.
 ///
 /// # Errors
-/// [`AgentFault::UnknownService`].
-pub(crate) fn remove_service(local: &mut LocalView, id: &ServiceId) -> Result<(), AgentFault> {
+/// [`AgentError::UnknownService`].
+pub(crate) fn remove_service(local: &mut LocalView, id: &ServiceId) -> Result<(), AgentError> {
     if local.services.remove(id).is_none() {
-        return Err(AgentFault::UnknownService(id.to_string()));
+        return Err(AgentError::UnknownService(id.to_string()));
     }
     remove_checks(local, |_, check| check.definition.service_id.as_ref() == Some(id));
     Ok(())
 }
 
-fn remove_checks(local: &mut LocalView, is_gone: impl Fn(&CheckId, &LocalCheck) -> bool) {
-    let gone = local.checks.iter().filter(|(id, check)| is_gone(id, check));
-    for id in gone.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+fn remove_checks(local: &mut LocalView, should_remove: impl Fn(&CheckId, &LocalCheck) -> bool) {
+    let removed = local.checks.iter().filter(|(id, check)| should_remove(id, check));
+    for id in removed.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
         local.checks.remove(&id);
     }
 }
@@ -157,29 +158,29 @@ fn remove_checks(local: &mut LocalView, is_gone: impl Fn(&CheckId, &LocalCheck) 
 /// Takes a check away.
 ///
 /// # Errors
-/// [`AgentFault::UnknownCheck`].
-pub(crate) fn remove_check(local: &mut LocalView, id: &CheckId) -> Result<(), AgentFault> {
+/// [`AgentError::UnknownCheck`].
+pub(crate) fn remove_check(local: &mut LocalView, id: &CheckId) -> Result<(), AgentError> {
     match local.checks.remove(id) {
         Some(_) => Ok(()),
-        None => Err(AgentFault::UnknownCheck(id.to_string())),
+        None => Err(AgentError::UnknownCheck(id.to_string())),
     }
 }
 
 /// Notes what a check says.
-pub(crate) fn set_word(
+pub(crate) fn set_check_result(
     local: &mut LocalView,
     id: &CheckId,
     status: HealthStatus,
     output: String,
-) -> WordChange {
-    let Some(check) = local.checks.get_mut(id) else { return WordChange::Nothing };
+) -> CheckChange {
+    let Some(check) = local.checks.get_mut(id) else { return CheckChange::Unchanged };
     if check.status == status && check.output == output {
-        return WordChange::Nothing;
+        return CheckChange::Unchanged;
     }
     let change = match status {
-        _ if check.status != status => WordChange::Status,
-        HealthStatus::Passing => WordChange::Output,
-        _ => WordChange::Reason,
+        _ if check.status != status => CheckChange::Status,
+        HealthStatus::Passing => CheckChange::Output,
+        _ => CheckChange::FailureOutput,
     };
     let check = Arc::make_mut(check);
     check.status = status;
@@ -193,25 +194,26 @@ pub(crate) fn set_word(
 ///
 /// # Errors
 /// The first definition that is refused; the view is then half-changed and must be dropped.
-pub(crate) fn take_files(
+pub(crate) fn apply_file_definitions(
     local: &mut LocalView,
     files: FileDefinitions,
-    scripts: ScriptPolicy,
-) -> Result<Vec<Orphan>, AgentFault> {
+    script_policy: ScriptPolicy,
+) -> Result<Vec<OrphanedCheck>, AgentError> {
     let services: BTreeSet<ServiceId> = files.services.iter().map(|s| s.id.clone()).collect();
-    let own = files.services.iter().flat_map(|service| &service.checks);
+    let service_checks = files.services.iter().flat_map(|service| &service.checks);
     let checks: BTreeSet<CheckId> =
-        own.chain(&files.checks).map(|check| check.id.clone()).collect();
-    let gone = local
-        .services
-        .iter()
-        .filter(|(id, service)| service.origin == Origin::File && !services.contains(*id));
-    for id in gone.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+        service_checks.chain(&files.checks).map(|check| check.id.clone()).collect();
+    let removed = local.services.iter().filter(|(id, service)| {
+        service.origin == DefinitionSource::File && !services.contains(*id)
+    });
+    for id in removed.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
         remove_service(local, &id)?;
     }
-    remove_checks(local, |id, check| check.origin == Origin::File && !checks.contains(id));
-    put_file_services(local, files.services, scripts)?;
-    put_file_checks(local, files.checks, scripts)
+    remove_checks(local, |id, check| {
+        check.origin == DefinitionSource::File && !checks.contains(id)
+    });
+    put_file_services(local, files.services, script_policy)?;
+    put_file_checks(local, files.checks, script_policy)
 }
 
 /// Puts the services of files in place, with the checks that are part of them.
@@ -221,10 +223,10 @@ pub(crate) fn take_files(
 pub(crate) fn put_file_services(
     local: &mut LocalView,
     services: Vec<ServiceDefinition>,
-    scripts: ScriptPolicy,
-) -> Result<(), AgentFault> {
+    script_policy: ScriptPolicy,
+) -> Result<(), AgentError> {
     for service in services {
-        put_service(local, service, Origin::File, OldChecks::Keep, scripts)?;
+        put_service(local, service, DefinitionSource::File, ExistingChecks::Keep, script_policy)?;
     }
     Ok(())
 }
@@ -238,57 +240,63 @@ pub(crate) fn put_file_services(
 pub(crate) fn put_file_checks(
     local: &mut LocalView,
     checks: Vec<CheckDefinition>,
-    scripts: ScriptPolicy,
-) -> Result<Vec<Orphan>, AgentFault> {
+    script_policy: ScriptPolicy,
+) -> Result<Vec<OrphanedCheck>, AgentError> {
     let mut orphans = Vec::new();
     for check in checks {
         let id = check.id.clone();
-        match put_check(local, check, Origin::File, scripts) {
+        match put_check(local, check, DefinitionSource::File, script_policy) {
             Ok(()) => {}
-            Err(AgentFault::ServiceMissing(service)) => {
+            Err(AgentError::ServiceMissing(service)) => {
                 // An older definition of it may have been about another service.
-                if local.checks.get(&id).is_some_and(|before| before.origin == Origin::File) {
+                if local
+                    .checks
+                    .get(&id)
+                    .is_some_and(|before| before.origin == DefinitionSource::File)
+                {
                     local.checks.remove(&id);
                 }
-                orphans.push(Orphan { check: id, service });
+                orphans.push(OrphanedCheck { check: id, service });
             }
-            Err(fault) => return Err(fault),
+            Err(error) => return Err(error),
         }
     }
     Ok(orphans)
 }
 
 /// The same Arc where nothing differs, so that later comparisons are of pointers.
-fn keep_equal<T: PartialEq>(before: Option<&Arc<T>>, after: T) -> Arc<T> {
+fn reuse_if_equal<T: PartialEq>(before: Option<&Arc<T>>, after: T) -> Arc<T> {
     match before {
         Some(before) if **before == after => Arc::clone(before),
         Some(_) | None => Arc::new(after),
     }
 }
 
-pub(crate) fn check_scripts(
+pub(crate) fn enforce_script_policy(
     definition: &CheckDefinition,
-    origin: Origin,
-    scripts: ScriptPolicy,
-) -> Result<(), AgentFault> {
+    origin: DefinitionSource,
+    script_policy: ScriptPolicy,
+) -> Result<(), AgentError> {
     if !definition.probe.runs_user_program() {
         return Ok(());
     }
-    match (scripts, origin) {
-        (ScriptPolicy::Everywhere, _) | (ScriptPolicy::LocalFiles, Origin::File) => Ok(()),
-        (ScriptPolicy::Never, Origin::File) => Err(AgentFault::ScriptsDisabled),
-        (ScriptPolicy::Never | ScriptPolicy::LocalFiles, Origin::Http) => {
-            Err(AgentFault::RemoteScriptsDisabled)
+    match (script_policy, origin) {
+        (ScriptPolicy::Everywhere, _) | (ScriptPolicy::LocalFiles, DefinitionSource::File) => {
+            Ok(())
+        }
+        (ScriptPolicy::Never, DefinitionSource::File) => Err(AgentError::ScriptsDisabled),
+        (ScriptPolicy::Never | ScriptPolicy::LocalFiles, DefinitionSource::Http) => {
+            Err(AgentError::RemoteScriptsDisabled)
         }
     }
 }
 
-fn check_room(count: usize, is_known: bool, what: &str) -> Result<(), AgentFault> {
-    if is_known || count < AGENT_DEFINITIONS_MAX {
+fn ensure_capacity(count: usize, exists: bool, kind: &str) -> Result<(), AgentError> {
+    if exists || count < AGENT_DEFINITIONS_MAX {
         return Ok(());
     }
-    Err(AgentFault::Storage(format!(
-        "this agent has {count} {what} already, as many as one agent may have; deregister some first"
+    Err(AgentError::Storage(format!(
+        "this agent has {count} {kind} already, as many as one agent may have; deregister some first"
     )))
 }
 

@@ -6,99 +6,108 @@ use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::AGENT_DEFINITIONS_MAX;
 
 use super::{
-    OldChecks, Orphan, WordChange, put_check, put_service, remove_service, set_word, take_files,
+    CheckChange, ExistingChecks, OrphanedCheck, apply_file_definitions, put_check, put_service,
+    remove_service, set_check_result,
 };
-use crate::fixture::{check_id, script, service, service_id, show, ttl};
-use crate::{AgentFault, FileDefinitions, LocalView, Origin, ScriptPolicy};
+use crate::fixture::{check_id, format_local, script_check, service, service_id, ttl_check};
+use crate::{AgentError, DefinitionSource, FileDefinitions, LocalView, ScriptPolicy};
 
 /// Whether a script may come from somewhere under a policy.
-fn check(scripts: ScriptPolicy, origin: Origin, is_allowed: bool) {
-    let put = put_check(&mut LocalView::default(), script("s"), origin, scripts);
-    assert_eq!(put.is_ok(), is_allowed, "{scripts:?} {origin:?}");
+fn check(script_policy: ScriptPolicy, origin: DefinitionSource, is_allowed: bool) {
+    let put = put_check(&mut LocalView::default(), script_check("s"), origin, script_policy);
+    assert_eq!(put.is_ok(), is_allowed, "{script_policy:?} {origin:?}");
 }
 
 #[test]
-fn scripts_come_only_from_where_the_policy_says() {
-    check(ScriptPolicy::Never, Origin::File, false);
-    check(ScriptPolicy::Never, Origin::Http, false);
-    check(ScriptPolicy::LocalFiles, Origin::File, true);
-    check(ScriptPolicy::LocalFiles, Origin::Http, false);
-    check(ScriptPolicy::Everywhere, Origin::File, true);
-    check(ScriptPolicy::Everywhere, Origin::Http, true);
+fn script_policy_restricts_sources() {
+    check(ScriptPolicy::Never, DefinitionSource::File, false);
+    check(ScriptPolicy::Never, DefinitionSource::Http, false);
+    check(ScriptPolicy::LocalFiles, DefinitionSource::File, true);
+    check(ScriptPolicy::LocalFiles, DefinitionSource::Http, false);
+    check(ScriptPolicy::Everywhere, DefinitionSource::File, true);
+    check(ScriptPolicy::Everywhere, DefinitionSource::Http, true);
 }
 
 #[test]
-fn what_did_not_change_is_the_same_allocation() {
+fn unchanged_definition_keeps_its_allocation() {
     let mut local = LocalView::default();
     let policy = ScriptPolicy::Never;
-    let web = || service("web", vec![ttl("w", 3)]);
-    put_service(&mut local, web(), Origin::Http, OldChecks::Keep, policy).unwrap();
+    let web = || service("web", vec![ttl_check("w", 3)]);
+    put_service(&mut local, web(), DefinitionSource::Http, ExistingChecks::Keep, policy).unwrap();
     let before = local.clone();
-    put_service(&mut local, web(), Origin::Http, OldChecks::Keep, policy).unwrap();
+    put_service(&mut local, web(), DefinitionSource::Http, ExistingChecks::Keep, policy).unwrap();
     let (id, check_id) = (service_id("web"), check_id("w"));
     assert!(Arc::ptr_eq(&before.services[&id].definition, &local.services[&id].definition));
     assert!(Arc::ptr_eq(&before.checks[&check_id], &local.checks[&check_id]));
 }
 
 #[test]
-fn words_say_what_they_changed() {
+fn set_check_result_reports_what_changed() {
     let mut local = LocalView::default();
-    put_check(&mut local, ttl("c", 1), Origin::Http, ScriptPolicy::Never).unwrap();
-    let words = [
-        ("c", HealthStatus::Critical, "", WordChange::Nothing),
-        ("c", HealthStatus::Critical, "x", WordChange::Reason),
-        ("c", HealthStatus::Warning, "x", WordChange::Status),
-        ("no", HealthStatus::Warning, "x", WordChange::Nothing),
+    put_check(&mut local, ttl_check("c", 1), DefinitionSource::Http, ScriptPolicy::Never).unwrap();
+    let cases = [
+        ("c", HealthStatus::Critical, "", CheckChange::Unchanged),
+        ("c", HealthStatus::Critical, "x", CheckChange::FailureOutput),
+        ("c", HealthStatus::Warning, "x", CheckChange::Status),
+        ("no", HealthStatus::Warning, "x", CheckChange::Unchanged),
     ];
-    for (id, status, output, expected) in words {
-        let change = set_word(&mut local, &check_id(id), status, output.to_owned());
+    for (id, status, output, expected) in cases {
+        let change = set_check_result(&mut local, &check_id(id), status, output.to_owned());
         assert_eq!(change, expected, "{id} {status} {output}");
     }
 }
 
 #[test]
-fn files_take_over_and_let_go() {
+fn file_definitions_override_and_are_removed() {
     let mut local = LocalView::default();
     let policy = ScriptPolicy::Never;
-    let http = service("web", vec![ttl("kept", 3)]);
-    put_service(&mut local, http, Origin::Http, OldChecks::Keep, policy).unwrap();
-    let of_web = CheckDefinition { service_id: Some(service_id("web")), ..ttl("own", 3) };
+    let http = service("web", vec![ttl_check("kept", 3)]);
+    put_service(&mut local, http, DefinitionSource::Http, ExistingChecks::Keep, policy).unwrap();
+    let web_check = CheckDefinition { service_id: Some(service_id("web")), ..ttl_check("own", 3) };
     let files = |checks| FileDefinitions { services: vec![service("web", Vec::new())], checks };
-    take_files(&mut local, files(vec![of_web]), policy).unwrap();
+    apply_file_definitions(&mut local, files(vec![web_check]), policy).unwrap();
     expect![[r#"
         service web:80 File
         check kept Http critical ""
         check own File critical """#]]
-    .assert_eq(&show(&local));
-    take_files(&mut local, files(Vec::new()), policy).unwrap();
+    .assert_eq(&format_local(&local));
+    apply_file_definitions(&mut local, files(Vec::new()), policy).unwrap();
     expect![[r#"
         service web:80 File
         check kept Http critical """#]]
-    .assert_eq(&show(&local));
-    take_files(&mut local, files(vec![ttl("own", 3)]), policy).unwrap();
-    let orphan = CheckDefinition { service_id: Some(service_id("no")), ..ttl("own", 3) };
-    let orphans = take_files(&mut local, files(vec![orphan]), policy).unwrap();
-    assert_eq!(orphans, [Orphan { check: check_id("own"), service: "no".to_owned() }]);
-    assert!(!show(&local).contains("own"), "a check that is about another service now");
-    take_files(&mut local, FileDefinitions::default(), policy).unwrap();
+    .assert_eq(&format_local(&local));
+    apply_file_definitions(&mut local, files(vec![ttl_check("own", 3)]), policy).unwrap();
+    let orphan = CheckDefinition { service_id: Some(service_id("no")), ..ttl_check("own", 3) };
+    let orphans = apply_file_definitions(&mut local, files(vec![orphan]), policy).unwrap();
+    assert_eq!(orphans, [OrphanedCheck { check: check_id("own"), service: "no".to_owned() }]);
+    assert!(!format_local(&local).contains("own"), "a check that is about another service now");
+    apply_file_definitions(&mut local, FileDefinitions::default(), policy).unwrap();
     // A check of a service that is gone would be refused by the catalog for ever.
-    expect![""].assert_eq(&show(&local));
+    expect![""].assert_eq(&format_local(&local));
 }
 
 #[test]
-fn there_is_room_for_so_many_and_no_more() {
+fn definition_count_is_limited() {
     let mut local = LocalView::default();
     let policy = ScriptPolicy::Never;
     for number in 0..AGENT_DEFINITIONS_MAX {
         let definition = service(&number.to_string(), Vec::new());
-        put_service(&mut local, definition, Origin::Http, OldChecks::Keep, policy).unwrap();
+        put_service(&mut local, definition, DefinitionSource::Http, ExistingChecks::Keep, policy)
+            .unwrap();
     }
     let mut put = |id: &str| {
-        put_service(&mut local, service(id, Vec::new()), Origin::Http, OldChecks::Keep, policy)
+        put_service(
+            &mut local,
+            service(id, Vec::new()),
+            DefinitionSource::Http,
+            ExistingChecks::Keep,
+            policy,
+        )
     };
-    assert!(matches!(put("more"), Err(AgentFault::Storage(_))));
+    assert!(matches!(put("more"), Err(AgentError::Storage(_))));
     assert_eq!(put("0"), Ok(()), "one that is there already may change");
     remove_service(&mut local, &service_id("0")).unwrap();
     let definition = service("more", Vec::new());
-    put_service(&mut local, definition, Origin::Http, OldChecks::Keep, policy).unwrap();
+    put_service(&mut local, definition, DefinitionSource::Http, ExistingChecks::Keep, policy)
+        .unwrap();
 }

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use crate::probe::names::{self, AddressLookup};
+use crate::probe::resolver::{self, ProbeResolver};
 
 /// A connection, encrypted or not.
 pub(super) trait ProbeStream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -22,8 +22,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ProbeStream for T {}
 
 /// Connects checks to their targets.
 #[derive(Debug, Default)]
-pub(super) struct Connector {
-    pub(super) names: AddressLookup,
+pub(super) struct ProbeConnector {
+    pub(super) resolver: ProbeResolver,
     /// Follows reloads of the agent's certificates.
     pub(super) agent_tls: lictor_base::tls::AgentTls,
 }
@@ -37,7 +37,7 @@ pub(super) enum ConnectError {
     Handshake(String),
 }
 
-impl Connector {
+impl ProbeConnector {
     /// Connects to `host:port`. With `tls` it completes a handshake that offers the protocols in `alpn`.
     pub(super) async fn connect(
         &self,
@@ -45,9 +45,9 @@ impl Connector {
         tls: Option<&ProbeTls>,
         alpn: &[&[u8]],
     ) -> Result<Box<dyn ProbeStream>, ConnectError> {
-        let stream = dial(self.names.addresses(address).await?).await?;
+        let stream = dial(self.resolver.resolve_address(address).await?).await?;
         let Some(tls) = tls else { return Ok(Box::new(stream)) };
-        let (host, _) = names::split(address)?;
+        let (host, _) = resolver::split_host_port(address)?;
         // The zone of a link-local address is not part of a certificate.
         let host = host.split('%').next().unwrap_or(host);
         let name = tls.server_name.as_deref().unwrap_or(host);
@@ -63,7 +63,7 @@ impl Connector {
 
 impl ConnectError {
     /// The output of a check of `address`, with Consul's prefix for a failed dial.
-    pub(super) fn output(&self, address: &str) -> String {
+    pub(super) fn to_check_output(&self, address: &str) -> String {
         match self {
             Self::Dial(error) => format!("dial tcp {address}: {error}"),
             Self::Handshake(reason) => format!("TLS handshake with {address} failed: {reason}"),

@@ -21,26 +21,26 @@ use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
 use crate::probe::ProbeResult;
-use crate::probe::http::chain;
-use crate::probe::names::AddressLookup;
-use crate::probe::output::Tail;
-use crate::probe::script::timed_out;
+use crate::probe::http::root_cause;
+use crate::probe::output::OutputTail;
+use crate::probe::resolver::ProbeResolver;
+use crate::probe::script::timeout_result;
 
 /// The Docker that this machine's checks use.
 #[derive(Debug)]
-pub(super) struct Docker {
+pub(super) struct DockerClient {
     /// Where it is, as the environment said.
     host: String,
-    names: AddressLookup,
+    resolver: ProbeResolver,
     /// Made when it is first needed.
     client: OnceCell<(Client, Url)>,
     /// What was started and not seen to end, by who started it.
-    started: Mutex<BTreeMap<Exec, String>>,
+    running_execs: Mutex<BTreeMap<DockerExec, String>>,
 }
 
 /// A program to run in a container (`docker exec`).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Exec {
+pub(super) struct DockerExec {
     pub(super) check: CheckId,
     /// In which container.
     pub(super) container: String,
@@ -55,34 +55,41 @@ enum DockerAddress {
     Tcp(String),
 }
 
-impl Docker {
+impl DockerClient {
     /// The one at `host`, a `DOCKER_HOST`; at its usual socket where that is empty.
-    pub(super) fn at(host: &str, names: AddressLookup) -> Self {
-        let host = if host.is_empty() { USUAL_HOST } else { host };
-        Self { host: host.to_owned(), names, client: OnceCell::new(), started: Mutex::default() }
+    pub(super) fn new(host: &str, resolver: ProbeResolver) -> Self {
+        let host = if host.is_empty() { DEFAULT_HOST } else { host };
+        Self {
+            host: host.to_owned(),
+            resolver,
+            client: OnceCell::new(),
+            running_execs: Mutex::default(),
+        }
     }
 
     /// Runs a program in a container once.
     pub(super) async fn run(
         &self,
-        job: Exec,
-        limit: Duration,
+        job: DockerExec,
+        time_limit: Duration,
         output_bytes_max: usize,
     ) -> ProbeResult {
-        let mut tail = Tail::new(output_bytes_max);
-        match timeout(limit, self.exec(&job, &mut tail)).await {
-            Ok(Ok(code)) => ProbeResult { status: status_of(code), output: tail.text_with_note() },
-            Ok(Err(fault)) => {
-                ProbeResult::critical(format!("docker exec in `{}`: {fault}", job.container))
+        let mut tail = OutputTail::new(output_bytes_max);
+        match timeout(time_limit, self.exec(&job, &mut tail)).await {
+            Ok(Ok(code)) => {
+                ProbeResult { status: status_from_exit_code(code), output: tail.text_with_note() }
             }
-            Err(_) => timed_out(limit, &tail),
+            Ok(Err(error)) => {
+                ProbeResult::critical(format!("docker exec in `{}`: {error}", job.container))
+            }
+            Err(_) => timeout_result(time_limit, &tail),
         }
     }
 
     /// The exit code of a program; what it printed is in `tail`.
-    async fn exec(&self, job: &Exec, tail: &mut Tail) -> Result<i64, String> {
-        let root = self.root().await?;
-        self.check_earlier(job, &root).await?;
+    async fn exec(&self, job: &DockerExec, tail: &mut OutputTail) -> Result<i64, String> {
+        let root = self.api_root().await?;
+        self.ensure_previous_exited(job, &root).await?;
         let exec = json!({
             "AttachStdin": false,
             "AttachStdout": true,
@@ -91,37 +98,37 @@ impl Docker {
             "Cmd": job.args,
         });
         let created = self.post(&root, &["containers", &job.container, "exec"], &exec).await?;
-        let CreatedExec { id } = self.parse(created).await?;
-        self.note(job, Some(id.clone()));
+        let CreatedExec { id } = self.read_json(created).await?;
+        self.replace_exec_id(job, Some(id.clone()));
         let start = json!({ "Detach": false, "Tty": false });
-        let mut printed = self.post(&root, &["exec", &id, "start"], &start).await?;
-        let mut frames = Frames::default();
+        let mut output = self.post(&root, &["exec", &id, "start"], &start).await?;
+        let mut decoder = ExecStreamDecoder::default();
         // Docker may reset the connection after the last piece; how the program ended is asked anyway.
-        while let Ok(Some(piece)) = printed.chunk().await {
-            frames.push(&piece, tail);
+        while let Ok(Some(chunk)) = output.chunk().await {
+            decoder.push(&chunk, tail);
         }
-        let ended: ExecState = self.parse(self.inspect(&root, &id).await?).await?;
-        let code = ended.code().ok_or("its output ended before the program did")?;
-        self.note(job, None);
+        let state: ExecState = self.read_json(self.inspect_exec(&root, &id).await?).await?;
+        let code = state.final_exit_code().ok_or("its output ended before the program did")?;
+        self.replace_exec_id(job, None);
         Ok(code)
     }
 
     /// Refuses to start a program beside one that an earlier run of the same check left behind.
-    async fn check_earlier(&self, job: &Exec, root: &Url) -> Result<(), String> {
-        let Some(id) = self.note(job, None) else { return Ok(()) };
+    async fn ensure_previous_exited(&self, job: &DockerExec, root: &Url) -> Result<(), String> {
+        let Some(id) = self.replace_exec_id(job, None) else { return Ok(()) };
         // Where Docker knows it no more, or does not answer, it is no reason to wait.
-        let Ok(answer) = self.inspect(root, &id).await else { return Ok(()) };
-        let ended: ExecState = self.parse(answer).await?;
-        if !ended.running {
+        let Ok(response) = self.inspect_exec(root, &id).await else { return Ok(()) };
+        let state: ExecState = self.read_json(response).await?;
+        if !state.running {
             return Ok(());
         }
-        self.note(job, Some(id));
+        self.replace_exec_id(job, Some(id));
         Err("the program of an earlier run has not ended yet".to_owned())
     }
 
     /// Remembers what was started for a job, or that nothing is any more; what was until now.
-    fn note(&self, job: &Exec, started: Option<String>) -> Option<String> {
-        let mut all = lock(&self.started);
+    fn replace_exec_id(&self, job: &DockerExec, started: Option<String>) -> Option<String> {
+        let mut all = lock(&self.running_execs);
         let Some(id) = started else { return all.remove(job) };
         // Checks that are gone leave theirs behind.
         if AGENT_DEFINITIONS_MAX <= all.len() {
@@ -131,16 +138,18 @@ impl Docker {
     }
 
     /// Where the calls of this Docker's API begin: `/v1.47`. One without versions has them at the top.
-    async fn root(&self) -> Result<Url, String> {
-        let (client, top) = self.client().await?;
-        let answer = self.send(client.get(below(top, &["_ping"]))).await?;
-        let version = answer.headers().get("api-version").and_then(|version| version.to_str().ok());
-        Ok(version.map_or_else(|| top.clone(), |version| below(top, &[&format!("v{version}")])))
+    async fn api_root(&self) -> Result<Url, String> {
+        let (client, base) = self.client().await?;
+        let response = self.send(client.get(join_url(base, &["_ping"]))).await?;
+        let version =
+            response.headers().get("api-version").and_then(|version| version.to_str().ok());
+        Ok(version
+            .map_or_else(|| base.clone(), |version| join_url(base, &[&format!("v{version}")])))
     }
 
-    async fn inspect(&self, root: &Url, id: &str) -> Result<Response, String> {
+    async fn inspect_exec(&self, root: &Url, id: &str) -> Result<Response, String> {
         let (client, _) = self.client().await?;
-        self.send(client.get(below(root, &["exec", id, "json"]))).await
+        self.send(client.get(join_url(root, &["exec", id, "json"]))).await
     }
 
     async fn post(
@@ -150,30 +159,32 @@ impl Docker {
         body: &serde_json::Value,
     ) -> Result<Response, String> {
         let (client, _) = self.client().await?;
-        let call = client.post(below(root, path)).header("content-type", "application/json");
-        self.send(call.body(body.to_string())).await
+        let request = client.post(join_url(root, path)).header("content-type", "application/json");
+        self.send(request.body(body.to_string())).await
     }
 
     async fn client(&self) -> Result<&(Client, Url), String> {
-        self.client.get_or_try_init(async || build(&self.host, &self.names)).await
+        self.client.get_or_try_init(async || build_client(&self.host, &self.resolver)).await
     }
 
     /// Sends a call; what Docker does not like is a fault, in Docker's words.
-    async fn send(&self, call: RequestBuilder) -> Result<Response, String> {
-        let response = call.send().await.map_err(|fault| self.said(&fault))?;
+    async fn send(&self, request: RequestBuilder) -> Result<Response, String> {
+        let response = request.send().await.map_err(|error| self.describe_error(&error))?;
         let code = response.status();
         if code.is_success() {
             return Ok(response);
         }
-        let refused: DockerError = self.parse(response).await.unwrap_or_default();
-        Err(refusal(code, &refused.message))
+        let body: DockerErrorJson = self.read_json(response).await.unwrap_or_default();
+        Err(format_api_error(code, &body.message))
     }
 
     /// Reads a whole answer.
-    async fn parse<T: DeserializeOwned>(&self, mut response: Response) -> Result<T, String> {
+    async fn read_json<T: DeserializeOwned>(&self, mut response: Response) -> Result<T, String> {
         let mut bytes = Vec::new();
-        while let Some(piece) = response.chunk().await.map_err(|fault| self.said(&fault))? {
-            bytes.extend_from_slice(&piece);
+        while let Some(chunk) =
+            response.chunk().await.map_err(|error| self.describe_error(&error))?
+        {
+            bytes.extend_from_slice(&chunk);
             if CHECK_BODY_READ_BYTES_MAX < bytes.len() {
                 return Err("an answer that is too long to be Docker's".to_owned());
             }
@@ -181,13 +192,13 @@ impl Docker {
         serde_json::from_slice(&bytes).map_err(|_| "an answer that is not Docker's".to_owned())
     }
 
-    fn said(&self, fault: &reqwest::Error) -> String {
-        format!("cannot reach Docker at {}: {}", self.host, chain(fault))
+    fn describe_error(&self, error: &reqwest::Error) -> String {
+        format!("cannot reach Docker at {}: {}", self.host, root_cause(error))
     }
 }
 
 /// A URL with more segments in its path.
-fn below(root: &Url, path: &[&str]) -> Url {
+fn join_url(root: &Url, path: &[&str]) -> Url {
     let mut url = root.clone();
     // Only such URLs as `mailto:` have no segments.
     if let Ok(mut segments) = url.path_segments_mut() {
@@ -196,7 +207,7 @@ fn below(root: &Url, path: &[&str]) -> Url {
     url
 }
 
-fn status_of(code: i64) -> HealthStatus {
+fn status_from_exit_code(code: i64) -> HealthStatus {
     match code {
         0 => HealthStatus::Passing,
         1 => HealthStatus::Warning,
@@ -204,32 +215,32 @@ fn status_of(code: i64) -> HealthStatus {
     }
 }
 
-fn refusal(code: StatusCode, message: &str) -> String {
+fn format_api_error(code: StatusCode, message: &str) -> String {
     if message.is_empty() {
         return format!("Docker answered {code}");
     }
     format!("Docker answered {}: {message}", code.as_u16())
 }
 
-fn build(host: &str, names: &AddressLookup) -> Result<(Client, Url), String> {
+fn build_client(host: &str, resolver: &ProbeResolver) -> Result<(Client, Url), String> {
     // reqwest needs a default provider. Every caller installs the same one, so losing the race is harmless.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let builder = Client::builder()
         .pool_max_idle_per_host(0)
         .no_proxy()
-        .dns_resolver(names.clone())
+        .dns_resolver(resolver.clone())
         // No TLS is spoken here, so no root certificates need to be read.
         .tls_certs_only([]);
-    let (builder, root) = match place(host)? {
+    let (builder, root) = match parse_docker_host(host)? {
         // The name is only what stands in the Host line.
         DockerAddress::Unix(path) => (builder.unix_socket(path), "http://docker/".to_owned()),
         DockerAddress::Tcp(address) => (builder, format!("http://{address}/")),
     };
-    let root = Url::parse(&root).map_err(|fault| format!("DOCKER_HOST `{host}`: {fault}"))?;
-    Ok((builder.build().map_err(|fault| chain(&fault))?, root))
+    let root = Url::parse(&root).map_err(|error| format!("DOCKER_HOST `{host}`: {error}"))?;
+    Ok((builder.build().map_err(|error| root_cause(&error))?, root))
 }
 
-fn place(host: &str) -> Result<DockerAddress, String> {
+fn parse_docker_host(host: &str) -> Result<DockerAddress, String> {
     if let Some(path) = host.strip_prefix("unix://") {
         return Ok(DockerAddress::Unix(path.into()));
     }
@@ -241,31 +252,33 @@ fn place(host: &str) -> Result<DockerAddress, String> {
 
 /// Takes the stream of an exec apart: before each piece stand eight bytes, the last four of them its length.
 #[derive(Debug, Default)]
-struct Frames {
+struct ExecStreamDecoder {
     /// The head of the piece that comes, as far as it is here.
-    head: Vec<u8>,
+    header: Vec<u8>,
     /// How much of the current piece is to come.
-    left: usize,
+    remaining: usize,
 }
 
-impl Frames {
-    fn push(&mut self, mut bytes: &[u8], tail: &mut Tail) {
+impl ExecStreamDecoder {
+    fn push(&mut self, mut bytes: &[u8], tail: &mut OutputTail) {
         while !bytes.is_empty() {
-            if self.left == 0 {
-                let (head, rest) = bytes.split_at(bytes.len().min(HEAD_BYTES - self.head.len()));
-                self.head.extend_from_slice(head);
+            if self.remaining == 0 {
+                let (header, rest) =
+                    bytes.split_at(bytes.len().min(FRAME_HEADER_BYTES - self.header.len()));
+                self.header.extend_from_slice(header);
                 bytes = rest;
-                if let Some(length) = self.head.last_chunk::<4>()
-                    && self.head.len() == HEAD_BYTES
+                if let Some(length) = self.header.last_chunk::<4>()
+                    && self.header.len() == FRAME_HEADER_BYTES
                 {
-                    self.left = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
-                    self.head.clear();
+                    self.remaining =
+                        usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
+                    self.header.clear();
                 }
                 continue;
             }
-            let (piece, rest) = bytes.split_at(bytes.len().min(self.left));
-            tail.push(piece);
-            self.left -= piece.len();
+            let (chunk, rest) = bytes.split_at(bytes.len().min(self.remaining));
+            tail.push(chunk);
+            self.remaining -= chunk.len();
             bytes = rest;
         }
     }
@@ -292,20 +305,20 @@ struct ExecState {
 
 impl ExecState {
     /// How it ended, if it did.
-    fn code(&self) -> Option<i64> {
+    fn final_exit_code(&self) -> Option<i64> {
         self.exit_code.filter(|_| !self.running)
     }
 }
 
 /// Docker's answer to a call that failed.
 #[derive(Default, Deserialize)]
-struct DockerError {
+struct DockerErrorJson {
     #[serde(default)]
     message: String,
 }
 
 /// Where Docker listens unless it was told otherwise.
-const USUAL_HOST: &str = "unix:///var/run/docker.sock";
+const DEFAULT_HOST: &str = "unix:///var/run/docker.sock";
 
 /// Length of what stands before each piece of output.
-const HEAD_BYTES: usize = 8;
+const FRAME_HEADER_BYTES: usize = 8;

@@ -14,61 +14,68 @@ use lictor_base::model::limits::GRPC_ANSWER_BYTES_MAX;
 use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
 
-use crate::probe::http2::{Http2Target, said, talk};
-use crate::probe::url::UrlTarget;
-use crate::probe::{ProbeResult, cut_head};
+use crate::probe::http2::{Http2Target, describe_error, with_connection};
+use crate::probe::url::NormalizedUrl;
+use crate::probe::{ProbeResult, truncate_output};
 
 /// Asks once. `service` is empty for the server as a whole.
 pub(super) async fn run(
-    peer: &Http2Target<'_>,
+    target: &Http2Target<'_>,
     service: &str,
-    limit: Duration,
+    time_limit: Duration,
     output_bytes_max: usize,
 ) -> ProbeResult {
-    let mut finding = match timeout(limit, check(peer, service, limit)).await {
+    let mut result = match timeout(time_limit, query_health(target, service, time_limit)).await {
         Ok(Ok(SERVING)) => {
             let slash = if service.is_empty() { "" } else { "/" };
-            let output = format!("gRPC check {}{slash}{service}: success", peer.address);
+            let output = format!("gRPC check {}{slash}{service}: success", target.address);
             ProbeResult { status: HealthStatus::Passing, output }
         }
         Ok(Ok(state)) => {
-            let state = STATES.get(state).copied().unwrap_or("an unknown one");
+            let state = SERVING_STATUS_NAMES.get(state).copied().unwrap_or("an unknown one");
             ProbeResult::critical(format!(
                 "gRPC application didn't report service healthy: its state is {state}"
             ))
         }
-        Ok(Err(fault)) => ProbeResult::critical(fault),
-        Err(_) => ProbeResult::critical(error(4, "context deadline exceeded")),
+        Ok(Err(error)) => ProbeResult::critical(error),
+        Err(_) => ProbeResult::critical(format_rpc_error(4, "context deadline exceeded")),
     };
-    finding.output = cut_head(finding.output, output_bytes_max);
-    finding
+    result.output = truncate_output(result.output, output_bytes_max);
+    result
 }
 
 /// The state that the health service tells.
-async fn check(peer: &Http2Target<'_>, service: &str, limit: Duration) -> Result<usize, String> {
-    let request = request(peer, limit)?;
-    let message = framed(service);
-    let answer = talk(peer, async |sender, _| exchange(sender, request, message).await).await;
-    let answer = answer.map_err(|fault| error(14, &fault))?;
-    read(&answer)
+async fn query_health(
+    target: &Http2Target<'_>,
+    service: &str,
+    time_limit: Duration,
+) -> Result<usize, String> {
+    let request = build_request(target, time_limit)?;
+    let message = encode_request(service);
+    let response =
+        with_connection(target, async |sender, _| exchange(sender, request, message).await).await;
+    let response = response.map_err(|error| format_rpc_error(14, &error))?;
+    parse_response(&response)
 }
 
-fn request(peer: &Http2Target<'_>, limit: Duration) -> Result<Request<()>, String> {
-    let scheme = if peer.tls.is_some() { "https" } else { "http" };
-    let url = format!("{scheme}://{}/grpc.health.v1.Health/Check", peer.address);
-    Request::post(&*UrlTarget::of(&url).url)
+fn build_request(target: &Http2Target<'_>, time_limit: Duration) -> Result<Request<()>, String> {
+    let scheme = if target.tls.is_some() { "https" } else { "http" };
+    let url = format!("{scheme}://{}/grpc.health.v1.Health/Check", target.address);
+    Request::post(&*NormalizedUrl::new(&url).url)
         .header("te", "trailers")
         .header("content-type", "application/grpc")
         .header("user-agent", "Consul Health Check")
         // At most eight digits; whoever waits longer than a day is not told.
-        .header("grpc-timeout", format!("{}m", limit.as_millis().min(99_999_999)))
+        .header("grpc-timeout", format!("{}m", time_limit.as_millis().min(99_999_999)))
         .body(())
-        .map_err(|fault| error(13, &format!("`{}` cannot be asked: {fault}", peer.address)))
+        .map_err(|error| {
+            format_rpc_error(13, &format!("`{}` cannot be asked: {error}", target.address))
+        })
 }
 
 struct GrpcResponse {
     /// The code of HTTP.
-    code: u16,
+    http_status: u16,
     /// What stands in the head or after the body: `grpc-status`, `grpc-message`.
     trailers: HeaderMap,
     body: Bytes,
@@ -79,15 +86,16 @@ async fn exchange(
     request: Request<()>,
     message: Bytes,
 ) -> Result<GrpcResponse, String> {
-    let mut sender = sender.ready().await.map_err(|fault| said(&fault))?;
+    let mut sender = sender.ready().await.map_err(|error| describe_error(&error))?;
     let (response, mut stream) =
-        sender.send_request(request, false).map_err(|fault| said(&fault))?;
-    stream.send_data(message, true).map_err(|fault| said(&fault))?;
-    let (head, mut body) = response.await.map(Response::into_parts).map_err(|f| said(&f))?;
+        sender.send_request(request, false).map_err(|error| describe_error(&error))?;
+    stream.send_data(message, true).map_err(|error| describe_error(&error))?;
+    let (head, mut body) =
+        response.await.map(Response::into_parts).map_err(|f| describe_error(&f))?;
     let bytes = read_body(&mut body).await?;
-    let trailers = body.trailers().await.map_err(|fault| said(&fault))?;
+    let trailers = body.trailers().await.map_err(|error| describe_error(&error))?;
     Ok(GrpcResponse {
-        code: head.status.as_u16(),
+        http_status: head.status.as_u16(),
         trailers: trailers.unwrap_or(head.headers),
         body: bytes,
     })
@@ -95,9 +103,9 @@ async fn exchange(
 
 async fn read_body(body: &mut RecvStream) -> Result<Bytes, String> {
     let mut bytes = BytesMut::new();
-    while let Some(piece) = body.data().await {
-        let piece = piece.map_err(|fault| said(&fault))?;
-        bytes.extend_from_slice(&piece);
+    while let Some(chunk) = body.data().await {
+        let chunk = chunk.map_err(|error| describe_error(&error))?;
+        bytes.extend_from_slice(&chunk);
         if GRPC_ANSWER_BYTES_MAX < bytes.len() {
             return Err(format!("an answer of more than {GRPC_ANSWER_BYTES_MAX} bytes"));
         }
@@ -106,33 +114,36 @@ async fn read_body(body: &mut RecvStream) -> Result<Bytes, String> {
 }
 
 /// GrpcResponse → state, or an error as Go's client shows it.
-fn read(answer: &GrpcResponse) -> Result<usize, String> {
-    let trailer = |name| answer.trailers.get(name).and_then(|value| value.to_str().ok());
+fn parse_response(response: &GrpcResponse) -> Result<usize, String> {
+    let trailer = |name| response.trailers.get(name).and_then(|value| value.to_str().ok());
     let code = trailer("grpc-status").and_then(|code| code.parse().ok());
     match code {
-        Some(0) => state(&answer.body)
-            .ok_or_else(|| error(13, "the answer is no message of the health service")),
+        Some(0) => decode_serving_status(&response.body)
+            .ok_or_else(|| format_rpc_error(13, "the answer is no message of the health service")),
         Some(code) => {
-            let text = trailer("grpc-message").unwrap_or_default();
-            Err(error(code, &percent_decode_str(text).decode_utf8_lossy()))
+            let message = trailer("grpc-message").unwrap_or_default();
+            Err(format_rpc_error(code, &percent_decode_str(message).decode_utf8_lossy()))
         }
-        None if answer.code != 200 => {
-            let text = format!("unexpected HTTP status code received from server: {}", answer.code);
-            Err(error(14, &text))
+        None if response.http_status != 200 => {
+            let message = format!(
+                "unexpected HTTP status code received from server: {}",
+                response.http_status
+            );
+            Err(format_rpc_error(14, &message))
         }
-        None => Err(error(13, "server closed the stream without sending trailers")),
+        None => Err(format_rpc_error(13, "server closed the stream without sending trailers")),
     }
 }
 
-fn error(code: usize, text: &str) -> String {
-    match CODES.get(code) {
-        Some(name) => format!("rpc error: code = {name} desc = {text}"),
-        None => format!("rpc error: code = Code({code}) desc = {text}"),
+fn format_rpc_error(code: usize, message: &str) -> String {
+    match STATUS_CODE_NAMES.get(code) {
+        Some(name) => format!("rpc error: code = {name} desc = {message}"),
+        None => format!("rpc error: code = Code({code}) desc = {message}"),
     }
 }
 
 /// A service's name → `HealthCheckRequest`, behind the five bytes that stand before each message.
-fn framed(service: &str) -> Bytes {
+fn encode_request(service: &str) -> Bytes {
     let mut message = Vec::new();
     if !service.is_empty() {
         // Field 1, of the type whose length is stated.
@@ -154,7 +165,7 @@ fn low_bits(number: usize) -> u8 {
 }
 
 /// A framed `HealthCheckResponse` → its state; `None` where it is none.
-fn state(framed: &[u8]) -> Option<usize> {
+fn decode_serving_status(framed: &[u8]) -> Option<usize> {
     let (head, mut message) = framed.split_at_checked(5)?;
     // Nobody may compress here: we did not say that we could read it.
     let (0, length) = (*head.first()?, u32::from_be_bytes(head.get(1..)?.try_into().ok()?)) else {
@@ -166,16 +177,16 @@ fn state(framed: &[u8]) -> Option<usize> {
     // A field that is not sent has its first value: UNKNOWN.
     let mut state = 0;
     while !message.is_empty() {
-        let tag = varint(&mut message)?;
+        let tag = read_varint(&mut message)?;
         match (tag >> 3, tag & 7) {
-            (1, 0) => state = usize::try_from(varint(&mut message)?).ok()?,
+            (1, 0) => state = usize::try_from(read_varint(&mut message)?).ok()?,
             // Fields that a newer version may have are skipped, by their type.
             (_, 0) => {
-                varint(&mut message)?;
+                read_varint(&mut message)?;
             }
             (_, 1) => message = message.get(8..)?,
             (_, 2) => {
-                let length = usize::try_from(varint(&mut message)?).ok()?;
+                let length = usize::try_from(read_varint(&mut message)?).ok()?;
                 message = message.get(length..)?;
             }
             (_, 5) => message = message.get(4..)?,
@@ -185,7 +196,7 @@ fn state(framed: &[u8]) -> Option<usize> {
     Some(state)
 }
 
-fn varint(bytes: &mut &[u8]) -> Option<u64> {
+fn read_varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for shift in (0..64).step_by(7) {
         let (byte, rest) = bytes.split_first()?;
@@ -202,10 +213,10 @@ fn varint(bytes: &mut &[u8]) -> Option<u64> {
 const SERVING: usize = 1;
 
 /// The states of `HealthCheckResponse.ServingStatus`, by their number.
-const STATES: [&str; 4] = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN"];
+const SERVING_STATUS_NAMES: [&str; 4] = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN"];
 
 /// The codes of gRPC, by their number, as Go calls them.
-const CODES: [&str; 17] = [
+const STATUS_CODE_NAMES: [&str; 17] = [
     "OK",
     "Canceled",
     "Unknown",

@@ -11,17 +11,17 @@ use lictor_base::model::watch::{WatchDefinition, WatchHandler};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-use crate::probe::connect::Connector;
+use crate::probe::connect::ProbeConnector;
 use crate::probe::http::{self, HttpProbe};
-use crate::probe::output::Tail;
+use crate::probe::output::OutputTail;
 use crate::probe::script;
 use crate::program::RunningProgram;
 
 /// What the handlers of all watches share.
 #[derive(Default)]
-pub struct WatchHandlers(Connector);
+pub struct WatchHandlerRunner(ProbeConnector);
 
-impl WatchHandlers {
+impl WatchHandlerRunner {
     /// Hands JSON to the handler of a watch, and returns what that printed or answered.
     ///
     /// # Errors
@@ -35,17 +35,18 @@ impl WatchHandlers {
         let timeout = watch.timeout;
         match &watch.handler {
             WatchHandler::Program(args) => {
-                let ended = tokio::time::timeout(timeout, run_program(args, index, body)).await;
-                ended
+                let outcome = tokio::time::timeout(timeout, run_program(args, index, body)).await;
+                outcome
                     .map_err(|_| format!("killed after its `timeout` of {}", GoDuration(timeout)))?
             }
             WatchHandler::Http { url, method, header, tls_skip_verify } => {
-                let own = [
+                let default_headers = [
                     ("Content-Type", "application/json".to_owned()),
                     ("X-Consul-Index", index.to_string()),
                 ];
-                let own = own.into_iter().map(|(name, value)| (name.to_owned(), vec![value]));
-                let header = &own.chain(header.clone()).collect();
+                let default_headers =
+                    default_headers.into_iter().map(|(name, value)| (name.to_owned(), vec![value]));
+                let header = &default_headers.chain(header.clone()).collect();
                 let request = HttpProbe {
                     url,
                     method,
@@ -67,14 +68,15 @@ impl WatchHandlers {
 
 async fn run_program(args: &[String], index: u64, input: &str) -> Result<String, String> {
     let (program, args) = args.split_first().ok_or("the watch names no program")?;
-    let failed = |fault: io::Error| format!("cannot run `{program}`: {fault}");
-    let started = RunningProgram::start_as(
+    let to_message = |error: io::Error| format!("cannot run `{program}`: {error}");
+    let started = RunningProgram::start_command(
         Command::new(program)
             .args(args)
             .env("CONSUL_INDEX", index.to_string())
             .stdin(Stdio::piped()),
     );
-    let (mut running, mut tail) = (started.map_err(failed)?, Tail::new(LOG_FIELD_CHARS_MAX));
+    let (mut running, mut tail) =
+        (started.map_err(to_message)?, OutputTail::new(LOG_FIELD_CHARS_MAX));
     let stdin = running.take_stdin();
     let feed = async {
         if let Some(mut stdin) = stdin {
@@ -87,7 +89,7 @@ async fn run_program(args: &[String], index: u64, input: &str) -> Result<String,
         // Feeding never ends; it comes first so that a talkative program cannot starve it.
         biased;
         never = feed => never,
-        status = script::watch(&mut running, &mut tail) => status.map_err(failed)?,
+        status = script::collect_output(&mut running, &mut tail) => status.map_err(to_message)?,
     };
     let output = tail.text();
     if status.success() { Ok(output) } else { Err(format!("{status}: {}", output.trim_end())) }

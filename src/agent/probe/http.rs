@@ -22,9 +22,9 @@ use lictor_base::model::time::GoDuration;
 use tokio::time::{Instant, timeout_at};
 
 use crate::probe::ProbeResult;
-use crate::probe::connect::{Connector, ProbeStream};
-use crate::probe::http_request::HttpRequest;
-use crate::probe::output::Tail;
+use crate::probe::connect::{ProbeConnector, ProbeStream};
+use crate::probe::http_request::ProbeRequest;
+use crate::probe::output::OutputTail;
 
 /// The request of an HTTP check.
 pub(super) struct HttpProbe<'a> {
@@ -43,34 +43,35 @@ pub(super) struct HttpProbe<'a> {
 }
 
 /// Asks once. The code decides, whatever becomes of the body.
-pub(super) async fn run(request: &HttpProbe<'_>, connector: &Connector) -> ProbeResult {
+pub(super) async fn run(request: &HttpProbe<'_>, connector: &ProbeConnector) -> ProbeResult {
     let method = if request.method.is_empty() { "GET" } else { request.method };
     let url = request.url;
-    let give_up = Instant::now() + request.timeout;
-    match timeout_at(give_up, fetch(request, method, connector)).await {
+    let deadline = Instant::now() + request.timeout;
+    match timeout_at(deadline, fetch(request, method, connector)).await {
         Ok(Ok((response, mut connection))) => {
             let code = response.status();
-            let mut tail = Tail::new(request.output_bytes_max);
+            let mut tail = OutputTail::new(request.output_bytes_max);
             // What has arrived is shown, also of a body that does not end.
-            let reading = drive(&mut connection, read_body(response.into_body(), &mut tail));
-            let _ = timeout_at(give_up, reading).await;
+            let reading =
+                drive_connection(&mut connection, read_body(response.into_body(), &mut tail));
+            let _ = timeout_at(deadline, reading).await;
             let body = tail.text();
             let reason = code.canonical_reason().unwrap_or_default();
             let number = code.as_u16();
             ProbeResult {
-                status: status_of(code),
+                status: status_from_http_code(code),
                 output: format!("HTTP {method} {url}: {number} {reason} Output: {body}"),
             }
         }
-        Ok(Err(fault)) => ProbeResult::critical(format!("HTTP {method} {url}: {fault}")),
+        Ok(Err(error)) => ProbeResult::critical(format!("HTTP {method} {url}: {error}")),
         Err(_) => {
-            let limit = GoDuration(request.timeout);
-            ProbeResult::critical(format!("HTTP {method} {url}: no answer within {limit}"))
+            let time_limit = GoDuration(request.timeout);
+            ProbeResult::critical(format!("HTTP {method} {url}: no answer within {time_limit}"))
         }
     }
 }
 
-fn status_of(code: StatusCode) -> HealthStatus {
+fn status_from_http_code(code: StatusCode) -> HealthStatus {
     if code.is_success() {
         return HealthStatus::Passing;
     }
@@ -84,23 +85,25 @@ fn status_of(code: StatusCode) -> HealthStatus {
 async fn fetch(
     probe: &HttpProbe<'_>,
     method: &str,
-    connector: &Connector,
+    connector: &ProbeConnector,
 ) -> Result<(Response<Incoming>, HttpConnection), String> {
-    let mut request = HttpRequest::new(probe, method)?;
+    let mut request = ProbeRequest::new(probe, method)?;
     let mut builder = Builder::new();
     // As in Go, because some targets compare header names case-sensitively.
     builder.title_case_headers(true);
     for _ in 0..=CHECK_REDIRECTS_MAX {
-        let (address, message) = (request.address()?, request.message()?);
+        let (address, message) = (request.address()?, request.to_http_request()?);
         let tls = request.is_https().then_some(&probe.tls);
         let stream =
             connector.connect(&address, tls, &[]).await.map_err(|error| error.to_string())?;
         let handshake = builder.handshake(TokioIo::new(stream));
-        let (mut sender, connection) = handshake.await.map_err(|error| chain(&error))?;
+        let (mut sender, connection) = handshake.await.map_err(|error| root_cause(&error))?;
         let mut connection = connection.fuse();
-        let response = drive(&mut connection, sender.send_request(message)).await;
-        let response = response.map_err(|error| chain(&error))?;
-        if !probe.follows_redirects || !request.redirect(response.status(), response.headers()) {
+        let response = drive_connection(&mut connection, sender.send_request(message)).await;
+        let response = response.map_err(|error| root_cause(&error))?;
+        if !probe.follows_redirects
+            || !request.follow_redirect(response.status(), response.headers())
+        {
             return Ok((response, connection));
         }
     }
@@ -110,7 +113,7 @@ async fn fetch(
 type HttpConnection = Fuse<Connection<TokioIo<Box<dyn ProbeStream>>, String>>;
 
 /// Polls the connection while `work` runs. No task owns the connection, so it closes when the probe is dropped.
-async fn drive<T>(connection: &mut HttpConnection, work: impl Future<Output = T>) -> T {
+async fn drive_connection<T>(connection: &mut HttpConnection, work: impl Future<Output = T>) -> T {
     // hyper reports the errors of a connection to its request or body too.
     let polling = async {
         let _ = connection.await;
@@ -124,7 +127,7 @@ async fn drive<T>(connection: &mut HttpConnection, work: impl Future<Output = T>
 }
 
 /// Reads as much of a body as counts; the rest is never fetched.
-async fn read_body(mut body: Incoming, tail: &mut Tail) {
+async fn read_body(mut body: Incoming, tail: &mut OutputTail) {
     while tail.total() < CHECK_BODY_READ_BYTES_MAX {
         let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await else {
             return;
@@ -136,8 +139,8 @@ async fn read_body(mut body: Incoming, tail: &mut Tail) {
 }
 
 /// The last cause of a fault: what the system said, without the URL over and over.
-pub(super) fn chain(fault: &dyn Error) -> String {
-    let mut last = fault;
+pub(super) fn root_cause(error: &dyn Error) -> String {
+    let mut last = error;
     while let Some(source) = last.source() {
         last = source;
     }

@@ -19,7 +19,7 @@ use lictor_base::tls::ALPN_HTTP2;
 use tokio::time::timeout;
 
 use crate::probe::ProbeResult;
-use crate::probe::connect::{Connector, ProbeStream};
+use crate::probe::connect::{ProbeConnector, ProbeStream};
 
 /// The server that an HTTP/2 or gRPC check talks to.
 pub(super) struct Http2Target<'a> {
@@ -27,62 +27,67 @@ pub(super) struct Http2Target<'a> {
     pub(super) address: &'a str,
     /// Encrypted, if so.
     pub(super) tls: Option<&'a ProbeTls>,
-    pub(super) connector: &'a Connector,
+    pub(super) connector: &'a ProbeConnector,
 }
 
 /// Sends a PING and waits for it to come back.
-pub(super) async fn ping(peer: &Http2Target<'_>, limit: Duration) -> ProbeResult {
-    let address = peer.address;
-    match timeout(limit, talk(peer, async |_, mut pings| echo(&mut pings).await)).await {
+pub(super) async fn ping(target: &Http2Target<'_>, time_limit: Duration) -> ProbeResult {
+    let address = target.address;
+    match timeout(
+        time_limit,
+        with_connection(target, async |_, mut pings| send_ping(&mut pings).await),
+    )
+    .await
+    {
         Ok(Ok(())) => {
             let output = format!("HTTP2 ping of {address} was successful");
             ProbeResult { status: HealthStatus::Passing, output }
         }
-        Ok(Err(fault)) => ProbeResult::critical(format!("HTTP2 ping of {address} failed: {fault}")),
+        Ok(Err(error)) => ProbeResult::critical(format!("HTTP2 ping of {address} failed: {error}")),
         Err(_) => {
-            let limit = GoDuration(limit);
+            let time_limit = GoDuration(time_limit);
             ProbeResult::critical(format!(
-                "HTTP2 ping of {address} failed: no answer within {limit}"
+                "HTTP2 ping of {address} failed: no answer within {time_limit}"
             ))
         }
     }
 }
 
-async fn echo(pings: &mut PingPong) -> Result<(), String> {
-    pings.ping(Ping::opaque()).await.map(|_| ()).map_err(|fault| said(&fault))
+async fn send_ping(pings: &mut PingPong) -> Result<(), String> {
+    pings.ping(Ping::opaque()).await.map(|_| ()).map_err(|error| describe_error(&error))
 }
 
 /// Connects, has `say` talk over the connection, and closes it in order.
-pub(super) async fn talk<T>(
-    peer: &Http2Target<'_>,
-    say: impl AsyncFnOnce(SendRequest<Bytes>, PingPong) -> Result<T, String>,
+pub(super) async fn with_connection<T>(
+    target: &Http2Target<'_>,
+    exchange: impl AsyncFnOnce(SendRequest<Bytes>, PingPong) -> Result<T, String>,
 ) -> Result<T, String> {
-    let (sender, mut connection) = handshake(connect(peer).await?).await?;
+    let (sender, mut connection) = handshake(connect(target).await?).await?;
     let pings = connection.ping_pong().ok_or("the connection has no PING to give")?;
     let mut connection = pin!(connection);
-    let mut saying = pin!(say(sender, pings));
+    let mut exchanging = pin!(exchange(sender, pings));
     tokio::select! {
         biased;
         // The answer first: it counts even if the connection broke with it.
-        answer = &mut saying => {
+        result = &mut exchanging => {
             // With nobody left to talk, this says goodbye (GOAWAY) and closes: no server has to log a
             // broken peer. A fault here is no news.
             let _ = timeout(CLOSE_WAIT_MAX, connection).await;
-            answer
+            result
         }
         // An answer and the end may have come in one piece; both are read then before anybody is woken.
-        ended = &mut connection => saying.now_or_never().unwrap_or_else(|| {
-            Err(match ended {
+        closed = &mut connection => exchanging.now_or_never().unwrap_or_else(|| {
+            Err(match closed {
                 Ok(()) => "the connection was closed".to_owned(),
-                Err(fault) => said(&fault),
+                Err(error) => describe_error(&error),
             })
         }),
     }
 }
 
-async fn connect(peer: &Http2Target<'_>) -> Result<Box<dyn ProbeStream>, String> {
-    let stream = peer.connector.connect(peer.address, peer.tls, &[ALPN_HTTP2]).await;
-    stream.map_err(|error| error.output(peer.address))
+async fn connect(target: &Http2Target<'_>) -> Result<Box<dyn ProbeStream>, String> {
+    let stream = target.connector.connect(target.address, target.tls, &[ALPN_HTTP2]).await;
+    stream.map_err(|error| error.to_check_output(target.address))
 }
 
 async fn handshake(
@@ -93,14 +98,14 @@ async fn handshake(
         .max_header_list_size(CHECK_HEADERS_BYTES_MAX)
         .handshake(stream)
         .await
-        .map_err(|fault| said(&fault))
+        .map_err(|error| describe_error(&error))
 }
 
 /// What went wrong with a connection.
-pub(super) fn said(fault: &h2::Error) -> String {
-    match fault.get_io() {
-        Some(fault) => fault.to_string(),
-        None => fault.to_string(),
+pub(super) fn describe_error(error: &h2::Error) -> String {
+    match error.get_io() {
+        Some(error) => error.to_string(),
+        None => error.to_string(),
     }
 }
 

@@ -7,20 +7,20 @@ use percent_encoding::percent_decode_str;
 use reqwest::Url;
 
 use crate::probe::http::HttpProbe;
-use crate::probe::url::{UrlTarget, written_host};
+use crate::probe::url::{NormalizedUrl, decode_zoned_host};
 
 /// The next request that a check sends.
-pub(super) struct HttpRequest {
+pub(super) struct ProbeRequest {
     method: Method,
     url: Url,
     headers: HeaderMap,
     body: String,
 }
 
-impl HttpRequest {
+impl ProbeRequest {
     pub(super) fn new(probe: &HttpProbe<'_>, method: &str) -> Result<Self, String> {
         let method = Method::from_bytes(method.as_bytes()).map_err(|error| error.to_string())?;
-        let target = UrlTarget::of(probe.url);
+        let target = NormalizedUrl::new(probe.url);
         let url = Url::parse(&target.url).map_err(|error| error.to_string())?;
         let mut headers = headers(probe)?;
         if probe.body.is_empty() && [Method::POST, Method::PUT, Method::PATCH].contains(&method) {
@@ -48,13 +48,13 @@ impl HttpRequest {
     pub(super) fn address(&self) -> Result<String, String> {
         match (self.url.scheme(), self.url.host_str(), self.url.port_or_known_default()) {
             ("http" | "https", Some(host), Some(port)) => {
-                Ok(format!("{}:{port}", written_host(host)))
+                Ok(format!("{}:{port}", decode_zoned_host(host)))
             }
             (scheme, ..) => Err(format!("unsupported URL scheme `{scheme}`")),
         }
     }
 
-    pub(super) fn message(&self) -> Result<Request<String>, String> {
+    pub(super) fn to_http_request(&self) -> Result<Request<String>, String> {
         let mut message = Request::builder()
             .method(&self.method)
             .uri(path_and_query(&self.url))
@@ -68,7 +68,7 @@ impl HttpRequest {
     }
 
     /// Turns this request into the one that a response redirects to. Returns false if it is not a valid redirect.
-    pub(super) fn redirect(&mut self, status: StatusCode, response: &HeaderMap) -> bool {
+    pub(super) fn follow_redirect(&mut self, status: StatusCode, response: &HeaderMap) -> bool {
         let becomes_get = match status {
             StatusCode::MOVED_PERMANENTLY | StatusCode::FOUND => self.method == Method::POST,
             StatusCode::SEE_OTHER => self.method != Method::HEAD,
@@ -80,16 +80,16 @@ impl HttpRequest {
         let Some(next) = next else { return false };
         if becomes_get {
             (self.method, self.body) = (Method::GET, String::new());
-            self.remove(&BODY_HEADERS);
+            self.remove_headers(&BODY_HEADERS);
         }
         if next.origin() != self.url.origin() {
-            self.remove(&CREDENTIAL_HEADERS);
+            self.remove_headers(&CREDENTIAL_HEADERS);
         }
         if next.host() != self.url.host() {
-            self.remove(&["host"]);
+            self.remove_headers(&["host"]);
         }
         let previous = std::mem::replace(&mut self.url, next);
-        self.remove(&["referer"]);
+        self.remove_headers(&["referer"]);
         // RFC 9110 §10.1.3: without credentials and fragment, and never from HTTPS to HTTP.
         if (self.is_https() || previous.scheme() == "http")
             && let Ok(referer) = header_value(
@@ -101,7 +101,7 @@ impl HttpRequest {
         true
     }
 
-    fn remove(&mut self, names: &[&str]) {
+    fn remove_headers(&mut self, names: &[&str]) {
         for name in names {
             self.headers.remove(*name);
         }

@@ -22,7 +22,7 @@ mod docker;
 
 mod systemd;
 
-mod names;
+mod resolver;
 
 mod url;
 
@@ -38,11 +38,11 @@ use std::sync::Arc;
 use lictor_base::model::definition::{CheckDefinition, Probe, ProbeTls};
 use lictor_base::model::health::HealthStatus;
 
-use self::connect::Connector;
-use self::docker::{Docker, Exec};
+use self::connect::ProbeConnector;
+use self::docker::{DockerClient, DockerExec};
 use self::http2::Http2Target;
-use self::names::AddressLookup;
-pub(crate) use self::output::cut_head;
+pub(crate) use self::output::truncate_output;
+use self::resolver::ProbeResolver;
 
 /// The result of one run of a probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,13 +58,13 @@ impl ProbeResult {
 }
 
 /// A run in progress.
-pub(crate) type ProbeRun = Pin<Box<dyn Future<Output = Option<ProbeResult>> + Send>>;
+pub(crate) type ProbeFuture = Pin<Box<dyn Future<Output = Option<ProbeResult>> + Send>>;
 
 /// Whoever can run probes; tests bring one that needs no network.
 pub(crate) trait Prober: Send + Sync + 'static {
     /// Runs a probe once; `None` for those that do not run by the clock. At most `output_bytes_max` bytes
     /// of what the target says are kept.
-    fn run(&self, definition: Arc<CheckDefinition>, output_bytes_max: usize) -> ProbeRun;
+    fn run(&self, definition: Arc<CheckDefinition>, output_bytes_max: usize) -> ProbeFuture;
 }
 
 /// Runs probes on this machine and its network.
@@ -77,9 +77,9 @@ pub(crate) struct NetworkProber {
 /// What all probes share.
 #[derive(Debug)]
 struct ProbeClients {
-    connector: Connector,
+    connector: ProbeConnector,
     /// For those in containers.
-    docker: Docker,
+    docker: DockerClient,
     /// The program that knows about OS services.
     systemctl: String,
 }
@@ -87,16 +87,16 @@ struct ProbeClients {
 impl NetworkProber {
     /// The network of this machine, and the Docker at `docker_host`; at its usual place where that is empty.
     pub(crate) fn new(docker_host: &str, agent_tls: lictor_base::tls::AgentTls) -> Self {
-        Self::with(
+        Self::with_connector(
             docker_host,
             "systemctl",
-            Connector { names: AddressLookup::default(), agent_tls },
+            ProbeConnector { resolver: ProbeResolver::default(), agent_tls },
         )
     }
 
-    fn with(docker_host: &str, systemctl: &str, connector: Connector) -> Self {
+    fn with_connector(docker_host: &str, systemctl: &str, connector: ProbeConnector) -> Self {
         let shared = ProbeClients {
-            docker: Docker::at(docker_host, connector.names.clone()),
+            docker: DockerClient::new(docker_host, connector.resolver.clone()),
             systemctl: systemctl.to_owned(),
             connector,
         };
@@ -105,7 +105,7 @@ impl NetworkProber {
 }
 
 impl Prober for NetworkProber {
-    fn run(&self, definition: Arc<CheckDefinition>, output_bytes_max: usize) -> ProbeRun {
+    fn run(&self, definition: Arc<CheckDefinition>, output_bytes_max: usize) -> ProbeFuture {
         let shared = Arc::clone(&self.shared);
         Box::pin(async move { shared.run(&definition, output_bytes_max).await })
     }
@@ -118,9 +118,9 @@ impl ProbeClients {
         output_bytes_max: usize,
     ) -> Option<ProbeResult> {
         let probe = &definition.probe;
-        let limit = probe.timing()?.timeout;
+        let time_limit = probe.timing()?.timeout;
         let connector = &self.connector;
-        let finding = match probe {
+        let result = match probe {
             Probe::Http {
                 url,
                 method,
@@ -141,33 +141,33 @@ impl ProbeClients {
                         server_name: tls_server_name.clone(),
                     },
                     follows_redirects: !disable_redirects,
-                    timeout: limit,
+                    timeout: time_limit,
                     output_bytes_max,
                 };
                 http::run(&request, connector).await
             }
             Probe::Tcp { address, tls, .. } => {
-                tcp::run(address, tls.as_ref(), limit, connector).await
+                tcp::run(address, tls.as_ref(), time_limit, connector).await
             }
-            Probe::Udp { address, .. } => udp::run(address, limit, &connector.names).await,
+            Probe::Udp { address, .. } => udp::run(address, time_limit, &connector.resolver).await,
             Probe::Grpc { address, service, tls, .. } => {
-                let peer = Http2Target { address, tls: tls.as_ref(), connector };
-                grpc::run(&peer, service, limit, output_bytes_max).await
+                let target = Http2Target { address, tls: tls.as_ref(), connector };
+                grpc::run(&target, service, time_limit, output_bytes_max).await
             }
             Probe::H2Ping { address, tls, .. } => {
-                let peer = Http2Target { address, tls: tls.as_ref(), connector };
-                http2::ping(&peer, limit).await
+                let target = Http2Target { address, tls: tls.as_ref(), connector };
+                http2::ping(&target, time_limit).await
             }
-            Probe::Script { args, .. } => script::run(args, limit, output_bytes_max).await,
+            Probe::Script { args, .. } => script::run(args, time_limit, output_bytes_max).await,
             Probe::Docker { container, args, .. } => {
                 let (check, container) = (definition.id.clone(), container.clone());
-                let job = Exec { check, container, args: args.clone() };
-                self.docker.run(job, limit, output_bytes_max).await
+                let exec = DockerExec { check, container, args: args.clone() };
+                self.docker.run(exec, time_limit, output_bytes_max).await
             }
-            Probe::OsService { name, .. } => systemd::run(&self.systemctl, name, limit).await,
+            Probe::OsService { name, .. } => systemd::run(&self.systemctl, name, time_limit).await,
             Probe::Ttl { .. } | Probe::Alias { .. } | Probe::Maintenance => return None,
         };
-        Some(finding)
+        Some(result)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 /// The last bytes of what was said, and how many there were in all.
 #[derive(Debug)]
-pub(super) struct Tail {
+pub(super) struct OutputTail {
     bytes: VecDeque<u8>,
     /// How many are kept.
     bytes_max: usize,
@@ -12,7 +12,7 @@ pub(super) struct Tail {
     total: usize,
 }
 
-impl Tail {
+impl OutputTail {
     pub(super) fn new(bytes_max: usize) -> Self {
         Self { bytes: VecDeque::new(), bytes_max, total: 0 }
     }
@@ -21,8 +21,8 @@ impl Tail {
         self.total = self.total.saturating_add(bytes.len());
         let skipped = bytes.len().saturating_sub(self.bytes_max);
         let bytes = bytes.get(skipped..).unwrap_or_default();
-        let surplus = (self.bytes.len() + bytes.len()).saturating_sub(self.bytes_max);
-        self.bytes.drain(..surplus);
+        let excess = (self.bytes.len() + bytes.len()).saturating_sub(self.bytes_max);
+        self.bytes.drain(..excess);
         self.bytes.extend(bytes);
     }
 
@@ -47,7 +47,7 @@ impl Tail {
 }
 
 /// Keeps the first bytes of a text, with Consul's note where something is missing.
-pub(crate) fn cut_head(text: String, bytes_max: usize) -> String {
+pub(crate) fn truncate_output(text: String, bytes_max: usize) -> String {
     if text.len() <= bytes_max {
         return text;
     }

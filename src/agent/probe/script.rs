@@ -9,75 +9,82 @@ use lictor_base::model::time::GoDuration;
 use tokio::time::timeout;
 
 use crate::probe::ProbeResult;
-use crate::probe::output::Tail;
+use crate::probe::output::OutputTail;
 use crate::program::{ProgramEvent, RunningProgram};
 
 /// Runs a program once.
-pub(super) async fn run(args: &[String], limit: Duration, output_bytes_max: usize) -> ProbeResult {
-    match execute(args, limit, output_bytes_max).await {
+pub(super) async fn run(
+    args: &[String],
+    time_limit: Duration,
+    output_bytes_max: usize,
+) -> ProbeResult {
+    match execute(args, time_limit, output_bytes_max).await {
         Ok(ProgramExit { status, tail }) => {
-            ProbeResult { status: status_of(status), output: tail.text_with_note() }
+            ProbeResult { status: status_from_exit(status), output: tail.text_with_note() }
         }
-        Err(ProgramFault::Failed(fault)) => ProbeResult::critical(fault),
-        Err(ProgramFault::TimedOut(tail)) => timed_out(limit, &tail),
+        Err(ProgramError::Failed(error)) => ProbeResult::critical(error),
+        Err(ProgramError::TimedOut(tail)) => timeout_result(time_limit, &tail),
     }
 }
 
 /// What a program that took too long is said to have done.
-pub(super) fn timed_out(limit: Duration, tail: &Tail) -> ProbeResult {
-    let (limit, said) = (GoDuration(limit), tail.text_with_note());
-    ProbeResult::critical(format!("Timed out ({limit}) running check\n\n{said}"))
+pub(super) fn timeout_result(time_limit: Duration, tail: &OutputTail) -> ProbeResult {
+    let (time_limit, output) = (GoDuration(time_limit), tail.text_with_note());
+    ProbeResult::critical(format!("Timed out ({time_limit}) running check\n\n{output}"))
 }
 
 /// The exit status and output of a program.
 pub(super) struct ProgramExit {
     status: ExitStatus,
-    pub(super) tail: Tail,
+    pub(super) tail: OutputTail,
 }
 
 /// Why a program did not exit by itself.
-pub(super) enum ProgramFault {
+pub(super) enum ProgramError {
     /// It could not be run.
     Failed(String),
     /// It took too long, and was killed; what it printed until then.
-    TimedOut(Tail),
+    TimedOut(OutputTail),
 }
 
 /// Runs a program to its end.
 pub(super) async fn execute(
     args: &[String],
-    limit: Duration,
+    time_limit: Duration,
     output_bytes_max: usize,
-) -> Result<ProgramExit, ProgramFault> {
+) -> Result<ProgramExit, ProgramError> {
     let Some((program, args)) = args.split_first() else {
-        return Err(ProgramFault::Failed("the check names no program".to_owned()));
+        return Err(ProgramError::Failed("the check names no program".to_owned()));
     };
     let failed =
-        |fault: io::Error| ProgramFault::Failed(format!("cannot run `{program}`: {fault}"));
+        |error: io::Error| ProgramError::Failed(format!("cannot run `{program}`: {error}"));
     let mut running = RunningProgram::start(program, args).map_err(failed)?;
-    let mut tail = Tail::new(output_bytes_max);
-    match timeout(limit, watch(&mut running, &mut tail)).await {
+    let mut tail = OutputTail::new(output_bytes_max);
+    match timeout(time_limit, collect_output(&mut running, &mut tail)).await {
         Ok(Ok(status)) => Ok(ProgramExit { status, tail }),
-        Ok(Err(fault)) => Err(failed(fault)),
+        Ok(Err(error)) => Err(failed(error)),
         Err(_) => {
             running.kill().await;
-            Err(ProgramFault::TimedOut(tail))
+            Err(ProgramError::TimedOut(tail))
         }
     }
 }
 
 /// Reads what the program prints until it ended.
-pub(super) async fn watch(running: &mut RunningProgram, tail: &mut Tail) -> io::Result<ExitStatus> {
+pub(super) async fn collect_output(
+    running: &mut RunningProgram,
+    tail: &mut OutputTail,
+) -> io::Result<ExitStatus> {
     let mut buffer = vec![0; 4096];
     loop {
-        match running.next(&mut buffer).await? {
-            ProgramEvent::Printed(count) => tail.push(buffer.get(..count).unwrap_or_default()),
-            ProgramEvent::Ended(status) => return Ok(status),
+        match running.next_event(&mut buffer).await? {
+            ProgramEvent::Output(count) => tail.push(buffer.get(..count).unwrap_or_default()),
+            ProgramEvent::Exited(status) => return Ok(status),
         }
     }
 }
 
-fn status_of(status: ExitStatus) -> HealthStatus {
+fn status_from_exit(status: ExitStatus) -> HealthStatus {
     match status.code() {
         Some(0) => HealthStatus::Passing,
         Some(1) => HealthStatus::Warning,

@@ -9,24 +9,25 @@ use crate::probe::ProbeResult;
 use crate::probe::script::{self, ProgramExit};
 
 /// Asks once. `systemctl` is the program to ask with.
-pub(super) async fn run(systemctl: &str, unit: &str, limit: Duration) -> ProbeResult {
+pub(super) async fn run(systemctl: &str, unit: &str, time_limit: Duration) -> ProbeResult {
     let args = [systemctl, "is-active", "--", unit].map(str::to_owned);
-    let said = match script::execute(&args, limit, OUTPUT_BYTES_MAX).await {
+    let printed = match script::execute(&args, time_limit, OUTPUT_BYTES_MAX).await {
         Ok(ProgramExit { tail, .. }) => tail.text(),
-        Err(script::ProgramFault::TimedOut(_)) => {
-            let limit = GoDuration(limit);
-            let output = format!("Service \"{unit}\": `{systemctl}` did not answer within {limit}");
+        Err(script::ProgramError::TimedOut(_)) => {
+            let time_limit = GoDuration(time_limit);
+            let output =
+                format!("Service \"{unit}\": `{systemctl}` did not answer within {time_limit}");
             return ProbeResult::critical(output);
         }
-        Err(script::ProgramFault::Failed(fault)) => return ProbeResult::critical(fault),
+        Err(script::ProgramError::Failed(error)) => return ProbeResult::critical(error),
     };
     // The state is the last line; what systemctl has to complain of stands before it.
-    let state = said.lines().map(str::trim).rfind(|line| !line.is_empty()).unwrap_or("silent");
+    let state = printed.lines().map(str::trim).rfind(|line| !line.is_empty()).unwrap_or("silent");
     let output = format!("Service \"{unit}\" is {state}");
-    ProbeResult { status: status_of(state), output }
+    ProbeResult { status: status_from_unit_state(state), output }
 }
 
-fn status_of(state: &str) -> HealthStatus {
+fn status_from_unit_state(state: &str) -> HealthStatus {
     match state {
         "active" => HealthStatus::Passing,
         "activating" | "reloading" | "refreshing" => HealthStatus::Warning,

@@ -9,33 +9,44 @@ use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
 use crate::probe::ProbeResult;
-use crate::probe::names::AddressLookup;
+use crate::probe::resolver::ProbeResolver;
 
 /// Sends a datagram to `host:port` and waits a moment for a refusal.
-pub(super) async fn run(address: &str, limit: Duration, names: &AddressLookup) -> ProbeResult {
-    match timeout(limit, send(address, limit.min(REFUSAL_WAIT_MAX), names)).await {
+pub(super) async fn run(
+    address: &str,
+    time_limit: Duration,
+    resolver: &ProbeResolver,
+) -> ProbeResult {
+    match timeout(time_limit, send_probe(address, time_limit.min(REFUSAL_WAIT_MAX), resolver)).await
+    {
         Ok(Ok(())) => ProbeResult {
             status: HealthStatus::Passing,
             output: format!("UDP connect {address}: Success"),
         },
-        Ok(Err(fault)) => ProbeResult::critical(format!("dial udp {address}: {fault}")),
+        Ok(Err(error)) => ProbeResult::critical(format!("dial udp {address}: {error}")),
         // Only finding the host's address can take so long: the rest is bounded below the limit.
         Err(_) => {
-            let limit = GoDuration(limit);
-            ProbeResult::critical(format!("dial udp {address}: no address found within {limit}"))
+            let time_limit = GoDuration(time_limit);
+            ProbeResult::critical(format!(
+                "dial udp {address}: no address found within {time_limit}"
+            ))
         }
     }
 }
 
-async fn send(address: &str, wait: Duration, names: &AddressLookup) -> std::io::Result<()> {
-    let target = names.addresses(address).await?.into_iter().next();
+async fn send_probe(
+    address: &str,
+    wait: Duration,
+    resolver: &ProbeResolver,
+) -> std::io::Result<()> {
+    let target = resolver.resolve_address(address).await?.into_iter().next();
     let target = target.ok_or_else(|| std::io::Error::other("the host has no address"))?;
     let socket = UdpSocket::bind(wildcard_bind_address(target)).await?;
     socket.connect(target).await?;
     socket.send(PAYLOAD).await?;
     // On a connected socket, a port unreachable (RFC 1122 §4.1.3.3) comes back as an error of the next call.
     match timeout(wait.mul_f32(0.9), socket.recv(&mut [0; 1])).await {
-        Ok(Err(fault)) => Err(fault),
+        Ok(Err(error)) => Err(error),
         Ok(Ok(_)) | Err(_) => Ok(()),
     }
 }

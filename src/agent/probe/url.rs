@@ -7,33 +7,33 @@ use std::net::Ipv6Addr;
 
 use data_encoding::HEXLOWER;
 
-use crate::probe::names::HERE;
+use crate::probe::resolver::DEFAULT_HOST;
 
 /// Where an HTTP request goes.
-pub(super) struct UrlTarget<'a> {
+pub(super) struct NormalizedUrl<'a> {
     pub(super) url: Cow<'a, str>,
     /// What the `Host` line says, where the host of the URL only stands for another one.
     pub(super) host_header: Option<String>,
 }
 
-impl<'a> UrlTarget<'a> {
-    pub(super) fn of(url: &'a str) -> Self {
+impl<'a> NormalizedUrl<'a> {
+    pub(super) fn new(url: &'a str) -> Self {
         let unchanged = Self { url: Cow::Borrowed(url), host_header: None };
         let Some((scheme, rest)) = url.split_once("://") else { return unchanged };
         let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
-        let (user, place) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
-        let (host, port) = host_and_port(place);
+        let (user, host_port) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
+        let (host, port) = split_authority(host_port);
         let (host, host_header) = match host.split_once('%') {
             Some((ip, zone)) => {
                 // RFC 6874 writes `%25` in the place of `%`.
                 let zone = zone.strip_prefix("25").filter(|zone| !zone.is_empty()).unwrap_or(zone);
-                (stand_in(ip, zone), Some(format!("[{ip}]{port}")))
+                (encode_zoned_host(ip, zone), Some(format!("[{ip}]{port}")))
             }
-            None if host.is_empty() => (HERE.to_owned(), None),
+            None if host.is_empty() => (DEFAULT_HOST.to_owned(), None),
             None if host.parse::<Ipv6Addr>().is_ok() => (format!("[{host}]"), None),
             None => (host.to_owned(), None),
         };
-        if place == format!("{host}{port}") {
+        if host_port == format!("{host}{port}") {
             return unchanged;
         }
         Self { url: Cow::Owned(format!("{scheme}://{user}{host}{port}{path}")), host_header }
@@ -42,41 +42,41 @@ impl<'a> UrlTarget<'a> {
 
 /// The host without brackets, and the port with its colon. The last part of an IPv6 address without brackets is a port
 /// wherever that leaves an address.
-fn host_and_port(place: &str) -> (&str, &str) {
-    if let Some((host, port)) = place.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+fn split_authority(host_port: &str) -> (&str, &str) {
+    if let Some((host, port)) = host_port.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         return (host, port);
     }
-    let (host, port) = place.split_at(place.rfind(':').unwrap_or(place.len()));
+    let (host, port) = host_port.split_at(host_port.rfind(':').unwrap_or(host_port.len()));
     let ip = host.split('%').next().unwrap_or_default();
-    let is_whole = host.contains(':') && ip.parse::<Ipv6Addr>().is_err();
-    if is_whole { (place, "") } else { (host, port) }
+    let is_bare_ipv6 = host.contains(':') && ip.parse::<Ipv6Addr>().is_err();
+    if is_bare_ipv6 { (host_port, "") } else { (host, port) }
 }
 
-/// URLs have no zones (WHATWG): a name takes the place of a link-local address, until [`written_host`] reads it.
-fn stand_in(ip: &str, zone: &str) -> String {
-    format!("{}.{}{ZONED}", ip.replace(':', "-"), HEXLOWER.encode(zone.as_bytes()))
+/// URLs have no zones (WHATWG): a name takes the place of a link-local address, until [`decode_zoned_host`] reads it.
+fn encode_zoned_host(ip: &str, zone: &str) -> String {
+    format!("{}.{}{ZONED_HOST_SUFFIX}", ip.replace(':', "-"), HEXLOWER.encode(zone.as_bytes()))
 }
 
 /// The host that a name stands for.
-pub(super) fn written_host(name: &str) -> Cow<'_, str> {
-    let read = || {
-        let (ip, zone) = name.strip_suffix(ZONED)?.split_once('.')?;
+pub(super) fn decode_zoned_host(name: &str) -> Cow<'_, str> {
+    let decode = || {
+        let (ip, zone) = name.strip_suffix(ZONED_HOST_SUFFIX)?.split_once('.')?;
         let zone = HEXLOWER.decode(zone.as_bytes()).ok()?;
         Some(format!("{}%{}", ip.replace('-', ":"), String::from_utf8(zone).ok()?))
     };
-    read().map_or(Cow::Borrowed(name), Cow::Owned)
+    decode().map_or(Cow::Borrowed(name), Cow::Owned)
 }
 
 /// RFC 6761 §6.4: no host has such a name.
-const ZONED: &str = ".zone.invalid";
+const ZONED_HOST_SUFFIX: &str = ".zone.invalid";
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_host_may_be_written_in_any_way() {
-        for (written, expected) in [
+    fn hosts_are_normalized() {
+        for (input, expected) in [
             ("http://:80/?to=http://:81", "http://localhost:80/?to=http://:81"),
             ("http://a/?to=http://:81", "http://a/?to=http://:81"),
             ("http://[10.0.0.1]:80/health", "http://10.0.0.1:80/health"),
@@ -88,23 +88,23 @@ mod tests {
             ("http://[::1]:80/", "http://[::1]:80/"),
             ("web.example:80", "web.example:80"),
         ] {
-            let target = UrlTarget::of(written);
-            assert_eq!((&*target.url, target.host_header), (expected, None), "{written}");
+            let target = NormalizedUrl::new(input);
+            assert_eq!((&*target.url, target.host_header), (expected, None), "{input}");
         }
     }
 
     #[test]
-    fn a_link_local_address_keeps_its_zone() {
-        for written in [
+    fn link_local_address_keeps_zone() {
+        for input in [
             "http://[fe80::1%25eth0.5]:80/",
             "http://[fe80::1%eth0.5]:80/",
             "http://fe80::1%eth0.5:80/",
         ] {
-            let target = UrlTarget::of(written);
+            let target = NormalizedUrl::new(input);
             let name = target.url.strip_prefix("http://").and_then(|url| url.strip_suffix(":80/"));
-            assert_eq!(written_host(name.unwrap()), "fe80::1%eth0.5", "{written}");
-            assert_eq!(target.host_header.as_deref(), Some("[fe80::1]:80"), "{written}");
+            assert_eq!(decode_zoned_host(name.unwrap()), "fe80::1%eth0.5", "{input}");
+            assert_eq!(target.host_header.as_deref(), Some("[fe80::1]:80"), "{input}");
         }
-        assert_eq!(written_host("web.example"), "web.example");
+        assert_eq!(decode_zoned_host("web.example"), "web.example");
     }
 }

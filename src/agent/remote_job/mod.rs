@@ -25,29 +25,29 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::AgentOptions;
-use crate::remote_job::report::{JobReport, ReportFault};
+use crate::remote_job::report::{JobReportError, JobReporter};
 
 /// Runs the jobs that are announced to this agent. Clones share their limit.
 #[derive(Clone)]
-pub(crate) struct RemoteJobs {
+pub(crate) struct RemoteJobRunner {
     options: Arc<AgentOptions>,
-    propose: Arc<dyn Proposer>,
+    proposer: Arc<dyn Proposer>,
     /// One permit for each job that may run beside the others.
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
 
-impl RemoteJobs {
+impl RemoteJobRunner {
     /// No job runs yet. All of them run on `tasks`, and end with `stop`.
     pub(crate) fn new(
         options: Arc<AgentOptions>,
-        propose: Arc<dyn Proposer>,
+        proposer: Arc<dyn Proposer>,
         stop: CancellationToken,
         tasks: TaskTracker,
     ) -> Self {
-        let places = Arc::new(Semaphore::new(REMOTE_JOBS_RUNNING_MAX));
-        Self { options, propose, places, stop, tasks }
+        let permits = Arc::new(Semaphore::new(REMOTE_JOBS_RUNNING_MAX));
+        Self { options, proposer, permits, stop, tasks }
     }
 
     /// Starts the job that an event announces. To be called on a Tokio runtime.
@@ -60,12 +60,12 @@ impl RemoteJobs {
         }
         let call: RemoteJobEvent = match serde_json::from_slice(&event.payload) {
             Ok(call) => call,
-            Err(fault) => {
-                tracing::warn!(%fault, "ignored a remote job: its event cannot be read");
+            Err(error) => {
+                tracing::warn!(fault = %error, "ignored a remote job: its event cannot be read");
                 return;
             }
         };
-        let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
             tracing::warn!(
                 session = %call.session, running = REMOTE_JOBS_RUNNING_MAX,
                 "ignored a remote job: too many of them run"
@@ -76,28 +76,30 @@ impl RemoteJobs {
         self.tasks.spawn(async move {
             // The program is killed where the stop comes first.
             jobs.stop.run_until_cancelled(jobs.run(&call)).await;
-            drop(place);
+            drop(permit);
         });
     }
 
     /// Runs a job to its end.
     async fn run(&self, call: &RemoteJobEvent) {
-        let mut report = JobReport::new(&*self.propose, &self.options.node, call);
+        let mut reporter = JobReporter::new(&*self.proposer, &self.options.node, call);
         let result = async {
-            let Some(job) = report.accept().await? else { return Ok(()) };
+            let Some(job) = reporter.accept_job().await? else { return Ok(()) };
             let exit_code = match serde_json::from_slice::<RemoteJob>(&job) {
-                Ok(job) => program::run(&job, call.session, &mut report).await?,
-                Err(fault) => {
-                    report.output(format!("the job cannot be read: {fault}\n").into()).await?;
-                    program::NOT_RUN
+                Ok(job) => program::run(&job, call.session, &mut reporter).await?,
+                Err(error) => {
+                    reporter
+                        .write_output(format!("the job cannot be read: {error}\n").into())
+                        .await?;
+                    program::EXIT_CODE_NOT_RUN
                 }
             };
             tracing::debug!(session = %call.session, exit_code, "a remote job ended");
-            report.exit(exit_code).await
+            reporter.write_exit_code(exit_code).await
         };
-        let result: Result<(), ReportFault> = result.await;
-        if let Err(fault) = result {
-            tracing::warn!(session = %call.session, %fault, "gave a remote job up");
+        let result: Result<(), JobReportError> = result.await;
+        if let Err(error) = result {
+            tracing::warn!(session = %call.session, fault = %error, "gave a remote job up");
         }
     }
 }

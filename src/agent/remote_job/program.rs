@@ -15,82 +15,82 @@ use lictor_base::model::session::SessionId;
 use tokio::time::{Instant, sleep_until};
 
 use crate::program::{ProgramEvent, RunningProgram};
-use crate::remote_job::report::{JobReport, ReportFault};
+use crate::remote_job::report::{JobReportError, JobReporter};
 
 /// Runs a job's program to its end, and returns its exit code.
 pub(super) async fn run(
     job: &RemoteJob,
     session: SessionId,
-    report: &mut JobReport<'_>,
-) -> Result<i32, ReportFault> {
-    let started = start(job, session);
+    reporter: &mut JobReporter<'_>,
+) -> Result<i32, JobReportError> {
+    let started = start_job(job, session);
     let (mut program, _script) = match started {
         Ok(started) => started,
-        Err(fault) => {
-            report.output(format!("{fault}\n").into()).await?;
-            return Ok(NOT_RUN);
+        Err(error) => {
+            reporter.write_output(format!("{error}\n").into()).await?;
+            return Ok(EXIT_CODE_NOT_RUN);
         }
     };
     let heartbeat = Duration::from_nanos(u64::try_from(job.wait_ns).unwrap_or_default());
     let heartbeat = heartbeat.clamp(HEARTBEAT_MIN, HEARTBEAT_MAX);
     let mut buffer = vec![0; REMOTE_JOB_CHUNK_BYTES];
-    let mut output = UntoldOutput::default();
+    let mut output = PendingOutput::default();
     let mut due = Instant::now() + heartbeat;
     loop {
         tokio::select! {
             // The time first: a program that prints without end must not hide that its caller is gone.
             biased;
             () = sleep_until(due) => {}
-            event = program.next(&mut buffer) => match event {
-                Ok(ProgramEvent::Printed(count)) => {
+            event = program.next_event(&mut buffer) => match event {
+                Ok(ProgramEvent::Output(count)) => {
                     output.push(buffer.get(..count).unwrap_or_default());
-                    if !output.piece.is_empty() {
-                        due = due.min(Instant::now() + PIECE_DELAY_MAX);
+                    if !output.chunk.is_empty() {
+                        due = due.min(Instant::now() + CHUNK_DELAY_MAX);
                     }
-                    if output.piece.len() < REMOTE_JOB_CHUNK_BYTES {
+                    if output.chunk.len() < REMOTE_JOB_CHUNK_BYTES {
                         continue;
                     }
                 }
-                Ok(ProgramEvent::Ended(status)) => {
-                    if !output.piece.is_empty() {
-                        report.output(output.take()).await?;
+                Ok(ProgramEvent::Exited(status)) => {
+                    if !output.chunk.is_empty() {
+                        reporter.write_output(output.take()).await?;
                     }
-                    return Ok(status.code().unwrap_or(KILLED));
+                    return Ok(status.code().unwrap_or(EXIT_CODE_KILLED));
                 }
-                Err(fault) => {
-                    output.push(format!("the program was lost: {fault}\n").as_bytes());
-                    report.output(output.take()).await?;
-                    return Ok(NOT_RUN);
+                Err(error) => {
+                    output.push(format!("the program was lost: {error}\n").as_bytes());
+                    reporter.write_output(output.take()).await?;
+                    return Ok(EXIT_CODE_NOT_RUN);
                 }
             },
         }
-        report.output(output.take()).await?;
+        reporter.write_output(output.take()).await?;
         due = Instant::now() + heartbeat;
     }
 }
 
 /// What a program printed and nobody was told yet.
 #[derive(Default)]
-struct UntoldOutput {
-    piece: Vec<u8>,
+struct PendingOutput {
+    chunk: Vec<u8>,
     /// Bytes that were printed, this piece included.
     total: usize,
 }
 
-impl UntoldOutput {
+impl PendingOutput {
     /// Adds what was printed, up to the limit of the whole job.
     fn push(&mut self, bytes: &[u8]) {
-        let room = REMOTE_JOB_OUTPUT_BYTES_MAX.saturating_sub(self.total);
-        let was_whole = self.total <= REMOTE_JOB_OUTPUT_BYTES_MAX;
+        let remaining = REMOTE_JOB_OUTPUT_BYTES_MAX.saturating_sub(self.total);
+        let was_within_limit = self.total <= REMOTE_JOB_OUTPUT_BYTES_MAX;
         self.total = self.total.saturating_add(bytes.len());
-        self.piece.extend_from_slice(bytes.get(..room).unwrap_or(bytes));
-        if was_whole && REMOTE_JOB_OUTPUT_BYTES_MAX < self.total {
-            self.piece.extend_from_slice(CUT);
+        self.chunk.extend_from_slice(bytes.get(..remaining).unwrap_or(bytes));
+        if was_within_limit && REMOTE_JOB_OUTPUT_BYTES_MAX < self.total {
+            self.chunk.extend_from_slice(TRUNCATION_NOTICE);
         }
     }
 
     fn take(&mut self) -> Bytes {
-        std::mem::take(&mut self.piece).into()
+        std::mem::take(&mut self.chunk).into()
     }
 }
 
@@ -123,46 +123,46 @@ impl Drop for ScriptFile {
 }
 
 /// Starts the program of a job. The shell is the one of the agent's environment, as in Consul.
-fn start(
+fn start_job(
     job: &RemoteJob,
     session: SessionId,
 ) -> Result<(RunningProgram, Option<ScriptFile>), String> {
     if let Some((program, args)) = job.args.split_first() {
         tracing::info!(%session, program, "running a remote job");
-        return Ok((launch(program, args)?, None));
+        return Ok((spawn_program(program, args)?, None));
     }
     let shell = std::env::var("SHELL").ok().filter(|shell| !shell.is_empty());
     let shell = shell.unwrap_or_else(|| "/bin/sh".to_owned());
     if job.script.is_empty() {
         tracing::info!(%session, command = job.command, "running a remote job");
-        return Ok((launch(&shell, &["-c".to_owned(), job.command.clone()])?, None));
+        return Ok((spawn_program(&shell, &["-c".to_owned(), job.command.clone()])?, None));
     }
     let script = STANDARD.decode(&job.script);
-    let script = script.map_err(|fault| format!("the script cannot be read: {fault}"))?;
+    let script = script.map_err(|error| format!("the script cannot be read: {error}"))?;
     let file = ScriptFile::write(&script, session);
-    let file = file.map_err(|fault| format!("the script cannot be run: {fault}"))?;
+    let file = file.map_err(|error| format!("the script cannot be run: {error}"))?;
     tracing::info!(%session, bytes = script.len(), "running the script of a remote job");
     // Through the shell, which runs a script without a `#!` line itself. `exec`, so that a script that a signal ends is
     // seen to end so with every shell.
     let args = ["-c".to_owned(), "exec \"$0\"".to_owned(), file.path().display().to_string()];
-    Ok((launch(&shell, &args)?, Some(file)))
+    Ok((spawn_program(&shell, &args)?, Some(file)))
 }
 
-fn launch(program: &str, args: &[String]) -> Result<RunningProgram, String> {
-    RunningProgram::start(program, args).map_err(|fault| format!("cannot run `{program}`: {fault}"))
+fn spawn_program(program: &str, args: &[String]) -> Result<RunningProgram, String> {
+    RunningProgram::start(program, args).map_err(|error| format!("cannot run `{program}`: {error}"))
 }
 
 /// The exit code of a job whose program could not be run (Consul's).
-pub(super) const NOT_RUN: i32 = 255;
+pub(super) const EXIT_CODE_NOT_RUN: i32 = 255;
 
 /// The exit code of a program that a signal ended (Consul's).
-const KILLED: i32 = -1;
+const EXIT_CODE_KILLED: i32 = -1;
 
 /// What stands at the end of an output that is too long.
-const CUT: &[u8] = b"\n(the rest of the output was dropped)\n";
+const TRUNCATION_NOTICE: &[u8] = b"\n(the rest of the output was dropped)\n";
 
 /// How long output may wait for more (Consul's).
-const PIECE_DELAY_MAX: Duration = Duration::from_millis(500);
+const CHUNK_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// Time between two signs of life, at least: each is a write that all servers store.
 const HEARTBEAT_MIN: Duration = Duration::from_millis(500);

@@ -17,19 +17,20 @@ use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{KvLock, SessionDestroy};
 use lictor_state::catalog::reply::Topic;
 
-use crate::fixture::{Bench, Setup, node, wait_until_gone};
-use crate::remote_job::report::JobReport;
+use crate::fixture::{AgentHarness, HarnessOptions, node, wait_for_exit};
+use crate::remote_job::report::JobReporter;
 
 /// A caller with its session, and one agent, `n1`.
-struct Caller {
-    bench: Bench,
+struct ExecClient {
+    harness: AgentHarness,
     session: SessionId,
 }
 
-impl Caller {
+impl ExecClient {
     async fn start(runs_remote_jobs: bool) -> Self {
-        let bench = Bench::start(Setup { runs_remote_jobs, ..Setup::default() });
-        bench.agent.synchronised().await;
+        let harness =
+            AgentHarness::start(HarnessOptions { runs_remote_jobs, ..HarnessOptions::default() });
+        harness.agent.wait_until_synced().await;
         let id = SessionId::from_bits(7);
         let session = Session {
             id,
@@ -44,29 +45,29 @@ impl Caller {
             create_revision: Revision(0),
             modify_revision: Revision(0),
         };
-        bench.cluster.apply(Command::SessionCreate(Box::new(session)));
-        Self { bench, session: id }
+        harness.cluster.apply(Command::SessionCreate(Box::new(session)));
+        Self { harness, session: id }
     }
 
     /// Writes a job and announces it to the agent.
-    fn call(&self, job: &str) {
+    fn submit_job(&self, job: &str) {
         let key = KvKey::new(format!("_rexec/{}/job", self.session)).unwrap();
         let value = Bytes::copy_from_slice(job.as_bytes());
         let lock = KvLock { key, value, flags: 0, session: self.session };
-        self.bench.cluster.apply(Command::KvAcquire(lock));
+        self.harness.cluster.apply(Command::KvAcquire(lock));
         let payload = format!(r#"{{"Prefix":"_rexec","Session":"{}"}}"#, self.session);
-        let everybody = EventFilter::default();
-        let event = UserEvent::new(1, "_rexec", payload.into_bytes(), everybody).unwrap();
-        self.bench.agent.receive_event(event);
+        let audience = EventFilter::default();
+        let event = UserEvent::new(1, "_rexec", payload.into_bytes(), audience).unwrap();
+        self.harness.agent.handle_event(event);
     }
 
     /// What the agent wrote, in the order of the keys, once one of them ends so.
-    async fn keys(&self, end: &str) -> Vec<Arc<KvPair>> {
+    async fn wait_for_keys(&self, end: &str) -> Vec<Arc<KvPair>> {
         let prefix = format!("_rexec/{}/n1/", self.session);
         let mut changed =
-            self.bench.reader.register_waiter(vec![Topic::KeyPrefix(KvPrefix::new(&prefix))]);
+            self.harness.reader.register_waiter(vec![Topic::KeyPrefix(KvPrefix::new(&prefix))]);
         loop {
-            let view = self.bench.reader.load_full();
+            let view = self.harness.reader.load_full();
             let found: Vec<_> = view.pairs_with_prefix(&prefix).cloned().collect();
             if found.iter().any(|pair| pair.key.as_bytes().ends_with(end.as_bytes())) {
                 return found;
@@ -78,20 +79,20 @@ impl Caller {
 
 /// Runs a job and shows what its caller reads.
 async fn check(job: &str, expected: &Expect) {
-    let caller = Caller::start(true).await;
-    caller.call(job);
-    let mut shown = String::new();
-    for pair in caller.keys("/exit").await {
+    let client = ExecClient::start(true).await;
+    client.submit_job(job);
+    let mut rendered = String::new();
+    for pair in client.wait_for_keys("/exit").await {
         let key = pair.key.to_string();
         let (_, key) = key.split_once("/n1/").unwrap();
-        writeln!(shown, "{key} {:?}", String::from_utf8_lossy(&pair.value)).unwrap();
+        writeln!(rendered, "{key} {:?}", String::from_utf8_lossy(&pair.value)).unwrap();
     }
-    expected.assert_eq(&shown);
-    caller.bench.end().await;
+    expected.assert_eq(&rendered);
+    client.harness.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_caller_reads_output_and_exit_code() {
+async fn caller_reads_output_and_exit_code() {
     check(
         r#"{"Command":"echo out; echo err >&2; exit 3","Wait":2000000000}"#,
         &expect![[r#"
@@ -123,7 +124,7 @@ async fn a_caller_reads_output_and_exit_code() {
 }
 
 #[tokio::test]
-async fn a_job_that_cannot_be_run_says_why() {
+async fn job_that_cannot_start_reports_error() {
     check(
         r#"{"Args":["/bin/nonesuch"]}"#,
         &expect![[r#"
@@ -154,48 +155,48 @@ async fn a_job_that_cannot_be_run_says_why() {
 }
 
 #[tokio::test]
-async fn a_long_output_comes_in_pieces_and_is_cut() {
-    let caller = Caller::start(true).await;
-    caller.call(r#"{"Command":"head -c 5000000 /dev/zero","Wait":2000000000}"#);
-    let keys = caller.keys("/exit").await;
-    let pieces = keys.iter().filter(|pair| pair.key.to_string().contains("/out/"));
-    let lengths: Vec<usize> = pieces.map(|pair| pair.value.len()).collect();
+async fn long_output_is_chunked_and_truncated() {
+    let client = ExecClient::start(true).await;
+    client.submit_job(r#"{"Command":"head -c 5000000 /dev/zero","Wait":2000000000}"#);
+    let keys = client.wait_for_keys("/exit").await;
+    let chunks = keys.iter().filter(|pair| pair.key.to_string().contains("/out/"));
+    let lengths: Vec<usize> = chunks.map(|pair| pair.value.len()).collect();
     let note = "\n(the rest of the output was dropped)\n";
     assert!(lengths.iter().all(|length| *length <= 2 * 4096 + note.len()), "{lengths:?}");
     assert_eq!(lengths.iter().sum::<usize>(), 4 * 1024 * 1024 + note.len());
     assert!(keys.last().unwrap().value.ends_with(note.as_bytes()));
-    caller.bench.end().await;
+    client.harness.shutdown().await;
 }
 
 #[tokio::test]
-async fn nothing_runs_unless_it_is_allowed_and_nothing_twice() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("runs");
+async fn job_runs_only_if_enabled_and_only_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("runs");
     let job = format!(r#"{{"Command":"echo run >>{}"}}"#, file.display());
-    let caller = Caller::start(false).await;
-    caller.call(&job);
-    caller.bench.end().await;
+    let client = ExecClient::start(false).await;
+    client.submit_job(&job);
+    client.harness.shutdown().await;
     assert!(!file.exists());
-    let caller = Caller::start(true).await;
-    caller.call(&job);
-    caller.keys("/exit").await;
-    let call = RemoteJobEvent { prefix: "_rexec".to_owned(), session: caller.session };
-    let (cluster, node) = (&*caller.bench.cluster, node("n1"));
-    let repeated = JobReport::new(cluster, &node, &call).accept().await;
+    let client = ExecClient::start(true).await;
+    client.submit_job(&job);
+    client.wait_for_keys("/exit").await;
+    let call = RemoteJobEvent { prefix: "_rexec".to_owned(), session: client.session };
+    let (cluster, node) = (&*client.harness.cluster, node("n1"));
+    let repeated = JobReporter::new(cluster, &node, &call).accept_job().await;
     assert!(matches!(repeated, Ok(None)), "{repeated:?}");
-    caller.bench.end().await;
+    client.harness.shutdown().await;
     assert_eq!(fs_err::read_to_string(&file).unwrap(), "run\n");
 }
 
 #[tokio::test]
-async fn a_program_ends_with_the_session_of_its_caller() {
-    let caller = Caller::start(true).await;
-    caller.call(r#"{"Command":"sleep 300 & echo $!; echo $$; wait","Wait":1}"#);
-    let keys = caller.keys("/out/00000").await;
+async fn program_is_killed_when_session_ends() {
+    let client = ExecClient::start(true).await;
+    client.submit_job(r#"{"Command":"sleep 300 & echo $!; echo $$; wait","Wait":1}"#);
+    let keys = client.wait_for_keys("/out/00000").await;
     let pids = String::from_utf8_lossy(&keys[1].value).into_owned();
     assert_eq!(pids.lines().count(), 2, "{pids}");
-    let end = SessionDestroy { id: caller.session, is_expired: false };
-    caller.bench.cluster.apply(Command::SessionDestroy(end));
-    wait_until_gone(&pids).await;
-    caller.bench.end().await;
+    let end = SessionDestroy { id: client.session, is_expired: false };
+    client.harness.cluster.apply(Command::SessionDestroy(end));
+    wait_for_exit(&pids).await;
+    client.harness.shutdown().await;
 }

@@ -13,21 +13,21 @@ use crate::sync::SyncScope;
 
 /// What waits, and what was told.
 #[derive(Debug, Default)]
-pub(super) struct Deferral {
+pub(super) struct DeferredOutputs {
     /// Checks whose output differs now, and until when it waits.
-    waiting: Moments,
+    pending: CheckDeadlines,
     /// Checks whose output was told, and until when the next one has to wait.
-    resting: Moments,
+    cooldowns: CheckDeadlines,
 }
 
 /// A moment for each of some checks.
 #[derive(Debug, Default)]
-struct Moments {
+struct CheckDeadlines {
     by_check: BTreeMap<CheckId, Now>,
     queue: BTreeSet<(Now, CheckId)>,
 }
 
-impl Moments {
+impl CheckDeadlines {
     fn set(&mut self, id: &CheckId, at: Now) {
         self.remove(id);
         self.by_check.insert(id.clone(), at);
@@ -41,22 +41,22 @@ impl Moments {
     }
 
     /// The checks whose moment has come.
-    fn due(&self, now: Now) -> BTreeSet<CheckId> {
+    fn due_checks(&self, now: Now) -> BTreeSet<CheckId> {
         let due = self.queue.iter().take_while(|(due, _)| *due <= now);
         due.map(|(_, id)| id.clone()).collect()
     }
 }
 
-impl Deferral {
+impl DeferredOutputs {
     /// The checks whose output is to be told now.
-    pub(super) fn due(&self, now: Now) -> BTreeSet<CheckId> {
-        self.waiting.due(now)
+    pub(super) fn due_checks(&self, now: Now) -> BTreeSet<CheckId> {
+        self.pending.due_checks(now)
     }
 
     /// Notes which outputs differ, of the checks that were compared, after everything that was due was told.
     /// A new one waits for half the interval to one and a half, at random, as in Consul: agents that started
     /// together drift apart. That of a check that fails waits only if one was told within that time.
-    pub(super) fn note(
+    pub(super) fn record_sync(
         &mut self,
         compared: &SyncScope,
         outputs: &BTreeSet<CheckId>,
@@ -64,26 +64,26 @@ impl Deferral {
         now: Now,
         mut wait: impl FnMut() -> Duration,
     ) {
-        for id in self.resting.due(now) {
-            self.resting.remove(&id);
+        for id in self.cooldowns.due_checks(now) {
+            self.cooldowns.remove(&id);
         }
         for id in compared.checks().difference(outputs) {
-            if self.waiting.remove(id).is_some() {
-                self.resting.set(id, now.after(wait()));
+            if self.pending.remove(id).is_some() {
+                self.cooldowns.set(id, now.after(wait()));
             }
         }
         for id in outputs.iter().filter(|id| compared.checks().contains(*id)) {
-            if !self.waiting.by_check.contains_key(id) {
-                let rests_until = self.resting.remove(id);
+            if !self.pending.by_check.contains_key(id) {
+                let cooldown_end = self.cooldowns.remove(id);
                 let due =
-                    if is_failing(id) { rests_until.unwrap_or(now) } else { now.after(wait()) };
-                self.waiting.set(id, due);
+                    if is_failing(id) { cooldown_end.unwrap_or(now) } else { now.after(wait()) };
+                self.pending.set(id, due);
             }
         }
     }
 
     /// When the next one is due.
-    pub(super) fn next(&self) -> Option<Now> {
-        self.waiting.queue.first().map(|(due, _)| *due)
+    pub(super) fn next_deadline(&self) -> Option<Now> {
+        self.pending.queue.first().map(|(due, _)| *due)
     }
 }

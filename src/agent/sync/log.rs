@@ -16,9 +16,9 @@ pub(super) enum SyncedItem {
     Service(ServiceId),
     Checks(Vec<CheckId>),
     /// That a service is gone.
-    NoService(ServiceId),
+    ServiceRemoved(ServiceId),
     /// That a check is gone.
-    NoCheck(CheckId),
+    CheckRemoved(CheckId),
 }
 
 /// Logs what was synchronised, and sums up what repeats.
@@ -27,12 +27,12 @@ pub(crate) struct SyncLog {
     /// Services that change again and again; the agent itself sums them up.
     services: RepeatSuppressor<ServiceId>,
     /// What was stated before the last comparison: what the catalog had beyond that is nobody's any more.
-    stated: LocalView,
+    previous_view: LocalView,
 }
 
 impl SyncedItem {
     /// What a command is about, before it is handed over.
-    pub(super) fn of(command: &Command) -> Option<Self> {
+    pub(super) fn from_command(command: &Command) -> Option<Self> {
         if let Command::Register(registration) = command {
             let checks = || registration.checks.iter().map(|check| check.id.clone()).collect();
             return Some(match (&registration.node_info, &registration.service) {
@@ -43,8 +43,8 @@ impl SyncedItem {
         }
         let Command::Deregister(deregistration) = command else { return None };
         match &deregistration.target {
-            DeregistrationTarget::Service(id) => Some(Self::NoService(id.clone())),
-            DeregistrationTarget::Check(id) => Some(Self::NoCheck(id.clone())),
+            DeregistrationTarget::Service(id) => Some(Self::ServiceRemoved(id.clone())),
+            DeregistrationTarget::Check(id) => Some(Self::CheckRemoved(id.clone())),
             DeregistrationTarget::Node => None,
         }
     }
@@ -52,25 +52,25 @@ impl SyncedItem {
 
 impl SyncLog {
     /// Learns what was stated at the comparison before this one.
-    pub(super) fn note_stated(&mut self, before: &LocalView) {
-        self.stated = before.clone();
+    pub(super) fn set_previous_view(&mut self, before: &LocalView) {
+        self.previous_view = before.clone();
     }
 
     /// Tells that the catalog took it.
-    pub(super) fn note(&mut self, told: &SyncedItem, now: Now) {
+    pub(super) fn log_synced(&mut self, item: &SyncedItem, now: Now) {
         // What is summed up is told by the agent's own lines.
         let _ = self.services.poll(now);
-        match told {
+        match item {
             SyncedItem::Node => tracing::info!("Synced node info"),
             SyncedItem::Service(id) if self.services.record(id, now) => {
                 tracing::info!(service = id.as_str(), "Synced service");
             }
-            SyncedItem::NoService(id) if self.services.record(id, now) => {
-                let by = (!self.stated.services.contains_key(id)).then_some(SURPLUS);
+            SyncedItem::ServiceRemoved(id) if self.services.record(id, now) => {
+                let by = (!self.previous_view.services.contains_key(id)).then_some(REMOVED_BY_SYNC);
                 tracing::info!(service = id.as_str(), by, "Deregistered service");
             }
             SyncedItem::Service(id) => tracing::debug!(service = id.as_str(), "Synced service"),
-            SyncedItem::NoService(id) => {
+            SyncedItem::ServiceRemoved(id) => {
                 tracing::debug!(service = id.as_str(), "Deregistered service");
             }
             SyncedItem::Checks(ids) => {
@@ -78,18 +78,18 @@ impl SyncLog {
                     tracing::debug!(check = id.as_str(), "Synced check");
                 }
             }
-            SyncedItem::NoCheck(id) if self.stated.checks.contains_key(id) => {
+            SyncedItem::CheckRemoved(id) if self.previous_view.checks.contains_key(id) => {
                 tracing::debug!(check = id.as_str(), "Deregistered check");
             }
-            SyncedItem::NoCheck(id) => {
-                tracing::info!(check = id.as_str(), by = SURPLUS, "Deregistered check");
+            SyncedItem::CheckRemoved(id) => {
+                tracing::info!(check = id.as_str(), by = REMOVED_BY_SYNC, "Deregistered check");
             }
         }
     }
 }
 
 /// What to say of a refusal: which permission and which setting are missing.
-pub(crate) fn refusal(principal: &Principal) -> &'static str {
+pub(crate) fn acl_denial_hint(principal: &Principal) -> &'static str {
     match principal {
         Principal::Agent => {
             "ACLs keep this out of the catalog: the token `acl.tokens.agent` lacks `node:write` for this node"
@@ -102,4 +102,4 @@ pub(crate) fn refusal(principal: &Principal) -> &'static str {
 }
 
 /// Who takes away what the catalog has and this agent does not state.
-const SURPLUS: &str = "synchronisation";
+const REMOVED_BY_SYNC: &str = "synchronisation";

@@ -5,8 +5,8 @@
 //! unless the agent states its own, and the tags of a service with `enable_tag_override` are whoever's wrote them last:
 //! stating the service anew is such a word, comparing is none. What others made of them becomes what the agent states.
 //! The Commands of one difference do not depend on each other, but for the first where the node itself is missing or
-//! different, and the last where a service has more to say than fits beside it: [`Difference::first`],
-//! [`Difference::last`]. Limits: the checks of one Command have [`SYNC_CHECKS_BYTES_MAX`] together, so that many checks
+//! different, and the last where a service has more to say than fits beside it: [`SyncPlan::node_registration`],
+//! [`SyncPlan::overflow_commands`]. Limits: the checks of one Command have [`SYNC_CHECKS_BYTES_MAX`] together, so that many checks
 //! that turn at once, or print much, are told in several Commands instead of one that is too large.
 
 pub(crate) mod task;
@@ -37,11 +37,11 @@ use crate::{LocalCheck, LocalView};
 
 /// What the agent states.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LocalStatement<'a> {
+pub(crate) struct DesiredState<'a> {
     /// The name of its node.
     pub(crate) node: &'a NodeName,
     /// What it says of the machine.
-    pub(crate) machine: &'a NodeAttributes,
+    pub(crate) node_info: &'a NodeAttributes,
     /// Its services and checks.
     pub(crate) local: &'a LocalView,
     /// Checks whose output is to be told even if nothing else of them changed.
@@ -50,15 +50,15 @@ pub(crate) struct LocalStatement<'a> {
 
 /// The Commands that make the catalog agree.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Difference {
+pub(crate) struct SyncPlan {
     /// To be done before the others.
-    pub(crate) first: Option<Command>,
+    pub(crate) node_registration: Option<Command>,
     /// In any order.
-    pub(crate) others: Vec<Command>,
+    pub(crate) commands: Vec<Command>,
     /// In any order, once the others are done: checks for which there was no room beside their service.
-    pub(crate) last: Vec<Command>,
+    pub(crate) overflow_commands: Vec<Command>,
     /// Checks of which only the output differs: told later (`check_update_interval`).
-    pub(crate) outputs: BTreeSet<CheckId>,
+    pub(crate) deferred_outputs: BTreeSet<CheckId>,
     /// Services whose tags others changed, as they may: the agent states them so from now on.
     pub(crate) adopted: Vec<AdoptedTags>,
 }
@@ -78,56 +78,56 @@ pub(crate) struct SyncScope {
     services: BTreeSet<ServiceId>,
     checks: BTreeSet<CheckId>,
     /// Services that were stated anew: all of that counts, whoever else may change their tags.
-    restated: BTreeSet<ServiceId>,
+    reregistered: BTreeSet<ServiceId>,
 }
 
 impl SyncScope {
     /// All that either side has.
-    pub(crate) fn whole(entry: Option<&Arc<NodeEntry>>, local: &LocalView) -> Self {
+    pub(crate) fn full(entry: Option<&Arc<NodeEntry>>, local: &LocalView) -> Self {
         let entry = entry.into_iter();
         let services = entry.clone().flat_map(|entry| entry.services.keys());
         let checks = entry.flat_map(|entry| entry.checks.keys());
         Self {
             services: services.chain(local.services.keys()).cloned().collect(),
             checks: checks.chain(local.checks.keys()).cloned().collect(),
-            restated: BTreeSet::new(),
+            reregistered: BTreeSet::new(),
         }
     }
 
     /// What changed on either side. Costs as much as that, not as much as there is.
-    pub(crate) fn changed(
+    pub(crate) fn from_changes(
         before: (&NodeEntry, &LocalView),
         after: (&NodeEntry, &LocalView),
     ) -> Self {
         let mut scope = Self::default();
-        scope.services.extend(before.0.services.diff(&after.0.services).map(key_of));
-        scope.services.extend(before.1.services.diff(&after.1.services).map(key_of));
-        scope.checks.extend(before.0.checks.diff(&after.0.checks).map(key_of));
-        scope.checks.extend(before.1.checks.diff(&after.1.checks).map(key_of));
+        scope.services.extend(before.0.services.diff(&after.0.services).map(diff_key));
+        scope.services.extend(before.1.services.diff(&after.1.services).map(diff_key));
+        scope.checks.extend(before.0.checks.diff(&after.0.checks).map(diff_key));
+        scope.checks.extend(before.1.checks.diff(&after.1.checks).map(diff_key));
         scope
     }
 
     /// Notes which services were stated anew between two moments.
-    pub(crate) fn restate(&mut self, before: &LocalView, after: &LocalView) {
-        self.restated.extend(before.services.diff(&after.services).map(key_of));
+    pub(crate) fn mark_reregistered(&mut self, before: &LocalView, after: &LocalView) {
+        self.reregistered.extend(before.services.diff(&after.services).map(diff_key));
     }
 
     /// The same of what is still to be told.
-    pub(crate) fn restate_open(&mut self, scope: &Self) {
-        self.restated = self.services.intersection(&scope.restated).cloned().collect();
+    pub(crate) fn inherit_reregistered(&mut self, scope: &Self) {
+        self.reregistered = self.services.intersection(&scope.reregistered).cloned().collect();
     }
 
     /// What was stated anew has been told: from now on others' tags count again.
-    pub(crate) fn forget_restated(&mut self) {
-        self.restated.clear();
+    pub(crate) fn clear_reregistered(&mut self) {
+        self.reregistered.clear();
     }
 
-    pub(crate) fn of_checks(checks: &BTreeSet<CheckId>) -> Self {
+    pub(crate) fn from_checks(checks: &BTreeSet<CheckId>) -> Self {
         Self { checks: checks.clone(), ..Self::default() }
     }
 
     /// All that is told by these.
-    pub(crate) fn of_commands<'a>(commands: impl IntoIterator<Item = &'a Command>) -> Self {
+    pub(crate) fn from_commands<'a>(commands: impl IntoIterator<Item = &'a Command>) -> Self {
         let mut scope = Self::default();
         for command in commands {
             if let Command::Register(registration) = command {
@@ -149,7 +149,7 @@ impl SyncScope {
     pub(crate) fn extend(&mut self, other: Self) {
         self.services.extend(other.services);
         self.checks.extend(other.checks);
-        self.restated.extend(other.restated);
+        self.reregistered.extend(other.reregistered);
     }
 
     pub(crate) fn checks(&self) -> &BTreeSet<CheckId> {
@@ -158,8 +158,8 @@ impl SyncScope {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it is what `map` hands over")]
-fn key_of<K: Clone, V>(difference: DiffItem<'_, '_, K, V>) -> K {
-    match difference {
+fn diff_key<K: Clone, V>(diff: DiffItem<'_, '_, K, V>) -> K {
+    match diff {
         DiffItem::Add(key, _)
         | DiffItem::Update { new: (key, _), .. }
         | DiffItem::Remove(key, _) => key.clone(),
@@ -167,67 +167,70 @@ fn key_of<K: Clone, V>(difference: DiffItem<'_, '_, K, V>) -> K {
 }
 
 /// What the catalog has to be told of all that is in scope.
-pub(crate) fn diff(
+pub(crate) fn plan_sync(
     entry: Option<&Arc<NodeEntry>>,
-    stated: &LocalStatement<'_>,
+    desired: &DesiredState<'_>,
     scope: &SyncScope,
-) -> Difference {
-    let mut difference = Difference::default();
-    if entry.is_none_or(|entry| !is_same_machine(&entry.node, stated.machine)) {
-        difference.first = Some(register(stated, Some(stated.machine.clone()), None, Vec::new()));
+) -> SyncPlan {
+    let mut diff = SyncPlan::default();
+    if entry.is_none_or(|entry| !has_same_node_info(&entry.node, desired.node_info)) {
+        diff.node_registration =
+            Some(register_command(desired, Some(desired.node_info.clone()), None, Vec::new()));
     }
-    let mut checks = differing_checks(entry, stated, scope, &mut difference.outputs);
+    let mut checks = differing_checks(entry, desired, scope, &mut diff.deferred_outputs);
     let services = scope.services.iter();
-    for (id, local) in services.filter_map(|id| stated.local.services.get_key_value(id)) {
+    for (id, local) in services.filter_map(|id| desired.local.services.get_key_value(id)) {
         let before = entry.and_then(|entry| entry.services.get(id));
-        let theirs = before.filter(|_| !scope.restated.contains(id));
-        let theirs = theirs.filter(|_| local.definition.enable_tag_override).map(|it| &it.tags);
-        if let Some(tags) = theirs.filter(|tags| **tags != local.definition.tags) {
+        let catalog_tags = before.filter(|_| !scope.reregistered.contains(id));
+        let catalog_tags =
+            catalog_tags.filter(|_| local.definition.enable_tag_override).map(|it| &it.tags);
+        if let Some(tags) = catalog_tags.filter(|tags| **tags != local.definition.tags) {
             let after = ServiceDefinition { tags: tags.clone(), ..(*local.definition).clone() };
             let before = Arc::clone(&local.definition);
-            difference.adopted.push(AdoptedTags { before, after: Arc::new(after) });
+            diff.adopted.push(AdoptedTags { before, after: Arc::new(after) });
         }
-        let tags = theirs.unwrap_or(&local.definition.tags);
-        let service = as_service(&local.definition, tags, before);
+        let tags = catalog_tags.unwrap_or(&local.definition.tags);
+        let service = to_catalog_service(&local.definition, tags, before);
         let checks = checks.remove(&Some(id.clone())).unwrap_or_default();
         // The revisions were copied, so whatever else a service gets one day is compared too.
         let is_same = before.is_some_and(|before| before.is_identical(&service));
         if !is_same || !checks.is_empty() {
             let service = (!is_same).then_some(service);
-            let mut chunks = chunks(checks).into_iter();
-            let beside = chunks.next().unwrap_or_default();
-            difference.others.push(register(stated, None, service, beside));
-            difference.last.extend(chunks.map(|checks| register(stated, None, None, checks)));
+            let mut chunks = split_into_chunks(checks).into_iter();
+            let first_chunk = chunks.next().unwrap_or_default();
+            diff.commands.push(register_command(desired, None, service, first_chunk));
+            diff.overflow_commands
+                .extend(chunks.map(|checks| register_command(desired, None, None, checks)));
         }
     }
-    for checks in checks.into_values().flat_map(chunks) {
-        difference.others.push(register(stated, None, None, checks));
+    for checks in checks.into_values().flat_map(split_into_chunks) {
+        diff.commands.push(register_command(desired, None, None, checks));
     }
     if let Some(entry) = entry {
-        difference.others.extend(surplus(entry, stated, scope));
+        diff.commands.extend(deregister_surplus(entry, desired, scope));
     }
-    difference
+    diff
 }
 
 /// The checks that the catalog lacks or has differently, by service.
 fn differing_checks(
     entry: Option<&Arc<NodeEntry>>,
-    stated: &LocalStatement<'_>,
+    desired: &DesiredState<'_>,
     scope: &SyncScope,
     outputs: &mut BTreeSet<CheckId>,
 ) -> BTreeMap<Option<ServiceId>, Vec<CheckRegistration>> {
     let mut checks: BTreeMap<Option<ServiceId>, Vec<CheckRegistration>> = BTreeMap::new();
     for id in &scope.checks {
-        let Some(local) = stated.local.checks.get(id) else { continue };
-        let state = as_state(local);
+        let Some(local) = desired.local.checks.get(id) else { continue };
+        let state = to_check_state(local);
         let before = entry.and_then(|entry| entry.checks.get(id));
-        match before.map_or(Likeness::Different, |before| compare(before, &state)) {
-            Likeness::Same => continue,
-            Likeness::OutputDiffers if !stated.outputs_due.contains(id) => {
+        match before.map_or(CheckComparison::Different, |before| compare_check(before, &state)) {
+            CheckComparison::Same => continue,
+            CheckComparison::OutputDiffers if !desired.outputs_due.contains(id) => {
                 outputs.insert(id.clone());
                 continue;
             }
-            Likeness::OutputDiffers | Likeness::Different => {}
+            CheckComparison::OutputDiffers | CheckComparison::Different => {}
         }
         checks.entry(state.service_id.clone()).or_default().push(state);
     }
@@ -235,18 +238,18 @@ fn differing_checks(
 }
 
 /// Checks in the same order, no more in one piece than fit into one Command; a larger one goes alone.
-fn chunks(checks: Vec<CheckRegistration>) -> Vec<Vec<CheckRegistration>> {
+fn split_into_chunks(checks: Vec<CheckRegistration>) -> Vec<Vec<CheckRegistration>> {
     let mut chunks: Vec<Vec<CheckRegistration>> = Vec::new();
-    let mut room = 0;
+    let mut remaining = 0;
     for check in checks {
-        let bytes = encoded_bytes(&check);
+        let bytes = encoded_size_max(&check);
         match chunks.last_mut() {
-            Some(chunk) if bytes <= room => {
-                room -= bytes;
+            Some(chunk) if bytes <= remaining => {
+                remaining -= bytes;
                 chunk.push(check);
             }
             Some(_) | None => {
-                room = SYNC_CHECKS_BYTES_MAX.saturating_sub(bytes);
+                remaining = SYNC_CHECKS_BYTES_MAX.saturating_sub(bytes);
                 chunks.push(vec![check]);
             }
         }
@@ -255,7 +258,7 @@ fn chunks(checks: Vec<CheckRegistration>) -> Vec<Vec<CheckRegistration>> {
 }
 
 /// What a check takes in an encoded Command, at most: text is encoded as it is.
-fn encoded_bytes(check: &CheckRegistration) -> usize {
+fn encoded_size_max(check: &CheckRegistration) -> usize {
     // Only others' registrations state a definition.
     let CheckRegistration { id, name, status: _, notes, output, service_id, kind, definition: _ } =
         check;
@@ -265,39 +268,45 @@ fn encoded_bytes(check: &CheckRegistration) -> usize {
 }
 
 /// What the catalog has on this node and nobody states.
-fn surplus(entry: &NodeEntry, stated: &LocalStatement<'_>, scope: &SyncScope) -> Vec<Command> {
-    let local = stated.local;
+fn deregister_surplus(
+    entry: &NodeEntry,
+    desired: &DesiredState<'_>,
+    scope: &SyncScope,
+) -> Vec<Command> {
+    let local = desired.local;
     let services = scope.services.iter().filter(|id| !local.services.contains_key(*id));
     let services = services.filter_map(|id| entry.services.get(id));
     let services = services.filter(|service| !service.is_leader_managed());
     let services = services.map(|service| DeregistrationTarget::Service(service.id.clone()));
     let checks = scope.checks.iter().filter_map(|id| entry.checks.get(id)).filter(|check| {
         // A check of a service that goes, or of the leader's, goes or stays with it.
-        let is_decided = match &check.service {
+        let is_removed_with_service = match &check.service {
             Some(service) => !local.services.contains_key(&service.id),
             None => false,
         };
-        !check.is_leader_managed() && !is_decided && !local.checks.contains_key(&check.id)
+        !check.is_leader_managed()
+            && !is_removed_with_service
+            && !local.checks.contains_key(&check.id)
     });
     let checks = checks.map(|check| DeregistrationTarget::Check(check.id.clone()));
     services
         .chain(checks)
-        .map(|target| Command::Deregister(Deregistration { node: stated.node.clone(), target }))
+        .map(|target| Command::Deregister(Deregistration { node: desired.node.clone(), target }))
         .collect()
 }
 
-fn register(
-    stated: &LocalStatement<'_>,
-    machine: Option<NodeAttributes>,
+fn register_command(
+    desired: &DesiredState<'_>,
+    node_info: Option<NodeAttributes>,
     service: Option<Service>,
     checks: Vec<CheckRegistration>,
 ) -> Command {
-    let node = stated.node.clone();
-    Command::Register(Box::new(Registration { node, node_info: machine, service, checks }))
+    let node = desired.node.clone();
+    Command::Register(Box::new(Registration { node, node_info, service, checks }))
 }
 
-fn is_same_machine(node: &Node, machine: &NodeAttributes) -> bool {
-    let NodeAttributes { id, address, tagged_addresses, meta } = machine;
+fn has_same_node_info(node: &Node, node_info: &NodeAttributes) -> bool {
+    let NodeAttributes { id, address, tagged_addresses, meta } = node_info;
     (id.is_empty() || node.id == *id)
         && node.address == *address
         && node.tagged_addresses == *tagged_addresses
@@ -305,7 +314,7 @@ fn is_same_machine(node: &Node, machine: &NodeAttributes) -> bool {
 }
 
 /// A definition as the catalog would hold it, with these tags.
-fn as_service(
+fn to_catalog_service(
     definition: &ServiceDefinition,
     tags: &[Tag],
     before: Option<&Arc<Service>>,
@@ -326,7 +335,7 @@ fn as_service(
     }
 }
 
-fn as_state(local: &LocalCheck) -> CheckRegistration {
+fn to_check_state(local: &LocalCheck) -> CheckRegistration {
     let definition = &local.definition;
     CheckRegistration {
         id: definition.id.clone(),
@@ -341,14 +350,14 @@ fn as_state(local: &LocalCheck) -> CheckRegistration {
 }
 
 /// How the catalog's check compares to the agent's.
-enum Likeness {
+enum CheckComparison {
     Same,
     /// Only what it printed.
     OutputDiffers,
     Different,
 }
 
-fn compare(before: &Check, after: &CheckRegistration) -> Likeness {
+fn compare_check(before: &Check, after: &CheckRegistration) -> CheckComparison {
     let is_same = before.name == after.name
         && before.status == after.status
         && before.notes == after.notes
@@ -356,9 +365,9 @@ fn compare(before: &Check, after: &CheckRegistration) -> Likeness {
         && before.definition == after.definition
         && before.service.as_ref().map(|service| &service.id) == after.service_id.as_ref();
     match (is_same, before.output == after.output) {
-        (true, true) => Likeness::Same,
-        (true, false) => Likeness::OutputDiffers,
-        (false, _) => Likeness::Different,
+        (true, true) => CheckComparison::Same,
+        (true, false) => CheckComparison::OutputDiffers,
+        (false, _) => CheckComparison::Different,
     }
 }
 

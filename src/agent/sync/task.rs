@@ -20,12 +20,12 @@ use lictor_state::publish::ViewReader;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::clock::Clock;
-use crate::sync::deferral::Deferral;
-use crate::sync::log::{SyncLog, SyncedItem, refusal};
-use crate::sync::timer::{Agreement, SyncTimer};
-use crate::sync::{AdoptedTags, Difference, LocalStatement, SyncScope, diff};
-use crate::task::{Action, ActionRequest};
+use crate::clock::AgentClock;
+use crate::sync::deferral::DeferredOutputs;
+use crate::sync::log::{SyncLog, SyncedItem, acl_denial_hint};
+use crate::sync::timer::{SyncOutcome, SyncTimer};
+use crate::sync::{AdoptedTags, DesiredState, SyncPlan, SyncScope, plan_sync};
+use crate::task::{ActionRequest, AgentAction};
 use crate::{AgentOptions, LocalView, local};
 
 /// The number of a published [`LocalView`].
@@ -34,63 +34,68 @@ pub(crate) struct Generation(pub(crate) u64);
 
 /// How far the catalog follows what is stated. Both are [`Generation`]s of the published [`LocalView`].
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Progress {
+pub(crate) struct SyncProgress {
     /// Compared with the catalog, whether or not the catalog took what differed.
     pub(crate) attempted: Generation,
     /// The catalog agreed with it.
-    pub(crate) agreed: Generation,
+    pub(crate) synced: Generation,
 }
 
-impl Progress {
+impl SyncProgress {
     /// After the end of the synchronisation: nobody may wait for it any more.
-    pub(crate) const ENDED: Self =
-        Self { attempted: Generation(u64::MAX), agreed: Generation(u64::MAX) };
+    pub(crate) const STOPPED: Self =
+        Self { attempted: Generation(u64::MAX), synced: Generation(u64::MAX) };
 }
 
 /// What the task works with.
-pub(crate) struct Synchroniser {
+pub(crate) struct CatalogSyncer {
     /// Node, machine and intervals.
     pub(crate) options: Arc<AgentOptions>,
     pub(crate) local: Arc<ArcSwap<LocalView>>,
     /// Its number; a new one is a reason to compare.
-    pub(crate) stated: watch::Receiver<Generation>,
+    pub(crate) generation: watch::Receiver<Generation>,
     /// How far the catalog follows.
-    pub(crate) progress: watch::Sender<Progress>,
+    pub(crate) progress: watch::Sender<SyncProgress>,
     /// What the catalog has.
     pub(crate) reader: ViewReader,
     /// To the task that owns what is stated, as long as anybody else calls it.
-    pub(crate) calls: mpsc::WeakSender<ActionRequest>,
+    pub(crate) requests: mpsc::WeakSender<ActionRequest>,
     /// The way to write.
-    pub(crate) propose: Arc<dyn Proposer>,
-    pub(crate) clock: Clock,
+    pub(crate) proposer: Arc<dyn Proposer>,
+    pub(crate) clock: AgentClock,
     /// What was compared last, unless the node was missing then.
-    pub(crate) compared: Option<Box<Before>>,
+    pub(crate) baseline: Option<Box<SyncBaseline>>,
     /// What was told of it in the log.
     pub(crate) log: Mutex<SyncLog>,
 }
 
 /// Word to leave, and to whom to say that it is done.
-pub(crate) type Leave = oneshot::Receiver<oneshot::Sender<Result<(), String>>>;
+pub(crate) type LeaveReceiver = oneshot::Receiver<oneshot::Sender<Result<(), String>>>;
 
 /// Runs until `stop`, or until it was told to leave. May be run again after a panic: all is compared anew then.
-pub(crate) async fn run(sync: &mut Synchroniser, leave: &mut Leave, stop: &CancellationToken) {
-    sync.compared = None;
+pub(crate) async fn run(
+    syncer: &mut CatalogSyncer,
+    leave: &mut LeaveReceiver,
+    stop: &CancellationToken,
+) {
+    syncer.baseline = None;
     let mut is_leave_open = !leave.is_terminated();
-    let mut rng = fastrand::Rng::with_seed(sync.options.seed ^ SEED);
-    let mut timer = SyncTimer::new(sync.clock.now());
-    let mut deferral = Deferral::default();
-    let mut restored = sync.reader.register_waiter(vec![Topic::Restore]);
+    let mut rng = fastrand::Rng::with_seed(syncer.options.seed ^ JITTER_SEED);
+    let mut timer = SyncTimer::new(syncer.clock.now());
+    let mut deferred = DeferredOutputs::default();
+    let mut restored = syncer.reader.register_waiter(vec![Topic::Restore]);
     loop {
         let mut is_restored = false;
-        let next = [Some(timer.next()), deferral.next()].into_iter().flatten().min();
+        let next =
+            [Some(timer.next_deadline()), deferred.next_deadline()].into_iter().flatten().min();
         tokio::select! {
             biased;
             // The end first, then leaving: neither may wait behind a stream of changes.
             () = stop.cancelled() => break,
-            told = &mut *leave, if is_leave_open => match told {
+            result = &mut *leave, if is_leave_open => match result {
                 Ok(done) => {
                     // Nobody listens if the caller gave up.
-                    let _ = done.send(sync.take_out().await);
+                    let _ = done.send(syncer.deregister_node().await);
                     break;
                 }
                 // Every handle was dropped: nobody can ask any more, and what is stated stays true.
@@ -101,42 +106,42 @@ pub(crate) async fn run(sync: &mut Synchroniser, leave: &mut Leave, stop: &Cance
             },
             // A restored backup knows this machine as it once was: all of it is told again.
             () = restored.changed() => is_restored = true,
-            changed = sync.stated.changed() => if changed.is_err() { break },
-            () = sync.clock.reached(next) => {}
+            changed = syncer.generation.changed() => if changed.is_err() { break },
+            () = syncer.clock.wait_until(next) => {}
         }
-        let generation = *sync.stated.borrow_and_update();
-        let now = sync.clock.now();
-        let due = deferral.due(now);
-        let is_whole = is_restored || timer.next() <= now;
-        let extent = if is_whole { SyncExtent::Whole } else { SyncExtent::Changes };
+        let generation = *syncer.generation.borrow_and_update();
+        let now = syncer.clock.now();
+        let due = deferred.due_checks(now);
+        let is_full = is_restored || timer.next_deadline() <= now;
+        let extent = if is_full { SyncExtent::Full } else { SyncExtent::Incremental };
         let compared = tokio::select! {
             biased;
             () = stop.cancelled() => break,
-            compared = sync.compare(&due, extent) => compared,
+            compared = syncer.sync_once(&due, extent) => compared,
         };
-        let local = sync.local.load();
+        let local = syncer.local.load();
         let is_failing = |id: &CheckId| {
             local.checks.get(id).is_some_and(|check| check.status != HealthStatus::Passing)
         };
-        let wait = || sync.options.check_update_interval.mul_f64(0.5 + rng.f64());
-        deferral.note(&compared.scope, &compared.outputs, is_failing, now, wait);
-        let nodes = sync.reader.load().node_count();
-        timer.note(compared.agreement, nodes, sync.clock.now(), &mut rng);
-        sync.progress.send_modify(|progress| {
+        let wait = || syncer.options.check_update_interval.mul_f64(0.5 + rng.f64());
+        deferred.record_sync(&compared.scope, &compared.deferred_outputs, is_failing, now, wait);
+        let nodes = syncer.reader.load().node_count();
+        timer.record_outcome(compared.outcome, nodes, syncer.clock.now(), &mut rng);
+        syncer.progress.send_modify(|progress| {
             progress.attempted = generation;
-            if compared.agreement == Agreement::Agrees {
-                progress.agreed = generation;
+            if compared.outcome == SyncOutcome::InSync {
+                progress.synced = generation;
             }
         });
     }
 }
 
 /// The result of a comparison, with its details.
-struct Compared {
+struct SyncReport {
     /// Whether the catalog agrees now.
-    agreement: Agreement,
+    outcome: SyncOutcome,
     /// Checks whose output still differs.
-    outputs: BTreeSet<CheckId>,
+    deferred_outputs: BTreeSet<CheckId>,
     scope: SyncScope,
 }
 
@@ -144,162 +149,164 @@ struct Compared {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SyncExtent {
     /// All that there is.
-    Whole,
+    Full,
     /// What changed on either side.
-    Changes,
+    Incremental,
 }
 
 /// Both sides as they were compared last.
-pub(crate) struct Before {
+pub(crate) struct SyncBaseline {
     local: LocalView,
     /// What the catalog had.
     entry: Arc<NodeEntry>,
     /// What was to be told then: whether that came to anything is seen the next time.
-    open: SyncScope,
+    pending: SyncScope,
 }
 
-impl Synchroniser {
+impl CatalogSyncer {
     /// Compares once, and proposes the Commands that make the catalog agree.
-    async fn compare(&mut self, due: &BTreeSet<CheckId>, extent: SyncExtent) -> Compared {
-        let (difference, scope) = self.diff(due, extent);
-        let Difference { first, others, last, outputs, adopted } = difference;
-        self.adopt(&adopted);
-        if first.is_none() && others.is_empty() && last.is_empty() {
-            return Compared { agreement: Agreement::Agrees, outputs, scope };
+    async fn sync_once(&mut self, due: &BTreeSet<CheckId>, extent: SyncExtent) -> SyncReport {
+        let (plan, scope) = self.plan(due, extent);
+        let SyncPlan { node_registration, commands, overflow_commands, deferred_outputs, adopted } =
+            plan;
+        self.adopt_tags(&adopted);
+        if node_registration.is_none() && commands.is_empty() && overflow_commands.is_empty() {
+            return SyncReport { outcome: SyncOutcome::InSync, deferred_outputs, scope };
         }
-        if !self.propose.leader_contact().has_leader && !self.propose.is_view_obsolete() {
-            return Compared { agreement: Agreement::NoLeader, outputs, scope };
+        if !self.proposer.leader_contact().has_leader && !self.proposer.is_view_obsolete() {
+            return SyncReport { outcome: SyncOutcome::NoLeader, deferred_outputs, scope };
         }
-        let mut agreement = Agreement::Agrees;
-        if let Some(command) = first {
-            agreement = self.propose_one(command).await;
+        let mut outcome = SyncOutcome::InSync;
+        if let Some(command) = node_registration {
+            outcome = self.propose_one(command).await;
             // A token may state services, but not their node: that is there as soon as a server saw the agent.
-            if agreement == Agreement::NoLeader
-                || (agreement == Agreement::Refused && !self.has_own_node())
+            if outcome == SyncOutcome::NoLeader
+                || (outcome == SyncOutcome::Refused && !self.is_node_registered())
             {
-                return Compared { agreement, outputs, scope };
+                return SyncReport { outcome, deferred_outputs, scope };
             }
         }
-        let mut told = self.propose_all(others).await;
+        let mut result = self.propose_all(commands).await;
         // Where one of the others was refused, the checks of another service still have to be told.
-        if told != Agreement::NoLeader {
-            told = worse(told, self.propose_all(last).await);
+        if result != SyncOutcome::NoLeader {
+            result = worst_outcome(result, self.propose_all(overflow_commands).await);
         }
-        if told == Agreement::Agrees
-            && let Some(compared) = &mut self.compared
+        if result == SyncOutcome::InSync
+            && let Some(compared) = &mut self.baseline
         {
-            compared.open.forget_restated();
+            compared.pending.clear_reregistered();
         }
-        let agreement = worse(agreement, told);
-        Compared { agreement, outputs, scope }
+        let outcome = worst_outcome(outcome, result);
+        SyncReport { outcome, deferred_outputs, scope }
     }
 
     /// Whether the catalog has this machine's node, and not that of another one which has its name.
-    fn has_own_node(&self) -> bool {
-        let own = &self.options.machine.id;
-        let found = self.compared.as_ref().map(|before| &before.entry.node.id);
+    fn is_node_registered(&self) -> bool {
+        let own = &self.options.node_info.id;
+        let found = self.baseline.as_ref().map(|before| &before.entry.node.id);
         found.is_some_and(|found| found == own)
     }
 
-    async fn propose_all(&self, commands: Vec<Command>) -> Agreement {
+    async fn propose_all(&self, commands: Vec<Command>) -> SyncOutcome {
         let outcomes = stream::iter(commands).map(|command| self.propose_one(command));
         outcomes
             .buffer_unordered(SYNC_COMMANDS_MAX)
-            .fold(Agreement::Agrees, |all, one| async move { worse(all, one) })
+            .fold(SyncOutcome::InSync, |all, one| async move { worst_outcome(all, one) })
             .await
     }
 
     /// Compares what can differ: what changed on either side since the last time, and what differed then.
-    fn diff(&mut self, due: &BTreeSet<CheckId>, extent: SyncExtent) -> (Difference, SyncScope) {
+    fn plan(&mut self, due: &BTreeSet<CheckId>, extent: SyncExtent) -> (SyncPlan, SyncScope) {
         let view = self.reader.load();
         let entry =
-            view.node(self.options.node.folded()).filter(|_| !self.propose.is_view_obsolete());
+            view.node(self.options.node.folded()).filter(|_| !self.proposer.is_view_obsolete());
         let local = LocalView::clone(&self.local.load());
-        let compared = self.compared.take();
+        let compared = self.baseline.take();
         let mut scope = match (&compared, entry, extent) {
-            (Some(before), Some(entry), SyncExtent::Changes) => {
-                SyncScope::changed((&before.entry, &before.local), (entry, &local))
+            (Some(before), Some(entry), SyncExtent::Incremental) => {
+                SyncScope::from_changes((&before.entry, &before.local), (entry, &local))
             }
-            (Some(_) | None, _, SyncExtent::Changes | SyncExtent::Whole) => {
-                SyncScope::whole(entry, &local)
+            (Some(_) | None, _, SyncExtent::Incremental | SyncExtent::Full) => {
+                SyncScope::full(entry, &local)
             }
         };
         if let Some(before) = compared {
-            lock(&self.log).note_stated(&before.local);
-            scope.restate(&before.local, &local);
-            scope.extend(before.open);
+            lock(&self.log).set_previous_view(&before.local);
+            scope.mark_reregistered(&before.local, &local);
+            scope.extend(before.pending);
         }
-        scope.extend(SyncScope::of_checks(due));
-        let stated = LocalStatement {
+        scope.extend(SyncScope::from_checks(due));
+        let desired = DesiredState {
             node: &self.options.node,
-            machine: &self.options.machine,
+            node_info: &self.options.node_info,
             local: &local,
             outputs_due: due,
         };
-        let mut difference = diff(entry, &stated, &scope);
+        let mut plan = plan_sync(entry, &desired, &scope);
         if self.options.check_update_interval == Duration::ZERO {
-            let at_once = LocalStatement { outputs_due: &difference.outputs, ..stated };
-            difference = diff(entry, &at_once, &scope);
+            let immediate = DesiredState { outputs_due: &plan.deferred_outputs, ..desired };
+            plan = plan_sync(entry, &immediate, &scope);
         }
-        self.compared = entry.map(|entry| {
-            let mut open = SyncScope::of_commands(difference.others.iter().chain(&difference.last));
-            open.restate_open(&scope);
-            Box::new(Before { local: local.clone(), entry: Arc::clone(entry), open })
+        self.baseline = entry.map(|entry| {
+            let mut pending =
+                SyncScope::from_commands(plan.commands.iter().chain(&plan.overflow_commands));
+            pending.inherit_reregistered(&scope);
+            Box::new(SyncBaseline { local: local.clone(), entry: Arc::clone(entry), pending })
         });
-        (difference, scope)
+        (plan, scope)
     }
 
     /// Has the agent state what others made of its services' tags.
-    fn adopt(&mut self, adopted: &[AdoptedTags]) {
+    fn adopt_tags(&mut self, adopted: &[AdoptedTags]) {
         if adopted.is_empty() {
             return;
         }
-        let (Some(calls), Some(compared)) = (self.calls.upgrade(), &mut self.compared) else {
+        let (Some(requests), Some(compared)) = (self.requests.upgrade(), &mut self.baseline) else {
             return;
         };
         let (done, _) = oneshot::channel();
-        let action = Action::AdoptTags(adopted.to_vec());
+        let action = AgentAction::AdoptTags(adopted.to_vec());
         // Where there are too many calls, the next comparison finds the same.
-        if calls.try_send(ActionRequest { action, done }).is_ok() {
+        if requests.try_send(ActionRequest { action, done }).is_ok() {
             // It is nothing that was stated anew.
-            local::adopt(&mut compared.local, adopted);
+            local::adopt_tags(&mut compared.local, adopted);
         }
     }
 
-    async fn propose_one(&self, command: Command) -> Agreement {
-        let (told, subject) = (SyncedItem::of(&command), subject_of(&command));
-        let principal = self.principal_of(&command);
+    async fn propose_one(&self, command: Command) -> SyncOutcome {
+        let (result, subject) = (SyncedItem::from_command(&command), describe_command(&command));
+        let principal = self.principal_for(&command);
         match self.propose_as(&principal, command).await {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => {
-                    if let Some(told) = told {
-                        lock(&self.log).note(&told, self.clock.now());
+                    if let Some(result) = result {
+                        lock(&self.log).log_synced(&result, self.clock.now());
                     }
-                    Agreement::Agrees
+                    SyncOutcome::InSync
                 }
                 // Nothing that this room writes compares or locks.
-                Ok(false) => Agreement::Refused,
+                Ok(false) => SyncOutcome::Refused,
                 Err(reject) => {
                     tracing::warn!(error = %reject, "the catalog refuses what this agent states");
-                    Agreement::Refused
+                    SyncOutcome::Refused
                 }
             },
             // The end comes by itself.
-            Err(ProposeError::Stopping) => Agreement::Refused,
+            Err(ProposeError::Stopping) => SyncOutcome::Refused,
             // What this agent states may be stated twice. A full disk has room again as suddenly as a leader is elected.
             Err(
                 ProposeError::NoLeader
                 | ProposeError::Unknown
                 | ProposeError::Unconfirmed(_)
                 | ProposeError::Storage(_),
-            ) => Agreement::NoLeader,
+            ) => SyncOutcome::NoLeader,
             Err(ProposeError::Denied) => {
-                tracing::warn!(subject, "{}", refusal(&principal));
-                Agreement::Refused
+                tracing::warn!(subject, "{}", acl_denial_hint(&principal));
+                SyncOutcome::Refused
             }
-            Err(fault @ (ProposeError::Peers(_) | ProposeError::TooLarge { .. })) => {
-                tracing::warn!(subject, error = %fault, "cannot tell the catalog what this agent states");
-                Agreement::Refused
+            Err(error @ (ProposeError::Peers(_) | ProposeError::TooLarge { .. })) => {
+                tracing::warn!(subject, error = %error, "cannot tell the catalog what this agent states");
+                SyncOutcome::Refused
             }
         }
     }
@@ -311,17 +318,17 @@ impl Synchroniser {
         principal: &Principal,
         command: Command,
     ) -> Result<Reply, ProposeError> {
-        let again = (*principal == Principal::Services).then(|| command.clone());
-        match (self.propose.propose(principal, command).await, again) {
+        let retry = (*principal == Principal::Services).then(|| command.clone());
+        match (self.proposer.propose(principal, command).await, retry) {
             (Err(ProposeError::Denied), Some(command)) => {
-                self.propose.propose(&Principal::Agent, command).await
+                self.proposer.propose(&Principal::Agent, command).await
             }
             (proposed, _) => proposed,
         }
     }
 
     /// As whom a Command is written, as Consul chooses: what is about a service or check by the token that it states.
-    fn principal_of(&self, command: &Command) -> Principal {
+    fn principal_for(&self, command: &Command) -> Principal {
         let registration = match command {
             Command::Register(registration) | Command::Welcome(registration) => registration,
             Command::Deregister(Deregistration { target: DeregistrationTarget::Node, .. }) => {
@@ -330,8 +337,8 @@ impl Synchroniser {
             _ => return Principal::Services,
         };
         let check = registration.checks.first();
-        let of_check = check.and_then(|check| check.service_id.as_ref());
-        let service = registration.service.as_ref().map(|service| &service.id).or(of_check);
+        let check_service = check.and_then(|check| check.service_id.as_ref());
+        let service = registration.service.as_ref().map(|service| &service.id).or(check_service);
         let local = self.local.load();
         let service = service.and_then(|id| local.services.get(id));
         let check = check.and_then(|check| local.checks.get(&check.id));
@@ -347,31 +354,31 @@ impl Synchroniser {
     }
 
     /// Takes the node with all that is on it out of the catalog.
-    async fn take_out(&self) -> Result<(), String> {
+    async fn deregister_node(&self) -> Result<(), String> {
         let node = self.options.node.clone();
         let target = DeregistrationTarget::Node;
         let command = Command::Deregister(Deregistration { node, target });
-        match self.propose.propose(&Principal::Agent, command).await {
+        match self.proposer.propose(&Principal::Agent, command).await {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => Ok(()),
                 Ok(false) => Err("the catalog refused".to_owned()),
                 Err(reject) => Err(reject.to_string()),
             },
-            Err(fault) => Err(fault.to_string()),
+            Err(error) => Err(error.to_string()),
         }
     }
 }
 
-fn worse(one: Agreement, other: Agreement) -> Agreement {
+fn worst_outcome(one: SyncOutcome, other: SyncOutcome) -> SyncOutcome {
     match (one, other) {
-        (Agreement::Refused, _) | (_, Agreement::Refused) => Agreement::Refused,
-        (Agreement::NoLeader, _) | (_, Agreement::NoLeader) => Agreement::NoLeader,
-        (Agreement::Agrees, Agreement::Agrees) => Agreement::Agrees,
+        (SyncOutcome::Refused, _) | (_, SyncOutcome::Refused) => SyncOutcome::Refused,
+        (SyncOutcome::NoLeader, _) | (_, SyncOutcome::NoLeader) => SyncOutcome::NoLeader,
+        (SyncOutcome::InSync, SyncOutcome::InSync) => SyncOutcome::InSync,
     }
 }
 
 /// What a Command is about, for the log.
-fn subject_of(command: &Command) -> String {
+fn describe_command(command: &Command) -> String {
     let (Command::Register(registration) | Command::Welcome(registration)) = command else {
         return String::new();
     };
@@ -383,4 +390,4 @@ fn subject_of(command: &Command) -> String {
 }
 
 /// Keeps the jitter of synchronisation apart from that of the schedule.
-const SEED: u64 = 0x5ec0_11ec_7ab1_e5ed;
+const JITTER_SEED: u64 = 0x5ec0_11ec_7ab1_e5ed;

@@ -6,68 +6,84 @@ use lictor_base::model::definition::CheckDefinition;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, NameError, ServiceId};
 
-use crate::change_log::ChangeAuthor;
-use crate::local::{self, WordChange};
-use crate::probe::cut_head;
+use crate::change_log::ChangeSource;
+use crate::local::{self, CheckChange};
+use crate::probe::truncate_output;
 use crate::sync::task::Generation;
 use crate::task::results::PublishTo;
-use crate::task::{Action, STATES_DELAY, Task, warn_of};
-use crate::{AgentFault, LocalView, Origin, keep, maintenance};
+use crate::task::{AgentAction, AgentTask, STATES_WRITE_DELAY, warn_about_orphans};
+use crate::{AgentError, DefinitionSource, LocalView, maintenance, store};
 
-impl Task {
+impl AgentTask {
     /// Does what was asked for; the generation that the catalog has to hear of, if any.
-    pub(super) async fn act(&mut self, action: Action) -> Result<Option<Generation>, AgentFault> {
+    pub(super) async fn handle_action(
+        &mut self,
+        action: AgentAction,
+    ) -> Result<Option<Generation>, AgentError> {
         // Heartbeats are the most frequent call by far, and change no definition.
-        if let Action::UpdateTtl { id, status, output } = action {
+        if let AgentAction::UpdateTtl { id, status, output } = action {
             return self.update_ttl(&id, status, output);
         }
-        if let Action::AdoptTags(adopted) = action {
+        if let AgentAction::AdoptTags(adopted) = action {
             // Kept on disk is what was stated here: after a restart others' tags are found anew.
             let before = self.local.clone();
-            local::adopt(&mut self.local, &adopted);
+            local::adopt_tags(&mut self.local, &adopted);
             let now = self.clock.now();
-            self.log.note_definitions(&before, &self.local, ChangeAuthor::Catalog, now);
+            self.log.log_definition_changes(&before, &self.local, ChangeSource::Catalog, now);
             return Ok(self.publish(PublishTo::Catalog));
         }
-        let author =
-            if let Action::Reload(_) = action { ChangeAuthor::File } else { ChangeAuthor::Api };
-        let after = self.change(action)?;
-        self.commit(after, author).await
+        let source = if let AgentAction::Reload(_) = action {
+            ChangeSource::File
+        } else {
+            ChangeSource::Api
+        };
+        let after = self.view_after(action)?;
+        self.commit(after, source).await
     }
 
     /// Takes a service away that has a check which was critical for too long.
-    pub(super) async fn remove_overdue(
+    pub(super) async fn reap_service(
         &mut self,
         id: &ServiceId,
-    ) -> Result<Option<Generation>, AgentFault> {
-        let after = self.change(Action::DeregisterService(id.clone()))?;
-        self.commit(after, ChangeAuthor::Overdue).await
+    ) -> Result<Option<Generation>, AgentError> {
+        let after = self.view_after(AgentAction::DeregisterService(id.clone()))?;
+        self.commit(after, ChangeSource::Reaper).await
     }
 
     /// What would be stated after a change of definitions.
-    fn change(&self, action: Action) -> Result<LocalView, AgentFault> {
-        let scripts = self.options.scripts;
+    fn view_after(&self, action: AgentAction) -> Result<LocalView, AgentError> {
+        let script_policy = self.options.script_policy;
         let mut after = self.local.clone();
         match action {
-            Action::RegisterService(definition, old_checks) => {
-                local::put_service(&mut after, *definition, Origin::Http, old_checks, scripts)?;
+            AgentAction::RegisterService(definition, existing_checks) => {
+                local::put_service(
+                    &mut after,
+                    *definition,
+                    DefinitionSource::Http,
+                    existing_checks,
+                    script_policy,
+                )?;
             }
-            Action::DeregisterService(id) => local::remove_service(&mut after, &id)?,
-            Action::RegisterCheck(definition) => {
-                local::put_check(&mut after, *definition, Origin::Http, scripts)?;
+            AgentAction::DeregisterService(id) => local::remove_service(&mut after, &id)?,
+            AgentAction::RegisterCheck(definition) => {
+                local::put_check(&mut after, *definition, DefinitionSource::Http, script_policy)?;
             }
-            Action::DeregisterCheck(id) => local::remove_check(&mut after, &id)?,
-            Action::UpdateTtl { .. } | Action::AdoptTags(_) => {}
-            Action::ServiceMaintenance(id, reason) => {
-                self.change_service_maintenance(&mut after, &id, reason)?;
+            AgentAction::DeregisterCheck(id) => local::remove_check(&mut after, &id)?,
+            AgentAction::UpdateTtl { .. } | AgentAction::AdoptTags(_) => {}
+            AgentAction::ServiceMaintenance(id, reason) => {
+                self.apply_service_maintenance(&mut after, &id, reason)?;
             }
-            Action::NodeMaintenance(reason) => {
-                let id = maintenance::node_check_id().map_err(|fault| too_long(&fault))?;
-                let check = reason.map(|reason| maintenance::of_node(&reason));
-                self.change_maintenance(&mut after, &id, check)?;
+            AgentAction::NodeMaintenance(reason) => {
+                let id = maintenance::node_check_id().map_err(|error| id_too_long_error(&error))?;
+                let check = reason.map(|reason| maintenance::node_check(&reason));
+                self.apply_maintenance(&mut after, &id, check)?;
             }
-            Action::Reload(files) => {
-                warn_of(&local::take_files(&mut after, *files, scripts)?);
+            AgentAction::Reload(files) => {
+                warn_about_orphans(&local::apply_file_definitions(
+                    &mut after,
+                    *files,
+                    script_policy,
+                )?);
             }
         }
         Ok(after)
@@ -77,23 +93,23 @@ impl Task {
     async fn commit(
         &mut self,
         after: LocalView,
-        author: ChangeAuthor,
-    ) -> Result<Option<Generation>, AgentFault> {
+        source: ChangeSource,
+    ) -> Result<Option<Generation>, AgentError> {
         if after == self.local {
             // The catalog may still be on its way to what was stated before.
-            return Ok(Some(*self.stated.borrow()));
+            return Ok(Some(*self.generation.borrow()));
         }
-        let undo = self.keep.numbers();
-        let writes = self.keep.plan(&self.local, &after)?;
-        if let Err(fault) = keep::carry_out(writes).await {
-            self.keep.restore_numbers(undo);
-            return Err(fault);
+        let undo = self.store.file_numbers();
+        let writes = self.store.plan_writes(&self.local, &after)?;
+        if let Err(error) = store::apply_writes(writes).await {
+            self.store.restore_file_numbers(undo);
+            return Err(error);
         }
         let now = self.clock.now();
-        self.log.note_definitions(&self.local, &after, author, now);
+        self.log.log_definition_changes(&self.local, &after, source, now);
         self.local = after;
-        self.runs.align(&self.local, now);
-        self.settle();
+        self.tracker.reconcile(&self.local, now);
+        self.update_aliases();
         Ok(self.publish(PublishTo::Catalog))
     }
 
@@ -102,47 +118,48 @@ impl Task {
         id: &CheckId,
         status: HealthStatus,
         output: String,
-    ) -> Result<Option<Generation>, AgentFault> {
+    ) -> Result<Option<Generation>, AgentError> {
         let check = self.local.checks.get(id);
-        let check = check.ok_or_else(|| AgentFault::UnknownCheck(id.to_string()))?;
+        let check = check.ok_or_else(|| AgentError::UnknownCheck(id.to_string()))?;
         let ttl = check.definition.probe.ttl();
-        let ttl = ttl.ok_or_else(|| AgentFault::NotTtl(id.to_string()))?;
-        let output = cut_head(output, self.output_bytes_max(&check.definition));
-        self.runs.renew(id, self.clock.now());
+        let ttl = ttl.ok_or_else(|| AgentError::NotTtl(id.to_string()))?;
+        let output = truncate_output(output, self.output_bytes_max(&check.definition));
+        self.tracker.renew_ttl(id, self.clock.now());
         // Even if nothing but the moment changes: after a crash the word has to count for what is left of
         // its time. A write serves all heartbeats of a good part of it.
-        self.keep_states_within((ttl / 4).clamp(STATES_DELAY, RENEWALS_DELAY_MAX));
-        let change = self.say(id, status, output);
-        let generation = self.tell(change);
+        self.schedule_states_write((ttl / 4).clamp(STATES_WRITE_DELAY, TTL_WRITE_DELAY_MAX));
+        let change = self.record_result(id, status, output);
+        let generation = self.publish_change(change);
         // A heartbeat that only changes its text waits for nobody.
-        Ok(generation.filter(|_| change == WordChange::Status))
+        Ok(generation.filter(|_| change == CheckChange::Status))
     }
 
-    fn change_service_maintenance(
+    fn apply_service_maintenance(
         &self,
         after: &mut LocalView,
         id: &ServiceId,
         reason: Option<String>,
-    ) -> Result<(), AgentFault> {
+    ) -> Result<(), AgentError> {
         if !after.services.contains_key(id) {
-            return Err(AgentFault::UnknownService(id.to_string()));
+            return Err(AgentError::UnknownService(id.to_string()));
         }
-        let check_id = maintenance::service_check_id(id).map_err(|fault| too_long(&fault))?;
-        let check = reason.map(|reason| maintenance::of_service(id, &reason));
-        self.change_maintenance(after, &check_id, check)
+        let check_id =
+            maintenance::service_check_id(id).map_err(|error| id_too_long_error(&error))?;
+        let check = reason.map(|reason| maintenance::service_check(id, &reason));
+        self.apply_maintenance(after, &check_id, check)
     }
 
     /// Puts a maintenance check in place, or takes it away where there is none to put.
-    fn change_maintenance(
+    fn apply_maintenance(
         &self,
         after: &mut LocalView,
         id: &CheckId,
         check: Option<Result<CheckDefinition, NameError>>,
-    ) -> Result<(), AgentFault> {
+    ) -> Result<(), AgentError> {
         match check {
             Some(check) => {
-                let check = check.map_err(|fault| too_long(&fault))?;
-                local::put_check(after, check, Origin::Http, self.options.scripts)
+                let check = check.map_err(|error| id_too_long_error(&error))?;
+                local::put_check(after, check, DefinitionSource::Http, self.options.script_policy)
             }
             None => {
                 after.checks.remove(id);
@@ -153,9 +170,9 @@ impl Task {
 }
 
 /// The id of a maintenance check is longer than that of its service.
-fn too_long(fault: &NameError) -> AgentFault {
-    AgentFault::Storage(format!("no check can stand for the maintenance: {fault}"))
+fn id_too_long_error(error: &NameError) -> AgentError {
+    AgentError::Storage(format!("no check can stand for the maintenance: {error}"))
 }
 
 /// How long the moment of a heartbeat may wait before it is on disk.
-const RENEWALS_DELAY_MAX: Duration = Duration::from_secs(60);
+const TTL_WRITE_DELAY_MAX: Duration = Duration::from_secs(60);

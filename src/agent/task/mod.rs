@@ -4,7 +4,7 @@ mod action;
 
 mod results;
 
-mod mend;
+mod recovery;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,29 +26,29 @@ use tokio_util::task::TaskTracker;
 
 use crate::alias;
 use crate::change_log::ChangeLog;
-use crate::clock::Clock;
-use crate::keep::{self, Keep, Kept};
-use crate::local::{self, OldChecks, Orphan};
+use crate::clock::AgentClock;
+use crate::local::{self, ExistingChecks, OrphanedCheck};
 use crate::probe::{ProbeResult, Prober};
 use crate::reap::{self, REAP_INTERVAL};
-use crate::run::Runs;
 use crate::schedule::DueRun;
+use crate::store::{self, AgentStore, PersistedState};
 use crate::sync::AdoptedTags;
 use crate::sync::task::Generation;
-use crate::task::mend::survive;
+use crate::task::recovery::catch_probe_panic;
 use crate::task::results::PublishTo;
-use crate::{AgentFault, AgentOptions, FileDefinitions, LocalView, Origin};
+use crate::tracker::CheckTracker;
+use crate::{AgentError, AgentOptions, DefinitionSource, FileDefinitions, LocalView};
 
-/// An [`Action`] that a caller waits for.
+/// An [`AgentAction`] that a caller waits for.
 pub(crate) struct ActionRequest {
-    pub(crate) action: Action,
+    pub(crate) action: AgentAction,
     /// Told what came of it; with the generation to wait for, if the catalog has to be told.
-    pub(crate) done: oneshot::Sender<Result<Option<Generation>, AgentFault>>,
+    pub(crate) done: oneshot::Sender<Result<Option<Generation>, AgentError>>,
 }
 
 /// What can be asked for.
-pub(crate) enum Action {
-    RegisterService(Box<ServiceDefinition>, OldChecks),
+pub(crate) enum AgentAction {
+    RegisterService(Box<ServiceDefinition>, ExistingChecks),
     /// States it no longer.
     DeregisterService(ServiceId),
     RegisterCheck(Box<CheckDefinition>),
@@ -70,32 +70,32 @@ pub(crate) enum Action {
     AdoptTags(Vec<AdoptedTags>),
 }
 
-pub(crate) struct Task {
+pub(crate) struct AgentTask {
     prober: Arc<dyn Prober>,
     options: Arc<AgentOptions>,
     local: LocalView,
     /// The same for readers.
     published: Arc<ArcSwap<LocalView>>,
     /// The number of the last one that the catalog has to hear of.
-    stated: watch::Sender<Generation>,
-    runs: Runs,
+    generation: watch::Sender<Generation>,
+    tracker: CheckTracker,
     /// Which checks are aliases, and of what.
-    index: alias::AliasIndex,
+    alias_index: alias::AliasIndex,
     /// What was told of all that in the log.
     log: ChangeLog,
     pub(crate) history: ChangeHistory,
-    keep: Keep,
+    store: AgentStore,
     /// When the states have to be written, if they changed.
     states_due: Option<Now>,
     /// The write of them that is under way.
-    states_write: Option<JoinHandle<Result<(), AgentFault>>>,
+    states_write: Option<JoinHandle<Result<(), AgentError>>>,
     /// When checks that were critical for too long are looked for.
     reap_due: Now,
     /// The catalog, for aliases.
     reader: ViewReader,
     /// Other nodes that aliases follow, and what wakes when one of them changes.
-    followed: (BTreeSet<NodeName>, Option<TopicWaiter>),
-    clock: Clock,
+    aliased_nodes: (BTreeSet<NodeName>, Option<TopicWaiter>),
+    clock: AgentClock,
     tasks: TaskTracker,
     /// Whether it ran before, and a panic ended that.
     is_interrupted: bool,
@@ -105,10 +105,10 @@ pub(crate) struct Task {
 struct FinishedRun {
     due: DueRun,
     /// What it found; nothing if it was ended before.
-    finding: Option<ProbeResult>,
+    result: Option<ProbeResult>,
 }
 
-impl Task {
+impl AgentTask {
     /// Reads what is kept and takes what files state.
     #[expect(clippy::too_many_arguments, reason = "called once, by the handle that owns the ends")]
     pub(crate) fn open(
@@ -116,41 +116,41 @@ impl Task {
         options: Arc<AgentOptions>,
         files: FileDefinitions,
         published: Arc<ArcSwap<LocalView>>,
-        stated: watch::Sender<Generation>,
+        generation: watch::Sender<Generation>,
         reader: ViewReader,
-        clock: Clock,
+        clock: AgentClock,
         tasks: TaskTracker,
-    ) -> Result<Self, AgentFault> {
-        let (mut keep, kept) = Keep::open(options.data_dir.as_deref())?;
-        let states = kept.states.clone();
-        let view = restore(files, kept, &options, &reader.load())?;
+    ) -> Result<Self, AgentError> {
+        let (mut store, persisted) = AgentStore::open(options.data_dir.as_deref())?;
+        let states = persisted.states_file.clone();
+        let view = restore_local_view(files, persisted, &options, &reader.load())?;
         // What could not be restored, or what a file states now, is kept no longer.
-        keep::carry_out_now(&keep.plan(&view, &view)?)?;
+        store::apply_writes_blocking(&store.plan_writes(&view, &view)?)?;
         let now = clock.now();
         let mut task = Self {
             prober,
-            runs: Runs::new(options.seed, options.checks_running),
+            tracker: CheckTracker::new(options.seed, options.check_concurrency),
             options,
             local: view,
             published,
-            stated,
-            index: alias::AliasIndex::default(),
+            generation,
+            alias_index: alias::AliasIndex::default(),
             log: ChangeLog::default(),
             history: ChangeHistory::default(),
-            keep,
+            store,
             states_due: None,
             states_write: None,
             reap_due: now.after(REAP_INTERVAL),
             reader,
-            followed: (BTreeSet::new(), None),
+            aliased_nodes: (BTreeSet::new(), None),
             clock,
             tasks,
             is_interrupted: false,
         };
-        task.runs.align(&task.local, now);
+        task.tracker.reconcile(&task.local, now);
         // Before anybody hears of a word that counts no more.
-        task.resume(&states);
-        task.settle();
+        task.resume_ttl_checks(&states);
+        task.update_aliases();
         task.publish(PublishTo::Catalog);
         Ok(task)
     }
@@ -158,85 +158,92 @@ impl Task {
     /// Runs until `stop`. May be run again after a panic.
     pub(crate) async fn run(
         &mut self,
-        calls: &mut mpsc::Receiver<ActionRequest>,
+        requests: &mut mpsc::Receiver<ActionRequest>,
         stop: &CancellationToken,
     ) {
         if std::mem::replace(&mut self.is_interrupted, true) {
-            self.begin_anew();
+            self.recover_from_panic();
         }
         // As many as can run, so that no probe ever waits to hand in what it found.
-        let (sender, mut ended) = mpsc::channel(PROBES_RUNNING_MAX);
+        let (sender, mut finished) = mpsc::channel(PROBES_RUNNING_MAX);
         let mut batch = Vec::new();
         let mut is_open = true;
         loop {
             self.start_probes(&sender, stop);
-            let next = self.next();
+            let next = self.next_deadline();
             tokio::select! {
                 biased;
                 // Results before calls: there are only as many as the schedule allows, while calls come
                 // as fast as clients please. Time last: it waits for nobody.
                 () = stop.cancelled() => break,
-                _ = ended.recv_many(&mut batch, PROBES_RUNNING_MAX) => self.take_results(&mut batch),
-                call = calls.recv(), if is_open => match call {
+                _ = finished.recv_many(&mut batch, PROBES_RUNNING_MAX) => self.handle_results(&mut batch),
+                request = requests.recv(), if is_open => match request {
                     Some(ActionRequest { action, done }) => {
-                        let result = self.act_safely(action).await;
+                        let result = self.handle_action_catching_panic(action).await;
                         // Nobody listens if the caller gave up.
                         let _ = done.send(result);
                     }
                     None => is_open = false,
                 },
-                () = changed(&mut self.followed.1) => self.follow(),
-                () = self.clock.reached(next) => {}
+                () = wait_for_change(&mut self.aliased_nodes.1) => self.handle_aliased_node_change(),
+                () = self.clock.wait_until(next) => {}
             }
-            self.keep_time().await;
+            self.handle_timeouts().await;
         }
     }
 
     /// When something is to be done next, if nothing happens.
-    fn next(&self) -> Option<Now> {
-        let fixed = [Some(self.reap_due), self.states_due, self.runs.next(), self.log.next()];
+    fn next_deadline(&self) -> Option<Now> {
+        let fixed = [
+            Some(self.reap_due),
+            self.states_due,
+            self.tracker.next_deadline(),
+            self.log.next_deadline(),
+        ];
         fixed.into_iter().flatten().min()
     }
 
     fn start_probes(&mut self, sender: &mpsc::Sender<FinishedRun>, stop: &CancellationToken) {
-        for (due, definition, cancel) in self.runs.poll(self.clock.now(), stop) {
+        for (due, definition, cancel) in self.tracker.poll_due(self.clock.now(), stop) {
             let output_bytes_max = self.output_bytes_max(&definition);
-            let running = survive(due.id.clone(), self.prober.run(definition, output_bytes_max));
+            let running =
+                catch_probe_panic(due.id.clone(), self.prober.run(definition, output_bytes_max));
             let sender = sender.clone();
             self.tasks.spawn(async move {
-                let finding = tokio::select! {
+                let result = tokio::select! {
                     biased;
                     () = cancel.cancelled() => None,
-                    finding = running => finding,
+                    result = running => result,
                 };
                 // The task ends first only when everything ends.
-                let _ = sender.send(FinishedRun { due, finding }).await;
+                let _ = sender.send(FinishedRun { due, result }).await;
             });
         }
     }
 
     /// Does what the time demands.
-    async fn keep_time(&mut self) {
+    async fn handle_timeouts(&mut self) {
         let now = self.clock.now();
-        let change = self.expire(now);
-        self.tell(change);
+        let change = self.expire_ttl_checks(now);
+        self.publish_change(change);
         if self.reap_due <= now {
             self.reap_due = now.after(REAP_INTERVAL);
-            self.reap(now).await;
+            self.reap_critical_services(now).await;
         }
         if self.states_due.is_some_and(|due| due <= now) {
-            self.write_states(now);
+            self.start_states_write(now);
         }
-        if self.log.next().is_some_and(|due| due <= now) {
-            self.log.catch_up(&self.local, now);
+        if self.log.next_deadline().is_some_and(|due| due <= now) {
+            self.log.flush_summaries(&self.local, now);
         }
     }
 
-    async fn reap(&mut self, now: Now) {
-        let overdue = reap::overdue(&self.local, |id| self.runs.critical_since(id), now);
+    async fn reap_critical_services(&mut self, now: Now) {
+        let overdue =
+            reap::services_to_reap(&self.local, |id| self.tracker.critical_since(id), now);
         for id in overdue {
             let service = id.as_str();
-            match self.remove_overdue(&id).await {
+            match self.reap_service(&id).await {
                 Ok(_) => tracing::info!(
                     service,
                     "Check for service has been critical for too long; deregistered service"
@@ -250,66 +257,72 @@ impl Task {
     }
 
     /// Starts to write what checks say, unless it is being written already.
-    fn write_states(&mut self, now: Now) {
+    fn start_states_write(&mut self, now: Now) {
         if self.states_write.as_ref().is_some_and(|write| !write.is_finished()) {
-            self.states_due = Some(now.after(STATES_DELAY));
+            self.states_due = Some(now.after(STATES_WRITE_DELAY));
             return;
         }
         self.states_due = None;
-        let Some(path) = self.keep.states_path() else { return };
-        let (local, until) = (self.local.clone(), self.kept_until());
+        let Some(path) = self.store.states_path() else { return };
+        let (local, expiries) = (self.local.clone(), self.ttl_expiry_times());
         self.states_write = Some(self.tasks.spawn(async move {
-            let result = keep::write_states(path, local, until).await;
-            if let Err(fault) = &result {
-                tracing::error!("what checks say may be lost with this agent: {fault}");
+            let result = store::write_check_states(path, local, expiries).await;
+            if let Err(error) = &result {
+                tracing::error!("what checks say may be lost with this agent: {error}");
             }
             result
         }));
     }
 
     /// Writes what checks say, at the end.
-    pub(crate) async fn write_last_states(&mut self) {
+    pub(crate) async fn write_final_states(&mut self) {
         if let Some(write) = self.states_write.take() {
             // It said itself what went wrong.
             let _ = write.await;
         }
-        let Some(path) = self.keep.states_path() else { return };
-        let result = keep::write_states(path, self.local.clone(), self.kept_until()).await;
-        if let Err(fault) = result {
-            tracing::error!("what checks say is lost with this agent: {fault}");
+        let Some(path) = self.store.states_path() else { return };
+        let result =
+            store::write_check_states(path, self.local.clone(), self.ttl_expiry_times()).await;
+        if let Err(error) = result {
+            tracing::error!("what checks say is lost with this agent: {error}");
         }
     }
 
     fn output_bytes_max(&self, definition: &CheckDefinition) -> usize {
         // As in Consul, a check may ask for less than the agent allows, never for more.
         let allowed = self.options.check_output_bytes_max.min(CHECK_OUTPUT_STORED_BYTES_MAX);
-        definition.output_bytes_max.map_or(allowed, |stated| stated.min(allowed))
+        definition.output_bytes_max.map_or(allowed, |generation| generation.min(allowed))
     }
 }
 
 /// What files state and what was kept, as far as it is still allowed, with what checks said.
-fn restore(
+fn restore_local_view(
     files: FileDefinitions,
-    kept: Kept,
+    persisted: PersistedState,
     options: &AgentOptions,
     catalog: &View,
-) -> Result<LocalView, AgentFault> {
+) -> Result<LocalView, AgentError> {
     let mut view = LocalView::default();
     // Services before checks, whoever stated them: a check of a file may be about a service of the API.
     // Files first each time, so that what was kept never takes their room.
-    local::put_file_services(&mut view, files.services, options.scripts)?;
-    restore_services(&mut view, kept.services, options);
-    warn_of(&local::put_file_checks(&mut view, files.checks, options.scripts)?);
-    restore_checks(&mut view, kept.checks, options);
-    for (id, state) in kept.states {
-        local::set_word(&mut view, &id, state.status, state.output);
+    local::put_file_services(&mut view, files.services, options.script_policy)?;
+    restore_services(&mut view, persisted.services, options);
+    warn_about_orphans(&local::put_file_checks(&mut view, files.checks, options.script_policy)?);
+    restore_checks(&mut view, persisted.checks, options);
+    for (id, state) in persisted.states_file {
+        local::set_check_result(&mut view, &id, state.status, state.output);
     }
     // A server's own catalog was told before the caller was, the file is written up to a second later: after
     // a crash the catalog knows better.
     let Some(entry) = catalog.node(options.node.folded()) else { return Ok(view) };
-    for (id, told) in &entry.checks {
-        if view.checks.get(id).is_some_and(|check| check.status != told.status) {
-            local::set_word(&mut view, id, told.status, told.output.clone());
+    for (id, catalog_check) in &entry.checks {
+        if view.checks.get(id).is_some_and(|check| check.status != catalog_check.status) {
+            local::set_check_result(
+                &mut view,
+                id,
+                catalog_check.status,
+                catalog_check.output.clone(),
+            );
         }
     }
     Ok(view)
@@ -328,9 +341,15 @@ fn restore_services(
             );
             continue;
         }
-        let put = local::put_service(view, service, Origin::Http, OldChecks::Keep, options.scripts);
-        if let Err(fault) = put {
-            tracing::warn!("service `{id}` is dropped: {fault}");
+        let put = local::put_service(
+            view,
+            service,
+            DefinitionSource::Http,
+            ExistingChecks::Keep,
+            options.script_policy,
+        );
+        if let Err(error) = put {
+            tracing::warn!("service `{id}` is dropped: {error}");
         }
     }
 }
@@ -342,15 +361,17 @@ fn restore_checks(view: &mut LocalView, checks: Vec<CheckDefinition>, options: &
             tracing::info!("check `{id}` is stated by a file now; what the API stated is dropped");
             continue;
         }
-        if let Err(fault) = local::put_check(view, check, Origin::Http, options.scripts) {
-            tracing::warn!("check `{id}` is dropped: {fault}");
+        if let Err(error) =
+            local::put_check(view, check, DefinitionSource::Http, options.script_policy)
+        {
+            tracing::warn!("check `{id}` is dropped: {error}");
         }
     }
 }
 
 /// Says which checks of files are left out.
-fn warn_of(orphans: &[Orphan]) {
-    for Orphan { check, service } in orphans {
+fn warn_about_orphans(orphans: &[OrphanedCheck]) {
+    for OrphanedCheck { check, service } in orphans {
         tracing::warn!(
             "check `{check}` of the configuration files is left out until the next reload: there is no \
              service `{service}` on this agent"
@@ -359,7 +380,7 @@ fn warn_of(orphans: &[Orphan]) {
 }
 
 /// Waits for a followed node to change; for ever if there is none.
-async fn changed(waiter: &mut Option<TopicWaiter>) {
+async fn wait_for_change(waiter: &mut Option<TopicWaiter>) {
     match waiter {
         Some(waiter) => waiter.changed().await,
         None => std::future::pending().await,
@@ -367,7 +388,7 @@ async fn changed(waiter: &mut Option<TopicWaiter>) {
 }
 
 /// How long a change of status may wait before it is on disk: one write then serves many changes.
-const STATES_DELAY: Duration = Duration::from_secs(1);
+const STATES_WRITE_DELAY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests;

@@ -9,11 +9,11 @@ use lictor_base::model::name::CheckId;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_state::catalog::reply::Topic;
 
-use crate::clock::Clock;
-use crate::keep::KeptState;
-use crate::local::{self, WordChange};
+use crate::clock::AgentClock;
+use crate::local::{self, CheckChange};
+use crate::store::PersistedCheckState;
 use crate::sync::task::Generation;
-use crate::task::{FinishedRun, STATES_DELAY, Task};
+use crate::task::{AgentTask, FinishedRun, STATES_WRITE_DELAY};
 use crate::{alias, history};
 
 /// Who needs a new LocalView.
@@ -25,60 +25,65 @@ pub(super) enum PublishTo {
     Catalog,
 }
 
-impl Task {
-    pub(super) fn take_results(&mut self, batch: &mut Vec<FinishedRun>) {
-        let mut change = WordChange::Nothing;
-        for FinishedRun { due, finding } in batch.drain(..) {
-            let found = finding.as_ref().map(|finding| finding.status);
-            let Some(status) = self.runs.finish(&due, found) else { continue };
-            let output = finding.map(|finding| finding.output).unwrap_or_default();
-            change = larger(change, self.say(&due.id, status, output));
+impl AgentTask {
+    pub(super) fn handle_results(&mut self, batch: &mut Vec<FinishedRun>) {
+        let mut change = CheckChange::Unchanged;
+        for FinishedRun { due, result } in batch.drain(..) {
+            let probe_status = result.as_ref().map(|result| result.status);
+            let Some(status) = self.tracker.finish_run(&due, probe_status) else { continue };
+            let output = result.map(|result| result.output).unwrap_or_default();
+            change = merge_changes(change, self.record_result(&due.id, status, output));
         }
-        self.tell(change);
+        self.publish_change(change);
     }
 
     /// Notes what a check says.
-    pub(super) fn say(&mut self, id: &CheckId, status: HealthStatus, output: String) -> WordChange {
+    pub(super) fn record_result(
+        &mut self,
+        id: &CheckId,
+        status: HealthStatus,
+        output: String,
+    ) -> CheckChange {
         let before = self.local.checks.get(id).map(|check| check.status);
-        let change = self.set_word(id, status, output);
+        let change = self.apply_result(id, status, output);
         // A check is critical before it ever ran: that it fails indeed is news too.
-        let is_first = status != HealthStatus::Passing && self.runs.note_failure(id);
-        if (is_first || change == WordChange::Status)
+        let is_first = status != HealthStatus::Passing && self.tracker.record_failure(id);
+        if (is_first || change == CheckChange::Status)
             && let Some(check) = self.local.checks.get(id)
         {
-            self.log.note_word(id, check, before, self.clock.now());
+            self.log.log_status_change(id, check, before, self.clock.now());
         }
         change
     }
 
-    fn set_word(&mut self, id: &CheckId, status: HealthStatus, output: String) -> WordChange {
+    fn apply_result(&mut self, id: &CheckId, status: HealthStatus, output: String) -> CheckChange {
         let hold = GoDuration(self.options.flap_hold);
-        let (status, output) = if self.runs.is_held(id, status, hold.0, self.clock.now()) {
+        let (status, output) = if self.tracker.should_hold(id, status, hold.0, self.clock.now()) {
             (HealthStatus::Critical, format!("Flapping: critical until it has passed for {hold}"))
         } else {
             (status, output)
         };
         let output = if self.options.discard_check_output { String::new() } else { output };
-        let change = local::set_word(&mut self.local, id, status, output);
-        if change == WordChange::Status {
-            self.runs.note_status(id, status, self.clock.now());
-            self.keep_states_within(STATES_DELAY);
+        let change = local::set_check_result(&mut self.local, id, status, output);
+        if change == CheckChange::Status {
+            self.tracker.record_status(id, status, self.clock.now());
+            self.schedule_states_write(STATES_WRITE_DELAY);
         }
         change
     }
 
     /// Turns TTL checks critical that nobody spoke for in time.
-    pub(super) fn expire(&mut self, now: Now) -> WordChange {
-        let mut change = WordChange::Nothing;
-        for id in self.runs.expire(now) {
+    pub(super) fn expire_ttl_checks(&mut self, now: Now) -> CheckChange {
+        let mut change = CheckChange::Unchanged;
+        for id in self.tracker.take_expired(now) {
             let Some(check) = self.local.checks.get(&id) else { continue };
             let output = match check.output.as_str() {
                 "" => "TTL expired".to_owned(),
                 last => format!("TTL expired (last output before timeout follows): {last}"),
             };
-            change = larger(change, self.set_word(&id, HealthStatus::Critical, output));
+            change = merge_changes(change, self.apply_result(&id, HealthStatus::Critical, output));
             if let Some(check) = self.local.checks.get(&id) {
-                self.log.note_expiry(&id, check, now);
+                self.log.log_ttl_expiry(&id, check, now);
             }
         }
         change
@@ -86,87 +91,92 @@ impl Task {
 
     /// Goes on with the TTL checks of an earlier process. One that expired while no agent ran is critical
     /// from the start: whoever should have spoken for it may be long gone.
-    pub(super) fn resume(&mut self, states: &BTreeMap<CheckId, KeptState>) {
-        let (now, wall) = (self.clock.now(), Clock::wall());
+    pub(super) fn resume_ttl_checks(&mut self, states: &BTreeMap<CheckId, PersistedCheckState>) {
+        let (now, wall) = (self.clock.now(), AgentClock::wall_time());
         for (id, state) in states {
             let Some(check) = self.local.checks.get(id) else { continue };
             match state.until {
-                Some(until) => self.runs.resume(id, Some(until.since(wall)), now),
+                Some(until) => self.tracker.resume_ttl(id, Some(until.since(wall)), now),
                 // It expired before the stop, and does not do so twice.
                 None if (state.status, check.status)
                     == (HealthStatus::Critical, HealthStatus::Critical) =>
                 {
-                    self.runs.resume(id, None, now);
+                    self.tracker.resume_ttl(id, None, now);
                 }
                 // From before such moments were kept, or the catalog knew better: nobody knows how old it is.
                 None => {}
             }
         }
-        self.expire(now);
+        self.expire_ttl_checks(now);
     }
 
     /// Until when the words of TTL checks count, by the wall's clock: what outlives this process.
-    pub(super) fn kept_until(&self) -> BTreeMap<CheckId, Now> {
-        let (now, wall) = (self.clock.now(), Clock::wall());
-        let moments = self.runs.deadlines();
-        moments.map(|(at, id)| (id.clone(), wall.after(at.since(now)))).collect()
+    pub(super) fn ttl_expiry_times(&self) -> BTreeMap<CheckId, Now> {
+        let (now, wall) = (self.clock.now(), AgentClock::wall_time());
+        let deadlines = self.tracker.ttl_deadlines();
+        deadlines.map(|(at, id)| (id.clone(), wall.after(at.since(now)))).collect()
     }
 
     /// Has what checks say written soon.
-    pub(super) fn keep_states_within(&mut self, delay: Duration) {
+    pub(super) fn schedule_states_write(&mut self, delay: Duration) {
         let due = self.clock.now().after(delay);
         self.states_due = Some(self.states_due.map_or(due, |before| before.min(due)));
     }
 
     /// Publishes what was said.
-    pub(super) fn tell(&mut self, change: WordChange) -> Option<Generation> {
-        let is_aliased = change != WordChange::Nothing && self.settle();
+    pub(super) fn publish_change(&mut self, change: CheckChange) -> Option<Generation> {
+        let is_alias_changed = change != CheckChange::Unchanged && self.update_aliases();
         match change {
-            WordChange::Nothing => None,
-            WordChange::Output
-                if !is_aliased && self.options.check_update_interval != Duration::ZERO =>
+            CheckChange::Unchanged => None,
+            CheckChange::Output
+                if !is_alias_changed && self.options.check_update_interval != Duration::ZERO =>
             {
                 self.publish(PublishTo::Readers)
             }
-            WordChange::Output | WordChange::Reason | WordChange::Status => {
+            CheckChange::Output | CheckChange::FailureOutput | CheckChange::Status => {
                 self.publish(PublishTo::Catalog)
             }
         }
     }
 
     /// Brings aliases up to date; whether one changed.
-    pub(super) fn settle(&mut self) -> bool {
-        let nodes = alias::nodes_followed(&self.local, &mut self.index, &self.options.node);
-        if nodes != self.followed.0 {
+    pub(super) fn update_aliases(&mut self) -> bool {
+        let nodes = alias::aliased_nodes(&self.local, &mut self.alias_index, &self.options.node);
+        if nodes != self.aliased_nodes.0 {
             let topics: Vec<Topic> = nodes.iter().cloned().map(Topic::Node).collect();
             // Before the catalog is read, so that no change falls between the two.
             let waiter = (!topics.is_empty()).then(|| self.reader.register_waiter(topics));
-            self.followed = (nodes, waiter);
+            self.aliased_nodes = (nodes, waiter);
         }
         let view = self.reader.load();
-        let is_changed = alias::settle(&mut self.local, &mut self.index, &view, &self.options.node);
+        let is_changed = alias::update_aliases(
+            &mut self.local,
+            &mut self.alias_index,
+            &view,
+            &self.options.node,
+        );
         if is_changed {
-            self.runs.align(&self.local, self.clock.now());
+            self.tracker.reconcile(&self.local, self.clock.now());
         }
         is_changed
     }
 
     /// Another node that an alias follows changed.
-    pub(super) fn follow(&mut self) {
-        if self.settle() {
+    pub(super) fn handle_aliased_node_change(&mut self) {
+        if self.update_aliases() {
             self.publish(PublishTo::Catalog);
         }
     }
 
-    pub(super) fn publish(&self, audience: PublishTo) -> Option<Generation> {
+    pub(super) fn publish(&self, target: PublishTo) -> Option<Generation> {
         let before = self.published.swap(Arc::new(self.local.clone()));
-        match audience {
+        match target {
             PublishTo::Readers => None,
             PublishTo::Catalog => {
-                let (node, now) = (&self.options.node, Clock::wall());
-                self.history.extend(history::changes(node, &before, &self.local, now));
-                let next = Generation(self.stated.borrow().0.saturating_add(1));
-                self.stated.send_replace(next);
+                let (node, now) = (&self.options.node, AgentClock::wall_time());
+                self.history.extend(history::status_changes(node, &before, &self.local, now));
+                let next = Generation(self.generation.borrow().0.saturating_add(1));
+                self.generation.send_replace(next);
                 Some(next)
             }
         }
@@ -174,11 +184,13 @@ impl Task {
 }
 
 /// What a batch of words changed, all in all.
-pub(super) fn larger(one: WordChange, other: WordChange) -> WordChange {
+pub(super) fn merge_changes(one: CheckChange, other: CheckChange) -> CheckChange {
     match (one, other) {
-        (WordChange::Status, _) | (_, WordChange::Status) => WordChange::Status,
-        (WordChange::Reason, _) | (_, WordChange::Reason) => WordChange::Reason,
-        (WordChange::Output, _) | (_, WordChange::Output) => WordChange::Output,
-        (WordChange::Nothing, WordChange::Nothing) => WordChange::Nothing,
+        (CheckChange::Status, _) | (_, CheckChange::Status) => CheckChange::Status,
+        (CheckChange::FailureOutput, _) | (_, CheckChange::FailureOutput) => {
+            CheckChange::FailureOutput
+        }
+        (CheckChange::Output, _) | (_, CheckChange::Output) => CheckChange::Output,
+        (CheckChange::Unchanged, CheckChange::Unchanged) => CheckChange::Unchanged,
     }
 }

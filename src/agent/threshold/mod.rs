@@ -5,7 +5,7 @@ use lictor_base::model::health::HealthStatus;
 
 /// How many runs in a row it takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Threshold {
+pub(crate) struct StatusThreshold {
     /// Good runs in a row that turn it good.
     success: u32,
     /// Bad runs in a row that turn it warning.
@@ -13,18 +13,18 @@ pub(crate) struct Threshold {
     /// Bad runs in a row that turn it critical.
     critical: u32,
     /// Runs of one kind in a row, until now.
-    streak: Streak,
+    streak: ResultStreak,
 }
 
 /// What was seen last, and how often in a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Streak {
-    Fresh,
-    Good(u32),
-    Bad(u32),
+enum ResultStreak {
+    Empty,
+    Successes(u32),
+    Failures(u32),
 }
 
-impl Threshold {
+impl StatusThreshold {
     pub(crate) fn new(definition: &CheckDefinition) -> Self {
         let critical = definition.failures_before_critical.max(1);
         Self {
@@ -34,32 +34,32 @@ impl Threshold {
                 failures => failures,
             },
             critical,
-            streak: Streak::Fresh,
+            streak: ResultStreak::Empty,
         }
     }
 
     /// Counts a run; the word that counts now, or `None` while the old one does.
     ///
     /// The first run of all decides at once, as Consul's does: the word before it is only a guess.
-    pub(crate) fn count(&mut self, status: HealthStatus) -> Option<HealthStatus> {
-        let is_first = self.streak == Streak::Fresh;
+    pub(crate) fn record_result(&mut self, status: HealthStatus) -> Option<HealthStatus> {
+        let is_first = self.streak == ResultStreak::Empty;
         match status {
             HealthStatus::Passing | HealthStatus::Warning => {
                 let runs = match self.streak {
-                    Streak::Good(runs) => runs.saturating_add(1),
-                    Streak::Fresh => self.success,
-                    Streak::Bad(_) => 1,
+                    ResultStreak::Successes(runs) => runs.saturating_add(1),
+                    ResultStreak::Empty => self.success,
+                    ResultStreak::Failures(_) => 1,
                 };
-                self.streak = Streak::Good(runs);
+                self.streak = ResultStreak::Successes(runs);
                 (is_first || self.success <= runs).then_some(status)
             }
             HealthStatus::Critical => {
                 let runs = match self.streak {
-                    Streak::Bad(runs) => runs.saturating_add(1),
-                    Streak::Fresh => self.critical,
-                    Streak::Good(_) => 1,
+                    ResultStreak::Failures(runs) => runs.saturating_add(1),
+                    ResultStreak::Empty => self.critical,
+                    ResultStreak::Successes(_) => 1,
                 };
-                self.streak = Streak::Bad(runs);
+                self.streak = ResultStreak::Failures(runs);
                 if is_first || self.critical <= runs {
                     return Some(HealthStatus::Critical);
                 }

@@ -4,10 +4,10 @@ use lictor_base::model::definition::{CheckDefinition, Probe};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::CheckId;
 
-use super::Threshold;
+use super::StatusThreshold;
 
 /// Runs as letters (`p`, `w`, `c`) and the word after each (`.` while nothing is said yet).
-fn check([success, warning, critical]: [u32; 3], runs: &str, words: &str) {
+fn check([success, warning, critical]: [u32; 3], runs: &str, expected: &str) {
     let definition = CheckDefinition {
         id: CheckId::new("c").unwrap(),
         name: String::new(),
@@ -22,8 +22,8 @@ fn check([success, warning, critical]: [u32; 3], runs: &str, words: &str) {
         deregister_after: None,
         token: String::new(),
     };
-    let mut threshold = Threshold::new(&definition);
-    let mut word = '.';
+    let mut threshold = StatusThreshold::new(&definition);
+    let mut current = '.';
     let mut found = String::new();
     for run in runs.chars() {
         let status = match run {
@@ -31,25 +31,25 @@ fn check([success, warning, critical]: [u32; 3], runs: &str, words: &str) {
             'w' => HealthStatus::Warning,
             _ => HealthStatus::Critical,
         };
-        match threshold.count(status) {
-            Some(HealthStatus::Passing) => word = 'p',
-            Some(HealthStatus::Warning) => word = 'w',
-            Some(HealthStatus::Critical) => word = 'c',
+        match threshold.record_result(status) {
+            Some(HealthStatus::Passing) => current = 'p',
+            Some(HealthStatus::Warning) => current = 'w',
+            Some(HealthStatus::Critical) => current = 'c',
             None => {}
         }
-        found.push(word);
+        found.push(current);
     }
-    assert_eq!(found, words, "{success} {warning} {critical}: {runs}");
+    assert_eq!(found, expected, "{success} {warning} {critical}: {runs}");
 }
 
 #[test]
-fn without_thresholds_every_run_counts() {
+fn without_thresholds_every_run_sets_status() {
     check([0, 0, 0], "pcwpc", "pcwpc");
     check([1, 1, 1], "pcwpc", "pcwpc");
 }
 
 #[test]
-fn the_nth_run_in_a_row_turns_it_as_in_consul() {
+fn nth_consecutive_run_changes_status_as_in_consul() {
     // Measured on Consul 1.8.7: runs 1 and 2 good, 3 to 7 bad, the rest good.
     check([2, 0, 2], "ppcccccpppp", "pppcccccppp");
     check([2, 0, 3], "pccpccc", "ppppppc");
@@ -57,14 +57,14 @@ fn the_nth_run_in_a_row_turns_it_as_in_consul() {
 }
 
 #[test]
-fn the_first_run_decides_at_once() {
+fn first_run_sets_status_immediately() {
     check([5, 0, 5], "p", "p");
     check([5, 0, 5], "c", "c");
     check([5, 0, 5], "cpppp", "ccccc");
 }
 
 #[test]
-fn failures_turn_it_warning_before_critical() {
+fn failures_cause_warning_before_critical() {
     check([0, 2, 4], "pccccc", "ppwwcc");
     check([0, 2, 4], "pccpcccc", "ppwppwwc");
 }

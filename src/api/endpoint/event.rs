@@ -55,7 +55,7 @@ async fn list(api: Api, call: Call) -> Result<Response, Fault> {
     };
     let index = |events: &[Arc<UserEvent>]| events.last().map_or(1, |event| event.index());
     // Subscribed before the first look, so that no event falls between the two.
-    let mut count = agent.event_count();
+    let mut count = agent.watch_event_count();
     let mut events = find();
     if let Some(block) = options.block {
         let other = async {

@@ -361,7 +361,7 @@ fn seal(kind: PoolKind, config: &Config) -> Keyring {
 
 async fn deliver_events(pool: GossipPool, agent: Agent, stop: CancellationToken) {
     while let Some(Some(event)) = stop.run_until_cancelled(pool.next_event()).await {
-        agent.receive_event(event);
+        agent.handle_event(event);
     }
 }
 

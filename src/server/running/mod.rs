@@ -222,7 +222,7 @@ impl Running {
         self.stops.http.cancel();
         while self.tasks.join_next().await.is_some() {}
         self.stops.agent.cancel();
-        self.agent.stopped().await;
+        self.agent.wait_until_stopped().await;
         self.dns.stop().await;
         // While the data dir is still ours: afterwards the file may be another process's.
         drop(self.pid_file);

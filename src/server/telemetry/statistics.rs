@@ -43,7 +43,7 @@ impl Seen<'_> {
             ("notices", self.notices()),
             ("raft", self.raft()),
             ("runtime", runtime()),
-            ("serf_lan", self.gossip(&members, self.program.agent.event_time())),
+            ("serf_lan", self.gossip(&members, self.program.agent.event_lamport_time())),
             // Nobody fires events between datacenters.
             ("serf_wan", self.gossip(&servers, LAMPORT_BEGIN)),
         ];

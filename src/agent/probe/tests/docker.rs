@@ -11,36 +11,36 @@ use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, UnixListener};
 
-use super::{LONG, SHORT, check, run_in, timing};
+use super::{LONG_TIMEOUT, SHORT_TIMEOUT, check, run_probe_with, timing};
 use crate::probe::{NetworkProber, ProbeResult};
 
 /// What a Docker was asked: first lines and bodies.
-type Asked = Arc<Mutex<Vec<String>>>;
+type RecordedRequests = Arc<Mutex<Vec<String>>>;
 
 /// The answers to the calls of an exec.
 #[derive(Clone)]
-struct Answers {
+struct DockerResponses {
     create: String,
     /// What comes, piece by piece.
     start: Vec<Vec<u8>>,
     /// Whether the connection stays open after that.
     hangs: bool,
     /// Whether it is cut off instead, before its end.
-    is_cut: bool,
+    is_truncated: bool,
     inspect: String,
 }
 
-fn answers(start: &[&[u8]], exit: &str) -> Answers {
-    Answers {
-        create: json("201 Created", r#"{"Id":"e1"}"#),
-        start: start.iter().map(|piece| piece.to_vec()).collect(),
+fn responses(start: &[&[u8]], exit: &str) -> DockerResponses {
+    DockerResponses {
+        create: json_response("201 Created", r#"{"Id":"e1"}"#),
+        start: start.iter().map(|chunk| chunk.to_vec()).collect(),
         hangs: false,
-        is_cut: false,
-        inspect: json("200 OK", exit),
+        is_truncated: false,
+        inspect: json_response("200 OK", exit),
     }
 }
 
-fn json(status: &str, body: &str) -> String {
+fn json_response(status: &str, body: &str) -> String {
     let length = body.len();
     format!(
         "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}"
@@ -53,7 +53,11 @@ fn frame(stream: u8, text: &str) -> Vec<u8> {
     [&[stream, 0, 0, 0], &length[..], text.as_bytes()].concat()
 }
 
-async fn serve(mut stream: impl AsyncRead + AsyncWrite + Unpin, answers: Answers, asked: Asked) {
+async fn serve(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    responses: DockerResponses,
+    requests: RecordedRequests,
+) {
     let mut bytes = Vec::new();
     let mut buffer = [0; 1024];
     let (head, body) = loop {
@@ -71,57 +75,57 @@ async fn serve(mut stream: impl AsyncRead + AsyncWrite + Unpin, answers: Answers
     };
     let first = head.lines().next().unwrap().to_owned();
     if first.contains("/_ping ") {
-        let answer = "HTTP/1.1 200 OK\r\nApi-Version: 1.47\r\nContent-Length: 2\r\n\r\nOK";
-        let _ = stream.write_all(answer.as_bytes()).await;
+        let response = "HTTP/1.1 200 OK\r\nApi-Version: 1.47\r\nContent-Length: 2\r\n\r\nOK";
+        let _ = stream.write_all(response.as_bytes()).await;
         return;
     }
-    asked.lock().unwrap().push(format!("{first} {body}").trim_end().to_owned());
+    requests.lock().unwrap().push(format!("{first} {body}").trim_end().to_owned());
     if first.contains("/start ") {
         // A body that breaks off before its length is a fault for an HTTP client, as a reset is.
-        let length = if answers.is_cut { "Content-Length: 1000\r\n" } else { "" };
+        let length = if responses.is_truncated { "Content-Length: 1000\r\n" } else { "" };
         let head = format!(
             "HTTP/1.1 200 OK\r\n{length}Content-Type: application/vnd.docker.raw-stream\r\n\r\n"
         );
         let _ = stream.write_all(head.as_bytes()).await;
-        for piece in answers.start {
-            let _ = stream.write_all(&piece).await;
+        for chunk in responses.start {
+            let _ = stream.write_all(&chunk).await;
             let _ = stream.flush().await;
         }
-        if answers.hangs {
+        if responses.hangs {
             std::future::pending::<()>().await;
         }
         return;
     }
-    let answer = if first.contains("/json ") { answers.inspect } else { answers.create };
-    let _ = stream.write_all(answer.as_bytes()).await;
+    let response = if first.contains("/json ") { responses.inspect } else { responses.create };
+    let _ = stream.write_all(response.as_bytes()).await;
 }
 
 /// A Docker at a socket in a folder of its own.
-struct Docker {
+struct FakeDocker {
     /// Kept until the end.
-    folder: TempDir,
-    asked: Asked,
-    answers: Arc<Mutex<Answers>>,
+    dir: TempDir,
+    requests: RecordedRequests,
+    responses: Arc<Mutex<DockerResponses>>,
 }
 
-impl Docker {
-    fn start(answers: Answers) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let asked = Asked::default();
-        let listener = UnixListener::bind(socket(folder.path())).unwrap();
-        let answers = Arc::new(Mutex::new(answers));
-        let (told, answering) = (Arc::clone(&asked), Arc::clone(&answers));
+impl FakeDocker {
+    fn start(responses: DockerResponses) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let requests = RecordedRequests::default();
+        let listener = UnixListener::bind(socket_path(dir.path())).unwrap();
+        let responses = Arc::new(Mutex::new(responses));
+        let (request_log, shared_responses) = (Arc::clone(&requests), Arc::clone(&responses));
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let answers = answering.lock().unwrap().clone();
-                tokio::spawn(serve(stream, answers, Arc::clone(&told)));
+                let responses = shared_responses.lock().unwrap().clone();
+                tokio::spawn(serve(stream, responses, Arc::clone(&request_log)));
             }
         });
-        Self { folder, asked, answers }
+        Self { dir, requests, responses }
     }
 
     fn host(&self) -> String {
-        format!("unix://{}", socket(self.folder.path()).display())
+        format!("unix://{}", socket_path(self.dir.path()).display())
     }
 
     async fn run(
@@ -130,97 +134,107 @@ impl Docker {
         timeout: Duration,
         output_bytes_max: usize,
     ) -> ProbeResult {
-        run_at(&self.host(), container, timeout, output_bytes_max).await
+        run_at_host(&self.host(), container, timeout, output_bytes_max).await
     }
 }
 
-fn socket(folder: &Path) -> PathBuf {
-    folder.join("docker.sock")
+fn socket_path(dir: &Path) -> PathBuf {
+    dir.join("docker.sock")
 }
 
-async fn run_at(host: &str, container: &str, timeout: Duration, bytes_max: usize) -> ProbeResult {
-    run_on(&NetworkProber::new(host, AgentTls::default()), container, timeout, bytes_max).await
+async fn run_at_host(
+    host: &str,
+    container: &str,
+    timeout: Duration,
+    bytes_max: usize,
+) -> ProbeResult {
+    run_with_prober(&NetworkProber::new(host, AgentTls::default()), container, timeout, bytes_max)
+        .await
 }
 
-async fn run_on(
-    network: &NetworkProber,
+async fn run_with_prober(
+    prober: &NetworkProber,
     container: &str,
     timeout: Duration,
     bytes_max: usize,
 ) -> ProbeResult {
     let args = ["/bin/check", "a b"].map(str::to_owned).to_vec();
     let probe = Probe::Docker { container: container.to_owned(), args, timing: timing(timeout) };
-    run_in(network, probe, bytes_max).await
+    run_probe_with(prober, probe, bytes_max).await
 }
 
 const PASSED: &str = r#"{"ExitCode":0,"Running":false}"#;
 
 #[tokio::test]
-async fn exit_codes_in_a_container_mean_what_they_mean_outside() {
+async fn container_exit_codes_map_to_statuses() {
     let both = [frame(1, "out\n"), frame(2, "err\n")].concat();
     let (one, other) = both.split_at(5);
-    let cases: [(Answers, Expect); 6] = [
+    let cases: [(DockerResponses, Expect); 6] = [
         // A frame's head may come in two pieces.
-        (answers(&[one, other], PASSED), expect![[r#"passing "out\nerr\n""#]]),
-        (answers(&[&both], r#"{"ExitCode":1}"#), expect![[r#"warning "out\nerr\n""#]]),
-        (answers(&[&both], r#"{"ExitCode":126}"#), expect![[r#"critical "out\nerr\n""#]]),
-        (answers(&[], PASSED), expect![[r#"passing """#]]),
-        (answers(&[&frame(1, ""), &frame(1, "x")], PASSED), expect![[r#"passing "x""#]]),
+        (responses(&[one, other], PASSED), expect![[r#"passing "out\nerr\n""#]]),
+        (responses(&[&both], r#"{"ExitCode":1}"#), expect![[r#"warning "out\nerr\n""#]]),
+        (responses(&[&both], r#"{"ExitCode":126}"#), expect![[r#"critical "out\nerr\n""#]]),
+        (responses(&[], PASSED), expect![[r#"passing """#]]),
+        (responses(&[&frame(1, ""), &frame(1, "x")], PASSED), expect![[r#"passing "x""#]]),
         (
-            answers(&[], r#"{"ExitCode":null,"Running":true}"#),
+            responses(&[], r#"{"ExitCode":null,"Running":true}"#),
             expect![[
                 r#"critical "docker exec in `web`: its output ended before the program did""#
             ]],
         ),
     ];
-    for (answers, expected) in cases {
-        check(&Docker::start(answers).run("web", LONG, 4096).await, None, &expected);
+    for (responses, expected) in cases {
+        check(&FakeDocker::start(responses).run("web", LONG_TIMEOUT, 4096).await, None, &expected);
     }
 }
 
 #[tokio::test]
-async fn a_connection_that_breaks_is_no_verdict() {
-    let broken = |exit| Answers { is_cut: true, ..answers(&[&frame(1, "out")], exit) };
-    let passed = Docker::start(broken(PASSED)).run("web", LONG, 4096).await;
+async fn broken_stream_does_not_decide_status() {
+    let broken =
+        |exit| DockerResponses { is_truncated: true, ..responses(&[&frame(1, "out")], exit) };
+    let passed = FakeDocker::start(broken(PASSED)).run("web", LONG_TIMEOUT, 4096).await;
     check(&passed, None, &expect![[r#"passing "out""#]]);
-    let failed = Docker::start(broken(r#"{"ExitCode":2}"#)).run("web", LONG, 4096).await;
+    let failed =
+        FakeDocker::start(broken(r#"{"ExitCode":2}"#)).run("web", LONG_TIMEOUT, 4096).await;
     check(&failed, None, &expect![[r#"critical "out""#]]);
 }
 
 #[tokio::test]
-async fn docker_is_asked_by_the_version_of_its_api() {
-    let docker = Docker::start(answers(&[], PASSED));
-    docker.run("we/b ?", LONG, 4096).await;
-    let asked = docker.asked.lock().unwrap().join("\n");
+async fn requests_use_docker_api_version() {
+    let docker = FakeDocker::start(responses(&[], PASSED));
+    docker.run("we/b ?", LONG_TIMEOUT, 4096).await;
+    let requests = docker.requests.lock().unwrap().join("\n");
     expect![[r#"
         POST /v1.47/containers/we%2Fb%20%3F/exec HTTP/1.1 {"AttachStdin":false,"AttachStdout":true,"AttachStderr":true,"Tty":false,"Cmd":["/bin/check","a b"]}
         POST /v1.47/exec/e1/start HTTP/1.1 {"Detach":false,"Tty":false}
         GET /v1.47/exec/e1/json HTTP/1.1"#]]
-    .assert_eq(&asked);
+    .assert_eq(&requests);
 }
 
 #[tokio::test]
-async fn much_output_in_a_container_keeps_its_last_bytes() {
-    let piece = frame(1, "0123456789");
-    let finding = Docker::start(answers(&[&piece, &piece], PASSED)).run("web", LONG, 4).await;
-    check(&finding, None, &expect![[r#"passing "Captured 4 of 20 bytes\n...\n6789""#]]);
+async fn long_container_output_keeps_tail() {
+    let chunk = frame(1, "0123456789");
+    let result =
+        FakeDocker::start(responses(&[&chunk, &chunk], PASSED)).run("web", LONG_TIMEOUT, 4).await;
+    check(&result, None, &expect![[r#"passing "Captured 4 of 20 bytes\n...\n6789""#]]);
 }
 
 #[tokio::test]
-async fn a_program_in_a_container_may_take_so_long() {
-    let mut answers = answers(&[&frame(1, "started\n")], PASSED);
-    answers.hangs = true;
-    let finding = Docker::start(answers).run("web", SHORT, 4096).await;
-    check(&finding, None, &expect![[r#"critical "Timed out (300ms) running check\n\nstarted\n""#]]);
+async fn container_exec_times_out() {
+    let mut responses = responses(&[&frame(1, "started\n")], PASSED);
+    responses.hangs = true;
+    let result = FakeDocker::start(responses).run("web", SHORT_TIMEOUT, 4096).await;
+    check(&result, None, &expect![[r#"critical "Timed out (300ms) running check\n\nstarted\n""#]]);
 }
 
 #[tokio::test]
-async fn no_program_is_started_beside_one_that_was_left_behind() {
-    let mut answers = answers(&[&frame(1, "started\n")], r#"{"ExitCode":null,"Running":true}"#);
-    answers.hangs = true;
-    let docker = Docker::start(answers);
-    let network = NetworkProber::new(&docker.host(), AgentTls::default());
-    let run = async |container: &str| run_on(&network, container, SHORT, 4096).await;
+async fn no_exec_starts_while_previous_one_runs() {
+    let mut responses = responses(&[&frame(1, "started\n")], r#"{"ExitCode":null,"Running":true}"#);
+    responses.hangs = true;
+    let docker = FakeDocker::start(responses);
+    let prober = NetworkProber::new(&docker.host(), AgentTls::default());
+    let run =
+        async |container: &str| run_with_prober(&prober, container, SHORT_TIMEOUT, 4096).await;
     let timed_out = expect![[r#"critical "Timed out (300ms) running check\n\nstarted\n""#]];
     check(&run("web").await, None, &timed_out);
     for _ in 0..2 {
@@ -234,46 +248,46 @@ async fn no_program_is_started_beside_one_that_was_left_behind() {
     }
     // Another container is another matter.
     check(&run("db").await, None, &timed_out);
-    let ended = json("200 OK", PASSED);
-    docker.answers.lock().unwrap().inspect = ended;
-    docker.answers.lock().unwrap().hangs = false;
+    let ended = json_response("200 OK", PASSED);
+    docker.responses.lock().unwrap().inspect = ended;
+    docker.responses.lock().unwrap().hangs = false;
     check(&run("web").await, None, &expect![[r#"passing "started\n""#]]);
 }
 
 #[tokio::test]
-async fn what_docker_refuses_is_told_in_its_words() {
+async fn docker_errors_appear_in_output() {
     let cases = [
         (
-            json("404 Not Found", r#"{"message":"No such container: web"}"#),
+            json_response("404 Not Found", r#"{"message":"No such container: web"}"#),
             expect![[
                 r#"critical "docker exec in `web`: Docker answered 404: No such container: web""#
             ]],
         ),
         (
-            json("500 Internal Server Error", "oops"),
+            json_response("500 Internal Server Error", "oops"),
             expect![[
                 r#"critical "docker exec in `web`: Docker answered 500 Internal Server Error""#
             ]],
         ),
         (
-            json("201 Created", "[]"),
+            json_response("201 Created", "[]"),
             expect![[r#"critical "docker exec in `web`: an answer that is not Docker's""#]],
         ),
         (
-            json("201 Created", &format!(r#"{{"Id":"{}"}}"#, "x".repeat(70_000))),
+            json_response("201 Created", &format!(r#"{{"Id":"{}"}}"#, "x".repeat(70_000))),
             expect![[
                 r#"critical "docker exec in `web`: an answer that is too long to be Docker's""#
             ]],
         ),
     ];
     for (create, expected) in cases {
-        let answers = Answers { create, ..answers(&[], PASSED) };
-        check(&Docker::start(answers).run("web", LONG, 4096).await, None, &expected);
+        let responses = DockerResponses { create, ..responses(&[], PASSED) };
+        check(&FakeDocker::start(responses).run("web", LONG_TIMEOUT, 4096).await, None, &expected);
     }
 }
 
 #[tokio::test]
-async fn a_docker_that_is_not_there_is_critical() {
+async fn unreachable_docker_is_critical() {
     let cases = [
         (
             "unix:///nonesuch/docker.sock",
@@ -293,7 +307,7 @@ async fn a_docker_that_is_not_there_is_critical() {
         ),
     ];
     for (host, expected) in cases {
-        check(&run_at(host, "web", LONG, 4096).await, None, &expected);
+        check(&run_at_host(host, "web", LONG_TIMEOUT, 4096).await, None, &expected);
     }
 }
 
@@ -303,9 +317,13 @@ async fn docker_may_listen_on_tcp() {
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            tokio::spawn(serve(stream, answers(&[&frame(1, "hi")], PASSED), Asked::default()));
+            tokio::spawn(serve(
+                stream,
+                responses(&[&frame(1, "hi")], PASSED),
+                RecordedRequests::default(),
+            ));
         }
     });
-    let finding = run_at(&format!("tcp://{address}"), "web", LONG, 4096).await;
-    check(&finding, None, &expect![[r#"passing "hi""#]]);
+    let result = run_at_host(&format!("tcp://{address}"), "web", LONG_TIMEOUT, 4096).await;
+    check(&result, None, &expect![[r#"passing "hi""#]]);
 }

@@ -17,68 +17,71 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 
-use super::{LONG, SHORT, check, nobody, run, timing};
+use super::{LONG_TIMEOUT, SHORT_TIMEOUT, check, run_probe, timing, unused_address};
 use crate::probe::ProbeResult;
 
 /// A server, and who came and left: `closed` when a connection ended in order.
-struct Server {
+struct FakeHttp2Server {
     address: SocketAddr,
-    heard: mpsc::UnboundedReceiver<String>,
+    events: mpsc::UnboundedReceiver<String>,
 }
 
-async fn serve(acceptor: Option<TlsAcceptor>) -> Server {
+async fn spawn_http2_server(acceptor: Option<TlsAcceptor>) -> FakeHttp2Server {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let (sender, heard) = mpsc::unbounded_channel();
+    let (sender, events) = mpsc::unbounded_channel();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let (acceptor, sender) = (acceptor.clone(), sender.clone());
             tokio::spawn(async move {
                 match acceptor {
-                    None => talk(stream, sender).await,
+                    None => serve_connection(stream, sender).await,
                     Some(acceptor) => match acceptor.accept(stream).await {
-                        Ok(stream) => talk(stream, sender).await,
-                        Err(fault) => drop(sender.send(fault.to_string())),
+                        Ok(stream) => serve_connection(stream, sender).await,
+                        Err(error) => drop(sender.send(error.to_string())),
                     },
                 }
             });
         }
     });
-    Server { address, heard }
+    FakeHttp2Server { address, events }
 }
 
-async fn talk(stream: impl AsyncRead + AsyncWrite + Unpin, heard: mpsc::UnboundedSender<String>) {
+async fn serve_connection(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    events: mpsc::UnboundedSender<String>,
+) {
     let Ok(mut connection) = server::handshake(stream).await else { return };
     while let Some(request) = connection.accept().await {
         let Ok((request, respond)) = request else {
-            let _ = heard.send("broken".to_owned());
+            let _ = events.send("broken".to_owned());
             return;
         };
-        tokio::spawn(health(request, respond, heard.clone()));
+        tokio::spawn(handle_health_request(request, respond, events.clone()));
     }
-    let _ = heard.send("closed".to_owned());
+    let _ = events.send("closed".to_owned());
 }
 
 /// A health service that says of a service what its name says.
-async fn health(
+async fn handle_health_request(
     request: Request<h2::RecvStream>,
     mut respond: SendResponse<Bytes>,
-    heard: mpsc::UnboundedSender<String>,
+    events: mpsc::UnboundedSender<String>,
 ) {
     let (head, mut body) = request.into_parts();
     let mut bytes = Vec::new();
-    while let Some(piece) = body.data().await {
-        bytes.extend_from_slice(&piece.unwrap());
+    while let Some(chunk) = body.data().await {
+        bytes.extend_from_slice(&chunk.unwrap());
     }
     let kind = head.headers["content-type"].to_str().unwrap();
-    let _ = heard.send(format!("{} {} {kind} {}", head.method, head.uri, bytes.escape_ascii()));
+    let _ = events.send(format!("{} {} {kind} {}", head.method, head.uri, bytes.escape_ascii()));
     let service = String::from_utf8_lossy(bytes.get(7..).unwrap_or_default()).into_owned();
-    let say = |code: u16, end| {
+    let response_head = |code: u16, end| {
         let head = Response::builder().status(code).header("content-type", "application/grpc");
         (head.body(()).unwrap(), end)
     };
     let mut refuse = |headers: &[(&'static str, &'static str)]| {
-        let (mut head, end) = say(200, true);
+        let (mut head, end) = response_head(200, true);
         head.headers_mut().extend(header_map(headers));
         respond.send_response(head, end).unwrap();
     };
@@ -89,13 +92,13 @@ async fn health(
         "no-code" => return refuse(&[]),
         "reset" => return respond.send_reset(Reason::REFUSED_STREAM),
         "plain" => {
-            let (head, end) = say(404, true);
+            let (head, end) = response_head(404, true);
             respond.send_response(head, end).unwrap();
             return;
         }
         _ => {}
     }
-    let (head, end) = say(200, false);
+    let (head, end) = response_head(200, false);
     let mut stream = respond.send_response(head, end).unwrap();
     let message: &[u8] = match service.as_str() {
         "down" => b"\0\0\0\0\x02\x08\x02",
@@ -120,10 +123,10 @@ fn header_map(headers: &[(&'static str, &'static str)]) -> HeaderMap {
     headers.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect()
 }
 
-fn acceptor(protocols: &[&[u8]]) -> TlsAcceptor {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/tls/probe.example");
-    let certificate = CertificateDer::from_pem_file(format!("{folder}.pem")).unwrap();
-    let key = PrivateKeyDer::from_pem_file(format!("{folder}.key")).unwrap();
+fn tls_acceptor(protocols: &[&[u8]]) -> TlsAcceptor {
+    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/tls/probe.example");
+    let certificate = CertificateDer::from_pem_file(format!("{dir}.pem")).unwrap();
+    let key = PrivateKeyDer::from_pem_file(format!("{dir}.key")).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -136,7 +139,7 @@ fn acceptor(protocols: &[&[u8]]) -> TlsAcceptor {
 }
 
 /// A listener that says something to whoever comes, and hangs up.
-async fn blurt(bytes: &'static [u8]) -> SocketAddr {
+async fn spawn_raw_server(bytes: &'static [u8]) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
@@ -149,14 +152,14 @@ async fn blurt(bytes: &'static [u8]) -> SocketAddr {
     address
 }
 
-fn grpc(address: SocketAddr, service: &str, tls: Option<ProbeTls>) -> Probe {
-    let timeout = if service == "hang" { SHORT } else { LONG };
+fn grpc_probe(address: SocketAddr, service: &str, tls: Option<ProbeTls>) -> Probe {
+    let timeout = if service == "hang" { SHORT_TIMEOUT } else { LONG_TIMEOUT };
     let (address, service) = (address.to_string(), service.to_owned());
     Probe::Grpc { address, service, tls, timing: timing(timeout) }
 }
 
-fn h2ping(address: SocketAddr, tls: Option<ProbeTls>) -> Probe {
-    Probe::H2Ping { address: address.to_string(), tls, timing: timing(LONG) }
+fn h2ping_probe(address: SocketAddr, tls: Option<ProbeTls>) -> Probe {
+    Probe::H2Ping { address: address.to_string(), tls, timing: timing(LONG_TIMEOUT) }
 }
 
 fn tls(skip_verify: bool) -> ProbeTls {
@@ -164,8 +167,8 @@ fn tls(skip_verify: bool) -> ProbeTls {
 }
 
 #[tokio::test]
-async fn a_grpc_service_passes_if_it_says_that_it_serves() {
-    let server = serve(None).await;
+async fn grpc_passes_only_if_serving() {
+    let server = spawn_http2_server(None).await;
     let cases: [(&str, Expect); 16] = [
         ("", expect![[r#"passing "gRPC check TARGET: success""#]]),
         ("up", expect![[r#"passing "gRPC check TARGET/up: success""#]]),
@@ -240,10 +243,10 @@ async fn a_grpc_service_passes_if_it_says_that_it_serves() {
         ),
     ];
     for (service, expected) in cases {
-        let finding = run(grpc(server.address, service, None), 4096).await;
-        check(&finding, Some(server.address), &expected);
+        let result = run_probe(grpc_probe(server.address, service, None), 4096).await;
+        check(&result, Some(server.address), &expected);
     }
-    let endless = run(grpc(server.address, "endless", None), 4096).await;
+    let endless = run_probe(grpc_probe(server.address, "endless", None), 4096).await;
     check(
         &endless,
         Some(server.address),
@@ -251,7 +254,7 @@ async fn a_grpc_service_passes_if_it_says_that_it_serves() {
             r#"critical "rpc error: code = Unavailable desc = an answer of more than 4096 bytes""#
         ]],
     );
-    let cut = run(grpc(server.address, "missing", None), 9).await;
+    let cut = run_probe(grpc_probe(server.address, "missing", None), 9).await;
     check(
         &cut,
         Some(server.address),
@@ -260,49 +263,49 @@ async fn a_grpc_service_passes_if_it_says_that_it_serves() {
 }
 
 #[tokio::test]
-async fn a_grpc_check_asks_the_health_service_and_closes_in_order() {
-    let mut server = serve(None).await;
-    run(grpc(server.address, "up", None), 4096).await;
-    let heard = [server.heard.recv().await.unwrap(), server.heard.recv().await.unwrap()];
+async fn grpc_check_calls_health_service_and_closes_cleanly() {
+    let mut server = spawn_http2_server(None).await;
+    run_probe(grpc_probe(server.address, "up", None), 4096).await;
+    let events = [server.events.recv().await.unwrap(), server.events.recv().await.unwrap()];
     expect![[r#"
         POST http://TARGET/grpc.health.v1.Health/Check application/grpc \x00\x00\x00\x00\x04\n\x02up
         closed"#]]
-    .assert_eq(&heard.join("\n").replace(&server.address.to_string(), "TARGET"));
+    .assert_eq(&events.join("\n").replace(&server.address.to_string(), "TARGET"));
     let long = "x".repeat(300);
-    run(grpc(server.address, &long, None), 4096).await;
-    let asked = server.heard.recv().await.unwrap();
+    run_probe(grpc_probe(server.address, &long, None), 4096).await;
+    let request = server.events.recv().await.unwrap();
     // The length is a number of two bytes then: 0xac 0x02.
     let message = format!(r"\x00\x00\x00\x01/\n\xac\x02{long}");
-    assert!(asked.ends_with(&message), "{asked}");
+    assert!(request.ends_with(&message), "{request}");
 }
 
 #[tokio::test]
-async fn a_ping_that_comes_back_passes() {
-    let mut server = serve(None).await;
-    let finding = run(h2ping(server.address, None), 4096).await;
+async fn acknowledged_ping_passes() {
+    let mut server = spawn_http2_server(None).await;
+    let result = run_probe(h2ping_probe(server.address, None), 4096).await;
     check(
-        &finding,
+        &result,
         Some(server.address),
         &expect![[r#"passing "HTTP2 ping of TARGET was successful""#]],
     );
-    assert_eq!(server.heard.recv().await.unwrap(), "closed");
+    assert_eq!(server.events.recv().await.unwrap(), "closed");
 }
 
 #[tokio::test]
-async fn certificates_count_unless_that_was_said() {
-    let server = serve(Some(acceptor(&[b"h2"]))).await;
-    for probe in [h2ping, |address, tls| grpc(address, "up", tls)] {
+async fn certificates_are_verified_unless_skipped() {
+    let server = spawn_http2_server(Some(tls_acceptor(&[b"h2"]))).await;
+    for probe in [h2ping_probe, |address, tls| grpc_probe(address, "up", tls)] {
         for skip_verify in [true, false] {
-            let finding = run(probe(server.address, Some(tls(skip_verify))), 4096).await;
+            let result = run_probe(probe(server.address, Some(tls(skip_verify))), 4096).await;
             let expected = if skip_verify { "passing" } else { "critical" };
-            assert_eq!(finding.status.as_str(), expected, "{finding:?}");
-            assert!(skip_verify || finding.output.contains("certificate"), "{finding:?}");
+            assert_eq!(result.status.as_str(), expected, "{result:?}");
+            assert!(skip_verify || result.output.contains("certificate"), "{result:?}");
         }
     }
     // A name that can be no server's.
     let named = Some(ProbeTls { skip_verify: true, server_name: Some("a b".to_owned()) });
     check(
-        &run(h2ping(server.address, named), 4096).await,
+        &run_probe(h2ping_probe(server.address, named), 4096).await,
         Some(server.address),
         &expect![[
             r#"critical "HTTP2 ping of TARGET failed: TLS handshake with TARGET failed: `a b` is not a valid server name""#
@@ -311,10 +314,10 @@ async fn certificates_count_unless_that_was_said() {
 }
 
 #[tokio::test]
-async fn servers_that_speak_something_else_are_critical() {
-    let old = serve(Some(acceptor(&[b"http/1.1"]))).await;
+async fn non_http2_servers_are_critical() {
+    let old = spawn_http2_server(Some(tls_acceptor(&[b"http/1.1"]))).await;
     let ping = async |address: SocketAddr, tls: Option<ProbeTls>| -> ProbeResult {
-        run(h2ping(address, tls), 4096).await
+        run_probe(h2ping_probe(address, tls), 4096).await
     };
     check(
         &ping(old.address, Some(tls(true))).await,
@@ -323,10 +326,10 @@ async fn servers_that_speak_something_else_are_critical() {
             r#"critical "HTTP2 ping of TARGET failed: TLS handshake with TARGET failed: received fatal alert: NoApplicationProtocol""#
         ]],
     );
-    let plain = serve(None).await;
-    let finding = ping(plain.address, Some(tls(true))).await;
-    assert_eq!(finding.status.as_str(), "critical", "{finding:?}");
-    let http = blurt(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
+    let plain = spawn_http2_server(None).await;
+    let result = ping(plain.address, Some(tls(true))).await;
+    assert_eq!(result.status.as_str(), "critical", "{result:?}");
+    let http = spawn_raw_server(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
     check(
         &ping(http, None).await,
         Some(http),
@@ -334,10 +337,10 @@ async fn servers_that_speak_something_else_are_critical() {
             r#"critical "HTTP2 ping of TARGET failed: connection error detected: frame with invalid size""#
         ]],
     );
-    let closing = blurt(b"").await;
-    let finding = ping(closing, None).await;
-    assert_eq!(finding.status.as_str(), "critical", "{finding:?}");
-    let refusing = nobody().await;
+    let closing = spawn_raw_server(b"").await;
+    let result = ping(closing, None).await;
+    assert_eq!(result.status.as_str(), "critical", "{result:?}");
+    let refusing = unused_address().await;
     check(
         &ping(refusing, None).await,
         Some(refusing),
@@ -345,9 +348,9 @@ async fn servers_that_speak_something_else_are_critical() {
             r#"critical "HTTP2 ping of TARGET failed: dial tcp TARGET: Connection refused (os error 111)""#
         ]],
     );
-    let finding = run(grpc(refusing, "up", None), 4096).await;
+    let result = run_probe(grpc_probe(refusing, "up", None), 4096).await;
     check(
-        &finding,
+        &result,
         Some(refusing),
         &expect![[
             r#"critical "rpc error: code = Unavailable desc = dial tcp TARGET: Connection refused (os error 111)""#
@@ -357,10 +360,10 @@ async fn servers_that_speak_something_else_are_critical() {
         address: "a b:1".to_owned(),
         service: String::new(),
         tls: None,
-        timing: timing(LONG),
+        timing: timing(LONG_TIMEOUT),
     };
     check(
-        &run(nonsense, 4096).await,
+        &run_probe(nonsense, 4096).await,
         None,
         &expect![[
             r#"critical "rpc error: code = Internal desc = `a b:1` cannot be asked: invalid uri character""#
@@ -369,7 +372,7 @@ async fn servers_that_speak_something_else_are_critical() {
 }
 
 #[tokio::test]
-async fn an_answer_counts_though_the_connection_ends_with_it() {
+async fn response_is_accepted_if_connection_closes_with_it() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
@@ -379,40 +382,40 @@ async fn an_answer_counts_though_the_connection_ends_with_it() {
             stream.read_buf(&mut request).await.unwrap();
         }
         // In one piece: SETTINGS, a head (`:status 200`), a message, trailers, and the end.
-        let pieces: [&[u8]; 4] = [
+        let chunks: [&[u8]; 4] = [
             b"\0\0\0\x04\0\0\0\0\0",
             b"\0\0\x01\x01\x04\0\0\0\x01\x88",
             b"\0\0\x07\0\0\0\0\0\x01\0\0\0\0\x02\x08\x01",
             b"\0\0\x0f\x01\x05\0\0\0\x01\0\x0bgrpc-status\x010",
         ];
-        stream.write_all(&pieces.concat()).await.unwrap();
+        stream.write_all(&chunks.concat()).await.unwrap();
         stream.shutdown().await.unwrap();
         let _ = stream.read_to_end(&mut request).await;
     });
-    let finding = run(grpc(address, "up", None), 4096).await;
-    check(&finding, Some(address), &expect![[r#"passing "gRPC check TARGET/up: success""#]]);
+    let result = run_probe(grpc_probe(address, "up", None), 4096).await;
+    check(&result, Some(address), &expect![[r#"passing "gRPC check TARGET/up: success""#]]);
 }
 
 #[tokio::test]
-async fn a_ping_that_never_comes_back_is_critical_in_time() {
+async fn unacknowledged_ping_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let (gone, is_gone) = tokio::sync::oneshot::channel();
+    let (closed, is_closed) = tokio::sync::oneshot::channel();
     tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
         // A server's first word, an empty SETTINGS; it acknowledges nothing after it.
         stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.unwrap();
         let mut rest = Vec::new();
         let _ = stream.read_to_end(&mut rest).await;
-        let _ = gone.send(());
+        let _ = closed.send(());
     });
     let address_text = address.to_string();
-    let timing = timing(SHORT);
+    let timing = timing(SHORT_TIMEOUT);
     let probe = Probe::H2Ping { address: address_text, tls: None, timing };
     check(
-        &run(probe, 4096).await,
+        &run_probe(probe, 4096).await,
         Some(address),
         &expect![[r#"critical "HTTP2 ping of TARGET failed: no answer within 300ms""#]],
     );
-    tokio::time::timeout(LONG, is_gone).await.expect("no connection is left").unwrap();
+    tokio::time::timeout(LONG_TIMEOUT, is_closed).await.expect("no connection is left").unwrap();
 }

@@ -1,6 +1,6 @@
 #![expect(clippy::disallowed_methods, reason = "what a test talks to ends with its runtime")]
 
-mod names;
+mod resolver;
 
 mod http2;
 
@@ -21,23 +21,27 @@ use lictor_base::tls::AgentTls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
-use super::output::Tail;
-use super::{NetworkProber, ProbeResult, Prober, cut_head};
-use crate::fixture::{self, wait_until_gone};
+use super::output::OutputTail;
+use super::{NetworkProber, ProbeResult, Prober, truncate_output};
+use crate::fixture::{self, wait_for_exit};
 
 /// Longer than anything here takes that is not meant to time out.
-const LONG: Duration = Duration::from_secs(20);
+const LONG_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What is meant to time out does so soon.
-const SHORT: Duration = Duration::from_millis(300);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
-async fn run(probe: Probe, output_bytes_max: usize) -> ProbeResult {
-    run_in(&NetworkProber::new("", AgentTls::default()), probe, output_bytes_max).await
+async fn run_probe(probe: Probe, output_bytes_max: usize) -> ProbeResult {
+    run_probe_with(&NetworkProber::new("", AgentTls::default()), probe, output_bytes_max).await
 }
 
-async fn run_in(network: &NetworkProber, probe: Probe, output_bytes_max: usize) -> ProbeResult {
+async fn run_probe_with(
+    prober: &NetworkProber,
+    probe: Probe,
+    output_bytes_max: usize,
+) -> ProbeResult {
     let definition = std::sync::Arc::new(fixture::check("c", probe));
-    network.run(definition, output_bytes_max).await.unwrap()
+    prober.run(definition, output_bytes_max).await.unwrap()
 }
 
 fn timing(timeout: Duration) -> ProbeTiming {
@@ -45,16 +49,16 @@ fn timing(timeout: Duration) -> ProbeTiming {
 }
 
 /// Shows a finding without what differs from run to run.
-fn check(finding: &ProbeResult, address: Option<SocketAddr>, expected: &Expect) {
+fn check(result: &ProbeResult, address: Option<SocketAddr>, expected: &Expect) {
     let output = match address {
-        Some(address) => finding.output.replace(&address.to_string(), "TARGET"),
-        None => finding.output.clone(),
+        Some(address) => result.output.replace(&address.to_string(), "TARGET"),
+        None => result.output.clone(),
     };
-    expected.assert_eq(&format!("{} {output:?}", finding.status));
+    expected.assert_eq(&format!("{} {output:?}", result.status));
 }
 
 /// A listener that gives each connection to `serve`, once its request was read.
-async fn listen<S, F>(serve: S) -> SocketAddr
+async fn spawn_server<S, F>(serve: S) -> SocketAddr
 where
     S: Fn(TcpStream, String) -> F + Send + 'static,
     F: Future<Output = ()> + Send + 'static,
@@ -85,19 +89,19 @@ where
 }
 
 /// A listener that always says the same.
-async fn answer(bytes: &'static [u8]) -> SocketAddr {
-    listen(move |mut stream, _| async move {
+async fn spawn_fixed_server(bytes: &'static [u8]) -> SocketAddr {
+    spawn_server(move |mut stream, _| async move {
         let _ = stream.write_all(bytes).await;
     })
     .await
 }
 
 /// An address where nobody listens.
-async fn nobody() -> SocketAddr {
+async fn unused_address() -> SocketAddr {
     TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap()
 }
 
-fn http(address: SocketAddr, timeout: Duration) -> Probe {
+fn http_probe(address: SocketAddr, timeout: Duration) -> Probe {
     Probe::Http {
         url: format!("http://{address}/x"),
         method: String::new(),
@@ -111,7 +115,7 @@ fn http(address: SocketAddr, timeout: Duration) -> Probe {
 }
 
 #[tokio::test]
-async fn http_codes_mean_what_they_mean_in_consul() {
+async fn http_codes_map_to_statuses_as_in_consul() {
     let cases: [(&[u8], Expect); 6] = [
         (
             b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\na\xffb",
@@ -141,14 +145,14 @@ async fn http_codes_mean_what_they_mean_in_consul() {
         ),
     ];
     for (bytes, expected) in cases {
-        let address = answer(bytes).await;
-        check(&run(http(address, LONG), 4096).await, Some(address), &expected);
+        let address = spawn_fixed_server(bytes).await;
+        check(&run_probe(http_probe(address, LONG_TIMEOUT), 4096).await, Some(address), &expected);
     }
 }
 
 #[tokio::test]
-async fn an_http_check_sends_what_was_stated_and_keeps_no_connection() {
-    let address = listen(|mut stream, request| async move {
+async fn http_check_sends_configured_request_and_closes() {
+    let address = spawn_server(|mut stream, request| async move {
         let mut lines: Vec<&str> = request.lines().filter(|line| !line.is_empty()).collect();
         lines.sort_unstable();
         let body = lines.join("\n");
@@ -156,7 +160,9 @@ async fn an_http_check_sends_what_was_stated_and_keeps_no_connection() {
         let _ = stream.write_all(format!("{head}{body}").as_bytes()).await;
     })
     .await;
-    let Probe::Http { url, tls_skip_verify, timing, .. } = http(address, LONG) else { return };
+    let Probe::Http { url, tls_skip_verify, timing, .. } = http_probe(address, LONG_TIMEOUT) else {
+        return;
+    };
     let header = [
         ("X-Two".to_owned(), vec!["1".to_owned(), "2".to_owned()]),
         ("Host".to_owned(), vec!["other.example".to_owned()]),
@@ -187,13 +193,13 @@ async fn an_http_check_sends_what_was_stated_and_keeps_no_connection() {
             disable_redirects: false,
             timing,
         };
-        check(&run(probe, 4096).await, Some(address), &expected);
+        check(&run_probe(probe, 4096).await, Some(address), &expected);
     }
 }
 
 #[tokio::test]
-async fn a_redirect_is_followed_but_not_for_ever() {
-    let address = listen(|mut stream, request| async move {
+async fn redirects_are_followed_up_to_limit() {
+    let address = spawn_server(|mut stream, request| async move {
         let head = if request.starts_with("GET /x ") {
             "HTTP/1.1 302 Found\r\nLocation: /y\r\nContent-Length: 0\r\n\r\n"
         } else {
@@ -202,71 +208,76 @@ async fn a_redirect_is_followed_but_not_for_ever() {
         let _ = stream.write_all(head.as_bytes()).await;
     })
     .await;
-    assert_eq!(run(http(address, LONG), 4096).await.status, HealthStatus::Passing);
-    let mut staying = http(address, LONG);
-    if let Probe::Http { disable_redirects, .. } = &mut staying {
+    assert_eq!(
+        run_probe(http_probe(address, LONG_TIMEOUT), 4096).await.status,
+        HealthStatus::Passing
+    );
+    let mut no_redirects = http_probe(address, LONG_TIMEOUT);
+    if let Probe::Http { disable_redirects, .. } = &mut no_redirects {
         *disable_redirects = true;
     }
     check(
-        &run(staying, 4096).await,
+        &run_probe(no_redirects, 4096).await,
         Some(address),
         &expect![[r#"critical "HTTP GET http://TARGET/x: 302 Found Output: ""#]],
     );
-    let endless = answer(b"HTTP/1.1 302 Found\r\nLocation: /x\r\nContent-Length: 0\r\n\r\n").await;
+    let endless =
+        spawn_fixed_server(b"HTTP/1.1 302 Found\r\nLocation: /x\r\nContent-Length: 0\r\n\r\n")
+            .await;
     check(
-        &run(http(endless, LONG), 4096).await,
+        &run_probe(http_probe(endless, LONG_TIMEOUT), 4096).await,
         Some(endless),
         &expect![[r#"critical "HTTP GET http://TARGET/x: too many redirects""#]],
     );
 }
 
 #[tokio::test]
-async fn an_endless_body_is_read_only_so_far() {
-    let address = listen(|mut stream, _| async move {
+async fn endless_body_is_read_up_to_limit() {
+    let address = spawn_server(|mut stream, _| async move {
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await;
         while stream.write_all(&[b'x'; 4096]).await.is_ok() {}
     })
     .await;
-    let finding = run(http(address, LONG), 10).await;
+    let result = run_probe(http_probe(address, LONG_TIMEOUT), 10).await;
     check(
-        &finding,
+        &result,
         Some(address),
         &expect![[r#"passing "HTTP GET http://TARGET/x: 200 OK Output: xxxxxxxxxx""#]],
     );
 }
 
 #[tokio::test]
-async fn targets_that_hang_or_refuse_are_judged_in_time() {
-    let silent = listen(|stream, _| async move {
+async fn hanging_or_refusing_targets_finish_in_time() {
+    let silent = spawn_server(|stream, _| async move {
         std::future::pending::<()>().await;
         drop(stream);
     })
     .await;
     check(
-        &run(http(silent, SHORT), 4096).await,
+        &run_probe(http_probe(silent, SHORT_TIMEOUT), 4096).await,
         Some(silent),
         &expect![[r#"critical "HTTP GET http://TARGET/x: no answer within 300ms""#]],
     );
-    let slow_body = listen(|mut stream, _| async move {
+    let slow_body = spawn_server(|mut stream, _| async move {
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nx").await;
         std::future::pending::<()>().await;
     })
     .await;
     check(
-        &run(http(slow_body, SHORT), 4096).await,
+        &run_probe(http_probe(slow_body, SHORT_TIMEOUT), 4096).await,
         Some(slow_body),
         &expect![[r#"passing "HTTP GET http://TARGET/x: 200 OK Output: x""#]],
     );
-    let refusing = nobody().await;
+    let refusing = unused_address().await;
     check(
-        &run(http(refusing, LONG), 4096).await,
+        &run_probe(http_probe(refusing, LONG_TIMEOUT), 4096).await,
         Some(refusing),
         &expect![[r#"critical "HTTP GET http://TARGET/x: Connection refused (os error 111)""#]],
     );
 }
 
 #[tokio::test]
-async fn https_without_tls_is_critical_and_does_not_panic() {
+async fn https_to_plaintext_server_is_critical() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
@@ -277,7 +288,10 @@ async fn https_without_tls_is_critical_and_does_not_panic() {
         }
     });
     for tls_skip_verify in [false, true] {
-        let Probe::Http { method, header, body, timing, .. } = http(address, LONG) else { return };
+        let Probe::Http { method, header, body, timing, .. } = http_probe(address, LONG_TIMEOUT)
+        else {
+            return;
+        };
         let url = format!("https://{address}/");
         let probe = Probe::Http {
             url,
@@ -289,19 +303,21 @@ async fn https_without_tls_is_critical_and_does_not_panic() {
             disable_redirects: false,
             timing,
         };
-        let finding = run(probe, 4096).await;
-        assert_eq!(finding.status, HealthStatus::Critical, "{finding:?}");
+        let result = run_probe(probe, 4096).await;
+        assert_eq!(result.status, HealthStatus::Critical, "{result:?}");
     }
 }
 
 #[tokio::test]
-async fn http_checks_that_make_no_sense_say_so() {
+async fn invalid_http_url_is_critical() {
     for (url, method) in [("", "GET"), ("http://", "GET"), ("nonsense", "GET"), ("ftp://a/", "GET")]
     {
-        let Probe::Http { header, body, tls_skip_verify, .. } = http(nobody().await, LONG) else {
+        let Probe::Http { header, body, tls_skip_verify, .. } =
+            http_probe(unused_address().await, LONG_TIMEOUT)
+        else {
             return;
         };
-        let (url, method, timing) = (url.to_owned(), method.to_owned(), timing(LONG));
+        let (url, method, timing) = (url.to_owned(), method.to_owned(), timing(LONG_TIMEOUT));
         let probe = Probe::Http {
             url,
             method,
@@ -312,35 +328,35 @@ async fn http_checks_that_make_no_sense_say_so() {
             disable_redirects: false,
             timing,
         };
-        let finding = run(probe, 4096).await;
-        assert_eq!(finding.status, HealthStatus::Critical, "{finding:?}");
+        let result = run_probe(probe, 4096).await;
+        assert_eq!(result.status, HealthStatus::Critical, "{result:?}");
     }
 }
 
 #[tokio::test]
-async fn tcp_passes_if_somebody_accepts() {
-    let address = answer(b"").await;
-    let tcp = |address: String| Probe::Tcp { address, tls: None, timing: timing(LONG) };
+async fn tcp_passes_if_connection_is_accepted() {
+    let address = spawn_fixed_server(b"").await;
+    let tcp = |address: String| Probe::Tcp { address, tls: None, timing: timing(LONG_TIMEOUT) };
     check(
-        &run(tcp(address.to_string()), 4096).await,
+        &run_probe(tcp(address.to_string()), 4096).await,
         Some(address),
         &expect![[r#"passing "TCP connect TARGET: Success""#]],
     );
-    let refusing = nobody().await;
+    let refusing = unused_address().await;
     check(
-        &run(tcp(refusing.to_string()), 4096).await,
+        &run_probe(tcp(refusing.to_string()), 4096).await,
         Some(refusing),
         &expect![[r#"critical "dial tcp TARGET: Connection refused (os error 111)""#]],
     );
     check(
-        &run(tcp("no port".to_owned()), 4096).await,
+        &run_probe(tcp("no port".to_owned()), 4096).await,
         None,
         &expect![[r#"critical "dial tcp no port: missing port in address, write `host:port`""#]],
     );
 }
 
 #[tokio::test]
-async fn udp_is_critical_only_if_it_is_refused() {
+async fn udp_is_critical_only_if_refused() {
     let udp = |address: SocketAddr, timeout| {
         let address = address.to_string();
         Probe::Udp { address, timing: timing(timeout) }
@@ -348,25 +364,25 @@ async fn udp_is_critical_only_if_it_is_refused() {
     let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let address = silent.local_addr().unwrap();
     check(
-        &run(udp(address, SHORT), 4096).await,
+        &run_probe(udp(address, SHORT_TIMEOUT), 4096).await,
         Some(address),
         &expect![[r#"passing "UDP connect TARGET: Success""#]],
     );
     drop(silent);
     check(
-        &run(udp(address, LONG), 4096).await,
+        &run_probe(udp(address, LONG_TIMEOUT), 4096).await,
         Some(address),
         &expect![[r#"critical "dial udp TARGET: Connection refused (os error 111)""#]],
     );
 }
 
-fn script(text: &str, timeout: Duration) -> Probe {
+fn script_probe(text: &str, timeout: Duration) -> Probe {
     let args = ["/bin/sh", "-c", text].map(str::to_owned).to_vec();
     Probe::Script { args, timing: timing(timeout) }
 }
 
 #[tokio::test]
-async fn exit_codes_mean_passing_warning_and_critical() {
+async fn exit_codes_map_to_statuses() {
     let cases = [
         ("echo out; echo err >&2; exit 0", expect![[r#"passing "out\nerr\n""#]]),
         ("exit 1", expect![[r#"warning """#]]),
@@ -374,55 +390,60 @@ async fn exit_codes_mean_passing_warning_and_critical() {
         ("kill -9 $$", expect![[r#"critical """#]]),
     ];
     for (text, expected) in cases {
-        check(&run(script(text, LONG), 4096).await, None, &expected);
+        check(&run_probe(script_probe(text, LONG_TIMEOUT), 4096).await, None, &expected);
     }
-    let missing = Probe::Script { args: vec!["/bin/nonesuch".to_owned()], timing: timing(LONG) };
+    let missing =
+        Probe::Script { args: vec!["/bin/nonesuch".to_owned()], timing: timing(LONG_TIMEOUT) };
     check(
-        &run(missing, 4096).await,
+        &run_probe(missing, 4096).await,
         None,
         &expect![[
             r#"critical "cannot run `/bin/nonesuch`: No such file or directory (os error 2)""#
         ]],
     );
-    let nothing = Probe::Script { args: Vec::new(), timing: timing(LONG) };
-    check(&run(nothing, 4096).await, None, &expect![[r#"critical "the check names no program""#]]);
+    let nothing = Probe::Script { args: Vec::new(), timing: timing(LONG_TIMEOUT) };
+    check(
+        &run_probe(nothing, 4096).await,
+        None,
+        &expect![[r#"critical "the check names no program""#]],
+    );
 }
 
 #[tokio::test]
-async fn a_script_that_prints_too_much_keeps_its_last_bytes() {
+async fn long_script_output_keeps_tail() {
     check(
-        &run(script("seq 1 3000", LONG), 11).await,
+        &run_probe(script_probe("seq 1 3000", LONG_TIMEOUT), 11).await,
         None,
         &expect![[r#"passing "Captured 11 of 13893 bytes\n...\n\n2999\n3000\n""#]],
     );
-    let finding = run(script("yes", SHORT), 100).await;
-    assert!(finding.output.len() < 300, "{} bytes", finding.output.len());
-    assert_eq!(finding.status, HealthStatus::Critical);
+    let result = run_probe(script_probe("yes", SHORT_TIMEOUT), 100).await;
+    assert!(result.output.len() < 300, "{} bytes", result.output.len());
+    assert_eq!(result.status, HealthStatus::Critical);
 }
 
 #[tokio::test]
-async fn a_script_that_forks_is_killed_whole_on_timeout() {
-    let folder = tempfile::tempdir().unwrap();
-    let pids = folder.path().join("pids");
+async fn timeout_kills_script_process_group() {
+    let dir = tempfile::tempdir().unwrap();
+    let pids = dir.path().join("pids");
     // A child, a grandchild that ignores signals, and one whose parent is gone.
     let text = format!(
         "sleep 300 & echo $! >>{0}; (trap '' TERM HUP INT; sleep 300 & echo $! >>{0}; wait) & \
          echo $! >>{0}; (sleep 300 & echo $! >>{0}); echo started; wait",
         pids.display()
     );
-    let finding = run(script(&text, Duration::from_secs(1)), 4096).await;
-    check(&finding, None, &expect![[r#"critical "Timed out (1s) running check\n\nstarted\n""#]]);
+    let result = run_probe(script_probe(&text, Duration::from_secs(1)), 4096).await;
+    check(&result, None, &expect![[r#"critical "Timed out (1s) running check\n\nstarted\n""#]]);
     let pids = fs_err::read_to_string(pids).unwrap();
     assert_eq!(pids.lines().count(), 4, "{pids}");
-    wait_until_gone(&pids).await;
+    wait_for_exit(&pids).await;
 }
 
 #[tokio::test]
-async fn a_run_that_is_dropped_leaves_no_process() {
-    let folder = tempfile::tempdir().unwrap();
-    let pids = folder.path().join("pids");
+async fn dropped_run_leaves_no_process() {
+    let dir = tempfile::tempdir().unwrap();
+    let pids = dir.path().join("pids");
     let text = format!("sleep 300 & echo $! >{0}; echo $$ >>{0}; wait", pids.display());
-    let definition = std::sync::Arc::new(fixture::check("c", script(&text, LONG)));
+    let definition = std::sync::Arc::new(fixture::check("c", script_probe(&text, LONG_TIMEOUT)));
     let running = tokio::spawn(NetworkProber::new("", AgentTls::default()).run(definition, 4096));
     let written = || fs_err::read_to_string(&pids).unwrap_or_default();
     while written().lines().count() < 2 {
@@ -430,21 +451,21 @@ async fn a_run_that_is_dropped_leaves_no_process() {
     }
     running.abort();
     assert!(running.await.is_err());
-    wait_until_gone(&written()).await;
+    wait_for_exit(&written()).await;
 }
 
 #[tokio::test]
-async fn a_script_that_leaves_a_daemon_is_not_waited_for() {
-    let finding = run(script("sleep 2 & echo done", LONG), 4096).await;
-    check(&finding, None, &expect![[r#"passing "done\n""#]]);
+async fn script_daemon_is_not_waited_for() {
+    let result = run_probe(script_probe("sleep 2 & echo done", LONG_TIMEOUT), 4096).await;
+    check(&result, None, &expect![[r#"passing "done\n""#]]);
 }
 
 #[test]
-fn tails_and_heads_are_cut_as_consul_cuts_them() {
-    let tail = |pieces: &[&[u8]], bytes_max| {
-        let mut tail = Tail::new(bytes_max);
-        for piece in pieces {
-            tail.push(piece);
+fn output_is_truncated_as_in_consul() {
+    let tail = |chunks: &[&[u8]], bytes_max| {
+        let mut tail = OutputTail::new(bytes_max);
+        for chunk in chunks {
+            tail.push(chunk);
         }
         tail.text_with_note()
     };
@@ -452,7 +473,7 @@ fn tails_and_heads_are_cut_as_consul_cuts_them() {
     assert_eq!(tail(&[b"abc", b"def", b"g"], 4), "Captured 4 of 7 bytes\n...\ndefg");
     assert_eq!(tail(&[b"abcdefghij"], 2), "Captured 2 of 10 bytes\n...\nij");
     assert_eq!(tail(&[b"abc"], 0), "Captured 0 of 3 bytes\n...\n");
-    assert_eq!(cut_head("abc".into(), 3), "abc");
-    assert_eq!(cut_head("abcd".into(), 3), "abc ... (captured 3 of 4 bytes)");
-    assert_eq!(cut_head("aé".into(), 2), "a ... (captured 1 of 3 bytes)");
+    assert_eq!(truncate_output("abc".into(), 3), "abc");
+    assert_eq!(truncate_output("abcd".into(), 3), "abc ... (captured 3 of 4 bytes)");
+    assert_eq!(truncate_output("aé".into(), 2), "a ... (captured 1 of 3 bytes)");
 }

@@ -7,11 +7,11 @@ use expect_test::expect;
 use lictor_base::model::definition::Probe;
 use tokio::io::AsyncWriteExt as _;
 
-use super::{LONG, listen, run, timing};
+use super::{LONG_TIMEOUT, run_probe, spawn_server, timing};
 
 /// Redirects `/CODE/LOCATION`, and echoes any other request.
-async fn server() -> SocketAddr {
-    listen(|mut stream, request| async move {
+async fn spawn_redirect_server() -> SocketAddr {
+    spawn_server(|mut stream, request| async move {
         let path = request.split(' ').nth(1).unwrap();
         let response = if let Some((code, location)) = path[1..].split_once('/') {
             format!("HTTP/1.1 {code} X\r\nLocation: {location}\r\n\r\n")
@@ -28,8 +28,11 @@ async fn server() -> SocketAddr {
 }
 
 #[tokio::test]
-async fn redirects_keep_the_method_where_required_and_credentials_within_their_origin() {
-    let (first, second) = (server().await.port().to_string(), server().await.port().to_string());
+async fn redirects_rewrite_method_and_confine_credentials() {
+    let (first, second) = (
+        spawn_redirect_server().await.port().to_string(),
+        spawn_redirect_server().await.port().to_string(),
+    );
     let header = BTreeMap::from(
         [("Host", "web"), ("Cookie", "c")].map(|(name, value)| (name.into(), vec![value.into()])),
     );
@@ -56,9 +59,9 @@ async fn redirects_keep_the_method_where_required_and_credentials_within_their_o
             tls_skip_verify: false,
             tls_server_name: None,
             disable_redirects: false,
-            timing: timing(LONG),
+            timing: timing(LONG_TIMEOUT),
         };
-        let output = run(probe, 4096).await.output;
+        let output = run_probe(probe, 4096).await.output;
         let output = output.split_once(&format!("{url}: ")).unwrap().1;
         let output = output.replace(&first, "FIRST").replace(&second, "SECOND");
         transcript.push(format!("{method} /{path}\n  {}\n", output.trim_end()));

@@ -3,21 +3,21 @@ use std::time::Duration;
 use expect_test::{Expect, expect};
 use lictor_base::model::definition::Probe;
 
-use super::super::connect::Connector;
-use super::{LONG, SHORT, check, run_in, timing};
+use super::super::connect::ProbeConnector;
+use super::{LONG_TIMEOUT, SHORT_TIMEOUT, check, run_probe_with, timing};
 use crate::probe::{NetworkProber, ProbeResult};
 
 /// Says of a unit what its name says.
 const SYSTEMCTL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/systemctl/systemctl");
 
-async fn ask(systemctl: &str, unit: &str, timeout: Duration) -> ProbeResult {
-    let network = NetworkProber::with("", systemctl, Connector::default());
+async fn probe_unit(systemctl: &str, unit: &str, timeout: Duration) -> ProbeResult {
+    let prober = NetworkProber::with_connector("", systemctl, ProbeConnector::default());
     let probe = Probe::OsService { name: unit.to_owned(), timing: timing(timeout) };
-    run_in(&network, probe, 4096).await
+    run_probe_with(&prober, probe, 4096).await
 }
 
 #[tokio::test]
-async fn the_state_of_a_unit_decides() {
+async fn unit_state_maps_to_status() {
     let cases: [(&str, Expect); 11] = [
         ("active", expect![[r#"passing "Service \"active\" is active""#]]),
         ("active.service", expect![[r#"passing "Service \"active.service\" is active""#]]),
@@ -38,23 +38,23 @@ async fn the_state_of_a_unit_decides() {
         ),
     ];
     for (unit, expected) in cases {
-        check(&ask(SYSTEMCTL, unit, LONG).await, None, &expected);
+        check(&probe_unit(SYSTEMCTL, unit, LONG_TIMEOUT).await, None, &expected);
     }
 }
 
 #[tokio::test]
-async fn a_systemctl_that_hangs_or_is_not_there_is_critical() {
-    let finding = ask(SYSTEMCTL, "hang.service", SHORT).await;
-    let output = finding.output.replace(SYSTEMCTL, "systemctl");
+async fn hanging_or_missing_systemctl_is_critical() {
+    let result = probe_unit(SYSTEMCTL, "hang.service", SHORT_TIMEOUT).await;
+    let output = result.output.replace(SYSTEMCTL, "systemctl");
     check(
-        &ProbeResult { output, ..finding },
+        &ProbeResult { output, ..result },
         None,
         &expect![[
             r#"critical "Service \"hang.service\": `systemctl` did not answer within 300ms""#
         ]],
     );
     check(
-        &ask("/bin/nonesuch", "web", LONG).await,
+        &probe_unit("/bin/nonesuch", "web", LONG_TIMEOUT).await,
         None,
         &expect![[
             r#"critical "cannot run `/bin/nonesuch`: No such file or directory (os error 2)""#

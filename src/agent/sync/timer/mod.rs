@@ -10,15 +10,15 @@ use lictor_base::model::time::Now;
 pub(super) struct SyncTimer {
     due: Now,
     /// The next wait for a leader.
-    leader_wait: Duration,
+    no_leader_backoff: Duration,
     /// The next wait after a refusal, at least.
-    refusal_wait: Duration,
+    refusal_backoff: Duration,
 }
 
 /// The result of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Agreement {
-    Agrees,
+pub(super) enum SyncOutcome {
+    InSync,
     /// Nobody leads: try again within moments, since it takes no more to elect somebody.
     NoLeader,
     /// A write was refused or failed.
@@ -27,34 +27,41 @@ pub(super) enum Agreement {
 
 impl SyncTimer {
     pub(super) fn new(now: Now) -> Self {
-        Self { due: now, leader_wait: LEADER_WAIT_MIN, refusal_wait: REFUSAL_WAIT_MIN }
+        Self {
+            due: now,
+            no_leader_backoff: NO_LEADER_BACKOFF_MIN,
+            refusal_backoff: REFUSAL_BACKOFF_MIN,
+        }
     }
 
     /// When the next one is due.
-    pub(super) fn next(&self) -> Now {
+    pub(super) fn next_deadline(&self) -> Now {
         self.due
     }
 
     /// Notes what a comparison came to, in a cluster of so many nodes.
-    pub(super) fn note(
+    pub(super) fn record_outcome(
         &mut self,
-        agreement: Agreement,
-        nodes: usize,
+        outcome: SyncOutcome,
+        node_count: usize,
         now: Now,
         rng: &mut fastrand::Rng,
     ) {
-        let wait = match agreement {
-            Agreement::Agrees => FULL + FULL.mul_f64(rng.f64()) * scale(nodes),
-            Agreement::Refused => self.refusal_wait.mul_f64(1.0 + rng.f64()),
-            Agreement::NoLeader => self.leader_wait,
+        let wait = match outcome {
+            SyncOutcome::InSync => {
+                FULL_SYNC_INTERVAL
+                    + FULL_SYNC_INTERVAL.mul_f64(rng.f64()) * jitter_scale(node_count)
+            }
+            SyncOutcome::Refused => self.refusal_backoff.mul_f64(1.0 + rng.f64()),
+            SyncOutcome::NoLeader => self.no_leader_backoff,
         };
-        self.leader_wait = match agreement {
-            Agreement::NoLeader => (self.leader_wait * 2).min(LEADER_WAIT_MAX),
-            Agreement::Agrees | Agreement::Refused => LEADER_WAIT_MIN,
+        self.no_leader_backoff = match outcome {
+            SyncOutcome::NoLeader => (self.no_leader_backoff * 2).min(NO_LEADER_BACKOFF_MAX),
+            SyncOutcome::InSync | SyncOutcome::Refused => NO_LEADER_BACKOFF_MIN,
         };
-        self.refusal_wait = match agreement {
-            Agreement::Refused => (self.refusal_wait * 2).min(REFUSAL_WAIT_MAX),
-            Agreement::Agrees | Agreement::NoLeader => REFUSAL_WAIT_MIN,
+        self.refusal_backoff = match outcome {
+            SyncOutcome::Refused => (self.refusal_backoff * 2).min(REFUSAL_BACKOFF_MAX),
+            SyncOutcome::InSync | SyncOutcome::NoLeader => REFUSAL_BACKOFF_MIN,
         };
         self.due = now.after(wait);
     }
@@ -62,28 +69,28 @@ impl SyncTimer {
 
 /// How much wider agents spread in a large cluster, so that the leader sees a steady trickle: 1 up to 128
 /// nodes, one more for each doubling beyond it, as in Consul.
-fn scale(nodes: usize) -> u32 {
-    if nodes <= 128 {
+fn jitter_scale(node_count: usize) -> u32 {
+    if node_count <= 128 {
         return 1;
     }
     // ceil(log2(n)) is the number of bits of n − 1.
-    let bits = usize::BITS - (nodes - 1).leading_zeros();
+    let bits = usize::BITS - (node_count - 1).leading_zeros();
     bits - 7 + 1
 }
 
 /// Between two full comparisons, at least.
-const FULL: Duration = Duration::from_secs(60);
+const FULL_SYNC_INTERVAL: Duration = Duration::from_secs(60);
 
 /// After a refused write, at least: where a cluster is new, the agent's token may be there moments later.
-const REFUSAL_WAIT_MIN: Duration = Duration::from_millis(250);
+const REFUSAL_BACKOFF_MIN: Duration = Duration::from_millis(250);
 
 /// The same after several.
-const REFUSAL_WAIT_MAX: Duration = Duration::from_secs(15);
+const REFUSAL_BACKOFF_MAX: Duration = Duration::from_secs(15);
 
 /// First look for a leader: an agent that starts with its server is in DNS moments later.
-const LEADER_WAIT_MIN: Duration = Duration::from_millis(10);
+const NO_LEADER_BACKOFF_MIN: Duration = Duration::from_millis(10);
 
-const LEADER_WAIT_MAX: Duration = Duration::from_secs(2);
+const NO_LEADER_BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests;

@@ -17,7 +17,7 @@ use crate::request::body::read_json;
 use crate::request::call::Call;
 use crate::request::filter::Shape;
 use crate::request::vet::{vet_check, vet_check_change};
-use lictor_agent::{AgentFault, LocalCheck};
+use lictor_agent::{AgentError, LocalCheck};
 
 /// All checks by id.
 pub(crate) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
@@ -57,7 +57,7 @@ pub(crate) async fn deregister(api: Api, call: Call) -> Result<Response, Fault> 
     let Ok(id) = CheckId::new(&text) else { return Ok(empty()) };
     vet_check_change(&call.acl, &api.services.agent.local(), &api.options.node, &id)?;
     match api.services.agent.deregister_check(&id).await {
-        Ok(()) | Err(AgentFault::UnknownCheck(_)) => Ok(empty()),
+        Ok(()) | Err(AgentError::UnknownCheck(_)) => Ok(empty()),
         Err(fault) => Err(Fault::Agent(fault)),
     }
 }
@@ -102,12 +102,12 @@ async fn speak(
     output: &str,
 ) -> Result<Response, Fault> {
     // A check that is not there has no TTL either: that is what Consul says of it.
-    let no_ttl = || Fault::Agent(AgentFault::NotTtl(id.to_owned()));
+    let no_ttl = || Fault::Agent(AgentError::NotTtl(id.to_owned()));
     let parsed = CheckId::new(id).map_err(|_| no_ttl())?;
     vet_check_change(&call.acl, &api.services.agent.local(), &api.options.node, &parsed)?;
     match api.services.agent.update_ttl(&parsed, status, output.to_owned()).await {
         Ok(()) => Ok(empty()),
-        Err(AgentFault::UnknownCheck(_)) => Err(no_ttl()),
+        Err(AgentError::UnknownCheck(_)) => Err(no_ttl()),
         Err(fault) => Err(Fault::Agent(fault)),
     }
 }

@@ -18,7 +18,7 @@ use crate::request::call::Call;
 use crate::request::filter::Shape;
 use crate::request::guard::permit;
 use crate::request::vet::{vet_service, vet_service_change};
-use lictor_agent::{AgentFault, LocalView};
+use lictor_agent::{AgentError, LocalView};
 
 /// All services by id.
 pub(crate) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
@@ -44,7 +44,7 @@ pub(crate) async fn one(api: Api, call: Call) -> Result<Response, Fault> {
     let named = agent.local().services.get(&id).map(|service| service.definition.name.clone());
     permit(named.is_none_or(|name| call.acl.can_read_service(&name)))?;
     // Made before the first look, so that no change falls between the two.
-    let mut restated = agent.restated();
+    let mut restated = agent.watch_local_view();
     if let Some((seen, wait)) = block {
         let changed = async {
             while content_hash(&agent.local(), &id, datacenter)?.is_some_and(|hash| hash == seen) {
@@ -100,7 +100,7 @@ pub(crate) async fn deregister(api: Api, call: Call) -> Result<Response, Fault> 
     let Ok(id) = ServiceId::new(&text) else { return Ok(empty()) };
     vet_service_change(&call.acl, &api.services.agent.local(), &id)?;
     match api.services.agent.deregister_service(&id).await {
-        Ok(()) | Err(AgentFault::UnknownService(_)) => Ok(empty()),
+        Ok(()) | Err(AgentError::UnknownService(_)) => Ok(empty()),
         Err(fault) => Err(Fault::Agent(fault)),
     }
 }
@@ -109,7 +109,7 @@ pub(crate) async fn deregister(api: Api, call: Call) -> Result<Response, Fault> 
 pub(crate) async fn maintenance(api: Api, call: Call) -> Result<Response, Fault> {
     let text = call.named("Missing service ID")?;
     let reason = maintenance_reason(&call)?;
-    let unknown = |_| Fault::Agent(AgentFault::UnknownService(text.clone()));
+    let unknown = |_| Fault::Agent(AgentError::UnknownService(text.clone()));
     let id = ServiceId::new(&text).map_err(unknown)?;
     vet_service_change(&call.acl, &api.services.agent.local(), &id)?;
     api.services.agent.set_service_maintenance(&id, reason).await?;

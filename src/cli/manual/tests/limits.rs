@@ -238,8 +238,8 @@ fn open_files() -> Vec<(&'static str, String)> {
         ("DNS connections over TCP, of 1,024 open files", number(few.dns_connections)),
         ("RPC connections of agents, of 1,024 open files", number(few.rpc_connections)),
         ("forwarded questions, of 1,024 open files", number(few.forwarded_questions)),
-        ("programs that checks run, of 1,024 open files", number(few.checks.programs)),
-        ("other checks that run, of 1,024 open files", number(few.checks.others)),
+        ("programs that checks run, of 1,024 open files", number(few.checks.scripts_max)),
+        ("other checks that run, of 1,024 open files", number(few.checks.sockets_max)),
     ]
 }
 

@@ -9,7 +9,7 @@ mod difference;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_agent::CheckWord;
+use lictor_agent::CheckStatusChange;
 use lictor_base::model::limits::LOCKS_LISTED_MAX;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_base::model::repeats::{RepeatSummary, RepeatSuppressor};
@@ -145,7 +145,7 @@ fn tell(changed: &Changed<'_>) {
             tracing::info!(service, node, by, "Deregistered service");
         }
         Changed::Word(check, before) => {
-            CheckWord::elsewhere(check).after(before).tell();
+            CheckStatusChange::from_remote(check).with_previous(before).log();
         }
     }
 }

@@ -9,7 +9,7 @@ use fs_err::{self as fs, File};
 use lictor_base::durable;
 use lictor_base::model::limits::PERSISTED_FILE_BYTES_MAX;
 
-use crate::AgentFault;
+use crate::AgentError;
 
 /// A file to be written, or removed where there are no bytes.
 #[derive(Debug)]
@@ -19,14 +19,14 @@ pub(crate) struct FileWrite {
 }
 
 /// Makes a folder if it is missing; its numbered files, by number. What a crash left half-written goes.
-pub(super) fn open_folder(folder: &Path) -> Result<Vec<(u64, PathBuf)>, AgentFault> {
+pub(super) fn open_definitions_dir(dir: &Path) -> Result<Vec<(u64, PathBuf)>, AgentError> {
     let mut builder = std::fs::DirBuilder::new();
-    builder.recursive(true).mode(0o700).create(folder).map_err(|fault| {
-        AgentFault::Storage(format!("cannot create `{}`: {fault}", folder.display()))
+    builder.recursive(true).mode(0o700).create(dir).map_err(|error| {
+        AgentError::Storage(format!("cannot create `{}`: {error}", dir.display()))
     })?;
     let mut files = Vec::new();
-    for entry in fs::read_dir(folder).map_err(storage)? {
-        let path = entry.map_err(storage)?.path();
+    for entry in fs::read_dir(dir).map_err(storage_error)? {
+        let path = entry.map_err(storage_error)?.path();
         let extension = path.extension().and_then(OsStr::to_str);
         let number = path.file_stem().and_then(OsStr::to_str).and_then(|stem| stem.parse().ok());
         match (number, extension) {
@@ -43,59 +43,59 @@ pub(super) fn open_folder(folder: &Path) -> Result<Vec<(u64, PathBuf)>, AgentFau
 }
 
 /// A file's bytes; `None` if there is no such file.
-pub(super) fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
+pub(super) fn read_file(path: &Path) -> io::Result<Option<Vec<u8>>> {
     let file = match File::open(path) {
         Ok(file) => file,
-        Err(fault) if fault.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(fault) => return Err(fault),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(error),
     };
     let mut bytes = Vec::new();
     file.take(PERSISTED_FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if PERSISTED_FILE_BYTES_MAX < u64::try_from(bytes.len()).unwrap_or(u64::MAX) {
-        let text = format!(
+        let message = format!(
             "`{}` has more than the {PERSISTED_FILE_BYTES_MAX} bytes that are allowed",
             path.display()
         );
-        return Err(io::Error::other(text));
+        return Err(io::Error::other(message));
     }
     Ok(Some(bytes))
 }
 
 /// Moves a damaged file out of the way; what was done, for the log.
-pub(super) fn set_aside(path: &Path) -> String {
+pub(super) fn quarantine(path: &Path) -> String {
     let aside = path.with_extension("json.damaged");
     match fs::rename(path, &aside) {
         Ok(()) => format!("it was set aside as `{}`", aside.display()),
-        Err(fault) => format!("it could not be set aside: {fault}"),
+        Err(error) => format!("it could not be set aside: {error}"),
     }
 }
 
 /// Carries writes out in order, then syncs the folders once each.
-pub(super) fn carry_out(writes: &[FileWrite]) -> Result<(), AgentFault> {
-    let mut folders: Vec<&Path> = Vec::new();
+pub(super) fn apply_writes(writes: &[FileWrite]) -> Result<(), AgentError> {
+    let mut dirs: Vec<&Path> = Vec::new();
     for write in writes {
-        carry_out_one(write).map_err(storage)?;
-        if let Some(folder) = write.path.parent().filter(|folder| !folders.contains(folder)) {
-            folders.push(folder);
+        apply_write(write).map_err(storage_error)?;
+        if let Some(dir) = write.path.parent().filter(|dir| !dirs.contains(dir)) {
+            dirs.push(dir);
         }
     }
-    for folder in folders {
+    for dir in dirs {
         // A rename is durable only when its folder is (POSIX rename(2) says nothing of disks).
-        File::open(folder).and_then(|folder| folder.sync_all()).map_err(storage)?;
+        File::open(dir).and_then(|dir| dir.sync_all()).map_err(storage_error)?;
     }
     Ok(())
 }
 
 /// What a file does not let us do; which one is in the text.
 #[expect(clippy::needless_pass_by_value, reason = "it is what `map_err` hands over")]
-pub(super) fn storage(fault: io::Error) -> AgentFault {
-    AgentFault::Storage(fault.to_string())
+pub(super) fn storage_error(error: io::Error) -> AgentError {
+    AgentError::Storage(error.to_string())
 }
 
-fn carry_out_one(write: &FileWrite) -> io::Result<()> {
+fn apply_write(write: &FileWrite) -> io::Result<()> {
     let Some(bytes) = &write.bytes else {
         return match fs::remove_file(&write.path) {
-            Err(fault) if fault.kind() != io::ErrorKind::NotFound => Err(fault),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             Ok(()) | Err(_) => Ok(()),
         };
     };

@@ -9,82 +9,83 @@ use lictor_base::model::name::{CheckId, ServiceId};
 use crate::LocalView;
 use crate::change_log::DefinitionId;
 
-pub(super) enum Changed<'a> {
+pub(super) enum DefinitionChange<'a> {
     /// A service is there, with so many checks.
-    ServiceCame { service: &'a ServiceDefinition, checks: usize },
+    ServiceAdded { service: &'a ServiceDefinition, checks: usize },
     /// These parts of a service are others.
-    Service { service: &'a ServiceDefinition, what: Vec<&'static str> },
+    ServiceUpdated { service: &'a ServiceDefinition, fields: Vec<&'static str> },
     /// A service is gone, with its checks.
-    ServiceWent(&'a ServiceId),
+    ServiceRemoved(&'a ServiceId),
     /// A check is there.
-    CheckCame(&'a CheckDefinition),
+    CheckAdded(&'a CheckDefinition),
     /// A check is another one.
-    Check(&'a CheckDefinition),
+    CheckUpdated(&'a CheckDefinition),
     /// A check is gone.
-    CheckWent(&'a CheckDefinition),
+    CheckRemoved(&'a CheckDefinition),
 }
 
 /// All differences. Checks that come or go with their service are no differences of their own.
-pub(super) fn differences<'a>(
+pub(super) fn diff_definitions<'a>(
     before: &'a LocalView,
     after: &'a LocalView,
-) -> Vec<(DefinitionId, Changed<'a>)> {
+) -> Vec<(DefinitionId, DefinitionChange<'a>)> {
     let is_new = |id: &ServiceId| !before.services.contains_key(id);
-    let is_gone = |id: &ServiceId| !after.services.contains_key(id);
+    let is_removed = |id: &ServiceId| !after.services.contains_key(id);
     // Checks of services that are new.
-    let mut own: BTreeMap<&ServiceId, usize> = BTreeMap::new();
+    let mut check_counts: BTreeMap<&ServiceId, usize> = BTreeMap::new();
     let mut checks = Vec::new();
     for difference in before.checks.diff(&after.checks) {
-        let (id, changed): (&CheckId, _) = match difference {
+        let (id, change): (&CheckId, _) = match difference {
             DiffItem::Add(id, check) => {
                 match check.definition.service_id.as_ref().filter(|id| is_new(id)) {
                     Some(service) => {
-                        *own.entry(service).or_default() += 1;
+                        *check_counts.entry(service).or_default() += 1;
                         continue;
                     }
-                    None => (id, Changed::CheckCame(&check.definition)),
+                    None => (id, DefinitionChange::CheckAdded(&check.definition)),
                 }
             }
             DiffItem::Update { old: (_, old), new: (id, new) } => {
                 if old.definition == new.definition {
                     continue;
                 }
-                (id, Changed::Check(&new.definition))
+                (id, DefinitionChange::CheckUpdated(&new.definition))
             }
             DiffItem::Remove(id, check) => {
-                if check.definition.service_id.as_ref().is_some_and(is_gone) {
+                if check.definition.service_id.as_ref().is_some_and(is_removed) {
                     continue;
                 }
-                (id, Changed::CheckWent(&check.definition))
+                (id, DefinitionChange::CheckRemoved(&check.definition))
             }
         };
-        checks.push((DefinitionId::Check(id.clone()), changed));
+        checks.push((DefinitionId::Check(id.clone()), change));
     }
-    let mut found = Vec::new();
+    let mut changes = Vec::new();
     for difference in before.services.diff(&after.services) {
-        let (id, changed) = match difference {
+        let (id, change) = match difference {
             DiffItem::Add(id, service) => {
-                let (service, checks) = (&*service.definition, own.remove(id).unwrap_or_default());
-                (id, Changed::ServiceCame { service, checks })
+                let (service, checks) =
+                    (&*service.definition, check_counts.remove(id).unwrap_or_default());
+                (id, DefinitionChange::ServiceAdded { service, checks })
             }
             DiffItem::Update { old: (_, old), new: (id, new) } => {
-                let what = parts_changed(&old.definition, &new.definition);
-                if what.is_empty() {
+                let fields = changed_fields(&old.definition, &new.definition);
+                if fields.is_empty() {
                     continue;
                 }
-                (id, Changed::Service { service: &new.definition, what })
+                (id, DefinitionChange::ServiceUpdated { service: &new.definition, fields })
             }
-            DiffItem::Remove(id, _) => (id, Changed::ServiceWent(id)),
+            DiffItem::Remove(id, _) => (id, DefinitionChange::ServiceRemoved(id)),
         };
-        found.push((DefinitionId::Service(id.clone()), changed));
+        changes.push((DefinitionId::Service(id.clone()), change));
     }
-    found.extend(checks);
-    found
+    changes.extend(checks);
+    changes
 }
 
 /// The parts of a service that differ, as its definition calls them.
-fn parts_changed(before: &ServiceDefinition, after: &ServiceDefinition) -> Vec<&'static str> {
-    let parts = [
+fn changed_fields(before: &ServiceDefinition, after: &ServiceDefinition) -> Vec<&'static str> {
+    let fields = [
         ("name", before.name != after.name),
         ("tags", before.tags != after.tags),
         ("address", before.address != after.address),
@@ -95,5 +96,5 @@ fn parts_changed(before: &ServiceDefinition, after: &ServiceDefinition) -> Vec<&
         ("proxy", before.mesh != after.mesh),
         ("enable_tag_override", before.enable_tag_override != after.enable_tag_override),
     ];
-    parts.into_iter().filter(|(_, is_changed)| *is_changed).map(|(part, _)| part).collect()
+    fields.into_iter().filter(|(_, is_changed)| *is_changed).map(|(field, _)| field).collect()
 }

@@ -5,21 +5,21 @@ use std::collections::BTreeSet;
 use lictor_base::model::name::CheckId;
 use lictor_base::supervise::catch_panic_async;
 
-use crate::AgentFault;
+use crate::AgentError;
 use crate::alias;
 use crate::probe::ProbeResult;
-use crate::run::Runs;
 use crate::sync::task::Generation;
 use crate::task::results::PublishTo;
-use crate::task::{Action, STATES_DELAY, Task};
+use crate::task::{AgentAction, AgentTask, STATES_WRITE_DELAY};
+use crate::tracker::CheckTracker;
 
-impl Task {
+impl AgentTask {
     /// Does what was asked for. A bug that one call finds costs this call alone.
-    pub(super) async fn act_safely(
+    pub(super) async fn handle_action_catching_panic(
         &mut self,
-        action: Action,
-    ) -> Result<Option<Generation>, AgentFault> {
-        match catch_panic_async(self.act(action)).await {
+        action: AgentAction,
+    ) -> Result<Option<Generation>, AgentError> {
+        match catch_panic_async(self.handle_action(action)).await {
             Ok(result) => result,
             Err(panic) => {
                 tracing::error!(
@@ -27,28 +27,28 @@ impl Task {
                     place = panic.location,
                     "a change of services or checks met a bug; please report it with this line"
                 );
-                self.begin_anew();
-                Err(AgentFault::Storage(BUG.to_owned()))
+                self.recover_from_panic();
+                Err(AgentError::Storage(INTERNAL_ERROR_MESSAGE.to_owned()))
             }
         }
     }
 
     /// Brings all that follows from what is stated in line with it: a panic may have come between the two. Every check is
     /// scheduled anew, and runs that are under way end.
-    pub(super) fn begin_anew(&mut self) {
-        self.runs.end();
-        self.runs = Runs::new(self.options.seed, self.options.checks_running);
-        self.runs.align(&self.local, self.clock.now());
-        self.index = alias::AliasIndex::default();
-        self.followed = (BTreeSet::new(), None);
-        self.settle();
-        self.keep_states_within(STATES_DELAY);
+    pub(super) fn recover_from_panic(&mut self) {
+        self.tracker.cancel_runs();
+        self.tracker = CheckTracker::new(self.options.seed, self.options.check_concurrency);
+        self.tracker.reconcile(&self.local, self.clock.now());
+        self.alias_index = alias::AliasIndex::default();
+        self.aliased_nodes = (BTreeSet::new(), None);
+        self.update_aliases();
+        self.schedule_states_write(STATES_WRITE_DELAY);
         self.publish(PublishTo::Catalog);
     }
 }
 
 /// What a probe finds. A bug that one target finds is the result of that check, which has to run again.
-pub(super) async fn survive(
+pub(super) async fn catch_probe_panic(
     check: CheckId,
     running: impl Future<Output = Option<ProbeResult>>,
 ) -> Option<ProbeResult> {
@@ -59,9 +59,9 @@ pub(super) async fn survive(
             place = panic.location,
             "a check met a bug of the agent; please report it with this line"
         );
-        Some(ProbeResult::critical(BUG))
+        Some(ProbeResult::critical(INTERNAL_ERROR_MESSAGE))
     })
 }
 
 /// What those are told who are not to read the reason.
-const BUG: &str = "the agent met a bug; its log says which";
+const INTERNAL_ERROR_MESSAGE: &str = "the agent met a bug; its log says which";

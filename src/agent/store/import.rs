@@ -1,0 +1,100 @@
+//! What another agent kept → the files that this one starts from.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use lictor_base::model::definition::{CheckDefinition, InheritedState, TtlReport};
+use lictor_base::model::name::CheckId;
+
+use crate::local::enforce_script_policy;
+use crate::probe::{NetworkProber, ProbeResult, Prober as _};
+use crate::store::{
+    FileWrite, PersistedCheckState, PersistedDefinition, ROOT_DIR, apply_writes, definition_file,
+    definitions_dir, disk, encode_versioned, states_file,
+};
+use crate::{AgentError, AgentOptions, DefinitionSource, FileDefinitions};
+
+/// Whether no agent has run on this data dir yet.
+#[must_use]
+pub fn is_first_start(data_dir: &Path) -> bool {
+    !data_dir.join(ROOT_DIR).exists()
+}
+
+/// Keeps services and checks as if they had been registered here: all of them, or after a crash none.
+///
+/// # Errors
+/// [`AgentError::Storage`], where the data dir cannot be written.
+pub async fn import_state(
+    data_dir: &Path,
+    options: &AgentOptions,
+    files: &FileDefinitions,
+    inheritance: InheritedState,
+) -> Result<(), AgentError> {
+    let InheritedState { services, checks, reports } = inheritance;
+    let mut check_states = run_checks_once(options, files, &checks).await;
+    for TtlReport { check, status, output, expires_at: until } in reports {
+        check_states.entry(check).or_insert(PersistedCheckState {
+            status,
+            output,
+            until: Some(until),
+        });
+    }
+    let staging_dir = data_dir.join(ROOT_DIR).with_extension("new");
+    // It is there only if an earlier try was interrupted.
+    let _ = fs_err::remove_dir_all(&staging_dir);
+    disk::open_definitions_dir(&definitions_dir(&staging_dir))?;
+    let mut writes = vec![FileWrite {
+        path: states_file(&staging_dir),
+        bytes: Some(encode_versioned(check_states)?),
+    }];
+    let all = services
+        .iter()
+        .map(PersistedDefinition::Service)
+        .chain(checks.iter().map(PersistedDefinition::Check));
+    for (number, definition) in (1..).zip(all) {
+        let path = definition_file(&definitions_dir(&staging_dir), number);
+        writes.push(FileWrite { path, bytes: Some(encode_versioned(definition)?) });
+    }
+    apply_writes(writes).await?;
+    fs_err::rename(staging_dir, data_dir.join(ROOT_DIR)).map_err(disk::storage_error)?;
+    fs_err::File::open(data_dir).and_then(|dir| dir.sync_all()).map_err(disk::storage_error)
+}
+
+/// Consul keeps no result of the checks that it runs. They would be critical until their first run here, which takes
+/// their services out of DNS and ends their sessions; so they run before the catalog hears of them.
+async fn run_checks_once(
+    options: &AgentOptions,
+    files: &FileDefinitions,
+    imported: &[CheckDefinition],
+) -> BTreeMap<CheckId, PersistedCheckState> {
+    let prober = NetworkProber::new(&options.docker_host, options.tls.clone());
+    let file_checks =
+        files.services.iter().flat_map(|service| &service.checks).chain(&files.checks);
+    let all = imported
+        .iter()
+        .map(|it| (it, DefinitionSource::Http))
+        .chain(file_checks.map(|it| (it, DefinitionSource::File)));
+    let allowed = all.filter(|(check, origin)| {
+        enforce_script_policy(check, *origin, options.script_policy).is_ok()
+    });
+    // A file wins over a registration of the same id.
+    let checks: BTreeMap<_, _> = allowed.map(|(check, _)| (&check.id, check)).collect();
+    let runs = checks.into_values().map(async |check| {
+        let bytes_max = check.output_bytes_max.unwrap_or(options.check_output_bytes_max);
+        let ProbeResult { status, output } = prober.run(Arc::new(check.clone()), bytes_max).await?;
+        let output = if options.discard_check_output { String::new() } else { output };
+        Some((check.id.clone(), PersistedCheckState { status, output, until: None }))
+    });
+    let results = stream::iter(runs).buffer_unordered(options.check_concurrency.scripts_max.max(1));
+    results
+        .take_until(tokio::time::sleep(INITIAL_RUN_TIMEOUT))
+        .filter_map(std::future::ready)
+        .collect()
+        .await
+}
+
+/// How long the start waits for those runs: the machine has no agent meanwhile.
+const INITIAL_RUN_TIMEOUT: Duration = Duration::from_secs(3);
