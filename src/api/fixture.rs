@@ -37,22 +37,23 @@ use lictor_state::publish::{ViewPublisher, ViewReader, view_channel};
 use tokio_util::sync::CancellationToken;
 
 use crate::relay::Relay;
-use crate::router::{Respond as _, Router};
+use crate::router::{HttpService as _, Router};
 use crate::{
-    ApiOptions, Caller, Explained, Gathered, KeyAnswers, LogLines, Metric, MetricsSnapshot,
-    MetricsSpan, OutlineOf, Program, ProgramAnswer, Rules, Sample, Services, router,
+    AgentBackend, ApiOptions, ApiServices, BackendFuture, ExplainFuture, FanOutFuture, HttpCaller,
+    HttpRules, KeyringFuture, LogSubscription, Metric, MetricSample, MetricsSnapshot,
+    MetricsWindow, OutlineSource, router,
 };
 use lictor_agent::{Agent, AgentOptions, CheckConcurrency, FileDefinitions, ScriptPolicy};
 
 /// A leader of its own: applies and publishes, one command after the other.
-struct Single {
+struct FakeProposer {
     state: Mutex<(Catalog, ViewPublisher)>,
     cluster: ClusterStatus,
     /// Who asked for each write.
     principals: Arc<Mutex<Vec<Principal>>>,
 }
 
-impl Single {
+impl FakeProposer {
     fn apply(&self, command: &Command) -> Reply {
         let mut state = self.state.lock().unwrap();
         let (catalog, publisher) = &mut *state;
@@ -62,18 +63,18 @@ impl Single {
         reply
     }
 
-    fn note(&self, principal: &Principal) {
+    fn record_principal(&self, principal: &Principal) {
         self.principals.lock().unwrap().push(principal.clone());
     }
 }
 
-impl Proposer for Single {
+impl Proposer for FakeProposer {
     fn propose<'a>(
         &'a self,
         principal: &'a Principal,
         command: Command,
     ) -> ProposeFuture<'a, Reply> {
-        self.note(principal);
+        self.record_principal(principal);
         Box::pin(async move {
             match self.cluster.leader {
                 Some(_) => Ok(self.apply(&command)),
@@ -87,13 +88,13 @@ impl Proposer for Single {
         principal: &'a Principal,
         _session: SessionId,
     ) -> ProposeFuture<'a, ()> {
-        self.note(principal);
+        self.record_principal(principal);
         Box::pin(async { Ok(()) })
     }
 
     fn read_barrier(&self, _consistency: ReadConsistency) -> ProposeFuture<'_, ()> {
-        let led = self.cluster.leader.map(|_| ()).ok_or(ProposeError::NoLeader);
-        Box::pin(async move { led })
+        let result = self.cluster.leader.map(|_| ()).ok_or(ProposeError::NoLeader);
+        Box::pin(async move { result })
     }
 
     fn change_peers<'a>(
@@ -101,9 +102,9 @@ impl Proposer for Single {
         principal: &'a Principal,
         change: PeerChange,
     ) -> ProposeFuture<'a, ()> {
-        self.note(principal);
-        let refused = ProposeError::Peers(format!("{change:?}"));
-        Box::pin(async move { Err(refused) })
+        self.record_principal(principal);
+        let error = ProposeError::Peers(format!("{change:?}"));
+        Box::pin(async move { Err(error) })
     }
 
     fn cluster_status(&self) -> ClusterStatus {
@@ -117,49 +118,49 @@ impl Proposer for Single {
 }
 
 /// A program that does nothing and has nothing to say.
-struct Quiet {
+struct StubBackend {
     /// Who is seen; nobody stands for a bug that a handler may meet: `a_panic_is_a_500` asks for it.
     members: Vec<Member>,
     /// Gets the events that are fired here: there is no pool.
     agent: Agent,
 }
 
-impl Program for Quiet {
-    fn reload(&self) -> ProgramAnswer<'_> {
+impl AgentBackend for StubBackend {
+    fn reload(&self) -> BackendFuture<'_> {
         Box::pin(async { Ok(()) })
     }
-    fn outline(&self, _: OutlineOf) -> ProgramAnswer<'_, ConfigOutline> {
+    fn config_outline(&self, _: OutlineSource) -> BackendFuture<'_, ConfigOutline> {
         Box::pin(async { Ok(ConfigOutline::default()) })
     }
-    fn leave(&self) -> ProgramAnswer<'_> {
+    fn leave(&self) -> BackendFuture<'_> {
         Box::pin(async { Ok(()) })
     }
     fn members(&self) -> Vec<Member> {
         assert!(!self.members.is_empty(), "no members");
         self.members.clone()
     }
-    fn servers(&self) -> Vec<Member> {
+    fn wan_members(&self) -> Vec<Member> {
         self.members.iter().filter_map(Member::to_wan_member).collect()
     }
-    fn order_keys(&self, _: bool, _: KeyringOperation) -> KeyAnswers<'_> {
+    fn run_keyring_operation(&self, _: bool, _: KeyringOperation) -> KeyringFuture<'_> {
         Box::pin(async {
             let refusal = Some("Keyring is empty (encryption not enabled)".to_owned());
             let report = KeyringReport { keys: Vec::new(), refusal };
             vec![MemberKeyringReport { node: NodeName::new("n1").unwrap(), report }]
         })
     }
-    fn join(&self, address: String, _: bool) -> ProgramAnswer<'_> {
+    fn join(&self, address: String, _: bool) -> BackendFuture<'_> {
         Box::pin(async move {
             if address == "10.0.0.2" { Ok(()) } else { Err("nobody answers".to_owned()) }
         })
     }
-    fn force_leave(&self, _: NodeName, _: bool) -> ProgramAnswer<'_> {
+    fn force_leave(&self, _: NodeName, _: bool) -> BackendFuture<'_> {
         Box::pin(async { Ok(()) })
     }
-    fn start_over(&self) -> ProgramAnswer<'_> {
+    fn abandon_previous_cluster(&self) -> BackendFuture<'_> {
         Box::pin(async { Err("this server is not waiting for an earlier cluster".to_owned()) })
     }
-    fn fire_event(&self, event: UserEvent) -> ProgramAnswer<'_> {
+    fn fire_event(&self, event: UserEvent) -> BackendFuture<'_> {
         self.agent.handle_event(event);
         Box::pin(async { Ok(()) })
     }
@@ -169,32 +170,32 @@ impl Program for Quiet {
     fn stats(&self) -> BTreeMap<String, BTreeMap<String, String>> {
         BTreeMap::new()
     }
-    fn metrics(&self, _: MetricsSpan) -> MetricsSnapshot {
-        snapshot()
+    fn metrics(&self, _: MetricsWindow) -> MetricsSnapshot {
+        sample_metrics()
     }
-    fn explain<'a>(
+    fn explain_dns<'a>(
         &'a self,
-        enquiry: &'a ExplainRequest,
+        request: &'a ExplainRequest,
         _: &'a Authorizer,
         _: Option<DnsPermissions>,
-    ) -> Explained<'a> {
-        Box::pin(async move { Err(format!("{enquiry:?}")) })
+    ) -> ExplainFuture<'a> {
+        Box::pin(async move { Err(format!("{request:?}")) })
     }
     fn dns_settings(&self) -> DnsSettings {
         DnsSettings::default()
     }
-    fn history(&self) -> Gathered<'_, HistoryLog> {
+    fn history(&self) -> FanOutFuture<'_, HistoryLog> {
         let entries =
             [HistoryEntry::for_node(&NodeName::new("secret-db1").unwrap(), "failed")].into();
         Box::pin(async { (HistoryLog { since: Now(0), entries }, Vec::new()) })
     }
-    fn missing_rules(&self, _: Principal) -> Gathered<'_, Vec<MissingRule>> {
+    fn missing_rules(&self, _: Principal) -> FanOutFuture<'_, Vec<MissingRule>> {
         Box::pin(async { Default::default() })
     }
-    fn host(&self) -> serde_json::Value {
+    fn host_info(&self) -> serde_json::Value {
         serde_json::json!({"Host": {"hostname": "secret"}})
     }
-    fn monitor(&self, _: LogLevel, _: bool) -> Result<LogLines, String> {
+    fn monitor_log(&self, _: LogLevel, _: bool) -> Result<LogSubscription, String> {
         Err("no log".to_owned())
     }
     fn now(&self) -> Now {
@@ -203,53 +204,61 @@ impl Program for Quiet {
 }
 
 /// A server to ask.
-pub struct Server {
+pub struct TestApi {
     pub router: Arc<Router>,
     /// Where to look without asking.
     pub reader: ViewReader,
     /// What its operator decided.
-    pub rules: Arc<ArcSwap<Rules>>,
+    pub rules: Arc<ArcSwap<HttpRules>>,
     /// Who asked for each write.
     pub principals: Arc<Mutex<Vec<Principal>>>,
     pub stop: CancellationToken,
 }
 
-pub fn server(pretty: bool, leader: Option<u64>) -> Server {
-    server_with(pretty, leader, Arc::new(AclsDisabled), &[])
+pub fn test_api(pretty: bool, leader: Option<u64>) -> TestApi {
+    test_api_with_acls(pretty, leader, Arc::new(AclsDisabled), &[])
 }
 
 /// A server to whom tokens mean something, in a cluster of these nodes.
-pub fn server_with(
+pub fn test_api_with_acls(
     pretty: bool,
     leader: Option<u64>,
     tokens: Arc<dyn TokenResolver>,
     members: &[&str],
-) -> Server {
+) -> TestApi {
     let cluster = ClusterStatus { leader, is_leader: leader.is_some(), ..ClusterStatus::default() };
-    server_in(&cluster, tokens, members, |options| options.pretty = pretty)
+    test_api_in_cluster(&cluster, tokens, members, |options| options.pretty = pretty)
 }
 
 /// A server that sees its cluster so, and for which an operator decided otherwise.
-pub fn server_in(
+pub fn test_api_in_cluster(
     cluster: &ClusterStatus,
     tokens: Arc<dyn TokenResolver>,
     members: &[&str],
-    decide: impl FnOnce(&mut ApiOptions),
-) -> Server {
-    server_of(cluster, tokens, members, (None, decide))
+    configure: impl FnOnce(&mut ApiOptions),
+) -> TestApi {
+    build_test_api(cluster, tokens, members, (None, configure))
 }
 
 /// An agent that is no server, and passes requests on.
-pub fn relaying_agent(relay: Arc<dyn Relay>, decide: impl FnOnce(&mut ApiOptions)) -> Server {
-    server_of(&ClusterStatus::default(), Arc::new(AclsDisabled), &["n1"], (Some(relay), decide))
+pub fn relaying_test_api(
+    relay: Arc<dyn Relay>,
+    configure: impl FnOnce(&mut ApiOptions),
+) -> TestApi {
+    build_test_api(
+        &ClusterStatus::default(),
+        Arc::new(AclsDisabled),
+        &["n1"],
+        (Some(relay), configure),
+    )
 }
 
-fn server_of(
+fn build_test_api(
     cluster: &ClusterStatus,
     tokens: Arc<dyn TokenResolver>,
     members: &[&str],
-    (relay, decide): (Option<Arc<dyn Relay>>, impl FnOnce(&mut ApiOptions)),
-) -> Server {
+    (relay, configure): (Option<Arc<dyn Relay>>, impl FnOnce(&mut ApiOptions)),
+) -> TestApi {
     let (publisher, reader) = view_channel();
     publisher.publish(View::new(Catalog::default()), []);
     let address = SocketAddr::from(([127, 0, 0, 1], 8300));
@@ -258,10 +267,10 @@ fn server_of(
     let cluster = ClusterStatus { peers, ..cluster.clone() };
     let state = Mutex::new((Catalog::default(), publisher));
     let principals = Arc::<Mutex<_>>::default();
-    let propose = Arc::new(Single { state, cluster, principals: Arc::clone(&principals) });
+    let proposer = Arc::new(FakeProposer { state, cluster, principals: Arc::clone(&principals) });
     let mut options = ApiOptions {
         domain: "consul".to_owned(),
-        page: lictor_config::UiSettings::new(false),
+        ui: lictor_config::UiSettings::new(false),
         node,
         node_id: "876bacbc-fc10-d865-ab0c-9d369d5ce926".to_owned(),
         datacenter: Datacenter::new("dc1").unwrap(),
@@ -275,32 +284,32 @@ fn server_of(
         session_ttl_min: SESSION_TTL_MIN,
         primary_datacenter: None,
         discovery_stale_max: None,
-        tells_coordinate: true,
+        coordinates_enabled: true,
         logs_missing_rules: false,
-        answers_prometheus: true,
+        prometheus_enabled: true,
     };
-    decide(&mut options);
-    let agent = agent(&options.node, &options.datacenter);
-    let members = members.iter().map(|name| member(name)).collect();
-    let program = Arc::new(Quiet { members, agent: agent.clone() });
+    configure(&mut options);
+    let agent = start_agent(&options.node, &options.datacenter);
+    let members = members.iter().map(|name| alive_member(name)).collect();
+    let backend = Arc::new(StubBackend { members, agent: agent.clone() });
     let stop = CancellationToken::new();
-    let rules = Arc::<ArcSwap<Rules>>::default();
-    let services = Services {
+    let rules = Arc::<ArcSwap<HttpRules>>::default();
+    let services = ApiServices {
         reader: reader.clone(),
-        propose,
+        proposer,
         agent,
         tokens,
-        program,
+        backend,
         rules: Arc::clone(&rules),
         stop: stop.clone(),
         relay,
         datacenters: None,
     };
-    Server { router: Arc::new(router(options, services)), reader, rules, principals, stop }
+    TestApi { router: Arc::new(router(options, services)), reader, rules, principals, stop }
 }
 
 /// Somebody whom the gossip sees.
-fn member(name: &str) -> Member {
+fn alive_member(name: &str) -> Member {
     Member {
         name: NodeName::new(name).unwrap(),
         address: [127, 0, 0, 1].into(),
@@ -311,12 +320,12 @@ fn member(name: &str) -> Member {
 }
 
 /// An agent that states nothing, with a catalog of its own, so that its writes do not count as ours.
-fn agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
+fn start_agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
     let (publisher, reader) = view_channel();
     let state = Mutex::new((Catalog::default(), publisher));
     let (cluster, principals) = (ClusterStatus::default(), Arc::default());
-    let propose = Arc::new(Single { state, cluster, principals });
-    let machine = NodeAttributes {
+    let proposer = Arc::new(FakeProposer { state, cluster, principals });
+    let attributes = NodeAttributes {
         id: String::new(),
         address: Address::new("127.0.0.1").unwrap(),
         tagged_addresses: BTreeMap::new(),
@@ -324,7 +333,7 @@ fn agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
     };
     let options = AgentOptions {
         node: node.clone(),
-        node_info: machine,
+        node_info: attributes,
         datacenter: datacenter.clone(),
         data_dir: None,
         script_policy: ScriptPolicy::Never,
@@ -339,11 +348,11 @@ fn agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
         seed: 1,
     };
     let files = FileDefinitions::default();
-    Agent::start(options, files, reader, propose, CancellationToken::new()).unwrap()
+    Agent::start(options, files, reader, proposer, CancellationToken::new()).unwrap()
 }
 
-impl Server {
-    pub async fn ask(&self, line: &str) -> Response<Body> {
+impl TestApi {
+    pub async fn request(&self, line: &str) -> Response<Body> {
         let mut parts = line.splitn(3, ' ');
         let (method, uri) = (parts.next().unwrap(), parts.next().unwrap());
         let body = parts.next().unwrap_or_default().to_owned();
@@ -357,12 +366,12 @@ impl Server {
 
     /// Sends a request that comes from an address.
     pub async fn send_from(&self, client: [u8; 4], request: Request<Body>) -> Response<Body> {
-        self.router.respond(request, Caller { client: client.into(), agent: None }).await
+        self.router.respond(request, HttpCaller { client: client.into(), agent: None }).await
     }
 }
 
 /// The whole response as text; a newline at its end is shown as `⏎`.
-pub async fn show(response: Response<Body>) -> String {
+pub async fn render_response(response: Response<Body>) -> String {
     let (parts, body) = response.into_parts();
     let mut text = format!("{}\n", parts.status.as_u16());
     let mut headers: Vec<_> = parts.headers.iter().collect();
@@ -380,14 +389,14 @@ pub async fn show(response: Response<Body>) -> String {
     }
 }
 
-pub fn snapshot() -> MetricsSnapshot {
+pub fn sample_metrics() -> MetricsSnapshot {
     let labels = vec![("path".to_owned(), "a\"b".to_owned())];
     let metric = |name: &str, value: f64| Metric { name: name.to_owned(), labels: vec![], value };
     MetricsSnapshot {
         timestamp: "2026-11-23 16:17:10 +0000 UTC".to_owned(),
         counters: vec![metric("consul.dns.stale-queries", 3.0)],
         gauges: vec![metric("consul.runtime.alloc_bytes", 1.5)],
-        samples: vec![Sample {
+        samples: vec![MetricSample {
             name: "consul.http.GET".to_owned(),
             labels,
             count: 2,

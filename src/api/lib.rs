@@ -43,7 +43,7 @@ pub mod read;
 
 mod endpoint;
 
-pub mod answer;
+pub mod response;
 
 pub mod relay;
 
@@ -51,11 +51,11 @@ mod json;
 
 mod page;
 
-mod fault;
+mod error;
 
 mod not_found;
 
-mod meter;
+mod telemetry;
 
 mod request_log;
 
@@ -87,90 +87,91 @@ use lictor_state::publish::ViewReader;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::endpoint::acl::Verifiers;
-use crate::endpoint::snapshot::Gate;
-use crate::fault::Fault;
-use crate::relay::{Area, Datacenters, Relay, RelayingAgent};
-use crate::request::call::Call;
+use crate::endpoint::acl::VerifierCache;
+use crate::endpoint::snapshot::SnapshotLimiter;
+use crate::error::ApiError;
+use crate::relay::{DatacenterDirectory, DatacenterServers, Relay, RelayingAgent};
+use crate::request::call::ApiCall;
 use lictor_agent::Agent;
 
-pub use self::request::vet::may_order;
+pub use self::request::authorize::is_command_allowed;
 pub use self::router::Router;
 pub use self::routes::router;
-pub use self::serve::Rules;
+pub use self::serve::HttpRules;
 
 /// What the program did about a request, once it is done. The error is a text for people.
-pub type ProgramAnswer<'a, T = ()> = Pin<Box<dyn Future<Output = Result<T, String>> + Send + 'a>>;
+pub type BackendFuture<'a, T = ()> = Pin<Box<dyn Future<Output = Result<T, String>> + Send + 'a>>;
 
 /// What the members of a pool say to an order about keys.
-pub type KeyAnswers<'a> = Pin<Box<dyn Future<Output = Vec<MemberKeyringReport>> + Send + 'a>>;
+pub type KeyringFuture<'a> = Pin<Box<dyn Future<Output = Vec<MemberKeyringReport>> + Send + 'a>>;
 
 /// Why DNS answers as it does, once what that takes was fetched; nothing where a server makes the answer, and has to
 /// explain it. The error is a text for people.
-pub type Explained<'a> =
+pub type ExplainFuture<'a> =
     Pin<Box<dyn Future<Output = Result<Option<DnsExplanation>, String>> + Send + 'a>>;
 
 /// What this agent and the servers remember, and the servers that did not answer.
-pub type Gathered<'a, T> = Pin<Box<dyn Future<Output = (T, Vec<NodeName>)> + Send + 'a>>;
+pub type FanOutFuture<'a, T> = Pin<Box<dyn Future<Output = (T, Vec<NodeName>)> + Send + 'a>>;
 
 /// What the API asks of the running program.
-pub trait Program: Send + Sync + 'static {
+pub trait AgentBackend: Send + Sync + 'static {
     /// Reads the configuration again.
-    fn reload(&self) -> ProgramAnswer<'_>;
+    fn reload(&self) -> BackendFuture<'_>;
     /// What the configuration files state, without their secrets.
-    fn outline(&self, of: OutlineOf) -> ProgramAnswer<'_, ConfigOutline>;
+    fn config_outline(&self, source: OutlineSource) -> BackendFuture<'_, ConfigOutline>;
     /// Leaves the cluster and ends the program in order. The answer comes once others know.
-    fn leave(&self) -> ProgramAnswer<'_>;
+    fn leave(&self) -> BackendFuture<'_>;
     /// Who is seen by the gossip; this machine at least.
     fn members(&self) -> Vec<Member>;
     /// The servers of all datacenters, as their pool names them.
-    fn servers(&self) -> Vec<Member>;
+    fn wan_members(&self) -> Vec<Member>;
     /// Has all members of a pool list or change the keys of its gossip.
-    fn order_keys(&self, is_wan: bool, order: KeyringOperation) -> KeyAnswers<'_>;
+    fn run_keyring_operation(&self, is_wan: bool, operation: KeyringOperation)
+    -> KeyringFuture<'_>;
     /// Joins the pool of the agent at this address: `host` or `host:port`. The pool may be that of all datacenters.
-    fn join(&self, address: String, is_wan: bool) -> ProgramAnswer<'_>;
+    fn join(&self, address: String, is_wan: bool) -> BackendFuture<'_>;
     /// Has a failed member count as one that left; pruned, it is also forgotten.
-    fn force_leave(&self, name: NodeName, is_pruned: bool) -> ProgramAnswer<'_>;
+    fn force_leave(&self, name: NodeName, is_pruned: bool) -> BackendFuture<'_>;
     /// Makes this server give up the earlier cluster that it waits for.
-    fn start_over(&self) -> ProgramAnswer<'_>;
+    fn abandon_previous_cluster(&self) -> BackendFuture<'_>;
     /// Fires a user event for all agents, this one too.
-    fn fire_event(&self, event: UserEvent) -> ProgramAnswer<'_>;
+    fn fire_event(&self, event: UserEvent) -> BackendFuture<'_>;
     /// `DebugConfig` of `/v1/agent/self`: the configuration as JSON.
     fn debug_config(&self) -> serde_json::Value;
     /// `Stats` of `/v1/agent/self`: section → key → value.
     fn stats(&self) -> BTreeMap<String, BTreeMap<String, String>>;
     /// What was counted in the last whole interval.
-    fn metrics(&self, span: MetricsSpan) -> MetricsSnapshot;
+    fn metrics(&self, window: MetricsWindow) -> MetricsSnapshot;
     /// Why DNS answers a question as it does, as far as the viewer may see it. `rights` replace this agent's DNS token
     /// when it explains for a client agent.
     ///
     /// # Errors
     /// A text for people, where there is no such question.
-    fn explain<'a>(
+    fn explain_dns<'a>(
         &'a self,
-        enquiry: &'a ExplainRequest,
+        request: &'a ExplainRequest,
         viewer: &'a Authorizer,
-        rights: Option<DnsPermissions>,
-    ) -> Explained<'a>;
+        permissions: Option<DnsPermissions>,
+    ) -> ExplainFuture<'a>;
     /// What `dns_config` says at present.
     fn dns_settings(&self) -> DnsSettings;
     /// The last changes of checks, services, nodes and members.
-    fn history(&self) -> Gathered<'_, HistoryLog>;
+    fn history(&self) -> FanOutFuture<'_, HistoryLog>;
     /// The rules that tokens have missed; other servers check the rights of the client too.
-    fn missing_rules(&self, client: Principal) -> Gathered<'_, Vec<MissingRule>>;
+    fn missing_rules(&self, client: Principal) -> FanOutFuture<'_, Vec<MissingRule>>;
     /// `/v1/agent/host`: the machine, as JSON.
-    fn host(&self) -> serde_json::Value;
+    fn host_info(&self) -> serde_json::Value;
     /// Begins to watch the log.
     ///
     /// # Errors
     /// A text for people, where too many watch already.
-    fn monitor(&self, level: LogLevel, is_json: bool) -> Result<LogLines, String>;
+    fn monitor_log(&self, level: LogLevel, is_json: bool) -> Result<LogSubscription, String>;
     /// The moment, from the program's clock.
     fn now(&self) -> Now;
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum OutlineOf {
+pub enum OutlineSource {
     /// What the agent runs with.
     Running,
     /// What a reload would read now.
@@ -178,7 +179,7 @@ pub enum OutlineOf {
 }
 
 /// The log as it grows, for one who watches it.
-pub struct LogLines {
+pub struct LogSubscription {
     /// Lines, each with its end.
     pub lines: mpsc::Receiver<Bytes>,
     /// Watches as long as it is there.
@@ -187,11 +188,11 @@ pub struct LogLines {
 
 /// Which time counted numbers are of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MetricsSpan {
+pub enum MetricsWindow {
     /// The last whole interval of ten seconds: what Consul's JSON shows.
     Interval,
     /// Since the start: what Prometheus reads.
-    Whole,
+    Cumulative,
 }
 
 /// What was counted; rendered as Consul's JSON or as Prometheus text by this room.
@@ -203,7 +204,7 @@ pub struct MetricsSnapshot {
     pub counters: Vec<Metric>,
     /// Numbers that go up and down.
     pub gauges: Vec<Metric>,
-    pub samples: Vec<Sample>,
+    pub samples: Vec<MetricSample>,
 }
 
 /// One number by name and labels.
@@ -216,7 +217,7 @@ pub struct Metric {
 }
 
 #[derive(Clone, Debug)]
-pub struct Sample {
+pub struct MetricSample {
     pub name: String,
     /// Labels, in order.
     pub labels: Vec<(String, String)>,
@@ -259,39 +260,39 @@ pub struct ApiOptions {
     /// answered from what is here (`discovery_max_stale`); the leader is asked where nothing was set.
     pub discovery_stale_max: Option<Duration>,
     /// Whether this machine says where it is in the network.
-    pub tells_coordinate: bool,
+    pub coordinates_enabled: bool,
     /// Whether Prometheus is told what was counted.
-    pub answers_prometheus: bool,
+    pub prometheus_enabled: bool,
     /// Whether rules that tokens miss are noted here (`acl.log_missing_rules`).
     pub logs_missing_rules: bool,
     /// What the DNS names of services end in.
     pub domain: String,
-    pub page: UiSettings,
+    pub ui: UiSettings,
 }
 
 /// The parts of the program that the API speaks with.
-pub struct Services {
+pub struct ApiServices {
     /// Where Views are read.
     pub reader: ViewReader,
-    pub propose: Arc<dyn Proposer>,
+    pub proposer: Arc<dyn Proposer>,
     /// What this machine says is true.
     pub agent: Agent,
     /// Who knows what a token may do.
     pub tokens: Arc<dyn TokenResolver>,
-    pub program: Arc<dyn Program>,
+    pub backend: Arc<dyn AgentBackend>,
     /// What an operator decided about all endpoints.
-    pub rules: Arc<ArcSwap<Rules>>,
+    pub rules: Arc<ArcSwap<HttpRules>>,
     /// Ends the waits of blocking queries, which would otherwise outlive a stop by minutes.
     pub stop: CancellationToken,
     /// Has a server answer what is not about this agent alone; nothing at a server.
     pub relay: Option<Arc<dyn Relay>>,
     /// The datacenters, as a server knows them.
-    pub datacenters: Option<Arc<dyn Datacenters>>,
+    pub datacenters: Option<Arc<dyn DatacenterDirectory>>,
 }
 
 /// Who makes a request.
 #[derive(Clone)]
-pub struct Caller {
+pub struct HttpCaller {
     /// The client that is connected.
     pub client: IpAddr,
     /// The agent that passes the request on for a client of its own, if one does.
@@ -300,64 +301,70 @@ pub struct Caller {
 
 /// Marks an answer that goes on until its client hangs up.
 #[derive(Clone, Copy)]
-pub struct Endless;
+pub struct EndlessStream;
 
 /// What every handler is handed: one pointer, since each request has its own.
 #[derive(Clone)]
-struct Api(Arc<ApiParts>);
+struct Api(Arc<ApiInner>);
 
 /// What the API is made of.
-struct ApiParts {
+struct ApiInner {
     options: ApiOptions,
     /// Whom to speak with.
-    services: Services,
+    services: ApiServices,
     /// How many snapshots may be under way.
-    gate: Gate,
+    snapshot_limiter: SnapshotLimiter,
     /// Who says who somebody is that logs in.
-    verifiers: Verifiers,
+    verifiers: VerifierCache,
 }
 
 impl Api {
     /// All datacenters: the server's own first, then the nearest. Its servers stand for themselves where there is no pool
     /// of all datacenters.
-    fn datacenters(&self) -> Vec<Area> {
-        let known = self.services.datacenters.as_ref().map(|known| known.list());
-        known.filter(|areas| areas.iter().any(|area| !area.servers.is_empty())).unwrap_or_else(
-            || {
-                let peers = self.services.propose.cluster_status().peers;
+    fn datacenters(&self) -> Vec<DatacenterServers> {
+        let directory = self.services.datacenters.as_ref().map(|directory| directory.list());
+        directory
+            .filter(|datacenters| {
+                datacenters.iter().any(|datacenter| !datacenter.servers.is_empty())
+            })
+            .unwrap_or_else(|| {
+                let peers = self.services.proposer.cluster_status().peers;
                 let servers = peers.into_iter().map(|peer| (peer.node, None)).collect();
-                vec![Area { datacenter: self.options.datacenter.clone(), servers }]
-            },
-        )
+                vec![DatacenterServers { datacenter: self.options.datacenter.clone(), servers }]
+            })
     }
 
     /// Proposes a command for the client that made the call, and returns whether it was done. A command that neither
     /// compares nor locks always is.
     ///
     /// # Errors
-    /// [`Fault`], where nobody could agree on it, or what is there forbids it.
-    async fn propose(&self, call: &Call, command: Command) -> Result<bool, Fault> {
-        let reply = self.services.propose.propose(&call.principal, command).await?;
-        reply.into_result().map_err(Fault::Reject)
+    /// [`ApiError`], where nobody could agree on it, or what is there forbids it.
+    async fn propose(&self, call: &ApiCall, command: Command) -> Result<bool, ApiError> {
+        let reply = self.services.proposer.propose(&call.principal, command).await?;
+        reply.into_result().map_err(ApiError::Rejected)
     }
 
     /// The same of a command that neither compares nor locks.
     ///
     /// # Errors
     /// As [`Api::propose`].
-    async fn change(&self, call: &Call, command: Command) -> Result<(), Fault> {
+    async fn propose_unconditional(
+        &self,
+        call: &ApiCall,
+        command: Command,
+    ) -> Result<(), ApiError> {
         if self.propose(call, command).await? {
             Ok(())
         } else {
-            Err(Fault::Bug("what neither compares nor locks was not done".to_owned()))
+            Err(ApiError::Internal("what neither compares nor locks was not done".to_owned()))
         }
     }
 }
 
 impl Deref for Api {
-    type Target = ApiParts;
+    type Target = ApiInner;
 
-    fn deref(&self) -> &ApiParts {
+    fn deref(&self) -> &ApiInner {
         &self.0
     }
 }

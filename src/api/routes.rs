@@ -2,21 +2,21 @@
 
 use std::sync::Arc;
 
-use crate::endpoint::acl::Verifiers;
+use crate::endpoint::acl::VerifierCache;
 use crate::endpoint::{
     acl, agent, catalog, coordinate, dns, event, health, kv, mesh, metrics, operator, query,
     session, snapshot, status, txn, ui,
 };
 use crate::router::{Router, Routes};
-use crate::{Api, ApiOptions, ApiParts, Services};
+use crate::{Api, ApiInner, ApiOptions, ApiServices};
 
 #[must_use]
-pub fn router(options: ApiOptions, services: Services) -> Router {
-    let api = Api(Arc::new(ApiParts {
+pub fn router(options: ApiOptions, services: ApiServices) -> Router {
+    let api = Api(Arc::new(ApiInner {
         options,
         services,
-        gate: snapshot::Gate::default(),
-        verifiers: Verifiers::default(),
+        snapshot_limiter: snapshot::SnapshotLimiter::default(),
+        verifiers: VerifierCache::default(),
     }));
     let routes = Routes::default()
         .merge(status::routes())

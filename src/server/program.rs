@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use lictor_agent::Agent;
-use lictor_api::relay::{Datacenters, Relay};
+use lictor_api::relay::{DatacenterDirectory, Relay};
 use lictor_api::{
-    Explained, Gathered, KeyAnswers, LogLines, MetricsSnapshot, MetricsSpan, OutlineOf, Program,
-    ProgramAnswer, Rules, Services,
+    AgentBackend, ApiServices, BackendFuture, ExplainFuture, FanOutFuture, HttpRules,
+    KeyringFuture, LogSubscription, MetricsSnapshot, MetricsWindow, OutlineSource,
 };
 use lictor_base::model::dns_config::DnsSettings;
 use lictor_base::model::event::UserEvent;
@@ -44,7 +44,7 @@ use crate::server::telemetry::{host, process};
 pub(in crate::server) enum ProgramRequest {
     /// Reads the configuration again, and sends the result.
     Reload(oneshot::Sender<Result<(), String>>),
-    Outline(OutlineOf, oneshot::Sender<Result<ConfigOutline, String>>),
+    Outline(OutlineSource, oneshot::Sender<Result<ConfigOutline, String>>),
     /// Leaves the cluster and stops the program. The answer comes once others know.
     Leave(oneshot::Sender<()>),
     /// Stops the program with an error, for this reason.
@@ -84,19 +84,19 @@ impl ProgramHandle {
     /// queries.
     pub(in crate::server) fn services(
         self: Arc<Self>,
-        rules: &Arc<ArcSwap<Rules>>,
+        rules: &Arc<ArcSwap<HttpRules>>,
         relay: Option<Arc<dyn Relay>>,
         stop: &CancellationToken,
-    ) -> Services {
+    ) -> ApiServices {
         let datacenters =
-            self.datacenters.clone().map(|known| Arc::new(known) as Arc<dyn Datacenters>);
-        Services {
+            self.datacenters.clone().map(|known| Arc::new(known) as Arc<dyn DatacenterDirectory>);
+        ApiServices {
             datacenters,
             reader: self.reader.clone(),
-            propose: Arc::clone(&self.propose),
+            proposer: Arc::clone(&self.propose),
             agent: self.agent.clone(),
             tokens: Arc::clone(&self.tokens),
-            program: self,
+            backend: self,
             rules: Arc::clone(rules),
             stop: stop.clone(),
             relay,
@@ -115,16 +115,16 @@ impl ProgramHandle {
     }
 }
 
-impl Program for ProgramHandle {
-    fn reload(&self) -> ProgramAnswer<'_> {
+impl AgentBackend for ProgramHandle {
+    fn reload(&self) -> BackendFuture<'_> {
         Box::pin(self.ask(ProgramRequest::Reload))
     }
 
-    fn outline(&self, of: OutlineOf) -> ProgramAnswer<'_, ConfigOutline> {
+    fn config_outline(&self, of: OutlineSource) -> BackendFuture<'_, ConfigOutline> {
         Box::pin(self.ask(move |result| ProgramRequest::Outline(of, result)))
     }
 
-    fn leave(&self) -> ProgramAnswer<'_> {
+    fn leave(&self) -> BackendFuture<'_> {
         Box::pin(async {
             let (left_sender, left) = oneshot::channel();
             // A full queue means that a stop or as many reloads are under way already.
@@ -140,14 +140,14 @@ impl Program for ProgramHandle {
         self.members.load().to_vec()
     }
 
-    fn servers(&self) -> Vec<Member> {
+    fn wan_members(&self) -> Vec<Member> {
         match &self.servers {
             Some(servers) => servers.load().to_vec(),
             None => self.members.load().iter().filter_map(Member::to_wan_member).collect(),
         }
     }
 
-    fn order_keys(&self, is_wan: bool, order: KeyringOperation) -> KeyAnswers<'_> {
+    fn run_keyring_operation(&self, is_wan: bool, order: KeyringOperation) -> KeyringFuture<'_> {
         Box::pin(async move {
             if !is_wan {
                 return self.members.order_keys(&order).await;
@@ -165,7 +165,7 @@ impl Program for ProgramHandle {
         })
     }
 
-    fn join(&self, address: String, is_wan: bool) -> ProgramAnswer<'_> {
+    fn join(&self, address: String, is_wan: bool) -> BackendFuture<'_> {
         Box::pin(async move {
             let seed = SeedAddress::parse(&address)?;
             let pool = if is_wan { self.servers.as_ref() } else { Some(&self.members) };
@@ -174,7 +174,7 @@ impl Program for ProgramHandle {
         })
     }
 
-    fn force_leave(&self, name: NodeName, is_pruned: bool) -> ProgramAnswer<'_> {
+    fn force_leave(&self, name: NodeName, is_pruned: bool) -> BackendFuture<'_> {
         Box::pin(async move {
             let agents = self.members.load();
             let agent = agents.iter().find(|member| member.name == name);
@@ -192,11 +192,11 @@ impl Program for ProgramHandle {
         })
     }
 
-    fn start_over(&self) -> ProgramAnswer<'_> {
+    fn abandon_previous_cluster(&self) -> BackendFuture<'_> {
         Box::pin(self.role.start_over())
     }
 
-    fn fire_event(&self, mut event: UserEvent) -> ProgramAnswer<'_> {
+    fn fire_event(&self, mut event: UserEvent) -> BackendFuture<'_> {
         Box::pin(async move {
             self.members.fire(&mut event).await?;
             self.agent.handle_event(event);
@@ -219,7 +219,7 @@ impl Program for ProgramHandle {
         seen.stats()
     }
 
-    fn metrics(&self, span: MetricsSpan) -> MetricsSnapshot {
+    fn metrics(&self, span: MetricsWindow) -> MetricsSnapshot {
         let cluster = self.propose.cluster_status();
         #[expect(clippy::cast_precision_loss, reason = "the JSON has only floating numbers")]
         let set = |name: &'static str, number: u64| metrics::gauge!(name).set(number as f64);
@@ -237,8 +237,8 @@ impl Program for ProgramHandle {
         set("lictor.log.lines_dropped", count(dropped));
         process::show_runtime(self.reader.load().object_count());
         match span {
-            MetricsSpan::Interval => self.metrics.of_interval(),
-            MetricsSpan::Whole => {
+            MetricsWindow::Interval => self.metrics.of_interval(),
+            MetricsWindow::Cumulative => {
                 let mut snapshot = self.metrics.whole(clock::now());
                 process::add_process(&mut snapshot, self.metrics.begun);
                 snapshot
@@ -246,12 +246,12 @@ impl Program for ProgramHandle {
         }
     }
 
-    fn explain<'a>(
+    fn explain_dns<'a>(
         &'a self,
         enquiry: &'a ExplainRequest,
         viewer: &'a Authorizer,
         rights: Option<DnsPermissions>,
-    ) -> Explained<'a> {
+    ) -> ExplainFuture<'a> {
         Box::pin(self.front.explain(enquiry, viewer, rights))
     }
 
@@ -259,19 +259,19 @@ impl Program for ProgramHandle {
         self.front.config.load().settings.clone()
     }
 
-    fn history(&self) -> Gathered<'_, HistoryLog> {
+    fn history(&self) -> FanOutFuture<'_, HistoryLog> {
         Box::pin(self.recall.history(&self.own.node, &self.agent.history))
     }
 
-    fn missing_rules(&self, client: Principal) -> Gathered<'_, Vec<MissingRule>> {
+    fn missing_rules(&self, client: Principal) -> FanOutFuture<'_, Vec<MissingRule>> {
         Box::pin(self.recall.missing_rules(&self.own.node, client))
     }
 
-    fn host(&self) -> Value {
+    fn host_info(&self) -> Value {
         host::read(clock::now())
     }
 
-    fn monitor(&self, level: LogLevel, is_json: bool) -> Result<LogLines, String> {
+    fn monitor_log(&self, level: LogLevel, is_json: bool) -> Result<LogSubscription, String> {
         self.monitors.watch(level, is_json)
     }
 

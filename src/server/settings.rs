@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::http::{HeaderName, HeaderValue};
 use lictor_agent::{AgentOptions, CheckConcurrency, FileDefinitions, ScriptPolicy};
-use lictor_api::{ApiOptions, Rules};
+use lictor_api::{ApiOptions, HttpRules};
 use lictor_base::model::address::Address;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
@@ -216,25 +216,25 @@ pub(in crate::server) fn api_options(config: &Config, identity: &Identity) -> Ap
         session_ttl_min: config.session_ttl_min,
         primary_datacenter: config.primary_datacenter().cloned(),
         discovery_stale_max: Some(config.settings.discovery_max_stale).filter(|age| !age.is_zero()),
-        tells_coordinate: !config.settings.disable_coordinates,
+        coordinates_enabled: !config.settings.disable_coordinates,
         domain: config.domain.clone(),
-        page: config.ui.clone(),
+        ui: config.ui.clone(),
         logs_missing_rules: config.settings.log_missing_rules,
-        answers_prometheus: config.prometheus_retention_time != Some(Duration::ZERO),
+        prometheus_enabled: config.prometheus_retention_time != Some(Duration::ZERO),
     }
 }
 
 /// For the endpoints of the API.
-pub(in crate::server) fn api_rules(config: &Config) -> Rules {
+pub(in crate::server) fn api_rules(config: &Config) -> HttpRules {
     let headers = config.http.response_headers.iter().filter_map(|(name, value)| {
         // The configuration has seen that they are some.
         Some((name.parse::<HeaderName>().ok()?, HeaderValue::from_str(value).ok()?))
     });
-    Rules {
-        blocked: config.http.blocked_endpoints.clone(),
-        headers: headers.collect(),
-        writers: config.http.allow_write_from.clone(),
-        takes_unprintable: config.http.allows_unprintable,
-        takes_cached: config.http.use_cache,
+    HttpRules {
+        blocked_prefixes: config.http.blocked_endpoints.clone(),
+        response_headers: headers.collect(),
+        write_networks: config.http.allow_write_from.clone(),
+        allows_unprintable: config.http.allows_unprintable,
+        allows_cached: config.http.use_cache,
     }
 }

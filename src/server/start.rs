@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use lictor_agent::{Agent, AgentOptions};
-use lictor_api::Services;
-use lictor_api::router::Respond;
+use lictor_api::ApiServices;
+use lictor_api::router::HttpService;
 use lictor_base::accept::ConnectionLimiter;
 use lictor_base::model::name::NodeName;
 use lictor_base::supervise::{TaskSupervisor, in_current_process};
@@ -303,9 +303,9 @@ fn announce(config: &Config, identity: &Identity, http: &[String], sockets: &Soc
 fn open_api(
     config: &Config,
     identity: &Identity,
-    services: Services,
+    services: ApiServices,
     relayed: &RelayedRequests,
-) -> Arc<dyn Respond> {
+) -> Arc<dyn HttpService> {
     let stop = services.stop.clone();
     let api = Arc::new(lictor_api::router(settings::api_options(config, identity), services));
     relayed.open(api.clone(), config.http.header_bytes_max, stop);
@@ -317,7 +317,7 @@ fn start_http(
     listeners: Vec<HttpListener>,
     config: &Config,
     files: &OpenFiles,
-    (api, dns): (Arc<dyn Respond>, &Dns),
+    (api, dns): (Arc<dyn HttpService>, &Dns),
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) -> Arc<ConnectionLimiter> {

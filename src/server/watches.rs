@@ -9,8 +9,8 @@ use std::time::Duration;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode};
 use lictor_agent::WatchHandlerRunner;
-use lictor_api::Caller;
-use lictor_api::router::Respond;
+use lictor_api::HttpCaller;
+use lictor_api::router::HttpService;
 use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::watch::{WatchDefinition, WatchProgress};
@@ -30,12 +30,15 @@ pub(in crate::server) struct Watches {
 }
 
 struct WatchRunner {
-    api: Arc<dyn Respond>,
+    api: Arc<dyn HttpService>,
     handlers: WatchHandlerRunner,
 }
 
 impl Watches {
-    pub(in crate::server) fn start(api: Arc<dyn Respond>, definitions: &[WatchDefinition]) -> Self {
+    pub(in crate::server) fn start(
+        api: Arc<dyn HttpService>,
+        definitions: &[WatchDefinition],
+    ) -> Self {
         let runner = Arc::new(WatchRunner { api, handlers: WatchHandlerRunner::default() });
         let mut watches = Self { runner, running: Vec::new(), tasks: JoinSet::new() };
         watches.configure(definitions);
@@ -102,7 +105,7 @@ impl WatchRunner {
             let _ = write!(uri, "&{name}={}", encode(value.as_deref().unwrap_or_default()));
         }
         let request = Request::get(uri).header("x-consul-token", &watch.token).body(Body::empty());
-        let caller = Caller { client: Ipv4Addr::LOCALHOST.into(), agent: None };
+        let caller = HttpCaller { client: Ipv4Addr::LOCALHOST.into(), agent: None };
         let (head, body) = self
             .api
             .respond(request.map_err(|fault| fault.to_string())?, caller)

@@ -10,94 +10,99 @@ use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
 
 use crate::Api;
-use crate::answer::{empty, json, json_with, not_found};
-use crate::fault::Fault;
-use crate::json::coordinate::{self, AreaJson, NodeCoordinateJson};
-use crate::read::blocking::read;
-use crate::relay::send_on;
+use crate::error::ApiError;
+use crate::json::coordinate::{self, DatacenterCoordinatesJson, NodeCoordinateJson};
+use crate::read::blocking::read_view;
+use crate::relay::forward_to_datacenter;
 use crate::request::body::read_json;
-use crate::request::call::{Call, check_datacenter};
-use crate::request::guard::Permission as _;
+use crate::request::call::{ApiCall, check_datacenter};
+use crate::request::guard::PermissionExt as _;
+use crate::response::{empty, json, json_with_headers, not_found};
 use crate::router::{Routes, get, put};
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
-        .route("/v1/coordinate/datacenters", get(datacenters))
-        .route("/v1/coordinate/nodes", get(nodes))
-        .route("/v1/coordinate/node/", get(node))
-        .route("/v1/coordinate/update", put(update))
+        .route("/v1/coordinate/datacenters", get(list_wan_coordinates))
+        .route("/v1/coordinate/nodes", get(list_node_coordinates))
+        .route("/v1/coordinate/node/", get(get_node_coordinates))
+        .route("/v1/coordinate/update", put(update_coordinate))
 }
 
 /// Where the servers of all datacenters are. One that has measured nothing yet is at the origin.
-async fn datacenters(api: Api, call: Call) -> Result<Response, Fault> {
+async fn list_wan_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let (areas, origin) = (api.datacenters(), Coordinate::origin());
-    let shown = areas.iter().map(|area| {
+    let items = areas.iter().map(|area| {
         let datacenter = area.datacenter.folded();
-        let servers = area.servers.iter().map(|(name, at)| {
+        let servers = area.servers.iter().map(|(name, coordinate)| {
             // Its pool calls it `NODE.DATACENTER`.
             let node =
                 name.as_str().strip_suffix(datacenter).and_then(|name| name.strip_suffix('.'));
             let node = node.unwrap_or(name.as_str());
-            NodeCoordinateJson::new(node, "", at.as_ref().unwrap_or(&origin))
+            NodeCoordinateJson::new(node, "", coordinate.as_ref().unwrap_or(&origin))
         });
-        AreaJson { datacenter, area_id: "wan", coordinates: servers.collect() }
+        DatacenterCoordinatesJson { datacenter, area_id: "wan", coordinates: servers.collect() }
     });
-    json(call.pretty, &shown.collect::<Vec<_>>())
+    json(call.pretty, &items.collect::<Vec<_>>())
 }
 
 /// Where all nodes are.
-async fn nodes(api: Api, call: Call) -> Result<Response, Fault> {
+async fn list_node_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.read_options(&api.options)?;
     let topics = vec![Topic::Coordinates];
-    let (view, index) = read(&api, options, topics, |view| view.tables().coordinates).await?;
-    let known = view.coordinates().filter(|(entry, _)| call.shows_node(&entry.node.name));
-    let shown: Vec<_> =
-        known.flat_map(|(entry, known)| shown(&call, entry.node.name.as_str(), known)).collect();
-    json_with(call.pretty, StatusCode::OK, index.headers(&call), &shown)
+    let (view, index) = read_view(&api, options, topics, |view| view.tables().coordinates).await?;
+    let coordinates = view.coordinates().filter(|(entry, _)| call.can_see_node(&entry.node.name));
+    let items: Vec<_> = coordinates
+        .flat_map(|(entry, coordinates)| {
+            segment_coordinates(&call, entry.node.name.as_str(), coordinates)
+        })
+        .collect();
+    json_with_headers(call.pretty, StatusCode::OK, index.headers(&call), &items)
 }
 
 /// Where one node is.
-async fn node(api: Api, call: Call) -> Result<Response, Fault> {
-    let text = call.rest()?;
+async fn get_node_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let text = call.path_suffix()?;
     let options = call.read_options(&api.options)?;
     let Ok(name) = NodeName::new(&text) else { return Ok(not_found(HeaderMap::new())) };
     let topics = vec![Topic::NodeCoordinates(name.clone())];
     let revision_of = |view: &View| view.node_coordinates_revision(name.folded());
-    let (view, index) = read(&api, options, topics, revision_of).await?;
-    let entry = view.node(name.folded()).filter(|entry| call.shows_node(&entry.node.name));
-    let known = entry.zip(view.node_coordinates(name.folded()));
-    let shown: Vec<_> = known
+    let (view, index) = read_view(&api, options, topics, revision_of).await?;
+    let entry = view.node(name.folded()).filter(|entry| call.can_see_node(&entry.node.name));
+    let coordinates = entry.zip(view.node_coordinates(name.folded()));
+    let items: Vec<_> = coordinates
         .into_iter()
-        .flat_map(|(entry, known)| shown(&call, entry.node.name.as_str(), known))
+        .flat_map(|(entry, coordinates)| {
+            segment_coordinates(&call, entry.node.name.as_str(), coordinates)
+        })
         .collect();
-    if shown.is_empty() {
+    if items.is_empty() {
         return Ok(not_found(index.headers(&call)));
     }
-    json_with(call.pretty, StatusCode::OK, index.headers(&call), &shown)
+    json_with_headers(call.pretty, StatusCode::OK, index.headers(&call), &items)
 }
 
 /// Says where a node is.
-async fn update(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
+async fn update_coordinate(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     call.check_datacenter(&api.options)?;
     let body = read_json(body).await?;
-    let (datacenter, update) = coordinate::update(&body)?;
+    let (datacenter, update) = coordinate::parse_coordinate_update(&body)?;
     if check_datacenter(&datacenter, &api.options).is_err() {
-        return send_on(&api, &call, &datacenter, Method::PUT, body).await;
+        return forward_to_datacenter(&api, &call, &datacenter, Method::PUT, body).await;
     }
-    call.acl.can_write_node(&update.node).or_lack("node:write", update.node.as_str())?;
+    call.acl.can_write_node(&update.node).or_deny("node:write", update.node.as_str())?;
     let command = Command::UpdateCoordinate(Box::new(update));
     api.propose(&call, command).await?;
     Ok(empty())
 }
 
 /// A node's coordinates in the segment that `?segment` names, or in all of them.
-fn shown<'a>(
-    call: &'a Call,
+fn segment_coordinates<'a>(
+    call: &'a ApiCall,
     node: &'a str,
-    known: &'a NodeCoordinates,
+    coordinates: &'a NodeCoordinates,
 ) -> impl Iterator<Item = NodeCoordinateJson<'a>> {
     let wanted = call.params.first("segment");
-    let segments = known.segments.iter();
+    let segments = coordinates.segments.iter();
     let segments = segments.filter(move |(segment, _)| wanted.is_none_or(|w| w == *segment));
-    segments.map(move |(segment, at)| NodeCoordinateJson::new(node, segment, at))
+    segments.map(move |(segment, coordinate)| NodeCoordinateJson::new(node, segment, coordinate))
 }

@@ -9,34 +9,35 @@ use lictor_base::model::explanation::{DnsExplanation, ExplainRequest, InstanceVe
 use lictor_base::model::transport::DnsTransport;
 
 use crate::Api;
-use crate::answer::json;
 use crate::endpoint::drain;
-use crate::fault::Fault;
-use crate::relay::ask_server;
-use crate::request::call::Call;
-use crate::request::guard::Permission as _;
+use crate::error::ApiError;
+use crate::relay::forward_dns_read;
+use crate::request::call::ApiCall;
+use crate::request::guard::PermissionExt as _;
+use crate::response::json;
 use crate::router::{Routes, get};
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
-        .route("/v1/dns/explain", get(explain))
-        .route("/v1/dns/drain", get(drain::report))
+        .route("/v1/dns/explain", get(explain_dns_query))
+        .route("/v1/dns/drain", get(drain::get_drain_report))
 }
 
 /// The five stations of a query for `?name=` and `?type=`, A unless stated. `?transport=` is udp or tcp, `?size=`
 /// the UDP size that the client offers, 0 for none and no EDNS, `?dnssec` that it
 /// wants DNSSEC records, and `?client=` the address that it asks from.
-async fn explain(api: Api, call: Call) -> Result<Response, Fault> {
+async fn explain_dns_query(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.check_datacenter(&api.options)?;
-    call.acl.can_read_agent(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
-    let enquiry = enquiry(&call)?;
-    let rights = call.agent().and_then(|agent| agent.dns_rights.as_deref().cloned());
-    let explanation = api.services.program.explain(&enquiry, &call.acl, rights).await;
-    match (explanation.map_err(Fault::Invalid)?, &api.services.relay) {
-        (None, Some(servers)) => ask_server(&api, &call, servers).await,
+    call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
+    let explain_request = parse_explain_request(&call)?;
+    let permissions = call.agent().and_then(|agent| agent.dns_permissions.as_deref().cloned());
+    let explanation =
+        api.services.backend.explain_dns(&explain_request, &call.acl, permissions).await;
+    match (explanation.map_err(ApiError::Invalid)?, &api.services.relay) {
+        (None, Some(servers)) => forward_dns_read(&api, &call, servers).await,
         (mut explanation, _) => {
             if let Some(explanation) = &mut explanation {
-                count_failures(&api, explanation).await;
+                annotate_failure_counts(&api, explanation).await;
             }
             json(call.pretty, &explanation)
         }
@@ -44,17 +45,17 @@ async fn explain(api: Api, call: Call) -> Result<Response, Fault> {
 }
 
 /// Says of each critical instance how often its check has failed, if this is not the first time.
-async fn count_failures(api: &Api, explanation: &mut DnsExplanation) {
+async fn annotate_failure_counts(api: &Api, explanation: &mut DnsExplanation) {
     let instances = explanation.names.iter_mut().flat_map(|name| &mut name.instances);
     let critical: Vec<_> = instances.filter(|it| it.verdict == InstanceVerdict::Critical).collect();
     if critical.is_empty() {
         return;
     }
-    let program = &api.services.program;
-    let ((chronicle, _), now) = (program.history().await, program.now());
+    let program = &api.services.backend;
+    let ((history, _), now) = (program.history().await, program.now());
     let mut counts: HashMap<_, usize> = HashMap::new();
     for entry in
-        chronicle.entries.into_iter().filter(|it| it.is_failure() && now.since(it.time) < DAY)
+        history.entries.into_iter().filter(|it| it.is_failure() && now.since(it.time) < DAY)
     {
         *counts.entry((entry.node.to_string(), Some(entry.id))).or_default() += 1;
     }
@@ -62,38 +63,40 @@ async fn count_failures(api: &Api, explanation: &mut DnsExplanation) {
         let count = counts.get(&(instance.node.clone(), instance.check.clone())).unwrap_or(&0);
         let times = match count.checked_sub(2).map(|at| ORDINALS.get(at)) {
             None => continue,
-            Some(Some(word)) => format!("the {word} time"),
+            Some(Some(label)) => format!("the {label} time"),
             Some(None) => format!("{count} times"),
         };
         instance.reason = format!("{}, {times} in 24 hours", instance.reason);
     }
 }
 
-fn enquiry(call: &Call) -> Result<ExplainRequest, Fault> {
+fn parse_explain_request(call: &ApiCall) -> Result<ExplainRequest, ApiError> {
     let params = &call.params;
-    let name = params.stated("name").ok_or_else(|| {
-        Fault::Invalid("Missing name: `?name=web.service.consul&type=A`".to_owned())
+    let name = params.non_empty("name").ok_or_else(|| {
+        ApiError::Invalid("Missing name: `?name=web.service.consul&type=A`".to_owned())
     })?;
-    let invalid = |key: &str, value: &str, wanted: &str| {
-        Fault::Invalid(format!("Invalid {key} {value:?}: {wanted}"))
+    let invalid = |key: &str, value: &str, expected: &str| {
+        ApiError::Invalid(format!("Invalid {key} {value:?}: {expected}"))
     };
-    let transport = params.stated("transport").map_or(Ok(DnsTransport::Udp), |word| {
-        DnsTransport::parse_plaintext(word)
-            .ok_or_else(|| invalid("transport", word, "it is udp or tcp"))
+    let transport = params.non_empty("transport").map_or(Ok(DnsTransport::Udp), |label| {
+        DnsTransport::parse_plaintext(label)
+            .ok_or_else(|| invalid("transport", label, "it is udp or tcp"))
     })?;
-    let udp_size = params.stated("size").map_or(Ok(ExplainRequest::UDP_SIZE_DEFAULT), |text| {
-        text.parse().map_err(|_| invalid("size", text, "it is a number from 0 to 65535"))
-    })?;
-    let client = params.stated("client").map_or(Ok(IpAddr::from(Ipv4Addr::LOCALHOST)), |text| {
-        text.parse().map_err(|_| invalid("client", text, "it is an IP address"))
-    })?;
+    let udp_size =
+        params.non_empty("size").map_or(Ok(ExplainRequest::UDP_SIZE_DEFAULT), |text| {
+            text.parse().map_err(|_| invalid("size", text, "it is a number from 0 to 65535"))
+        })?;
+    let client =
+        params.non_empty("client").map_or(Ok(IpAddr::from(Ipv4Addr::LOCALHOST)), |text| {
+            text.parse().map_err(|_| invalid("client", text, "it is an IP address"))
+        })?;
     Ok(ExplainRequest {
         name: name.to_owned(),
-        qtype: params.stated("type").unwrap_or("A").to_owned(),
+        qtype: params.non_empty("type").unwrap_or("A").to_owned(),
         transport,
         // RFC 6891 §6.2.3 has no such size: it stands for a query without EDNS.
         udp_size: Some(udp_size).filter(|size| 0 < *size),
-        dnssec_ok: call.switch("dnssec")?,
+        dnssec_ok: call.bool_param("dnssec")?,
         client,
     })
 }

@@ -14,26 +14,26 @@ use lictor_state::catalog::{Instance, View};
 use lictor_state::cluster::ReadConsistency;
 
 use crate::Api;
-use crate::answer::json;
-use crate::fault::Fault;
-use crate::relay::ask_server;
-use crate::request::call::Call;
-use crate::request::guard::{Permission as _, permit};
+use crate::error::ApiError;
+use crate::relay::forward_dns_read;
+use crate::request::call::ApiCall;
+use crate::request::guard::{PermissionExt as _, deny_unless};
+use crate::response::json;
 
 /// The report for `?service=ID`, or for the whole node.
-pub(super) async fn report(api: Api, call: Call) -> Result<Response, Fault> {
+pub(super) async fn get_drain_report(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.check_datacenter(&api.options)?;
-    let settings = api.services.program.dns_settings();
+    let settings = api.services.backend.dns_settings();
     let mut report = match &api.services.relay {
-        None => of_catalog(&api, &call, &settings).await?,
+        None => build_drain_report(&api, &call, &settings).await?,
         Some(servers) => {
-            let response = ask_server(&api, &call, servers).await?;
+            let response = forward_dns_read(&api, &call, servers).await?;
             if !response.status().is_success() {
                 return Ok(response);
             }
             let body = axum::body::to_bytes(response.into_body(), CLIENT_BODY_BYTES_MAX).await;
             let report = body.ok().and_then(|body| serde_json::from_slice(&body).ok());
-            report.ok_or_else(|| Fault::Refused("The server's answer broke off".to_owned()))?
+            report.ok_or_else(|| ApiError::Refused("The server's answer broke off".to_owned()))?
         }
     };
     // Each agent has TTLs of its own, and resolvers may ask the servers as well as this one.
@@ -42,16 +42,20 @@ pub(super) async fn report(api: Api, call: Call) -> Result<Response, Fault> {
     json(call.pretty, &report)
 }
 
-async fn of_catalog(api: &Api, call: &Call, settings: &DnsSettings) -> Result<DrainReport, Fault> {
+async fn build_drain_report(
+    api: &Api,
+    call: &ApiCall,
+    settings: &DnsSettings,
+) -> Result<DrainReport, ApiError> {
     let node = call.agent_node(&api.options);
-    let id = call.params.stated("service").map(ServiceId::new).transpose();
-    let id = id.map_err(|fault| Fault::Invalid(format!("Invalid service: {fault}")))?;
-    api.services.propose.read_barrier(ReadConsistency::Lease).await?;
+    let id = call.params.non_empty("service").map(ServiceId::new).transpose();
+    let id = id.map_err(|error| ApiError::Invalid(format!("Invalid service: {error}")))?;
+    api.services.proposer.read_barrier(ReadConsistency::Lease).await?;
     let view = api.services.reader.load();
     // The same rights as for the maintenance itself.
     match &id {
-        None => call.acl.can_write_node(node).or_lack("node:write", node.as_str())?,
-        Some(id) => permit(match view.instance(node, id) {
+        None => call.acl.can_write_node(node).or_deny("node:write", node.as_str())?,
+        Some(id) => deny_unless(match view.instance(node, id) {
             Some(instance) => call.acl.can_write_service(&instance.service.name),
             // Only a caller that could find out by registering the id learns that it is unused.
             None => call.acl.has_any_service_write(),
@@ -77,11 +81,11 @@ async fn of_catalog(api: &Api, call: &Call, settings: &DnsSettings) -> Result<Dr
             report.last_of.insert(name.clone());
         }
     }
-    Ok(DrainReport { ttl: ttl_of_queries(&view, &report), ..report })
+    Ok(DrainReport { ttl: prepared_query_ttl_max(&view, &report), ..report })
 }
 
 /// The longest TTL of the prepared queries that may find one of the services.
-fn ttl_of_queries(view: &View, report: &DrainReport) -> u32 {
+fn prepared_query_ttl_max(view: &View, report: &DrainReport) -> u32 {
     let queries = view.prepared_queries().filter(|query| {
         let name = query.service.service.to_lowercase();
         name.contains("${") || report.services.contains(&name)

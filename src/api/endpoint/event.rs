@@ -9,47 +9,49 @@ use lictor_base::model::event::{EventError, EventFilter, UserEvent};
 use uuid::Uuid;
 
 use crate::Api;
-use crate::answer::{INDEX, filter_headers, json, json_with};
-use crate::fault::Fault;
+use crate::error::ApiError;
 use crate::json::event::EventJson;
-use crate::meter::count_event;
-use crate::read::blocking::wait_for;
+use crate::read::blocking::wait_for_change;
 use crate::request::body::read_json;
-use crate::request::call::Call;
-use crate::request::guard::Permission as _;
+use crate::request::call::ApiCall;
+use crate::request::guard::PermissionExt as _;
+use crate::response::{INDEX, acl_filter_headers, json, json_with_headers};
 use crate::router::{Routes, get, put};
+use crate::telemetry::count_event;
 
 pub(crate) fn routes() -> Routes {
-    Routes::default().route("/v1/event/list", get(list)).route("/v1/event/fire/", put(fire))
+    Routes::default()
+        .route("/v1/event/list", get(list_events))
+        .route("/v1/event/fire/", put(fire_event))
 }
 
-async fn fire(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
+async fn fire_event(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     call.check_datacenter(&api.options)?;
-    let name = call.named("Missing name")?;
-    call.acl.can_write_event(&name).or_lack("event:write", name.as_str())?;
-    let stated = |key| call.params.first(key).unwrap_or_default();
-    let audience = EventFilter::new(stated("node"), stated("service"), stated("tag"));
+    let name = call.required_path_suffix("Missing name")?;
+    call.acl.can_write_event(&name).or_deny("event:write", name.as_str())?;
+    let param = |key| call.params.first(key).unwrap_or_default();
+    let filter = EventFilter::new(param("node"), param("service"), param("tag"));
     let payload = read_json(body).await?;
     let id = Uuid::new_v4().as_u128();
-    let event = audience
-        .and_then(|audience| UserEvent::new(id, &name, payload.to_vec(), audience))
-        .map_err(|fault| refuse(&fault))?;
+    let event = filter
+        .and_then(|filter| UserEvent::new(id, &name, payload.to_vec(), filter))
+        .map_err(|error| to_api_error(&error))?;
     let answer = json(call.pretty, &EventJson::new(&event));
-    api.services.program.fire_event(event).await.map_err(Fault::Refused)?;
+    api.services.backend.fire_event(event).await.map_err(ApiError::Refused)?;
     count_event(&name);
     answer
 }
 
 /// The events that this agent got, the last of all or of a name.
-async fn list(api: Api, call: Call) -> Result<Response, Fault> {
+async fn list_events(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.read_options(&api.options)?;
-    let name = call.params.stated("name");
+    let name = call.params.non_empty("name");
     let agent = &api.services.agent;
     let find = || -> Vec<Arc<UserEvent>> {
         let mut events = agent.events();
         events.retain(|event| {
             name.is_none_or(|name| event.name == name)
-                && call.shows(call.acl.can_read_event(&event.name))
+                && call.record_visibility(call.acl.can_read_event(&event.name))
         });
         events
     };
@@ -57,27 +59,27 @@ async fn list(api: Api, call: Call) -> Result<Response, Fault> {
     // Subscribed before the first look, so that no event falls between the two.
     let mut count = agent.watch_event_count();
     let mut events = find();
-    if let Some(block) = options.block {
-        let other = async {
+    if let Some(block) = options.blocking {
+        let changed = async {
             // The index does not grow: any other one is news.
             while index(&events) == block.index.0 && count.changed().await.is_ok() {
                 events = find();
             }
             Ok(())
         };
-        wait_for(&api, block.wait, other).await?;
+        wait_for_change(&api, block.wait, changed).await?;
     }
-    let mut headers = filter_headers(&call);
+    let mut headers = acl_filter_headers(&call);
     headers.insert(INDEX, HeaderValue::from(index(&events)));
-    let shown: Vec<_> = events.iter().map(|event| EventJson::new(event)).collect();
-    json_with(call.pretty, StatusCode::OK, headers, &shown)
+    let items: Vec<_> = events.iter().map(|event| EventJson::new(event)).collect();
+    json_with_headers(call.pretty, StatusCode::OK, headers, &items)
 }
 
-fn refuse(fault: &EventError) -> Fault {
-    match fault {
-        EventError::NoName => Fault::Invalid(fault.to_string()),
+fn to_api_error(error: &EventError) -> ApiError {
+    match error {
+        EventError::NoName => ApiError::Invalid(error.to_string()),
         EventError::TagWithoutService
         | EventError::InvalidPattern { .. }
-        | EventError::TooLarge => Fault::Refused(fault.to_string()),
+        | EventError::TooLarge => ApiError::Refused(error.to_string()),
     }
 }

@@ -5,130 +5,136 @@ use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 
 use crate::Api;
-use crate::answer::translate;
-use crate::endpoint::catalog::no_mesh;
-use crate::fault::Fault;
+use crate::endpoint::catalog::empty_mesh_response;
+use crate::error::ApiError;
 use crate::json::check::CheckJson;
 use crate::json::service::InstanceJson;
-use crate::meter::count_lookup;
-use crate::read::blocking::{ReadTopics, TopicScope, respond};
-use crate::read::find::{named_node, named_service};
+use crate::read::blocking::{BlockingQuery, TopicScope, respond_json};
 use crate::read::near;
-use crate::request::call::Call;
-use crate::request::filter::Shape;
-use crate::request::select::{InstanceSelection, NodeSelection};
+use crate::read::target::{node_from_path, service_from_path};
+use crate::request::call::ApiCall;
+use crate::request::filter::FilterSchema;
+use crate::request::selection::{InstanceSelection, NodeSelection};
+use crate::response::translate;
 use crate::router::{Routes, get};
+use crate::telemetry::count_lookup;
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
-        .route("/v1/health/node/", get(node))
-        .route("/v1/health/checks/", get(checks))
-        .route("/v1/health/service/", get(service))
-        .route("/v1/health/state/", get(state))
-        .route("/v1/health/connect/", get(connect))
-        .route("/v1/health/ingress/", get(ingress))
+        .route("/v1/health/node/", get(list_node_checks))
+        .route("/v1/health/checks/", get(list_service_checks))
+        .route("/v1/health/service/", get(list_service_health))
+        .route("/v1/health/state/", get(list_checks_in_state))
+        .route("/v1/health/connect/", get(list_connect_health))
+        .route("/v1/health/ingress/", get(list_ingress_health))
 }
 
 /// The checks of a node, those of its services included.
-async fn node(api: Api, call: Call) -> Result<Response, Fault> {
+async fn list_node_checks(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.discovery_options(&api.options)?;
-    let named = named_node(&call, |name| name)?;
-    let filter = call.filter(Shape::CHECK)?;
-    let subject = ReadTopics {
-        topics: named.topics.clone(),
-        revision_of: |view: &View| view.node_checks_index(&named.folded),
+    let target = node_from_path(&call, |name| name)?;
+    let filter = call.parse_filter(FilterSchema::CHECK)?;
+    let read_topics = BlockingQuery {
+        topics: target.topics.clone(),
+        revision_of: |view: &View| view.node_checks_index(&target.folded),
         // Services change a node, and are not shown.
-        scope: TopicScope::Part,
+        scope: TopicScope::Partial,
     };
-    respond(&api, &call, options, subject, |view| {
-        let entry = named.node(view, &call);
+    respond_json(&api, &call, options, read_topics, |view| {
+        let entry = target.find_node(view, &call);
         let checks = entry.into_iter().flat_map(|entry| entry.checks.values());
-        let checks = checks.filter(|check| call.shows_check(check));
-        call.body(&filter.keep(checks.map(|check| CheckJson::new(check)))?)
+        let checks = checks.filter(|check| call.can_see_check(check));
+        call.serialize_body(&filter.retain_matching(checks.map(|check| CheckJson::new(check)))?)
     })
     .await
 }
 
 /// The checks of a service's instances, without those of their nodes.
-async fn checks(api: Api, call: Call) -> Result<Response, Fault> {
+async fn list_service_checks(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.discovery_options(&api.options)?;
     let selection = NodeSelection::new(&call);
-    let named = named_service(&call)?;
-    let filter = call.filter(Shape::CHECK)?;
-    let subject = ReadTopics {
-        topics: named.topics.clone(),
-        revision_of: |view: &View| view.service_index(&named.folded),
+    let target = service_from_path(&call)?;
+    let filter = call.parse_filter(FilterSchema::CHECK)?;
+    let read_topics = BlockingQuery {
+        topics: target.topics.clone(),
+        revision_of: |view: &View| view.service_index(&target.folded),
         // Nodes and their checks change a service, and are not shown.
-        scope: TopicScope::Part,
+        scope: TopicScope::Partial,
     };
-    respond(&api, &call, options, subject, |view| {
-        let entry = named.service(view, &call);
+    respond_json(&api, &call, options, read_topics, |view| {
+        let entry = target.find_service(view, &call);
         let instances = entry.into_iter().flat_map(|entry| entry.instances.values());
-        let selected = instances.filter(|instance| selection.admits(&instance.node));
+        let selected = instances.filter(|instance| selection.matches(&instance.node));
         let checks = selected.flat_map(|instance| &instance.service_checks);
-        let checks = checks.filter(|check| call.shows_check(check));
-        let checks = near::in_order(&api, &call, checks, |check| &check.node);
-        call.body(&filter.keep(checks.into_iter().map(|check| CheckJson::new(check)))?)
+        let checks = checks.filter(|check| call.can_see_check(check));
+        let checks = near::sort_by_rtt(&api, &call, checks, |check| &check.node);
+        call.serialize_body(
+            &filter.retain_matching(checks.into_iter().map(|check| CheckJson::new(check)))?,
+        )
     })
     .await
 }
 
 /// The instances of a service with their node and checks.
-async fn service(api: Api, call: Call) -> Result<Response, Fault> {
+async fn list_service_health(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.discovery_options(&api.options)?;
     let selection = InstanceSelection::with_health(&call)?;
-    let named = named_service(&call)?;
-    let filter = call.filter(Shape::INSTANCE)?;
+    let target = service_from_path(&call)?;
+    let filter = call.parse_filter(FilterSchema::INSTANCE)?;
     let datacenter = api.options.datacenter.folded();
-    let found = api.services.reader.load().service(&named.folded).cloned();
-    count_lookup("health", &named.folded, found.as_ref(), &call);
-    let subject = ReadTopics {
-        topics: named.topics.clone(),
-        revision_of: |view: &View| view.service_index(&named.folded),
-        scope: TopicScope::part_if(selection.is_stated() || filter.is_stated()),
+    let found = api.services.reader.load().service(&target.folded).cloned();
+    count_lookup("health", &target.folded, found.as_ref(), &call);
+    let read_topics = BlockingQuery {
+        topics: target.topics.clone(),
+        revision_of: |view: &View| view.service_index(&target.folded),
+        scope: TopicScope::partial_if(selection.is_active() || filter.is_active()),
     };
-    respond(&api, &call, options, subject, |view| {
-        let selected = selection.of(&call, named.service(view, &call));
-        let selected = near::in_order(&api, &call, selected, |instance| &instance.node.name);
-        let mut room = Vec::new();
-        let told = translate::instances(&call, selected, &mut room);
-        let shown = told.iter().map(|instance| InstanceJson::new(instance, datacenter));
-        call.body(&filter.keep(shown)?)
+    respond_json(&api, &call, options, read_topics, |view| {
+        let selected = selection.select_instances(&call, target.find_service(view, &call));
+        let selected = near::sort_by_rtt(&api, &call, selected, |instance| &instance.node.name);
+        let mut buffer = Vec::new();
+        let translated = translate::translate_instances(&call, selected, &mut buffer);
+        let items = translated.iter().map(|instance| InstanceJson::new(instance, datacenter));
+        call.serialize_body(&filter.retain_matching(items)?)
     })
     .await
 }
 
 /// All checks that say a word.
-async fn state(api: Api, call: Call) -> Result<Response, Fault> {
+async fn list_checks_in_state(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.discovery_options(&api.options)?;
-    let word = call.named("Missing check state")?;
+    let state = call.required_path_suffix("Missing check state")?;
     let selection = NodeSelection::new(&call);
-    let filter = call.filter(Shape::CHECK)?;
-    let subject = ReadTopics {
+    let filter = call.parse_filter(FilterSchema::CHECK)?;
+    let read_topics = BlockingQuery {
         topics: selection.topics(Topic::Checks),
         revision_of: |view: &View| selection.revision(view.tables().checks, view),
-        scope: TopicScope::part_if(word != ANY || selection.is_stated() || filter.is_stated()),
+        scope: TopicScope::partial_if(
+            state != ANY_STATE || selection.is_active() || filter.is_active(),
+        ),
     };
-    respond(&api, &call, options, subject, |view| {
-        let nodes = view.nodes().filter(|entry| selection.admits(&entry.node));
+    respond_json(&api, &call, options, read_topics, |view| {
+        let nodes = view.nodes().filter(|entry| selection.matches(&entry.node));
         let checks = nodes.flat_map(|entry| entry.checks.values());
-        let selected = checks.filter(|check| word == ANY || word == check.status_str());
-        let selected = selected.filter(|check| call.shows_check(check));
-        let shown = near::in_order(&api, &call, selected, |check| &check.node);
-        call.body(&filter.keep(shown.into_iter().map(|check| CheckJson::new(check)))?)
+        let selected = checks.filter(|check| state == ANY_STATE || state == check.status_str());
+        let selected = selected.filter(|check| call.can_see_check(check));
+        let items = near::sort_by_rtt(&api, &call, selected, |check| &check.node);
+        call.serialize_body(
+            &filter.retain_matching(items.into_iter().map(|check| CheckJson::new(check)))?,
+        )
     })
     .await
 }
 
 /// The mesh's instances of a service: none.
-async fn connect(api: Api, call: Call) -> Result<Response, Fault> {
-    no_mesh(&api, &call, Shape::INSTANCE).await
+async fn list_connect_health(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    empty_mesh_response(&api, &call, FilterSchema::INSTANCE).await
 }
 
 /// The instances behind an ingress gateway: none.
-async fn ingress(api: Api, call: Call) -> Result<Response, Fault> {
-    no_mesh(&api, &call, Shape::INSTANCE).await
+async fn list_ingress_health(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    empty_mesh_response(&api, &call, FilterSchema::INSTANCE).await
 }
 
 /// The state that every check has.
-const ANY: &str = "any";
+const ANY_STATE: &str = "any";

@@ -14,107 +14,110 @@ use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
 
 use crate::Api;
-use crate::answer::piecewise::{self, Piecewise};
-use crate::answer::{json, json_with, not_found};
-use crate::endpoint::session::lock_session;
-use crate::fault::Fault;
-use crate::json::kv::{KeyText, KvPairJson};
-use crate::read::blocking::{ReadTopics, TopicScope, read, read_part};
-use crate::request::body::read_value;
-use crate::request::call::{Call, ReadOptions};
-use crate::request::guard::Permission as _;
+use crate::endpoint::session::parse_lock_session;
+use crate::error::ApiError;
+use crate::json::kv::{KvPairJson, LossyKey};
+use crate::read::blocking::{BlockingQuery, TopicScope, read_scoped_view, read_view};
+use crate::request::body::read_kv_value;
+use crate::request::call::{ApiCall, ReadOptions};
+use crate::request::guard::PermissionExt as _;
 use crate::request::params::parse_number;
+use crate::response::chunked::{self, ChunkedList};
+use crate::response::{json, json_with_headers, not_found};
 use crate::router::{self, Routes};
 
 pub(crate) fn routes() -> Routes {
-    Routes::default().route("/v1/kv/", router::get(get).put(put).delete(delete))
+    Routes::default().route("/v1/kv/", router::get(get_kv).put(put_kv).delete(delete_kv))
 }
 
 /// One entry, the entries below a prefix (`recurse`), or their keys (`keys`).
-async fn get(api: Api, call: Call) -> Result<Response, Fault> {
-    let path = call.rest_bytes()?;
+async fn get_kv(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let path = call.path_suffix_bytes()?;
     if call.params.has("keys") {
-        return keys(&api, &call, call.read_options(&api.options)?, &path).await;
+        return list_keys(&api, &call, call.read_options(&api.options)?, &path).await;
     }
     if call.params.has("recurse") {
-        return tree(&api, &call, call.read_options(&api.options)?, &path).await;
+        return get_kv_tree(&api, &call, call.read_options(&api.options)?, &path).await;
     }
     let key = parse_key(&path)?;
-    call.acl.can_read_key(&path).or_lack("key:read", &path)?;
+    call.acl.can_read_key(&path).or_deny("key:read", &path)?;
     let options = call.read_options(&api.options)?;
     let topics = vec![Topic::Key(key)];
-    let (view, index) = read(&api, options, topics, |view| view.key_revision(&path)).await?;
+    let (view, index) = read_view(&api, options, topics, |view| view.key_revision(&path)).await?;
     let headers = index.headers(&call);
     let Some(entry) = view.kv_pair(&path) else { return Ok(not_found(headers)) };
     if call.params.has("raw") {
-        return Ok((headers, raw_headers(), Bytes::clone(&entry.value)).into_response());
+        return Ok((headers, raw_value_headers(), Bytes::clone(&entry.value)).into_response());
     }
-    json_with(call.pretty, StatusCode::OK, headers, &[KvPairJson::new(entry)])
+    json_with_headers(call.pretty, StatusCode::OK, headers, &[KvPairJson::new(entry)])
 }
 
-async fn tree(
+async fn get_kv_tree(
     api: &Api,
-    call: &Call,
+    call: &ApiCall,
     options: ReadOptions,
     prefix: &[u8],
-) -> Result<Response, Fault> {
-    call.acl.can_list_keys(prefix).or_lack("key:list", prefix)?;
+) -> Result<Response, ApiError> {
+    call.acl.can_list_keys(prefix).or_deny("key:list", prefix)?;
     let topics = vec![Topic::KeyPrefix(KvPrefix::new(prefix))];
-    let (view, index) = read(api, options, topics, |view| view.prefix_revision(prefix)).await?;
-    let entries = view.pairs_with_prefix(prefix).filter(|e| call.shows_key(&e.key));
+    let (view, index) =
+        read_view(api, options, topics, |view| view.prefix_revision(prefix)).await?;
+    let entries = view.pairs_with_prefix(prefix).filter(|e| call.can_see_key(&e.key));
     let entries: Vec<&Arc<KvPair>> = entries.collect();
     if entries.is_empty() {
         return Ok(not_found(index.headers(call)));
     }
     let headers = index.headers(call);
     let bytes: usize = entries.iter().map(|e| e.key.as_bytes().len() + e.value.len()).sum();
-    if bytes < TREE_AT_ONCE_BYTES_MAX && entries.len() < TREE_AT_ONCE_ENTRIES_MAX {
+    if bytes < BUFFERED_TREE_BYTES_MAX && entries.len() < BUFFERED_TREE_ENTRIES_MAX {
         let entries: Vec<_> = entries.into_iter().map(|e| KvPairJson::new(e)).collect();
-        return json_with(call.pretty, StatusCode::OK, headers, &entries);
+        return json_with_headers(call.pretty, StatusCode::OK, headers, &entries);
     }
     let entries: Vec<Arc<KvPair>> = entries.into_iter().map(Arc::clone).collect();
-    let body = piecewise::list(call.pretty, entries, |pretty, e| {
-        piecewise::single(pretty, KvPairJson::new(e))
+    let body = chunked::stream_list(call.pretty, entries, |pretty, e| {
+        chunked::serialize_item(pretty, KvPairJson::new(e))
     });
     let json = [(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))];
-    Ok((Extension(Piecewise), headers, json, body).into_response())
+    Ok((Extension(ChunkedList), headers, json, body).into_response())
 }
 
-async fn keys(
+async fn list_keys(
     api: &Api,
-    call: &Call,
+    call: &ApiCall,
     options: ReadOptions,
     prefix: &[u8],
-) -> Result<Response, Fault> {
-    call.acl.can_list_keys(prefix).or_lack("key:list", prefix)?;
+) -> Result<Response, ApiError> {
+    call.acl.can_list_keys(prefix).or_deny("key:list", prefix)?;
     // Old clients misspell the parameter, and Consul lets them.
-    let separator = call.params.stated("separator").or_else(|| call.params.stated("seperator"));
-    let subject = ReadTopics {
+    let separator =
+        call.params.non_empty("separator").or_else(|| call.params.non_empty("seperator"));
+    let read_topics = BlockingQuery {
         topics: vec![Topic::KeyPrefix(KvPrefix::new(prefix))],
         revision_of: |view: &View| view.prefix_revision(prefix),
         // New values under the same keys change nothing here.
-        scope: TopicScope::Part,
+        scope: TopicScope::Partial,
     };
-    let body_of = |view: &View| call.body(&cut_keys(view, call, prefix, separator));
-    let (view, index) = read_part(api, options, subject, body_of).await?;
-    let keys = cut_keys(&view, call, prefix, separator);
+    let build_body =
+        |view: &View| call.serialize_body(&collect_keys(view, call, prefix, separator));
+    let (view, index) = read_scoped_view(api, options, read_topics, build_body).await?;
+    let keys = collect_keys(&view, call, prefix, separator);
     // The whole store may be empty; a prefix that nothing has is not found.
     if keys.is_empty() && !prefix.is_empty() {
         return Ok(not_found(index.headers(call)));
     }
-    json_with(call.pretty, StatusCode::OK, index.headers(call), &keys)
+    json_with_headers(call.pretty, StatusCode::OK, index.headers(call), &keys)
 }
 
 /// The keys with a prefix that the caller may see, each up to the first separator behind it.
-fn cut_keys<'v>(
+fn collect_keys<'v>(
     view: &'v View,
-    call: &Call,
+    call: &ApiCall,
     prefix: &'v [u8],
     separator: Option<&str>,
-) -> Vec<KeyText<'v>> {
-    let mut keys: Vec<KeyText<'_>> = Vec::new();
-    for entry in view.pairs_with_prefix(prefix).filter(|e| call.shows_key(&e.key)) {
-        let key = KeyText(up_to(entry.key.as_bytes(), prefix.len(), separator));
+) -> Vec<LossyKey<'v>> {
+    let mut keys: Vec<LossyKey<'_>> = Vec::new();
+    for entry in view.pairs_with_prefix(prefix).filter(|e| call.can_see_key(&e.key)) {
+        let key = LossyKey(truncate_at_separator(entry.key.as_bytes(), prefix.len(), separator));
         // Keys come in order, so those that are cut to the same text are neighbours.
         if keys.last() != Some(&key) {
             keys.push(key);
@@ -124,7 +127,11 @@ fn cut_keys<'v>(
 }
 
 /// A key up to the first separator behind the prefix, itself included.
-fn up_to<'a>(key: &'a [u8], prefix_bytes: usize, separator: Option<&str>) -> &'a [u8] {
+fn truncate_at_separator<'a>(
+    key: &'a [u8],
+    prefix_bytes: usize,
+    separator: Option<&str>,
+) -> &'a [u8] {
     let Some(separator) = separator.map(str::as_bytes) else { return key };
     let rest = key.get(prefix_bytes..).unwrap_or_default();
     let Some(at) = rest.windows(separator.len()).position(|window| window == separator) else {
@@ -134,70 +141,78 @@ fn up_to<'a>(key: &'a [u8], prefix_bytes: usize, separator: Option<&str>) -> &'a
 }
 
 /// Puts a value under a key.
-async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    let key = parse_key(&call.rest_bytes()?)?;
-    call.acl.can_write_key(&key).or_lack("key:write", &key)?;
+async fn put_kv(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
+    let key = parse_key(&call.path_suffix_bytes()?)?;
+    call.acl.can_write_key(&key).or_deny("key:write", &key)?;
     call.check_datacenter(&api.options)?;
-    refuse_together(&call, &["cas", "acquire", "release"])?;
-    let flags = number(&call, "flags")?.unwrap_or(0);
-    let cas = number(&call, "cas")?.map(Revision);
-    let value = read_value(body, api.options.kv_value_bytes_max).await?;
+    reject_conflicting_params(&call, &["cas", "acquire", "release"])?;
+    let flags = numeric_param(&call, "flags")?.unwrap_or(0);
+    let cas = numeric_param(&call, "cas")?.map(Revision);
+    let value = read_kv_value(body, api.options.kv_value_bytes_max).await?;
     let command = if let Some(session) = call.params.first("acquire") {
-        Command::KvAcquire(KvLock { key, value, flags, session: lock_session(session)? })
+        Command::KvAcquire(KvLock { key, value, flags, session: parse_lock_session(session)? })
     } else if let Some(text) = call.params.first("release") {
-        match lock_session(text) {
+        match parse_lock_session(text) {
             Ok(session) => Command::KvRelease(KvLock { key, value, flags, session }),
-            Err(fault) if text.is_empty() => return Err(fault),
+            Err(error) if text.is_empty() => return Err(error),
             // What can be no session holds no lock: Consul says so, and lock libraries take it for an answer.
             Err(_) => return json(call.pretty, &false),
         }
     } else {
         Command::KvSet(KvSet { key, value, flags, cas })
     };
-    propose(&api, &call, command).await
+    propose_and_respond(&api, &call, command).await
 }
 
 /// Takes a key away, or all below a prefix (`recurse`).
-async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
+async fn delete_kv(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.check_datacenter(&api.options)?;
-    refuse_together(&call, &["recurse", "cas"])?;
-    let path = call.rest_bytes()?;
+    reject_conflicting_params(&call, &["recurse", "cas"])?;
+    let path = call.path_suffix_bytes()?;
     if call.params.has("recurse") {
-        call.acl.can_write_key_prefix(&path).or_lack("key:write", &path)?;
+        call.acl.can_write_key_prefix(&path).or_deny("key:write", &path)?;
         let prefix = KvPrefix::new(path);
-        return propose(&api, &call, Command::KvDeleteTree(KvDeleteTree { prefix })).await;
+        return propose_and_respond(&api, &call, Command::KvDeleteTree(KvDeleteTree { prefix }))
+            .await;
     }
     let key = parse_key(&path)?;
-    call.acl.can_write_key(&key).or_lack("key:write", &key)?;
-    let cas = number(&call, "cas")?.map(Revision);
-    propose(&api, &call, Command::KvDelete(KvDelete { key, cas })).await
+    call.acl.can_write_key(&key).or_deny("key:write", &key)?;
+    let cas = numeric_param(&call, "cas")?.map(Revision);
+    propose_and_respond(&api, &call, Command::KvDelete(KvDelete { key, cas })).await
 }
 
-async fn propose(api: &Api, call: &Call, command: Command) -> Result<Response, Fault> {
+async fn propose_and_respond(
+    api: &Api,
+    call: &ApiCall,
+    command: Command,
+) -> Result<Response, ApiError> {
     json(call.pretty, &api.propose(call, command).await?)
 }
 
-fn parse_key(path: &[u8]) -> Result<KvKey, Fault> {
+fn parse_key(path: &[u8]) -> Result<KvKey, ApiError> {
     if path.is_empty() {
-        return Err(Fault::Invalid("Missing key name".to_owned()));
+        return Err(ApiError::Invalid("Missing key name".to_owned()));
     }
-    KvKey::new(path).map_err(|fault| Fault::Invalid(format!("Invalid key name: {fault}")))
+    KvKey::new(path).map_err(|error| ApiError::Invalid(format!("Invalid key name: {error}")))
 }
 
 /// A number that a parameter states.
-fn number(call: &Call, name: &str) -> Result<Option<u64>, Fault> {
+fn numeric_param(call: &ApiCall, name: &str) -> Result<Option<u64>, ApiError> {
     call.params.first(name).map(parse_number).transpose()
 }
 
-fn refuse_together(call: &Call, names: &[&str]) -> Result<(), Fault> {
+fn reject_conflicting_params(call: &ApiCall, names: &[&str]) -> Result<(), ApiError> {
     if 1 < names.iter().filter(|name| call.params.has(name)).count() {
-        return Err(Fault::Invalid(format!("Conflicting flags: {}", call.params.show())));
+        return Err(ApiError::Invalid(format!(
+            "Conflicting flags: {}",
+            call.params.to_query_string()
+        )));
     }
     Ok(())
 }
 
 /// Headers that keep a browser from running a value as a page.
-fn raw_headers() -> [(HeaderName, HeaderValue); 3] {
+fn raw_value_headers() -> [(HeaderName, HeaderValue); 3] {
     [
         (header::CONTENT_TYPE, HeaderValue::from_static("text/plain")),
         (header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
@@ -206,7 +221,7 @@ fn raw_headers() -> [(HeaderName, HeaderValue); 3] {
 }
 
 /// A tree of fewer bytes of keys and values is answered in one piece.
-const TREE_AT_ONCE_BYTES_MAX: usize = 256 * 1024;
+const BUFFERED_TREE_BYTES_MAX: usize = 256 * 1024;
 
 /// And so is one of fewer entries.
-const TREE_AT_ONCE_ENTRIES_MAX: usize = 1024;
+const BUFFERED_TREE_ENTRIES_MAX: usize = 1024;

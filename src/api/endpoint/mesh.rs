@@ -13,82 +13,82 @@ use lictor_base::model::number::Revision;
 use serde::Serialize;
 
 use crate::Api;
-use crate::answer::{json, json_with};
-use crate::fault::Fault;
-use crate::json::Empty;
-use crate::read::blocking::read;
-use crate::request::call::Call;
+use crate::error::ApiError;
+use crate::json::EmptyObject;
+use crate::read::blocking::read_view;
+use crate::request::call::ApiCall;
+use crate::response::{json, json_with_headers};
 use crate::router::{Routes, get, post, put};
 
 /// The routes, with the methods that they have in Consul.
 pub(crate) fn routes() -> Routes {
-    let intention = get(no_intention).put(disabled).delete(no_intention);
+    let intention = get(intention_not_found).put(connect_disabled).delete(intention_not_found);
     Routes::default()
-        .route("/v1/agent/connect/ca/roots", get(disabled))
-        .route("/v1/agent/connect/ca/leaf/", get(disabled))
-        .route("/v1/agent/connect/authorize", post(disabled))
-        .route("/v1/connect/ca/roots", get(disabled))
-        .route("/v1/connect/ca/configuration", get(disabled).put(disabled))
-        .route("/v1/connect/intentions", get(nothing).post(disabled))
-        .route("/v1/connect/intentions/match", get(no_matches))
-        .route("/v1/connect/intentions/check", get(disabled))
+        .route("/v1/agent/connect/ca/roots", get(connect_disabled))
+        .route("/v1/agent/connect/ca/leaf/", get(connect_disabled))
+        .route("/v1/agent/connect/authorize", post(connect_disabled))
+        .route("/v1/connect/ca/roots", get(connect_disabled))
+        .route("/v1/connect/ca/configuration", get(connect_disabled).put(connect_disabled))
+        .route("/v1/connect/intentions", get(empty_list).post(connect_disabled))
+        .route("/v1/connect/intentions/match", get(match_intentions))
+        .route("/v1/connect/intentions/check", get(connect_disabled))
         .route("/v1/connect/intentions/", intention)
-        .route("/v1/config", put(disabled))
-        .route("/v1/config/", get(entries).delete(no_entry))
-        .route("/v1/discovery-chain/", get(disabled).post(disabled))
-        .route("/v1/internal/federation-states", get(nothing))
-        .route("/v1/internal/federation-states/mesh-gateways", get(no_gateways))
+        .route("/v1/config", put(connect_disabled))
+        .route("/v1/config/", get(get_config_entries).delete(delete_config_entry))
+        .route("/v1/discovery-chain/", get(connect_disabled).post(connect_disabled))
+        .route("/v1/internal/federation-states", get(empty_list))
+        .route("/v1/internal/federation-states/mesh-gateways", get(list_mesh_gateways))
 }
 
 /// What needs a mesh.
-async fn disabled(_: Api, _: Call) -> Result<Response, Fault> {
-    Err(Fault::Refused("Connect must be enabled in order to use this endpoint".to_owned()))
+async fn connect_disabled(_: Api, _: ApiCall) -> Result<Response, ApiError> {
+    Err(ApiError::Refused("Connect must be enabled in order to use this endpoint".to_owned()))
 }
 
 /// A list of what is never kept. Who waits for a change waits to the end.
-async fn nothing(api: Api, call: Call) -> Result<Response, Fault> {
-    answer_unchanging::<[u8; 0]>(&api, &call, &[]).await
+async fn empty_list(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    respond_with_constant::<[u8; 0]>(&api, &call, &[]).await
 }
 
 /// The gateways by datacenter.
-async fn no_gateways(api: Api, call: Call) -> Result<Response, Fault> {
-    answer_unchanging(&api, &call, &Empty::default()).await
+async fn list_mesh_gateways(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    respond_with_constant(&api, &call, &EmptyObject::default()).await
 }
 
 /// The intentions that match each of the names: none.
-async fn no_matches(_: Api, call: Call) -> Result<Response, Fault> {
+async fn match_intentions(_: Api, call: ApiCall) -> Result<Response, ApiError> {
     let names: BTreeMap<&str, Option<()>> =
         call.params.all("name").map(|name| (name, None)).collect();
     json(call.pretty, &names)
 }
 
-async fn no_intention(_: Api, _: Call) -> Result<Response, Fault> {
-    Err(Fault::NotFound("Intention not found".to_owned()))
+async fn intention_not_found(_: Api, _: ApiCall) -> Result<Response, ApiError> {
+    Err(ApiError::NotFound("Intention not found".to_owned()))
 }
 
 /// The configuration entries of a kind, or one of them.
-async fn entries(api: Api, call: Call) -> Result<Response, Fault> {
-    let path = call.rest()?;
+async fn get_config_entries(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let path = call.path_suffix()?;
     match path.split_once('/') {
-        None => answer_unchanging::<[u8; 0]>(&api, &call, &[]).await,
+        None => respond_with_constant::<[u8; 0]>(&api, &call, &[]).await,
         Some((kind, name)) => {
-            let text = format!("Config entry not found for {kind:?} / {name:?}");
-            Err(Fault::NotFound(text))
+            let message = format!("Config entry not found for {kind:?} / {name:?}");
+            Err(ApiError::NotFound(message))
         }
     }
 }
 
 /// One configuration entry is gone, as it always was.
-async fn no_entry(_: Api, call: Call) -> Result<Response, Fault> {
-    json(call.pretty, &Empty::default())
+async fn delete_config_entry(_: Api, call: ApiCall) -> Result<Response, ApiError> {
+    json(call.pretty, &EmptyObject::default())
 }
 
-async fn answer_unchanging<T: Serialize>(
+async fn respond_with_constant<T: Serialize>(
     api: &Api,
-    call: &Call,
+    call: &ApiCall,
     value: &T,
-) -> Result<Response, Fault> {
+) -> Result<Response, ApiError> {
     let options = call.read_options(&api.options)?;
-    let (_, index) = read(api, options, Vec::new(), |_| Revision(1)).await?;
-    json_with(call.pretty, StatusCode::OK, index.headers(call), value)
+    let (_, index) = read_view(api, options, Vec::new(), |_| Revision(1)).await?;
+    json_with_headers(call.pretty, StatusCode::OK, index.headers(call), value)
 }

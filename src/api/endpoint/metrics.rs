@@ -8,39 +8,39 @@ use axum::response::{IntoResponse, Response};
 use lictor_base::model::terminal::escape_for_terminal;
 use serde::Serialize;
 
-use crate::answer::json;
-use crate::fault::Fault;
-use crate::json::Number;
-use crate::request::call::Call;
-use crate::request::guard::Permission as _;
+use crate::error::ApiError;
+use crate::json::GoNumber;
+use crate::request::call::ApiCall;
+use crate::request::guard::PermissionExt as _;
+use crate::response::json;
 use crate::router::{Routes, get};
-use crate::{Api, Metric, MetricsSnapshot, MetricsSpan, Sample};
+use crate::{Api, Metric, MetricSample, MetricsSnapshot, MetricsWindow};
 
 pub(crate) fn routes() -> Routes {
-    Routes::default().route("/v1/agent/metrics", get(metrics))
+    Routes::default().route("/v1/agent/metrics", get(get_metrics))
 }
 
-async fn metrics(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.can_read_agent(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
-    let program = &api.services.program;
+async fn get_metrics(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
+    let program = &api.services.backend;
     if call.params.first("format") == Some("prometheus") {
-        if !api.options.answers_prometheus {
-            return Err(Fault::Format(PROMETHEUS_OFF));
+        if !api.options.prometheus_enabled {
+            return Err(ApiError::UnsupportedFormat(PROMETHEUS_DISABLED));
         }
         let text = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
         return Ok((
             [(header::CONTENT_TYPE, text)],
-            to_prometheus(&program.metrics(MetricsSpan::Whole)),
+            to_prometheus(&program.metrics(MetricsWindow::Cumulative)),
         )
             .into_response());
     }
-    json(call.pretty, &SnapshotJson::new(&program.metrics(MetricsSpan::Interval)))
+    json(call.pretty, &MetricsSnapshotJson::new(&program.metrics(MetricsWindow::Interval)))
 }
 
 /// `/v1/agent/metrics`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct SnapshotJson<'a> {
+pub(crate) struct MetricsSnapshotJson<'a> {
     /// When the interval began.
     timestamp: &'a str,
     /// Numbers that go up and down.
@@ -57,7 +57,7 @@ pub(crate) struct SnapshotJson<'a> {
 #[serde(rename_all = "PascalCase")]
 struct GaugeJson<'a> {
     name: &'a str,
-    value: Number,
+    value: GoNumber,
     labels: BTreeMap<&'a str, &'a str>,
 }
 
@@ -66,65 +66,69 @@ struct GaugeJson<'a> {
 #[serde(rename_all = "PascalCase")]
 struct SampleJson<'a> {
     name: &'a str,
-    count: Number,
+    count: GoNumber,
     /// Their sum by second.
-    rate: Number,
-    sum: Number,
-    min: Number,
-    max: Number,
-    mean: Number,
-    stddev: Number,
+    rate: GoNumber,
+    sum: GoNumber,
+    min: GoNumber,
+    max: GoNumber,
+    mean: GoNumber,
+    stddev: GoNumber,
     labels: BTreeMap<&'a str, &'a str>,
 }
 
-impl<'a> SnapshotJson<'a> {
+impl<'a> MetricsSnapshotJson<'a> {
     pub(crate) fn new(snapshot: &'a MetricsSnapshot) -> Self {
         Self {
             timestamp: &snapshot.timestamp,
-            gauges: snapshot.gauges.iter().map(gauge).collect(),
+            gauges: snapshot.gauges.iter().map(gauge_json).collect(),
             points: [],
-            counters: snapshot.counters.iter().map(counter).collect(),
-            samples: snapshot.samples.iter().map(sample).collect(),
+            counters: snapshot.counters.iter().map(counter_json).collect(),
+            samples: snapshot.samples.iter().map(sample_json).collect(),
         }
     }
 }
 
-fn gauge(metric: &Metric) -> GaugeJson<'_> {
-    GaugeJson { name: &metric.name, value: Number(metric.value), labels: labels(&metric.labels) }
-}
-
-fn counter(metric: &Metric) -> SampleJson<'_> {
-    let one = if metric.value == 0.0 { 0.0 } else { 1.0 };
-    SampleJson {
+fn gauge_json(metric: &Metric) -> GaugeJson<'_> {
+    GaugeJson {
         name: &metric.name,
-        count: Number(metric.value),
-        rate: Number(metric.value / INTERVAL_S),
-        sum: Number(metric.value),
-        min: Number(one),
-        max: Number(one),
-        mean: Number(one),
-        stddev: Number(0.0),
-        labels: labels(&metric.labels),
+        value: GoNumber(metric.value),
+        labels: label_map(&metric.labels),
     }
 }
 
-fn sample(sample: &Sample) -> SampleJson<'_> {
+fn counter_json(metric: &Metric) -> SampleJson<'_> {
+    let one = if metric.value == 0.0 { 0.0 } else { 1.0 };
+    SampleJson {
+        name: &metric.name,
+        count: GoNumber(metric.value),
+        rate: GoNumber(metric.value / INTERVAL_S),
+        sum: GoNumber(metric.value),
+        min: GoNumber(one),
+        max: GoNumber(one),
+        mean: GoNumber(one),
+        stddev: GoNumber(0.0),
+        labels: label_map(&metric.labels),
+    }
+}
+
+fn sample_json(sample: &MetricSample) -> SampleJson<'_> {
     #[expect(clippy::cast_precision_loss, reason = "a count of one interval is far below 2^53")]
     let count = sample.count as f64;
     SampleJson {
         name: &sample.name,
-        count: Number(count),
-        rate: Number(sample.sum / INTERVAL_S),
-        sum: Number(sample.sum),
-        min: Number(sample.min),
-        max: Number(sample.max),
-        mean: Number(sample.mean),
-        stddev: Number(sample.stddev),
-        labels: labels(&sample.labels),
+        count: GoNumber(count),
+        rate: GoNumber(sample.sum / INTERVAL_S),
+        sum: GoNumber(sample.sum),
+        min: GoNumber(sample.min),
+        max: GoNumber(sample.max),
+        mean: GoNumber(sample.mean),
+        stddev: GoNumber(sample.stddev),
+        labels: label_map(&sample.labels),
     }
 }
 
-fn labels(labels: &[(String, String)]) -> BTreeMap<&str, &str> {
+fn label_map(labels: &[(String, String)]) -> BTreeMap<&str, &str> {
     labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect()
 }
 
@@ -134,21 +138,27 @@ pub(crate) fn to_prometheus(snapshot: &MetricsSnapshot) -> String {
     let simple = [("counter", &snapshot.counters), ("gauge", &snapshot.gauges)];
     for (kind, metrics) in simple {
         for metric in metrics {
-            let name = clean(&metric.name);
-            let line = line(&name, "", &metric.labels, None, metric.value);
+            let name = sanitize_metric_name(&metric.name);
+            let line = format_prometheus_line(&name, "", &metric.labels, None, metric.value);
             families.entry(name).or_insert((kind, String::new())).1.push_str(&line);
         }
     }
     for sample in &snapshot.samples {
-        let name = clean(&sample.name);
+        let name = sanitize_metric_name(&sample.name);
         let mut lines = String::new();
         for (quantile, value) in &sample.quantiles {
-            lines.push_str(&line(&name, "", &sample.labels, Some(*quantile), *value));
+            lines.push_str(&format_prometheus_line(
+                &name,
+                "",
+                &sample.labels,
+                Some(*quantile),
+                *value,
+            ));
         }
         #[expect(clippy::cast_precision_loss, reason = "a count of one interval is far below 2^53")]
         let count = sample.count as f64;
-        lines.push_str(&line(&name, "_sum", &sample.labels, None, sample.sum));
-        lines.push_str(&line(&name, "_count", &sample.labels, None, count));
+        lines.push_str(&format_prometheus_line(&name, "_sum", &sample.labels, None, sample.sum));
+        lines.push_str(&format_prometheus_line(&name, "_count", &sample.labels, None, count));
         families.entry(name).or_insert(("summary", String::new())).1.push_str(&lines);
     }
     let mut text = String::new();
@@ -160,31 +170,37 @@ pub(crate) fn to_prometheus(snapshot: &MetricsSnapshot) -> String {
 }
 
 /// One line of the exposition format.
-fn line(
+fn format_prometheus_line(
     name: &str,
     suffix: &str,
     labels: &[(String, String)],
     quantile: Option<f64>,
     value: f64,
 ) -> String {
-    let mut shown: Vec<String> = labels
+    let mut pairs: Vec<String> = labels
         .iter()
-        .map(|(name, value)| format!("{}=\"{}\"", clean(name), escape(value)))
+        .map(|(name, value)| {
+            format!("{}=\"{}\"", sanitize_metric_name(name), escape_label_value(value))
+        })
         .collect();
-    shown.extend(quantile.map(|quantile| format!("quantile=\"{quantile}\"")));
-    let braces = if shown.is_empty() { String::new() } else { format!("{{{}}}", shown.join(",")) };
+    pairs.extend(quantile.map(|quantile| format!("quantile=\"{quantile}\"")));
+    let braces = if pairs.is_empty() { String::new() } else { format!("{{{}}}", pairs.join(",")) };
     format!("{name}{suffix}{braces} {value}\n")
 }
 
 /// A name of letters, digits, underscores and colons that begins with no digit.
-fn clean(name: &str) -> String {
+fn sanitize_metric_name(name: &str) -> String {
     let is_legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':');
-    let cleaned: String = name.chars().map(|c| if is_legal(c) { c } else { '_' }).collect();
-    if cleaned.starts_with(|c: char| c.is_ascii_digit()) { format!("_{cleaned}") } else { cleaned }
+    let sanitized: String = name.chars().map(|c| if is_legal(c) { c } else { '_' }).collect();
+    if sanitized.starts_with(|c: char| c.is_ascii_digit()) {
+        format!("_{sanitized}")
+    } else {
+        sanitized
+    }
 }
 
 /// The exposition format has no escapes for other control characters, so they become part of the value as `\u001b`.
-fn escape(value: &str) -> String {
+fn escape_label_value(value: &str) -> String {
     escape_for_terminal(value.as_bytes(), &['\n'])
         .replace('\\', "\\\\")
         .replace('"', "\\\"")
@@ -195,4 +211,5 @@ fn escape(value: &str) -> String {
 const INTERVAL_S: f64 = 10.0;
 
 /// What Consul says where its users did not switch it on.
-const PROMETHEUS_OFF: &str = "Prometheus is not enabled since its retention time is not positive";
+const PROMETHEUS_DISABLED: &str =
+    "Prometheus is not enabled since its retention time is not positive";

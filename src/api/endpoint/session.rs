@@ -12,146 +12,158 @@ use lictor_state::cluster::ReadConsistency;
 use uuid::Uuid;
 
 use crate::Api;
-use crate::answer::{Index, json, json_with};
-use crate::fault::Fault;
-use crate::json::session::{CreatedJson, SessionJson, create as read_session};
-use crate::meter::time_since;
-use crate::read::blocking::read;
+use crate::error::ApiError;
+use crate::json::session::{SessionCreatedJson, SessionJson, parse_session as read_session};
+use crate::read::blocking::read_view;
 use crate::request::body::read_json;
-use crate::request::call::{Call, Freshness, ReadOptions};
-use crate::request::guard::permit;
+use crate::request::call::{ApiCall, ReadFreshness, ReadOptions};
+use crate::request::guard::deny_unless;
+use crate::response::{QueryMeta, json, json_with_headers};
 use crate::router::{Routes, get, put};
+use crate::telemetry::record_elapsed;
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
-        .route("/v1/session/create", put(create))
-        .route("/v1/session/destroy/", put(destroy))
-        .route("/v1/session/renew/", put(renew))
-        .route("/v1/session/info/", get(info))
-        .route("/v1/session/node/", get(node))
-        .route("/v1/session/list", get(list))
+        .route("/v1/session/create", put(create_session))
+        .route("/v1/session/destroy/", put(destroy_session))
+        .route("/v1/session/renew/", put(renew_session))
+        .route("/v1/session/info/", get(get_session))
+        .route("/v1/session/node/", get(list_node_sessions))
+        .route("/v1/session/list", get(list_sessions))
 }
 
-async fn create(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
+async fn create_session(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     let body = read_json(body).await?;
     call.check_datacenter(&api.options)?;
     let id = SessionId::from_bits(Uuid::new_v4().as_u128());
     let node = call.agent_node(&api.options);
     let session = read_session(&body, id, node, api.options.session_ttl_min)?;
-    permit(call.acl.can_write_session(&session.node))?;
-    api.change(&call, Command::SessionCreate(Box::new(session))).await?;
-    json(call.pretty, &CreatedJson { id: id.to_string() })
+    deny_unless(call.acl.can_write_session(&session.node))?;
+    api.propose_unconditional(&call, Command::SessionCreate(Box::new(session))).await?;
+    json(call.pretty, &SessionCreatedJson { id: id.to_string() })
 }
 
 /// Ends a session. One that is not there has ended already.
-async fn destroy(api: Api, call: Call) -> Result<Response, Fault> {
-    let id = named_id(&call)?.1;
+async fn destroy_session(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let id = session_id_from_path(&call)?.1;
     call.check_datacenter(&api.options)?;
     let Some(id) = id else { return json(call.pretty, &true) };
     if !call.acl.allows_all() {
         let view = api.services.reader.load();
-        let unknown = || Fault::Refused(format!("Unknown session {:?}", id.to_string()));
-        permit(call.acl.can_write_session(&view.session(id).ok_or_else(unknown)?.node))?;
+        let unknown = || ApiError::Refused(format!("Unknown session {:?}", id.to_string()));
+        deny_unless(call.acl.can_write_session(&view.session(id).ok_or_else(unknown)?.node))?;
     }
-    api.change(&call, Command::SessionDestroy(SessionDestroy { id, is_expired: false })).await?;
+    api.propose_unconditional(
+        &call,
+        Command::SessionDestroy(SessionDestroy { id, is_expired: false }),
+    )
+    .await?;
     json(call.pretty, &true)
 }
 
 /// Gives a session its whole TTL again.
-async fn renew(api: Api, call: Call) -> Result<Response, Fault> {
-    let (text, id) = named_id(&call)?;
+async fn renew_session(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let (text, id) = session_id_from_path(&call)?;
     call.check_datacenter(&api.options)?;
-    let unknown = || Fault::NotFound(format!("Session id '{text}' not found"));
+    let unknown = || ApiError::NotFound(format!("Session id '{text}' not found"));
     let id = id.ok_or_else(unknown)?;
-    let options = ReadOptions { freshness: Freshness::Is(ReadConsistency::Lease), block: None };
-    let (view, _) = read(&api, options, Vec::new(), |view| view.session_revision(id)).await?;
+    let options =
+        ReadOptions { freshness: ReadFreshness::Mode(ReadConsistency::Lease), blocking: None };
+    let (view, _) = read_view(&api, options, Vec::new(), |view| view.session_revision(id)).await?;
     let session = view.session(id).ok_or_else(unknown)?;
-    permit(call.acl.can_write_session(&session.node))?;
-    let begun = tokio::time::Instant::now();
-    api.services.propose.renew_session(&call.principal, id).await?;
-    time_since("consul.session.renew", begun);
+    deny_unless(call.acl.can_write_session(&session.node))?;
+    let started = tokio::time::Instant::now();
+    api.services.proposer.renew_session(&call.principal, id).await?;
+    record_elapsed("consul.session.renew", started);
     json(call.pretty, &[SessionJson::new(session)])
 }
 
 /// One session, in a list; an empty one for an unknown session.
-async fn info(api: Api, call: Call) -> Result<Response, Fault> {
-    let (_, id) = named_id(&call)?;
+async fn get_session(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let (_, id) = session_id_from_path(&call)?;
     let options = call.read_options(&api.options)?;
-    let Some(id) = id else { return nobodys(&api, &call, options).await };
+    let Some(id) = id else { return empty_sessions_response(&api, &call, options).await };
     let topics = vec![Topic::Session(id)];
-    let (view, index) = read(&api, options, topics, |view| view.session_revision(id)).await?;
-    answer(&call, index, view.session(id))
+    let (view, index) = read_view(&api, options, topics, |view| view.session_revision(id)).await?;
+    sessions_response(&call, index, view.session(id))
 }
 
 /// The sessions of a node.
-async fn node(api: Api, call: Call) -> Result<Response, Fault> {
-    let text = call.named("Missing node name")?;
+async fn list_node_sessions(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let text = call.required_path_suffix("Missing node name")?;
     let options = call.read_options(&api.options)?;
     let Ok(node) = NodeName::new(&text) else {
         // A text that is no legal name is no node's.
-        return nobodys(&api, &call, options).await;
+        return empty_sessions_response(&api, &call, options).await;
     };
     let topics = vec![Topic::NodeSessions(node.clone())];
     let revision = |view: &View| view.node_session_revision(&node);
-    let (view, index) = read(&api, options, topics, revision).await?;
-    answer(&call, index, view.sessions_on_node(&node))
+    let (view, index) = read_view(&api, options, topics, revision).await?;
+    sessions_response(&call, index, view.sessions_on_node(&node))
 }
 
-async fn list(api: Api, call: Call) -> Result<Response, Fault> {
+async fn list_sessions(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.read_options(&api.options)?;
     let revision = |view: &View| view.tables().sessions;
-    let (view, index) = read(&api, options, vec![Topic::Sessions], revision).await?;
-    answer(&call, index, view.sessions())
+    let (view, index) = read_view(&api, options, vec![Topic::Sessions], revision).await?;
+    sessions_response(&call, index, view.sessions())
 }
 
 /// The id that a lock names, for `acquire` and `release`.
 ///
 /// # Errors
-/// [`Fault::Refused`], in the words that lock libraries search for.
-pub(crate) fn lock_session(text: &str) -> Result<SessionId, Fault> {
+/// [`ApiError::Refused`], in the words that lock libraries search for.
+pub(crate) fn parse_lock_session(text: &str) -> Result<SessionId, ApiError> {
     if text.is_empty() {
-        return Err(Fault::Refused("missing session".to_owned()));
+        return Err(ApiError::Refused("missing session".to_owned()));
     }
-    session_id(text)
+    parse_session_id(text)
 }
 
 /// The id of a session that is there or could be.
 ///
 /// # Errors
-/// As [`lock_session`].
-pub(crate) fn session_id(text: &str) -> Result<SessionId, Fault> {
-    parse_id(text)?.ok_or_else(|| Fault::Refused(format!("invalid session {text:?}")))
+/// As [`parse_lock_session`].
+pub(crate) fn parse_session_id(text: &str) -> Result<SessionId, ApiError> {
+    parse_optional_id(text)?.ok_or_else(|| ApiError::Refused(format!("invalid session {text:?}")))
 }
 
 /// What the path names, and the id that it is; nothing where no session can have it.
-fn named_id(call: &Call) -> Result<(String, Option<SessionId>), Fault> {
-    let text = call.named("Missing session")?;
-    let id = parse_id(&text)?;
+fn session_id_from_path(call: &ApiCall) -> Result<(String, Option<SessionId>), ApiError> {
+    let text = call.required_path_suffix("Missing session")?;
+    let id = parse_optional_id(&text)?;
     Ok((text, id))
 }
 
-fn parse_id(text: &str) -> Result<Option<SessionId>, Fault> {
+fn parse_optional_id(text: &str) -> Result<Option<SessionId>, ApiError> {
     match SessionId::parse(text) {
         Ok(id) => Ok(Some(id)),
         Err(SessionIdError::TooFewHyphens) => Ok(None),
-        Err(fault) => Err(Fault::Refused(format!("failed session lookup: index error: {fault}"))),
+        Err(error) => {
+            Err(ApiError::Refused(format!("failed session lookup: index error: {error}")))
+        }
     }
 }
 
 /// The sessions of what cannot have any.
-async fn nobodys(api: &Api, call: &Call, options: ReadOptions) -> Result<Response, Fault> {
+async fn empty_sessions_response(
+    api: &Api,
+    call: &ApiCall,
+    options: ReadOptions,
+) -> Result<Response, ApiError> {
     let revision = |view: &View| view.tables().session_extinction;
-    let (_, index) = read(api, options, Vec::new(), revision).await?;
-    answer(call, index, None)
+    let (_, index) = read_view(api, options, Vec::new(), revision).await?;
+    sessions_response(call, index, None)
 }
 
-fn answer<'a>(
-    call: &Call,
-    index: Index,
+fn sessions_response<'a>(
+    call: &ApiCall,
+    index: QueryMeta,
     sessions: impl IntoIterator<Item = &'a std::sync::Arc<Session>>,
-) -> Result<Response, Fault> {
-    let seen =
-        sessions.into_iter().filter(|found| call.shows(call.acl.can_read_session(&found.node)));
-    let shown: Vec<_> = seen.map(|session| SessionJson::new(session)).collect();
-    json_with(call.pretty, StatusCode::OK, index.headers(call), &shown)
+) -> Result<Response, ApiError> {
+    let visible = sessions
+        .into_iter()
+        .filter(|found| call.record_visibility(call.acl.can_read_session(&found.node)));
+    let items: Vec<_> = visible.map(|session| SessionJson::new(session)).collect();
+    json_with_headers(call.pretty, StatusCode::OK, index.headers(call), &items)
 }

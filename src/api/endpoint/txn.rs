@@ -8,130 +8,140 @@ use lictor_state::catalog::operation::{TxnFailure, TxnOperation, TxnOutcome};
 use lictor_state::catalog::{Command, Reply, View};
 
 use crate::Api;
-use crate::answer::{Index, filter_headers, json_with};
-use crate::fault::Fault;
-use crate::json::transaction::{FailureJson, FoundJson, LookJson, Step, TransactionJson, steps};
-use crate::meter::time_since;
-use crate::read::blocking::read;
+use crate::error::ApiError;
+use crate::json::transaction::{
+    ParsedTxnOp, TxnErrorJson, TxnQueryMetaJson, TxnResponseJson, TxnResultJson, parse_txn_ops,
+};
+use crate::read::blocking::read_view;
+use crate::request::authorize::denied_operations;
 use crate::request::body::read_transaction;
-use crate::request::call::{Call, ReadOptions};
-use crate::request::vet::vet_operations;
+use crate::request::call::{ApiCall, ReadOptions};
+use crate::response::{QueryMeta, acl_filter_headers, json_with_headers};
 use crate::router::{Routes, put};
+use crate::telemetry::record_elapsed;
 
 pub(crate) fn routes() -> Routes {
-    Routes::default().route("/v1/txn", put(transact))
+    Routes::default().route("/v1/txn", put(execute_txn))
 }
 
 /// Does the operations of a body.
-async fn transact(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
+async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     let options = call.read_options(&api.options)?;
     let body = read_transaction(body, api.options.txn_bytes_max).await?;
     let mut failures = Vec::new();
-    let (mut places, mut operations) = (Vec::new(), Vec::new());
-    for Step { place: op_index, operation } in steps(&body, &api.options)? {
+    let (mut op_indexes, mut operations) = (Vec::new(), Vec::new());
+    for ParsedTxnOp { position: op_index, operation } in parse_txn_ops(&body, &api.options)? {
         match operation {
             Ok(operation) => {
-                places.push(op_index);
+                op_indexes.push(op_index);
                 operations.push(operation);
             }
-            Err(what) => failures.push(FailureJson { op_index, what }),
+            Err(what) => failures.push(TxnErrorJson { op_index, what }),
         }
     }
-    for (place, fault) in vet_operations(&call.acl, &api.services.reader.load(), &operations) {
-        failures.extend(failure(&places, place, &fault));
+    for (position, error) in denied_operations(&call.acl, &api.services.reader.load(), &operations)
+    {
+        failures.extend(failure_to_json(&op_indexes, position, &error));
     }
     if !failures.is_empty() {
         failures.sort_by_key(|failure| failure.op_index);
-        return answer(&api, &call, Err(failures), None);
+        return txn_response(&api, &call, Err(failures), None);
     }
-    let is_lost = operations.iter().any(|step| matches!(step, TxnOperation::Impossible { .. }));
-    if is_lost {
+    let must_fail = operations.iter().any(|step| matches!(step, TxnOperation::Impossible { .. }));
+    if must_fail {
         // This one cannot fail, and what comes to nothing must not cost a look at the whole store.
-        let tried = places.into_iter().zip(operations);
-        (places, operations) =
-            tried.filter(|(_, step)| !matches!(step, TxnOperation::KvDeleteTree(_))).unzip();
+        let indexed = op_indexes.into_iter().zip(operations);
+        (op_indexes, operations) =
+            indexed.filter(|(_, step)| !matches!(step, TxnOperation::KvDeleteTree(_))).unzip();
     }
-    if is_lost || operations.iter().all(TxnOperation::is_read_only) {
-        return look(&api, &call, options, &places, &operations).await;
+    if must_fail || operations.iter().all(TxnOperation::is_read_only) {
+        return evaluate_read_only(&api, &call, options, &op_indexes, &operations).await;
     }
     let command = Command::Transact(Transaction { operations });
-    let reply = api.services.propose.propose(&call.principal, command).await?;
+    let reply = api.services.proposer.propose(&call.principal, command).await?;
     match reply {
-        Reply::Transacted(found) => answer(&api, &call, Ok(&found), None),
-        Reply::Aborted(failed) => answer(&api, &call, Err(told(&places, &failed)), None),
-        Reply::Rejected(reject) => Err(Fault::Reject(reject)),
+        Reply::Transacted(found) => txn_response(&api, &call, Ok(&found), None),
+        Reply::Aborted(failed) => {
+            txn_response(&api, &call, Err(failures_to_json(&op_indexes, &failed)), None)
+        }
+        Reply::Rejected(reject) => Err(ApiError::Rejected(reject)),
         Reply::Done(_) | Reply::CasMismatch | Reply::LockFailed(_) | Reply::Updated(_) => {
-            Err(Fault::Bug(format!("a transaction was answered with {reply:?}")))
+            Err(ApiError::Internal(format!("a transaction was answered with {reply:?}")))
         }
     }
 }
 
 /// Operations that change nothing, or come to nothing since one of them is impossible, are tried on what is published, as
 /// any read is; they never wait.
-async fn look(
+async fn evaluate_read_only(
     api: &Api,
-    call: &Call,
+    call: &ApiCall,
     options: ReadOptions,
-    places: &[usize],
+    op_indexes: &[usize],
     operations: &[TxnOperation],
-) -> Result<Response, Fault> {
-    let begun = tokio::time::Instant::now();
-    let options = ReadOptions { block: None, ..options };
-    let (view, index) = read(api, options, Vec::new(), View::revision).await?;
+) -> Result<Response, ApiError> {
+    let started = tokio::time::Instant::now();
+    let options = ReadOptions { blocking: None, ..options };
+    let (view, index) = read_view(api, options, Vec::new(), View::revision).await?;
     let result = view.dry_run_transaction(operations);
-    time_since("consul.txn.read", begun);
+    record_elapsed("consul.txn.read", started);
     // One that was to change something has none.
     let index = operations.iter().all(TxnOperation::is_read_only).then_some(&index);
     match &result {
-        Ok(found) => answer(api, call, Ok(found), index),
-        Err(failed) => answer(api, call, Err(told(places, failed)), index),
+        Ok(found) => txn_response(api, call, Ok(found), index),
+        Err(failed) => txn_response(api, call, Err(failures_to_json(op_indexes, failed)), index),
     }
 }
 
 /// What became of it; of operations that only looked, under an index.
-fn answer(
+fn txn_response(
     api: &Api,
-    call: &Call,
-    result: Result<&[TxnOutcome], Vec<FailureJson>>,
-    index: Option<&Index>,
-) -> Result<Response, Fault> {
+    call: &ApiCall,
+    result: Result<&[TxnOutcome], Vec<TxnErrorJson>>,
+    index: Option<&QueryMeta>,
+) -> Result<Response, ApiError> {
     let datacenter = api.options.datacenter.folded();
     let (status, results, errors) = match result {
         Ok(found) => {
-            let shown = found.iter().filter(|found| shows(call, found));
-            let shown = shown.map(|found| FoundJson::new(found, datacenter)).collect();
-            (StatusCode::OK, Some(shown), None)
+            let visible = found.iter().filter(|found| is_result_visible(call, found));
+            let visible = visible.map(|found| TxnResultJson::new(found, datacenter)).collect();
+            (StatusCode::OK, Some(visible), None)
         }
         Err(failures) => (StatusCode::CONFLICT, None, Some(failures)),
     };
-    let look = index.map(|index| LookJson {
+    let meta = index.map(|index| TxnQueryMetaJson {
         index: 0,
         last_contact: index.last_contact_ms,
         known_leader: index.has_leader,
         consistency_level: "",
     });
-    let headers = index.map_or_else(|| filter_headers(call), |index| index.contact_headers(call));
-    json_with(call.pretty, status, headers, &TransactionJson { results, errors, look })
+    let headers =
+        index.map_or_else(|| acl_filter_headers(call), |index| index.contact_headers(call));
+    json_with_headers(call.pretty, status, headers, &TxnResponseJson { results, errors, meta })
 }
 
 /// Whether the caller may see it.
-fn shows(call: &Call, found: &TxnOutcome) -> bool {
+fn is_result_visible(call: &ApiCall, found: &TxnOutcome) -> bool {
     match found {
-        TxnOutcome::Key(pair) => call.shows_key(&pair.key),
-        TxnOutcome::Node(node) => call.shows_node(&node.name),
+        TxnOutcome::Key(pair) => call.can_see_key(&pair.key),
+        TxnOutcome::Node(node) => call.can_see_node(&node.name),
         TxnOutcome::Service(node, service) => {
-            call.shows_node(node) && call.shows_service(&service.name)
+            call.can_see_node(node) && call.can_see_service(&service.name)
         }
-        TxnOutcome::Check(check) => call.shows_check(check),
+        TxnOutcome::Check(check) => call.can_see_check(check),
     }
 }
 
 /// Failures with their places in the list that the client sent.
-fn told(places: &[usize], failures: &[TxnFailure]) -> Vec<FailureJson> {
-    failures.iter().filter_map(|f| failure(places, f.index, &f.conflict)).collect()
+fn failures_to_json(op_indexes: &[usize], failures: &[TxnFailure]) -> Vec<TxnErrorJson> {
+    failures.iter().filter_map(|f| failure_to_json(op_indexes, f.index, &f.conflict)).collect()
 }
 
-fn failure(places: &[usize], place: usize, why: &impl ToString) -> Option<FailureJson> {
-    let op_index = *places.get(place)?;
-    Some(FailureJson { op_index, what: why.to_string() })
+fn failure_to_json(
+    op_indexes: &[usize],
+    position: usize,
+    reason: &impl ToString,
+) -> Option<TxnErrorJson> {
+    let op_index = *op_indexes.get(position)?;
+    Some(TxnErrorJson { op_index, what: reason.to_string() })
 }

@@ -10,7 +10,7 @@ use serde::Serialize;
 use crate::json::check::CheckJson;
 use crate::json::coordinate::CoordinateJson;
 use crate::json::service::AgentServiceJson;
-use crate::json::{Empty, Shown};
+use crate::json::{AsDisplay, EmptyObject};
 
 /// An agent that the gossip sees. The protocol numbers are those that Consul 1.8 speaks.
 #[derive(Serialize)]
@@ -18,7 +18,7 @@ use crate::json::{Empty, Shown};
 pub(crate) struct MemberJson<'a> {
     name: &'a str,
     /// Where its gossip is reached.
-    addr: Shown<'a, std::net::IpAddr>,
+    addr: AsDisplay<'a, std::net::IpAddr>,
     port: u16,
     /// Role, datacenter, version.
     tags: &'a BTreeMap<String, String>,
@@ -42,7 +42,7 @@ impl<'a> MemberJson<'a> {
     pub(crate) fn new(member: &'a Member) -> Self {
         Self {
             name: member.name.as_str(),
-            addr: Shown(&member.address),
+            addr: AsDisplay(&member.address),
             port: member.port,
             tags: &member.tags,
             status: member.status as u8,
@@ -59,9 +59,9 @@ impl<'a> MemberJson<'a> {
 /// `/v1/agent/self`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct SelfJson<'a> {
+pub(crate) struct AgentSelfJson<'a> {
     /// What clients look at.
-    pub config: SelfConfigJson<'a>,
+    pub config: AgentSelfConfigJson<'a>,
     pub debug_config: serde_json::Value,
     /// Where it is in the network's coordinates; `null` where it does not say so.
     pub coord: Option<CoordinateJson>,
@@ -79,14 +79,14 @@ pub(crate) struct SelfJson<'a> {
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct XdsJson {
     /// The proxies that are served, with their versions.
-    supported_proxies: Empty,
+    supported_proxies: EmptyObject,
     /// The port that they ask; -1 where there is none, as of any listener.
     port: i8,
 }
 
 impl Default for XdsJson {
     fn default() -> Self {
-        Self { supported_proxies: Empty::default(), port: -1 }
+        Self { supported_proxies: EmptyObject::default(), port: -1 }
     }
 }
 
@@ -108,7 +108,7 @@ pub(crate) struct VersionJson {
 }
 
 impl VersionJson {
-    pub(crate) fn own() -> Self {
+    pub(crate) fn current() -> Self {
         Self { sha: BUILD_REVISION, build_date: "", human_version: CONSUL_VERSION, fips: "" }
     }
 }
@@ -116,7 +116,7 @@ impl VersionJson {
 /// `Config` of `/v1/agent/self`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct SelfConfigJson<'a> {
+pub(crate) struct AgentSelfConfigJson<'a> {
     /// Ours.
     pub datacenter: &'a str,
     pub node_name: &'a str,

@@ -10,8 +10,8 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::time::GoDuration;
 use serde::Serialize;
 
-use crate::json::service::Tags;
-use crate::json::stated;
+use crate::json::non_empty_map;
+use crate::json::service::TagsJson;
 use lictor_agent::{LocalCheck, LocalView};
 
 #[derive(Serialize)]
@@ -31,11 +31,11 @@ pub(crate) struct CheckJson<'a> {
     #[serde(rename = "ServiceID")]
     service_id: &'a str,
     service_name: &'a str,
-    service_tags: Tags<'a>,
+    service_tags: TagsJson<'a>,
     /// What kind of probe it is.
     r#type: &'a str,
     /// How it is done, where somebody registered that; empty for an agent's own.
-    definition: DefinitionJson<'a>,
+    definition: CheckDefinitionJson<'a>,
     /// When it was first registered.
     create_index: Revision,
     /// When it last changed.
@@ -55,16 +55,16 @@ impl<'a> CheckJson<'a> {
             output: &check.output,
             service_id: service.map_or("", |service| service.id.as_str()),
             service_name: service.map_or("", |service| service.name.as_str()),
-            service_tags: Tags(service.map_or(&[], |service| &service.tags)),
+            service_tags: TagsJson(service.map_or(&[], |service| &service.tags)),
             r#type: &check.kind,
-            definition: DefinitionJson::new(check.definition.as_deref()),
+            definition: CheckDefinitionJson::new(check.definition.as_deref()),
             create_index: check.create_revision,
             modify_index: check.modify_revision,
         }
     }
 
     /// Shows a check of the agent on `node`; its revisions are the catalog's affair.
-    pub(crate) fn local(check: &'a LocalCheck, local: &'a LocalView, node: &'a str) -> Self {
+    pub(crate) fn from_local(check: &'a LocalCheck, local: &'a LocalView, node: &'a str) -> Self {
         let definition = &*check.definition;
         let id = definition.id.as_str();
         let is_maintenance = id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX);
@@ -79,9 +79,9 @@ impl<'a> CheckJson<'a> {
             output: &check.output,
             service_id: definition.service_id.as_ref().map_or("", |id| id.as_str()),
             service_name: service.map_or("", |service| service.name.as_str()),
-            service_tags: Tags(service.map_or(&[], |service| &service.tags)),
+            service_tags: TagsJson(service.map_or(&[], |service| &service.tags)),
             r#type: if is_maintenance { "maintenance" } else { definition.probe.kind() },
-            definition: DefinitionJson::default(),
+            definition: CheckDefinitionJson::default(),
             create_index: Revision(0),
             modify_index: Revision(0),
         }
@@ -91,7 +91,7 @@ impl<'a> CheckJson<'a> {
 /// How a check is done; what is not stated is left out.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct DefinitionJson<'a> {
+struct CheckDefinitionJson<'a> {
     /// From one run to the next.
     #[serde(skip_serializing_if = "Option::is_none")]
     interval: Option<String>,
@@ -120,17 +120,18 @@ struct DefinitionJson<'a> {
     tcp: &'a str,
 }
 
-impl<'a> DefinitionJson<'a> {
+impl<'a> CheckDefinitionJson<'a> {
     fn new(definition: Option<&'a ExternalCheckDefinition>) -> Self {
         let Some(definition) = definition else { return Self::default() };
-        let shown = |time: Duration| (!time.is_zero()).then(|| GoDuration(time).to_string());
+        let format_nonzero =
+            |time: Duration| (!time.is_zero()).then(|| GoDuration(time).to_string());
         Self {
-            interval: shown(definition.interval),
-            timeout: shown(definition.timeout),
-            deregister_critical_service_after: shown(definition.deregister_after),
+            interval: format_nonzero(definition.interval),
+            timeout: format_nonzero(definition.timeout),
+            deregister_critical_service_after: format_nonzero(definition.deregister_after),
             http: &definition.http,
             tls_skip_verify: definition.tls_skip_verify,
-            header: stated(&definition.header),
+            header: non_empty_map(&definition.header),
             method: &definition.method,
             body: &definition.body,
             tcp: &definition.tcp,

@@ -4,7 +4,7 @@ use lictor_base::model::event::UserEvent;
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::json::kv::Base64;
+use crate::json::kv::Base64OrNull;
 
 #[derive(Serialize)]
 pub(crate) struct EventJson<'a> {
@@ -16,7 +16,7 @@ pub(crate) struct EventJson<'a> {
     name: &'a str,
     /// What it carries, in base64; `null` for nothing.
     #[serde(rename = "Payload")]
-    payload: Base64<'a>,
+    payload: Base64OrNull<'a>,
     /// The nodes that it is for.
     #[serde(rename = "NodeFilter")]
     node_filter: &'a str,
@@ -39,7 +39,7 @@ impl<'a> EventJson<'a> {
         Self {
             id: Uuid::from_u128(event.id).to_string(),
             name: &event.name,
-            payload: Base64(&event.payload),
+            payload: Base64OrNull(&event.payload),
             node_filter: event.filter.node(),
             service_filter: event.filter.service(),
             tag_filter: event.filter.tag(),

@@ -9,21 +9,21 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::session::SessionId;
 use serde::{Serialize, Serializer};
 
-use crate::json::Shown;
+use crate::json::AsDisplay;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct KvPairJson<'a> {
     /// How often a lock on it was acquired.
     lock_index: u64,
-    key: KeyText<'a>,
+    key: LossyKey<'a>,
     /// A number that the client chose.
     flags: u64,
     /// What stands there, in base64 (RFC 4648 §4); `null` for nothing.
-    value: Base64<'a>,
+    value: Base64OrNull<'a>,
     /// Who holds its lock.
     #[serde(skip_serializing_if = "Option::is_none")]
-    session: Option<Shown<'a, SessionId>>,
+    session: Option<AsDisplay<'a, SessionId>>,
     /// When it was created.
     create_index: Revision,
     /// When it last changed.
@@ -34,10 +34,10 @@ impl<'a> KvPairJson<'a> {
     pub(crate) fn new(entry: &'a KvPair) -> Self {
         Self {
             lock_index: entry.lock_index,
-            key: KeyText(entry.key.as_bytes()),
+            key: LossyKey(entry.key.as_bytes()),
             flags: entry.flags,
-            value: Base64(&entry.value),
-            session: entry.session.as_ref().map(Shown),
+            value: Base64OrNull(&entry.value),
+            session: entry.session.as_ref().map(AsDisplay),
             create_index: entry.create_revision,
             modify_index: entry.modify_revision,
         }
@@ -46,9 +46,9 @@ impl<'a> KvPairJson<'a> {
 
 /// A key as text: JSON can hold nothing else, so each byte that is none is a replacement character, as in Go.
 #[derive(PartialEq, Eq)]
-pub(crate) struct KeyText<'a>(pub &'a [u8]);
+pub(crate) struct LossyKey<'a>(pub &'a [u8]);
 
-impl Serialize for KeyText<'_> {
+impl Serialize for LossyKey<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match std::str::from_utf8(self.0) {
             Ok(text) => serializer.serialize_str(text),
@@ -57,7 +57,7 @@ impl Serialize for KeyText<'_> {
     }
 }
 
-impl fmt::Display for KeyText<'_> {
+impl fmt::Display for LossyKey<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         for chunk in self.0.utf8_chunks() {
             out.write_str(chunk.valid())?;
@@ -70,9 +70,9 @@ impl fmt::Display for KeyText<'_> {
 }
 
 /// Bytes in base64 (RFC 4648 §4); `null` for none.
-pub(crate) struct Base64<'a>(pub &'a [u8]);
+pub(crate) struct Base64OrNull<'a>(pub &'a [u8]);
 
-impl Serialize for Base64<'_> {
+impl Serialize for Base64OrNull<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if self.0.is_empty() {
             serializer.serialize_none()

@@ -42,9 +42,9 @@ use std::fmt::Display;
 use serde::{Serialize, Serializer};
 
 /// A value that is written as what it displays, without a String in between.
-pub(crate) struct Shown<'a, T>(pub &'a T);
+pub(crate) struct AsDisplay<'a, T>(pub &'a T);
 
-impl<T: Display> Serialize for Shown<'_, T> {
+impl<T: Display> Serialize for AsDisplay<'_, T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self.0)
     }
@@ -52,12 +52,12 @@ impl<T: Display> Serialize for Shown<'_, T> {
 
 /// A number as Go writes it: whole ones without a fraction; what is not finite is 0, since JSON has no
 /// word for it.
-pub(crate) struct Number(pub f64);
+pub(crate) struct GoNumber(pub f64);
 
-impl Serialize for Number {
+impl Serialize for GoNumber {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let is_whole = self.0.fract() == 0.0 && self.0.abs() < WHOLE_MAX;
-        if is_whole {
+        let is_integer = self.0.fract() == 0.0 && self.0.abs() < EXACT_INTEGER_MAX;
+        if is_integer {
             #[expect(clippy::cast_possible_truncation, reason = "whole and below 2^53")]
             serializer.serialize_i64(self.0 as i64)
         } else {
@@ -68,17 +68,17 @@ impl Serialize for Number {
 
 /// What Consul writes as `{}`.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(crate) struct Empty {}
+pub(crate) struct EmptyObject {}
 
 /// A map that Consul writes as `null` when nothing was stated.
-pub(crate) fn stated<V>(map: &BTreeMap<String, V>) -> Option<&BTreeMap<String, V>> {
+pub(crate) fn non_empty_map<V>(map: &BTreeMap<String, V>) -> Option<&BTreeMap<String, V>> {
     (!map.is_empty()).then_some(map)
 }
 
 /// A list that Consul writes as `null` when nothing was stated.
-pub(crate) fn listed(list: &[String]) -> Option<&[String]> {
+pub(crate) fn non_empty_list(list: &[String]) -> Option<&[String]> {
     (!list.is_empty()).then_some(list)
 }
 
 /// Whole numbers from here on are not exact any more.
-const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
+const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;

@@ -8,7 +8,7 @@ use lictor_base::model::number::Revision;
 use serde::{Serialize, Serializer};
 
 use crate::json::service::ServiceJson;
-use crate::json::{Shown, stated};
+use crate::json::{AsDisplay, non_empty_map};
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -18,7 +18,7 @@ pub(crate) struct NodeJson<'a> {
     id: &'a str,
     node: &'a str,
     /// Where it is reached.
-    address: Shown<'a, Address>,
+    address: AsDisplay<'a, Address>,
     /// Ours.
     datacenter: &'a str,
     tagged_addresses: Option<&'a BTreeMap<String, String>>,
@@ -34,10 +34,10 @@ impl<'a> NodeJson<'a> {
         Self {
             id: &node.id,
             node: node.name.as_str(),
-            address: Shown(&node.address),
+            address: AsDisplay(&node.address),
             datacenter,
-            tagged_addresses: stated(&node.tagged_addresses),
-            meta: stated(&node.meta),
+            tagged_addresses: non_empty_map(&node.tagged_addresses),
+            meta: non_empty_map(&node.meta),
             create_index: node.create_revision,
             modify_index: node.modify_revision,
         }

@@ -10,13 +10,13 @@ use lictor_state::catalog::View;
 use lictor_state::cluster::ClusterHealth;
 use serde::Serialize;
 
-use crate::answer::Index;
+use crate::response::QueryMeta;
 
 /// The servers of a cluster.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ConfigurationJson {
-    pub servers: Vec<ServerJson>,
+pub(crate) struct RaftConfigurationJson {
+    pub servers: Vec<RaftServerJson>,
     /// The log entry that says so.
     pub index: u64,
 }
@@ -24,7 +24,7 @@ pub(crate) struct ConfigurationJson {
 /// A server of a cluster.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ServerJson {
+pub(crate) struct RaftServerJson {
     /// What clients know it by.
     #[serde(rename = "ID")]
     pub id: String,
@@ -60,7 +60,7 @@ pub(crate) struct KeyringJson {
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct AutopilotJson {
+pub(crate) struct AutopilotConfigJson {
     /// Whether dead servers are removed.
     cleanup_dead_servers: bool,
     /// How long a healthy server may not have heard the leader.
@@ -80,7 +80,7 @@ pub(crate) struct AutopilotJson {
     modify_index: Revision,
 }
 
-impl AutopilotJson {
+impl AutopilotConfigJson {
     /// Shows settings; the defaults where there are none yet.
     pub(crate) fn new(entry: Option<&AutopilotEntry>) -> Self {
         let settings = entry.map(|entry| entry.settings.clone()).unwrap_or_default();
@@ -102,7 +102,7 @@ impl AutopilotJson {
 /// How the servers are.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct HealthJson {
+pub(crate) struct AutopilotHealthJson {
     /// Whether all of them are well.
     pub healthy: bool,
     /// How many voters may fail before nothing can be agreed on.
@@ -110,7 +110,7 @@ pub(crate) struct HealthJson {
     servers: Vec<ServerHealthJson>,
 }
 
-impl HealthJson {
+impl AutopilotHealthJson {
     pub(crate) fn new(servers: Vec<ServerHealthJson>, health: &ClusterHealth) -> Self {
         let failure_tolerance = health.failure_tolerance;
         Self { healthy: health.is_healthy, failure_tolerance, servers }
@@ -153,7 +153,7 @@ pub(crate) struct ServerHealthJson {
 /// How the servers are, as newer clients read it.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct StateJson {
+pub(crate) struct AutopilotStateJson {
     /// Whether all of them are well.
     healthy: bool,
     /// How many voters may fail before nothing can be agreed on.
@@ -183,8 +183,8 @@ struct ServerStateJson {
     node_type: &'static str,
 }
 
-impl StateJson {
-    pub(crate) fn new(health: HealthJson) -> Self {
+impl AutopilotStateJson {
+    pub(crate) fn new(health: AutopilotHealthJson) -> Self {
         let voters = health.servers.iter().filter(|server| server.voter);
         let voters: Vec<String> = voters.map(|server| server.id.clone()).collect();
         let leader = health.servers.iter().find(|server| server.leader);
@@ -214,7 +214,7 @@ impl StateJson {
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct UsageJson {
     /// By datacenter.
-    usage: BTreeMap<String, CountsJson>,
+    usage: BTreeMap<String, UsageCountsJson>,
     /// What the index header says.
     index: Revision,
     /// Milliseconds since the leader was heard.
@@ -226,13 +226,13 @@ pub(crate) struct UsageJson {
 }
 
 impl UsageJson {
-    pub(crate) fn new(usage: BTreeMap<String, CountsJson>, index: &Index) -> Self {
+    pub(crate) fn new(usage: BTreeMap<String, UsageCountsJson>, index: &QueryMeta) -> Self {
         Self {
             usage,
             index: index.revision,
             last_contact: index.last_contact_ms,
             known_leader: index.has_leader,
-            consistency_level: index.consistency_word(),
+            consistency_level: index.consistency_name(),
         }
     }
 }
@@ -240,7 +240,7 @@ impl UsageJson {
 /// How much there is in one datacenter.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct CountsJson {
+pub(crate) struct UsageCountsJson {
     nodes: usize,
     services: usize,
     /// Instances of all of them.
@@ -251,17 +251,18 @@ pub(crate) struct CountsJson {
     billable_service_instances: usize,
 }
 
-impl CountsJson {
+impl UsageCountsJson {
     /// Counts what is there.
     pub(crate) fn new(view: &View) -> Self {
         let instances = view.services().map(|entry| entry.instances.len()).sum();
-        let own = view.service(CONSUL_SERVICE).map_or(0, |entry| entry.instances.len());
+        let server_instances =
+            view.service(CONSUL_SERVICE).map_or(0, |entry| entry.instances.len());
         Self {
             nodes: view.node_count(),
             services: view.services().count(),
             service_instances: instances,
             connect_service_instances: MESH_KINDS.iter().map(|kind| (*kind, 0)).collect(),
-            billable_service_instances: instances.saturating_sub(own),
+            billable_service_instances: instances.saturating_sub(server_instances),
         }
     }
 }

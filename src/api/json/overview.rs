@@ -13,17 +13,17 @@ use serde::Serialize;
 #[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct OverviewJson<'a> {
-    nodes: FailingShare,
-    services: FailingShare,
-    instances: FailingShare,
+    nodes: FailureCounts,
+    services: FailureCounts,
+    instances: FailureCounts,
     /// The latest `Since`, of those too that the list has no room for.
     last_failure: Option<String>,
-    urgent: Vec<FailureJson<'a>>,
+    urgent: Vec<OverviewFailureJson<'a>>,
 }
 
 #[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct FailingShare {
+struct FailureCounts {
     total: usize,
     failing: usize,
 }
@@ -31,7 +31,7 @@ struct FailingShare {
 /// A node that fails, or a service by its worst instance. For a node, the fields of the service are empty.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct FailureJson<'a> {
+struct OverviewFailureJson<'a> {
     service: &'a str,
     instances: usize,
     passing: usize,
@@ -49,9 +49,9 @@ struct FailureJson<'a> {
 impl<'a> OverviewJson<'a> {
     pub(crate) fn add_node(&mut self, entry: &'a NodeEntry) {
         self.nodes.total += 1;
-        if let Some(check) = most_urgent(entry.node_checks.iter()) {
+        if let Some(check) = most_severe_check(entry.node_checks.iter()) {
             self.nodes.failing += 1;
-            self.urgent.push(FailureJson::new(check));
+            self.urgent.push(OverviewFailureJson::new(check));
         }
     }
 
@@ -65,19 +65,21 @@ impl<'a> OverviewJson<'a> {
             total += 1;
             // Its own checks say more than its node's.
             let checks = instance.service_checks.iter().chain(instance.node_checks.iter());
-            failing.extend(most_urgent(checks).map(|check| (instance, check)));
+            failing.extend(most_severe_check(checks).map(|check| (instance, check)));
         }
         self.services.total += total.min(1);
         self.instances.total += total;
         self.instances.failing += failing.len();
-        if let Some((instance, check)) = failing.iter().min_by_key(|(_, check)| urgency(check)) {
+        if let Some((instance, check)) =
+            failing.iter().min_by_key(|(_, check)| check_severity(check))
+        {
             self.services.failing += 1;
-            self.urgent.push(FailureJson {
+            self.urgent.push(OverviewFailureJson {
                 service: name.as_str(),
                 instances: total,
                 passing: total - failing.len(),
                 service_id: instance.service.id.as_str(),
-                ..FailureJson::new(check)
+                ..OverviewFailureJson::new(check)
             });
         }
     }
@@ -91,9 +93,9 @@ impl<'a> OverviewJson<'a> {
     }
 }
 
-impl<'a> FailureJson<'a> {
+impl<'a> OverviewFailureJson<'a> {
     fn new(check: &'a Check) -> Self {
-        let status = urgency(check);
+        let status = check_severity(check);
         Self {
             service: "",
             instances: 0,
@@ -113,13 +115,13 @@ impl<'a> FailureJson<'a> {
 }
 
 /// Nothing where all pass.
-fn most_urgent<'a>(checks: impl Iterator<Item = &'a Arc<Check>>) -> Option<&'a Arc<Check>> {
+fn most_severe_check<'a>(checks: impl Iterator<Item = &'a Arc<Check>>) -> Option<&'a Arc<Check>> {
     checks
-        .min_by_key(|check| urgency(check))
-        .filter(|check| urgency(check) != HealthSeverity::Passing)
+        .min_by_key(|check| check_severity(check))
+        .filter(|check| check_severity(check) != HealthSeverity::Passing)
 }
 
-fn urgency(check: &Check) -> HealthSeverity {
+fn check_severity(check: &Check) -> HealthSeverity {
     HealthSeverity::from(check.status).for_check(check.id.as_str())
 }
 

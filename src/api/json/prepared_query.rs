@@ -10,14 +10,14 @@ use lictor_base::model::prepared_query::{
 use lictor_base::model::session::SessionId;
 use serde::Serialize;
 
-use crate::fault::Fault;
-use crate::json::object::{Object, parse};
+use crate::error::ApiError;
+use crate::json::object::{JsonObject, parse_json};
 use crate::json::service::InstanceJson;
-use crate::json::{listed, stated};
-use crate::request::call::Call;
+use crate::json::{non_empty_list, non_empty_map};
+use crate::request::call::ApiCall;
 
 /// A query as a client states it.
-pub(crate) struct StatedQuery {
+pub(crate) struct PreparedQueryInput {
     /// The id in the body, which nobody may choose.
     pub id: String,
     /// The type of template, where it is none that there is.
@@ -29,99 +29,104 @@ pub(crate) struct StatedQuery {
 /// Reads a query; `id` is stamped on it.
 ///
 /// # Errors
-/// [`Fault::Decode`], where it is no JSON of the right types.
-pub(crate) fn read(body: &[u8], id: PreparedQueryId) -> Result<StatedQuery, Fault> {
-    let value = parse(body)?;
-    let root = Object::root(&value, "structs.PreparedQuery")?;
-    let root = root.named("PreparedQuery").only(QUERY_KEYS)?;
-    let dns = root.object("DNS", "structs.QueryDNSOptions")?;
+/// [`ApiError::Decode`], where it is no JSON of the right types.
+pub(crate) fn parse_query(
+    body: &[u8],
+    id: PreparedQueryId,
+) -> Result<PreparedQueryInput, ApiError> {
+    let value = parse_json(body)?;
+    let root = JsonObject::from_value(&value, "structs.PreparedQuery")?;
+    let root = root.with_name("PreparedQuery").allow_only(QUERY_KEYS)?;
+    let dns = root.get_object("DNS", "structs.QueryDNSOptions")?;
     let dns = dns
-        .map(|dns| dns.named("QueryDNSOptions.DNS").only(&["TTL"])?.text("TTL"))
+        .map(|dns| dns.with_name("QueryDNSOptions.DNS").allow_only(&["TTL"])?.get_str("TTL"))
         .transpose()?
         .unwrap_or_default();
-    let service = root.object("Service", "structs.ServiceQuery")?;
+    let service = root.get_object("Service", "structs.ServiceQuery")?;
     let (template, unknown_template) =
-        match root.object("Template", "structs.QueryTemplateOptions")? {
-            Some(object) => {
-                template(&object.named("QueryTemplateOptions.Template").only(TEMPLATE_KEYS)?)?
-            }
+        match root.get_object("Template", "structs.QueryTemplateOptions")? {
+            Some(object) => parse_template(
+                &object.with_name("QueryTemplateOptions.Template").allow_only(TEMPLATE_KEYS)?,
+            )?,
             None => (QueryTemplate::default(), None),
         };
-    let session = root.text("Session")?;
+    let session = root.get_str("Session")?;
     let session = Some(session).filter(|id| !id.is_empty()).map(SessionId::parse).transpose();
     let session = session
-        .map_err(|fault| Fault::Refused(format!("invalid session: index error: {fault}")))?;
+        .map_err(|error| ApiError::Refused(format!("invalid session: index error: {error}")))?;
     let query = PreparedQuery {
         id,
-        name: root.text("Name")?.to_owned(),
+        name: root.get_str("Name")?.to_owned(),
         session,
-        token: root.text("Token")?.to_owned(),
+        token: root.get_str("Token")?.to_owned(),
         template,
         service: match service {
-            Some(object) => {
-                service_query(&object.named("ServiceQuery.Service").only(SERVICE_KEYS)?)?
-            }
+            Some(object) => parse_service_query(
+                &object.with_name("ServiceQuery.Service").allow_only(SERVICE_KEYS)?,
+            )?,
             None => ServiceQuery::default(),
         },
         dns_ttl: dns.to_owned(),
         create_revision: Revision(0),
         modify_revision: Revision(0),
     };
-    Ok(StatedQuery { id: root.text("ID")?.to_owned(), unknown_template, query })
+    Ok(PreparedQueryInput { id: root.get_str("ID")?.to_owned(), unknown_template, query })
 }
 
-fn template(object: &Object<'_>) -> Result<(QueryTemplate, Option<String>), Fault> {
-    let kind = object.text("Type")?;
+fn parse_template(object: &JsonObject<'_>) -> Result<(QueryTemplate, Option<String>), ApiError> {
+    let kind = object.get_str("Type")?;
     let is_known = kind.is_empty() || kind == NAME_PREFIX_MATCH;
     let template = QueryTemplate {
         kind: if kind.is_empty() { TemplateKind::None } else { TemplateKind::NamePrefixMatch },
-        regexp: object.text("Regexp")?.to_owned(),
-        remove_empty_tags: object.truth("RemoveEmptyTags")?,
+        regexp: object.get_str("Regexp")?.to_owned(),
+        remove_empty_tags: object.get_bool("RemoveEmptyTags")?,
     };
     Ok((template, (!is_known).then(|| kind.to_owned())))
 }
 
-fn service_query(object: &Object<'_>) -> Result<ServiceQuery, Fault> {
-    let failover = match object.object("Failover", "structs.QueryDatacenterOptions")? {
-        Some(object) => {
-            failover(&object.named("QueryDatacenterOptions.Service.Failover").only(FAILOVER_KEYS)?)?
-        }
+fn parse_service_query(object: &JsonObject<'_>) -> Result<ServiceQuery, ApiError> {
+    let failover = match object.get_object("Failover", "structs.QueryDatacenterOptions")? {
+        Some(object) => parse_failover(
+            &object
+                .with_name("QueryDatacenterOptions.Service.Failover")
+                .allow_only(FAILOVER_KEYS)?,
+        )?,
         None => QueryFailover::default(),
     };
     Ok(ServiceQuery {
-        service: object.text("Service")?.to_owned(),
+        service: object.get_str("Service")?.to_owned(),
         failover,
-        only_passing: object.truth("OnlyPassing")?,
-        ignore_check_ids: texts(object, "IgnoreCheckIDs")?,
-        near: object.text("Near")?.to_owned(),
-        tags: texts(object, "Tags")?,
-        node_meta: object.texts_by_name("NodeMeta")?,
-        service_meta: object.texts_by_name("ServiceMeta")?,
-        connect: object.truth("Connect")?,
+        only_passing: object.get_bool("OnlyPassing")?,
+        ignore_check_ids: owned_strings(object, "IgnoreCheckIDs")?,
+        near: object.get_str("Near")?.to_owned(),
+        tags: owned_strings(object, "Tags")?,
+        node_meta: object.get_string_map("NodeMeta")?,
+        service_meta: object.get_string_map("ServiceMeta")?,
+        connect: object.get_bool("Connect")?,
     })
 }
 
-fn failover(object: &Object<'_>) -> Result<QueryFailover, Fault> {
-    let target = |object: Object<'_>| {
-        let object = object.only(TARGET_KEYS)?;
-        let datacenter = object.text("Datacenter")?.to_owned();
-        Ok(FailoverTarget { datacenter, peer: object.text("Peer")?.to_owned() })
+fn parse_failover(object: &JsonObject<'_>) -> Result<QueryFailover, ApiError> {
+    let target = |object: JsonObject<'_>| {
+        let object = object.allow_only(TARGET_KEYS)?;
+        let datacenter = object.get_str("Datacenter")?.to_owned();
+        Ok(FailoverTarget { datacenter, peer: object.get_str("Peer")?.to_owned() })
     };
-    let targets = object.objects("Targets", "QueryFailoverTarget")?;
+    let targets = object.get_objects("Targets", "QueryFailoverTarget")?;
     Ok(QueryFailover {
-        nearest_n: object.number("NearestN")?.unwrap_or_default(),
-        datacenters: texts(object, "Datacenters")?,
-        targets: targets.into_iter().map(target).collect::<Result<_, Fault>>()?,
+        nearest_n: object.get_i64("NearestN")?.unwrap_or_default(),
+        datacenters: owned_strings(object, "Datacenters")?,
+        targets: targets.into_iter().map(target).collect::<Result<_, ApiError>>()?,
     })
 }
 
-fn texts(object: &Object<'_>, key: &str) -> Result<Vec<String>, Fault> {
-    Ok(object.texts(key)?.into_iter().map(str::to_owned).collect())
+fn owned_strings(object: &JsonObject<'_>, key: &str) -> Result<Vec<String>, ApiError> {
+    Ok(object.get_str_list(key)?.into_iter().map(str::to_owned).collect())
 }
 
 /// The answer to a creation.
 #[derive(Serialize)]
-pub(crate) struct CreatedJson<'a> {
+pub(crate) struct QueryCreatedJson<'a> {
     #[serde(rename = "ID")]
     pub id: &'a str,
 }
@@ -140,11 +145,11 @@ pub(crate) struct PreparedQueryJson<'a> {
     /// What it is executed with.
     token: &'a str,
     /// Whether it is a template.
-    template: TemplateJson<'a>,
+    template: QueryTemplateJson<'a>,
     service: ServiceQueryJson<'a>,
     /// How it is told.
     #[serde(rename = "DNS")]
-    dns: DnsJson<'a>,
+    dns: QueryDnsJson<'a>,
     /// When it was created.
     create_index: Revision,
     /// When it last changed.
@@ -154,7 +159,7 @@ pub(crate) struct PreparedQueryJson<'a> {
 /// How one query answers many names.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct TemplateJson<'a> {
+struct QueryTemplateJson<'a> {
     /// Whether it does.
     r#type: &'static str,
     /// What takes names apart.
@@ -193,13 +198,13 @@ struct FailoverJson<'a> {
     datacenters: Option<&'a [String]>,
     /// In these, stated at more length; 1.8 does not know it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    targets: Vec<TargetJson<'a>>,
+    targets: Vec<FailoverTargetJson<'a>>,
 }
 
 /// A place to look.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct TargetJson<'a> {
+struct FailoverTargetJson<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
     peer: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -208,18 +213,18 @@ struct TargetJson<'a> {
 
 /// How a query is told over DNS.
 #[derive(Serialize)]
-struct DnsJson<'a> {
+struct QueryDnsJson<'a> {
     #[serde(rename = "TTL")]
     ttl: &'a str,
 }
 
 impl<'a> PreparedQueryJson<'a> {
     /// Shows a query as the caller may see it: a token is as good as what it opens.
-    pub(crate) fn new(query: &'a PreparedQuery, call: &Call) -> Self {
+    pub(crate) fn new(query: &'a PreparedQuery, call: &ApiCall) -> Self {
         let is_hidden = !query.token.is_empty() && !call.acl.can_write_acl();
         let (template, service) = (&query.template, &query.service);
         let failover = &service.failover;
-        let target = |target: &'a FailoverTarget| TargetJson {
+        let target = |target: &'a FailoverTarget| FailoverTargetJson {
             peer: &target.peer,
             datacenter: &target.datacenter,
         };
@@ -228,7 +233,7 @@ impl<'a> PreparedQueryJson<'a> {
             name: &query.name,
             session: query.session.map(String::from).unwrap_or_default(),
             token: if is_hidden { REDACTED_TOKEN } else { &query.token },
-            template: TemplateJson {
+            template: QueryTemplateJson {
                 r#type: if query.is_template() { NAME_PREFIX_MATCH } else { "" },
                 regexp: &template.regexp,
                 remove_empty_tags: template.remove_empty_tags,
@@ -237,18 +242,18 @@ impl<'a> PreparedQueryJson<'a> {
                 service: &service.service,
                 failover: FailoverJson {
                     nearest_n: failover.nearest_n,
-                    datacenters: listed(&failover.datacenters),
+                    datacenters: non_empty_list(&failover.datacenters),
                     targets: failover.targets.iter().map(target).collect(),
                 },
                 only_passing: service.only_passing,
-                ignore_check_ids: listed(&service.ignore_check_ids),
+                ignore_check_ids: non_empty_list(&service.ignore_check_ids),
                 near: &service.near,
-                tags: listed(&service.tags),
-                node_meta: stated(&service.node_meta),
-                service_meta: stated(&service.service_meta),
+                tags: non_empty_list(&service.tags),
+                node_meta: non_empty_map(&service.node_meta),
+                service_meta: non_empty_map(&service.service_meta),
                 connect: service.connect,
             },
-            dns: DnsJson { ttl: &query.dns_ttl },
+            dns: QueryDnsJson { ttl: &query.dns_ttl },
             create_index: query.create_revision,
             modify_index: query.modify_revision,
         }
@@ -258,7 +263,7 @@ impl<'a> PreparedQueryJson<'a> {
 /// How fresh an answer is: these queries say it in their body too.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct FreshnessJson {
+pub(crate) struct QueryMetaJson {
     /// Always 0: nobody waits for one.
     pub index: u64,
     /// Nanoseconds since the leader was heard.
@@ -272,36 +277,36 @@ pub(crate) struct FreshnessJson {
 /// What came of a query.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ExecutedJson<'a> {
+pub(crate) struct QueryResultJson<'a> {
     /// The service that was meant.
     pub service: &'a str,
     pub nodes: Vec<InstanceJson<'a>>,
     /// How it is told over DNS.
     #[serde(rename = "DNS")]
-    dns: DnsJson<'a>,
+    dns: QueryDnsJson<'a>,
     /// Where they were found.
     pub datacenter: &'a str,
     /// How many other places were asked.
     pub failovers: usize,
     /// How fresh it is.
     #[serde(flatten)]
-    pub freshness: FreshnessJson,
+    pub freshness: QueryMetaJson,
 }
 
-impl<'a> ExecutedJson<'a> {
+impl<'a> QueryResultJson<'a> {
     /// Shows what came of a query, here.
     pub(crate) fn new(
         query: &'a PreparedQuery,
         nodes: Vec<InstanceJson<'a>>,
         datacenter: &'a str,
-        freshness: FreshnessJson,
+        freshness: QueryMetaJson,
     ) -> Self {
-        let dns = DnsJson { ttl: &query.dns_ttl };
+        let dns = QueryDnsJson { ttl: &query.dns_ttl };
         Self { service: &query.service.service, nodes, dns, datacenter, failovers: 0, freshness }
     }
 
     /// The same after so many other datacenters were asked.
-    pub(crate) fn after(self, failovers: usize) -> Self {
+    pub(crate) fn with_failovers(self, failovers: usize) -> Self {
         Self { failovers, ..self }
     }
 
@@ -314,11 +319,11 @@ impl<'a> ExecutedJson<'a> {
 /// A query as a name means it.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ExplainedJson<'a> {
+pub(crate) struct QueryExplanationJson<'a> {
     pub query: PreparedQueryJson<'a>,
     /// How fresh it is.
     #[serde(flatten)]
-    pub freshness: FreshnessJson,
+    pub freshness: QueryMetaJson,
 }
 
 /// The one type of template.

@@ -17,12 +17,12 @@ use lictor_state::catalog::command::{
 };
 use serde_json::Value;
 
-use crate::fault::Fault;
-use crate::json::object::{Object, parse};
+use crate::error::ApiError;
+use crate::json::object::{JsonObject, parse_json};
 
 /// A Command and the datacenter that it is for; empty for ours.
 #[derive(Debug)]
-pub(crate) struct Addressed {
+pub(crate) struct DatacenterCommand {
     pub datacenter: String,
     /// What is to be done.
     pub command: Command,
@@ -31,95 +31,103 @@ pub(crate) struct Addressed {
 /// Reads a registration.
 ///
 /// # Errors
-/// [`Fault::Decode`] where it is no JSON of the right types, [`Fault::Refused`] and [`Fault::Invalid`]
+/// [`ApiError::Decode`] where it is no JSON of the right types, [`ApiError::Refused`] and [`ApiError::Invalid`]
 /// where something is missing or not legal.
-pub(crate) fn register(body: &[u8]) -> Result<Addressed, Fault> {
-    let value = parse(body)?;
-    let root = Object::root(&value, "RegisterRequest")?.only(REGISTER_KEYS)?;
-    let node = node_name(&root)?;
+pub(crate) fn parse_registration(body: &[u8]) -> Result<DatacenterCommand, ApiError> {
+    let value = parse_json(body)?;
+    let root = JsonObject::from_value(&value, "RegisterRequest")?.allow_only(REGISTER_KEYS)?;
+    let node = parse_node_name(&root)?;
     // A node that nobody knows yet is made all the same, of what is stated, which may be nothing but its name.
-    let is_kept = root.truth("SkipNodeUpdate")?;
-    if !is_kept && root.text("Address")?.is_empty() {
+    let skip_node_update = root.get_bool("SkipNodeUpdate")?;
+    if !skip_node_update && root.get_str("Address")?.is_empty() {
         let text = "Must provide address if SkipNodeUpdate is not set";
-        return Err(Fault::Refused(text.to_owned()));
+        return Err(ApiError::Refused(text.to_owned()));
     }
-    let machine = Some(machine(&root, "NodeMeta")?);
-    let service = match root.object("Service", "NodeService")? {
-        Some(object) => Some(service(&object.only(SERVICE_KEYS)?, &node)?),
+    let node_info = Some(parse_node_attributes(&root, "NodeMeta")?);
+    let service = match root.get_object("Service", "NodeService")? {
+        Some(object) => Some(parse_service(&object.allow_only(SERVICE_KEYS)?, &node)?),
         None => None,
     };
     let mut checks = Vec::new();
-    let single = root.object("Check", "HealthCheck")?;
-    for object in single.into_iter().chain(root.objects("Checks", "HealthCheck")?) {
-        checks.push(check(&object.only(CHECK_KEYS)?, &node)?);
+    let single = root.get_object("Check", "HealthCheck")?;
+    for object in single.into_iter().chain(root.get_objects("Checks", "HealthCheck")?) {
+        checks.push(parse_check(&object.allow_only(CHECK_KEYS)?, &node)?);
     }
     if CHECKS_MAX < checks.len() {
-        return Err(Fault::Invalid(format!("Too many checks: at most {CHECKS_MAX} are allowed")));
+        return Err(ApiError::Invalid(format!(
+            "Too many checks: at most {CHECKS_MAX} are allowed"
+        )));
     }
-    let registration = Registration { node, node_info: machine, service, checks };
-    let datacenter = root.text("Datacenter")?.to_owned();
-    let command = if is_kept { Command::Welcome } else { Command::Register };
-    Ok(Addressed { datacenter, command: command(Box::new(registration)) })
+    let registration = Registration { node, node_info, service, checks };
+    let datacenter = root.get_str("Datacenter")?.to_owned();
+    let command = if skip_node_update { Command::Welcome } else { Command::Register };
+    Ok(DatacenterCommand { datacenter, command: command(Box::new(registration)) })
 }
 
 /// Reads a deregistration.
 ///
 /// # Errors
-/// As [`register`].
-pub(crate) fn deregister(body: &[u8]) -> Result<Addressed, Fault> {
-    let value = parse(body)?;
-    let root = Object::root(&value, "DeregisterRequest")?.only(DEREGISTER_KEYS)?;
-    let node = node_name(&root)?;
-    let (service_id, check_id) = (root.text("ServiceID")?, root.text("CheckID")?);
+/// As [`parse_registration`].
+pub(crate) fn parse_deregistration(body: &[u8]) -> Result<DatacenterCommand, ApiError> {
+    let value = parse_json(body)?;
+    let root = JsonObject::from_value(&value, "DeregisterRequest")?.allow_only(DEREGISTER_KEYS)?;
+    let node = parse_node_name(&root)?;
+    let (service_id, check_id) = (root.get_str("ServiceID")?, root.get_str("CheckID")?);
     let target = if !service_id.is_empty() {
-        DeregistrationTarget::Service(name(ServiceId::new(service_id), "service ID")?)
+        DeregistrationTarget::Service(require_valid(ServiceId::new(service_id), "service ID")?)
     } else if !check_id.is_empty() {
-        DeregistrationTarget::Check(name(CheckId::new(check_id), "check ID")?)
+        DeregistrationTarget::Check(require_valid(CheckId::new(check_id), "check ID")?)
     } else {
         DeregistrationTarget::Node
     };
-    let datacenter = root.text("Datacenter")?.to_owned();
-    Ok(Addressed { datacenter, command: Command::Deregister(Deregistration { node, target }) })
+    let datacenter = root.get_str("Datacenter")?.to_owned();
+    Ok(DatacenterCommand {
+        datacenter,
+        command: Command::Deregister(Deregistration { node, target }),
+    })
 }
 
 /// The node that is meant.
 ///
 /// # Errors
-/// [`Fault::Refused`], where none is stated.
-pub(crate) fn node_name(root: &Object<'_>) -> Result<NodeName, Fault> {
-    let text = root.text("Node")?;
+/// [`ApiError::Refused`], where none is stated.
+pub(crate) fn parse_node_name(root: &JsonObject<'_>) -> Result<NodeName, ApiError> {
+    let text = root.get_str("Node")?;
     if text.is_empty() {
-        return Err(Fault::Refused("Must provide node".to_owned()));
+        return Err(ApiError::Refused("Must provide node".to_owned()));
     }
-    name(NodeName::new(text), "node name")
+    require_valid(NodeName::new(text), "node name")
 }
 
 /// What is stated of a machine, with its metadata under `meta_key`.
 ///
 /// # Errors
-/// As [`register`].
-pub(crate) fn machine(root: &Object<'_>, meta_key: &'static str) -> Result<NodeAttributes, Fault> {
-    let id = root.text("ID")?;
+/// As [`parse_registration`].
+pub(crate) fn parse_node_attributes(
+    root: &JsonObject<'_>,
+    meta_key: &'static str,
+) -> Result<NodeAttributes, ApiError> {
+    let id = root.get_str("ID")?;
     if !id.is_empty() {
-        check_uuid(id)?;
+        validate_node_id(id)?;
     }
-    let tagged_addresses = root.texts_by_name("TaggedAddresses")?;
-    check_count("TaggedAddresses", tagged_addresses.len())?;
+    let tagged_addresses = root.get_string_map("TaggedAddresses")?;
+    validate_entry_count("TaggedAddresses", tagged_addresses.len())?;
     Ok(NodeAttributes {
         id: id.to_ascii_lowercase(),
-        address: name(Address::parse_lenient(root.text("Address")?), "node address")?,
+        address: require_valid(Address::parse_lenient(root.get_str("Address")?), "node address")?,
         tagged_addresses,
-        meta: name(meta::parse_lenient(root.texts_by_name(meta_key)?), meta_key)?,
+        meta: require_valid(meta::parse_lenient(root.get_string_map(meta_key)?), meta_key)?,
     })
 }
 
-fn check_uuid(id: &str) -> Result<(), Fault> {
-    let fault = |text: &str| Err(Fault::Refused(format!("Bad node ID: {text}")));
+fn validate_node_id(id: &str) -> Result<(), ApiError> {
+    let error = |text: &str| Err(ApiError::Refused(format!("Bad node ID: {text}")));
     if id.len() != 36 {
-        return fault("uuid string is wrong length");
+        return error("uuid string is wrong length");
     }
     if uuid::Uuid::try_parse(id).is_err() {
-        return fault("uuid is improperly formatted");
+        return error("uuid is improperly formatted");
     }
     Ok(())
 }
@@ -127,70 +135,79 @@ fn check_uuid(id: &str) -> Result<(), Fault> {
 /// What is stated of a service of `node`.
 ///
 /// # Errors
-/// As [`register`].
-pub(crate) fn service(object: &Object<'_>, node: &NodeName) -> Result<Service, Fault> {
-    let (id, service) = (object.text("ID")?, object.text("Service")?);
+/// As [`parse_registration`].
+pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<Service, ApiError> {
+    let (id, service) = (object.get_str("ID")?, object.get_str("Service")?);
     if service.is_empty() {
-        return Err(Fault::Refused("Must provide service name with ID".to_owned()));
+        return Err(ApiError::Refused("Must provide service name with ID".to_owned()));
     }
     let id = if id.is_empty() { service } else { id };
-    let id = name(ServiceId::new(id), "service ID")?;
-    let text = object.text("Address")?;
+    let id = require_valid(ServiceId::new(id), "service ID")?;
+    let text = object.get_str("Address")?;
     let address = match Address::parse_optional(text) {
         Ok(address) => address,
         Err(AddressError::Unspecified) => {
-            return Err(Fault::Refused("Invalid service address".to_owned()));
+            return Err(ApiError::Refused("Invalid service address".to_owned()));
         }
-        Err(_) => Some(name(Address::parse_lenient(text), "service address")?),
+        Err(_) => Some(require_valid(Address::parse_lenient(text), "service address")?),
     };
-    let meta = meta::parse(object.texts_by_name("Meta")?).map_err(|fault| {
-        let place = format!("node {} and serviceID {id}", node.as_str());
-        Fault::Refused(format!(
-            "failed inserting service: Invalid Service Meta for {place}: {fault}"
+    let meta = meta::parse(object.get_string_map("Meta")?).map_err(|error| {
+        let context = format!("node {} and serviceID {id}", node.as_str());
+        ApiError::Refused(format!(
+            "failed inserting service: Invalid Service Meta for {context}: {error}"
         ))
     })?;
     Ok(Service {
         id,
-        name: name(ServiceName::new(service), "service name")?,
-        tags: name(parse_tags(&object.texts("Tags")?), "service tags")?,
+        name: require_valid(ServiceName::new(service), "service name")?,
+        tags: require_valid(parse_tags(&object.get_str_list("Tags")?), "service tags")?,
         address,
-        tagged_addresses: service_addresses(object)?,
+        tagged_addresses: parse_tagged_addresses(object)?,
         meta,
-        port: port(object)?,
-        weights: weights(object)?,
-        enable_tag_override: object.truth("EnableTagOverride")?,
+        port: parse_service_port(object)?,
+        weights: parse_weights(object)?,
+        enable_tag_override: object.get_bool("EnableTagOverride")?,
         mesh: {
-            let part = |key| object.value(key).cloned();
-            name(parse_mesh(object.text("Kind")?, part("Proxy"), part("Connect")), "Proxy")?
+            let part = |key| object.get_value(key).cloned();
+            require_valid(
+                parse_mesh(object.get_str("Kind")?, part("Proxy"), part("Connect")),
+                "Proxy",
+            )?
         },
         create_revision: Revision(0),
         modify_revision: Revision(0),
     })
 }
 
-fn service_addresses(object: &Object<'_>) -> Result<BTreeMap<String, TaggedAddress>, Fault> {
+fn parse_tagged_addresses(
+    object: &JsonObject<'_>,
+) -> Result<BTreeMap<String, TaggedAddress>, ApiError> {
     let mut addresses = BTreeMap::new();
-    let stated = object.entries("TaggedAddresses", "map[string]structs.ServiceAddress")?;
-    for (network, value) in stated.into_iter().flatten() {
-        let tagged = Object::root(value, "ServiceAddress")?;
-        let address =
-            TaggedAddress { address: tagged.text("Address")?.to_owned(), port: port(&tagged)? };
+    let input = object.get_map("TaggedAddresses", "map[string]structs.ServiceAddress")?;
+    for (network, value) in input.into_iter().flatten() {
+        let tagged = JsonObject::from_value(value, "ServiceAddress")?;
+        let address = TaggedAddress {
+            address: tagged.get_str("Address")?.to_owned(),
+            port: parse_service_port(&tagged)?,
+        };
         addresses.insert(network.clone(), address);
     }
-    check_count("TaggedAddresses", addresses.len())?;
+    validate_entry_count("TaggedAddresses", addresses.len())?;
     Ok(addresses)
 }
 
-fn port(object: &Object<'_>) -> Result<u16, Fault> {
-    let number = object.number("Port")?.unwrap_or(0);
+fn parse_service_port(object: &JsonObject<'_>) -> Result<u16, ApiError> {
+    let number = object.get_i64("Port")?.unwrap_or(0);
     // Some state -1 where there is none.
     Ok(parse_port(number).unwrap_or(0))
 }
 
-fn weights(object: &Object<'_>) -> Result<Weights, Fault> {
-    let Some(weights) = object.object("Weights", "Weights")? else { return Ok(Weights::default()) };
-    let passing = weights.number("Passing")?.unwrap_or(0);
-    let warning = weights.number("Warning")?.unwrap_or(0);
+fn parse_weights(object: &JsonObject<'_>) -> Result<Weights, ApiError> {
+    let Some(weights) = object.get_object("Weights", "Weights")? else {
+        return Ok(Weights::default());
+    };
+    let passing = weights.get_i64("Passing")?.unwrap_or(0);
+    let warning = weights.get_i64("Warning")?.unwrap_or(0);
     // Go's zero value. Consul refuses it of an agent's client, but in a registration it means that none are
     // stated.
     if passing == 0 {
@@ -202,60 +219,67 @@ fn weights(object: &Object<'_>) -> Result<Weights, Fault> {
 /// What is stated of a check of `node`.
 ///
 /// # Errors
-/// As [`register`].
-pub(crate) fn check(object: &Object<'_>, node: &NodeName) -> Result<CheckRegistration, Fault> {
-    let stated_node = object.text("Node")?;
-    if !stated_node.is_empty() && stated_node.to_lowercase() != node.folded() {
-        let text = format!("check node {stated_node:?} does not match node {:?}", node.as_str());
-        return Err(Fault::Refused(text));
+/// As [`parse_registration`].
+pub(crate) fn parse_check(
+    object: &JsonObject<'_>,
+    node: &NodeName,
+) -> Result<CheckRegistration, ApiError> {
+    let check_node = object.get_str("Node")?;
+    if !check_node.is_empty() && check_node.to_lowercase() != node.folded() {
+        let text = format!("check node {check_node:?} does not match node {:?}", node.as_str());
+        return Err(ApiError::Refused(text));
     }
-    let (id, title) = (object.text("CheckID")?, object.text("Name")?);
-    let id = if id.is_empty() { title } else { id };
+    let (id, check_name) = (object.get_str("CheckID")?, object.get_str("Name")?);
+    let id = if id.is_empty() { check_name } else { id };
     if id.is_empty() {
         let text = "failed inserting check: a check needs a `CheckID` or a `Name`";
-        return Err(Fault::Refused(text.to_owned()));
+        return Err(ApiError::Refused(text.to_owned()));
     }
-    let definition = object.object("Definition", "HealthCheckDefinition")?;
-    let mut kept = definition.as_ref().map(foreign).transpose()?.unwrap_or_default();
-    let status = match object.text("Status")? {
+    let definition = object.get_object("Definition", "HealthCheckDefinition")?;
+    let mut external =
+        definition.as_ref().map(parse_check_definition).transpose()?.unwrap_or_default();
+    let status = match object.get_str("Status")? {
         // What nobody spoke for does not work.
         "" => HealthStatus::Critical,
-        word => match HealthStatus::parse(word) {
+        status_name => match HealthStatus::parse(status_name) {
             Some(status) => status,
-            None if word.len() <= NAME_BYTES_MAX => {
-                word.clone_into(&mut kept.status);
+            None if status_name.len() <= NAME_BYTES_MAX => {
+                status_name.clone_into(&mut external.status);
                 HealthStatus::Warning
             }
-            None => return Err(Fault::Invalid("Bad check status".to_owned())),
+            None => return Err(ApiError::Invalid("Bad check status".to_owned())),
         },
     };
-    let service_id = object.text("ServiceID")?;
+    let service_id = object.get_str("ServiceID")?;
     let service_id = if service_id.is_empty() {
         None
     } else {
-        Some(name(ServiceId::new(service_id), "service ID")?)
+        Some(require_valid(ServiceId::new(service_id), "service ID")?)
     };
     Ok(CheckRegistration {
-        id: name(CheckId::new(id), "check ID")?,
-        name: title.to_owned(),
+        id: require_valid(CheckId::new(id), "check ID")?,
+        name: check_name.to_owned(),
         status,
-        notes: object.text("Notes")?.to_owned(),
-        output: object.text("Output")?.to_owned(),
+        notes: object.get_str("Notes")?.to_owned(),
+        output: object.get_str("Output")?.to_owned(),
         service_id,
-        kind: check_kind(object, definition.as_ref())?,
-        definition: (kept != ExternalCheckDefinition::default()).then(|| Box::new(kept)),
+        kind: parse_check_type(object, definition.as_ref())?,
+        definition: (external != ExternalCheckDefinition::default()).then(|| Box::new(external)),
     })
 }
 
 /// The kind of probe: as stated, else what the definition is about.
-fn check_kind(object: &Object<'_>, definition: Option<&Object<'_>>) -> Result<String, Fault> {
-    let stated = object.text("Type")?;
-    if !stated.is_empty() {
-        return Ok(stated.to_owned());
+fn parse_check_type(
+    object: &JsonObject<'_>,
+    definition: Option<&JsonObject<'_>>,
+) -> Result<String, ApiError> {
+    let input = object.get_str("Type")?;
+    if !input.is_empty() {
+        return Ok(input.to_owned());
     }
     let Some(definition) = definition else { return Ok(String::new()) };
     for (key, kind) in [("HTTP", "http"), ("TCP", "tcp"), ("TTL", "ttl")] {
-        if !definition.text(key)?.is_empty() {
+        if !definition.get_str(key)?.is_empty() {
             return Ok(kind.to_owned());
         }
     }
@@ -263,43 +287,49 @@ fn check_kind(object: &Object<'_>, definition: Option<&Object<'_>>) -> Result<St
 }
 
 /// What is kept of a definition. Keys that are not known are newer Consul's.
-fn foreign(object: &Object<'_>) -> Result<ExternalCheckDefinition, Fault> {
+fn parse_check_definition(object: &JsonObject<'_>) -> Result<ExternalCheckDefinition, ApiError> {
     let mut header = BTreeMap::new();
-    for (line, values) in object.entries("Header", "map[string][]string")?.into_iter().flatten() {
+    for (header_name, values) in
+        object.get_map("Header", "map[string][]string")?.into_iter().flatten()
+    {
         let values: &[Value] = match values {
             Value::Array(values) => values,
             Value::Null => &[],
-            other => return Err(object.wrong("Header", other, "[]string")),
+            other => return Err(object.type_error("Header", other, "[]string")),
         };
-        let text = |value| object.item("Header", value).map(str::to_owned);
-        header.insert(line.clone(), values.iter().map(text).collect::<Result<_, Fault>>()?);
+        let text = |value| object.element_as_str("Header", value).map(str::to_owned);
+        header
+            .insert(header_name.clone(), values.iter().map(text).collect::<Result<_, ApiError>>()?);
     }
-    check_count("Header", header.len())?;
+    validate_entry_count("Header", header.len())?;
     Ok(ExternalCheckDefinition {
-        http: object.text("HTTP")?.to_owned(),
-        tls_skip_verify: object.truth("TLSSkipVerify")?,
+        http: object.get_str("HTTP")?.to_owned(),
+        tls_skip_verify: object.get_bool("TLSSkipVerify")?,
         header,
-        method: object.text("Method")?.to_owned(),
-        body: object.text("Body")?.to_owned(),
-        tcp: object.text("TCP")?.to_owned(),
-        interval: object.duration("Interval")?,
-        timeout: object.duration("Timeout")?,
-        deregister_after: object.duration("DeregisterCriticalServiceAfter")?,
+        method: object.get_str("Method")?.to_owned(),
+        body: object.get_str("Body")?.to_owned(),
+        tcp: object.get_str("TCP")?.to_owned(),
+        interval: object.get_duration("Interval")?,
+        timeout: object.get_duration("Timeout")?,
+        deregister_after: object.get_duration("DeregisterCriticalServiceAfter")?,
         status: String::new(),
     })
 }
 
-fn check_count(key: &str, count: usize) -> Result<(), Fault> {
+fn validate_entry_count(key: &str, count: usize) -> Result<(), ApiError> {
     if META_ENTRIES_MAX < count {
         let text = format!("Invalid {key}: at most {META_ENTRIES_MAX} entries are allowed");
-        return Err(Fault::Invalid(text));
+        return Err(ApiError::Invalid(text));
     }
     Ok(())
 }
 
 /// A parsed name or address, or the refusal that says what it was to be.
-pub(crate) fn name<T, F: std::fmt::Display>(parsed: Result<T, F>, what: &str) -> Result<T, Fault> {
-    parsed.map_err(|fault| Fault::Invalid(format!("Invalid {what}: {fault}")))
+pub(crate) fn require_valid<T, F: std::fmt::Display>(
+    parsed: Result<T, F>,
+    what: &str,
+) -> Result<T, ApiError> {
+    parsed.map_err(|error| ApiError::Invalid(format!("Invalid {what}: {error}")))
 }
 
 /// What a registration may state. Namespaces and their like are newer Consul's, whose clients state them. A token

@@ -15,21 +15,21 @@ use serde_json::Value;
 
 use crate::json::check::CheckJson;
 use crate::json::node::NodeJson;
-use crate::json::{Empty, Shown, stated};
+use crate::json::{AsDisplay, EmptyObject, non_empty_map};
 
 /// Labels, in the order in which they were given.
-pub(crate) struct Tags<'a>(pub &'a [Tag]);
+pub(crate) struct TagsJson<'a>(pub &'a [Tag]);
 
-impl Serialize for Tags<'_> {
+impl Serialize for TagsJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(self.0.iter().map(Tag::as_str))
     }
 }
 
 /// A service's own address; empty if it has none.
-struct OwnAddress<'a>(Option<&'a Address>);
+struct ServiceAddressJson<'a>(Option<&'a Address>);
 
-impl Serialize for OwnAddress<'_> {
+impl Serialize for ServiceAddressJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.0 {
             Some(address) => serializer.collect_str(address),
@@ -39,18 +39,18 @@ impl Serialize for OwnAddress<'_> {
 }
 
 /// Addresses by network; left out where there are none.
-struct TaggedAddresses<'a>(&'a BTreeMap<String, TaggedAddress>);
+struct TaggedAddressesJson<'a>(&'a BTreeMap<String, TaggedAddress>);
 
-impl TaggedAddresses<'_> {
+impl TaggedAddressesJson<'_> {
     fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-impl Serialize for TaggedAddresses<'_> {
+impl Serialize for TaggedAddressesJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.0.iter().map(|(network, tagged)| {
-            (network, AddressAndPort { address: &tagged.address, port: tagged.port })
+            (network, TaggedAddressJson { address: &tagged.address, port: tagged.port })
         }))
     }
 }
@@ -58,7 +58,7 @@ impl Serialize for TaggedAddresses<'_> {
 /// An address for one network.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct AddressAndPort<'a> {
+struct TaggedAddressJson<'a> {
     /// Address or host name.
     address: &'a str,
     port: u16,
@@ -85,10 +85,10 @@ struct ProxyJson<'a>(Option<&'a MeshConfig>);
 
 impl Serialize for ProxyJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let stated = self.0.map(|mesh| serde_json::from_str::<Value>(&mesh.proxy));
-        match stated {
+        let parsed = self.0.map(|mesh| serde_json::from_str::<Value>(&mesh.proxy));
+        match parsed {
             Some(Ok(proxy)) => proxy.serialize(serializer),
-            Some(Err(_)) | None => NoProxyJson::default().serialize(serializer),
+            Some(Err(_)) | None => EmptyProxyJson::default().serialize(serializer),
         }
     }
 }
@@ -96,9 +96,9 @@ impl Serialize for ProxyJson<'_> {
 /// What Consul shows where there are none.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct NoProxyJson {
-    mesh_gateway: Empty,
-    expose: Empty,
+struct EmptyProxyJson {
+    mesh_gateway: EmptyObject,
+    expose: EmptyObject,
 }
 
 /// What a service has to do with the mesh itself.
@@ -117,7 +117,7 @@ impl ConnectJson {
 }
 
 /// What a service is in the mesh; empty for most.
-fn kind(mesh: Option<&MeshConfig>) -> &str {
+fn mesh_kind(mesh: Option<&MeshConfig>) -> &str {
     mesh.map_or("", |mesh| &mesh.kind)
 }
 
@@ -133,10 +133,10 @@ pub(crate) struct ServiceJson<'a> {
     pub id: &'a str,
     /// What clients ask for.
     service: &'a str,
-    tags: Tags<'a>,
-    address: OwnAddress<'a>,
-    #[serde(skip_serializing_if = "TaggedAddresses::is_empty")]
-    tagged_addresses: TaggedAddresses<'a>,
+    tags: TagsJson<'a>,
+    address: ServiceAddressJson<'a>,
+    #[serde(skip_serializing_if = "TaggedAddressesJson::is_empty")]
+    tagged_addresses: TaggedAddressesJson<'a>,
     /// Free-form metadata. Consul writes `null` for a catalog registration that states none and `{}` for an
     /// agent's; every client can read the latter.
     meta: &'a Meta,
@@ -157,12 +157,12 @@ impl<'a> ServiceJson<'a> {
     pub(crate) fn new(service: &'a Service) -> Self {
         let mesh = service.mesh.as_deref();
         Self {
-            kind: kind(mesh),
+            kind: mesh_kind(mesh),
             id: service.id.as_str(),
             service: service.name.as_str(),
-            tags: Tags(&service.tags),
-            address: OwnAddress(service.address.as_ref()),
-            tagged_addresses: TaggedAddresses(&service.tagged_addresses),
+            tags: TagsJson(&service.tags),
+            address: ServiceAddressJson(service.address.as_ref()),
+            tagged_addresses: TaggedAddressesJson(&service.tagged_addresses),
             meta: &service.meta,
             port: service.port,
             weights: WeightsJson::new(service.weights),
@@ -183,7 +183,7 @@ pub(crate) struct CatalogServiceJson<'a> {
     #[serde(rename = "ID")]
     id: &'a str,
     node: &'a str,
-    address: Shown<'a, Address>,
+    address: AsDisplay<'a, Address>,
     /// Ours.
     datacenter: &'a str,
     /// The node's addresses by network.
@@ -196,10 +196,10 @@ pub(crate) struct CatalogServiceJson<'a> {
     service_id: &'a str,
     /// What clients ask for.
     service_name: &'a str,
-    service_tags: Tags<'a>,
-    service_address: OwnAddress<'a>,
-    #[serde(skip_serializing_if = "TaggedAddresses::is_empty")]
-    service_tagged_addresses: TaggedAddresses<'a>,
+    service_tags: TagsJson<'a>,
+    service_address: ServiceAddressJson<'a>,
+    #[serde(skip_serializing_if = "TaggedAddressesJson::is_empty")]
+    service_tagged_addresses: TaggedAddressesJson<'a>,
     /// Share of the traffic.
     service_weights: WeightsJson,
     service_meta: &'a Meta,
@@ -221,16 +221,16 @@ impl<'a> CatalogServiceJson<'a> {
         Self {
             id: &node.id,
             node: node.name.as_str(),
-            address: Shown(&node.address),
+            address: AsDisplay(&node.address),
             datacenter,
-            tagged_addresses: stated(&node.tagged_addresses),
-            node_meta: stated(&node.meta),
-            service_kind: kind(mesh),
+            tagged_addresses: non_empty_map(&node.tagged_addresses),
+            node_meta: non_empty_map(&node.meta),
+            service_kind: mesh_kind(mesh),
             service_id: service.id.as_str(),
             service_name: service.name.as_str(),
-            service_tags: Tags(&service.tags),
-            service_address: OwnAddress(service.address.as_ref()),
-            service_tagged_addresses: TaggedAddresses(&service.tagged_addresses),
+            service_tags: TagsJson(&service.tags),
+            service_address: ServiceAddressJson(service.address.as_ref()),
+            service_tagged_addresses: TaggedAddressesJson(&service.tagged_addresses),
             service_weights: WeightsJson::new(service.weights),
             service_meta: &service.meta,
             service_port: service.port,
@@ -250,7 +250,7 @@ pub(crate) struct InstanceJson<'a> {
     node: NodeJson<'a>,
     service: ServiceJson<'a>,
     /// The node's checks, then its own.
-    checks: Checks<'a>,
+    checks: InstanceChecksJson<'a>,
 }
 
 impl<'a> InstanceJson<'a> {
@@ -258,15 +258,15 @@ impl<'a> InstanceJson<'a> {
         Self {
             node: NodeJson::new(&instance.node, datacenter),
             service: ServiceJson::new(&instance.service),
-            checks: Checks(instance),
+            checks: InstanceChecksJson(instance),
         }
     }
 }
 
 /// The checks of an instance.
-struct Checks<'a>(&'a Instance);
+struct InstanceChecksJson<'a>(&'a Instance);
 
-impl Serialize for Checks<'_> {
+impl Serialize for InstanceChecksJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(self.0.checks().map(|check| CheckJson::new(check)))
     }
@@ -284,12 +284,12 @@ pub(crate) struct AgentServiceJson<'a> {
     pub id: &'a str,
     /// What clients ask for.
     service: &'a str,
-    tags: Tags<'a>,
+    tags: TagsJson<'a>,
     meta: &'a Meta,
     port: u16,
-    address: OwnAddress<'a>,
-    #[serde(skip_serializing_if = "TaggedAddresses::is_empty")]
-    tagged_addresses: TaggedAddresses<'a>,
+    address: ServiceAddressJson<'a>,
+    #[serde(skip_serializing_if = "TaggedAddressesJson::is_empty")]
+    tagged_addresses: TaggedAddressesJson<'a>,
     /// Share of the traffic.
     weights: WeightsJson,
     /// Whether the catalog's tags win.
@@ -310,14 +310,14 @@ impl<'a> AgentServiceJson<'a> {
     pub(crate) fn new(service: &'a ServiceDefinition, datacenter: &'a str) -> Self {
         let mesh = service.mesh.as_deref();
         Self {
-            kind: kind(mesh),
+            kind: mesh_kind(mesh),
             id: service.id.as_str(),
             service: service.name.as_str(),
-            tags: Tags(&service.tags),
+            tags: TagsJson(&service.tags),
             meta: &service.meta,
             port: service.port,
-            address: OwnAddress(service.address.as_ref()),
-            tagged_addresses: TaggedAddresses(&service.tagged_addresses),
+            address: ServiceAddressJson(service.address.as_ref()),
+            tagged_addresses: TaggedAddressesJson(&service.tagged_addresses),
             weights: WeightsJson::new(service.weights),
             enable_tag_override: service.enable_tag_override,
             datacenter,

@@ -11,16 +11,16 @@ use lictor_base::model::time::{DurationError, GoDuration, parse_duration};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::fault::Fault;
-use crate::json::Shown;
-use crate::json::object::{Object, parse};
+use crate::error::ApiError;
+use crate::json::AsDisplay;
+use crate::json::object::{JsonObject, parse_json};
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct SessionJson<'a> {
     /// What it is called by.
     #[serde(rename = "ID")]
-    id: Shown<'a, SessionId>,
+    id: AsDisplay<'a, SessionId>,
     name: &'a str,
     /// It ends with this node.
     node: &'a str,
@@ -55,7 +55,7 @@ struct ServiceCheckJson<'a> {
 /// What `/v1/session/create` answers.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct CreatedJson {
+pub(crate) struct SessionCreatedJson {
     /// What the session is called by.
     #[serde(rename = "ID")]
     pub id: String,
@@ -63,13 +63,13 @@ pub(crate) struct CreatedJson {
 
 impl<'a> SessionJson<'a> {
     pub(crate) fn new(session: &'a Session) -> Self {
-        let of_service = |check: &'a SessionServiceCheck| ServiceCheckJson {
+        let to_json = |check: &'a SessionServiceCheck| ServiceCheckJson {
             id: check.id.as_str(),
             namespace: &check.namespace,
         };
-        let services: Vec<_> = session.service_checks.iter().map(of_service).collect();
+        let services: Vec<_> = session.service_checks.iter().map(to_json).collect();
         Self {
-            id: Shown(&session.id),
+            id: AsDisplay(&session.id),
             name: &session.name,
             node: session.node.as_str(),
             lock_delay: session.lock_delay_ns,
@@ -88,45 +88,46 @@ impl<'a> SessionJson<'a> {
 /// unless it says otherwise, and `ttl_min` the shortest TTL that may be stated.
 ///
 /// # Errors
-/// [`Fault::Decode`] where the body is no JSON of the right types, [`Fault::Refused`] where what it states is
+/// [`ApiError::Decode`] where the body is no JSON of the right types, [`ApiError::Refused`] where what it states is
 /// not allowed.
-pub(crate) fn create(
+pub(crate) fn parse_session(
     body: &[u8],
     id: SessionId,
     node: &NodeName,
     ttl_min: Duration,
-) -> Result<Session, Fault> {
-    let value = if body.is_empty() { Value::Null } else { parse(body)? };
-    let root = Object::root(&value, "Session")?;
-    let refused = |text: String| Fault::Refused(text);
-    let name = root.text("Name")?;
+) -> Result<Session, ApiError> {
+    let value = if body.is_empty() { Value::Null } else { parse_json(body)? };
+    let root = JsonObject::from_value(&value, "Session")?;
+    let refused = |text: String| ApiError::Refused(text);
+    let name = root.get_str("Name")?;
     if SESSION_NAME_BYTES_MAX < name.len() {
         return Err(refused(format!(
             "Invalid Name: it has {} bytes, {SESSION_NAME_BYTES_MAX} are allowed",
             name.len()
         )));
     }
-    let node = match root.value("Node") {
+    let node = match root.get_value("Node") {
         None => node.clone(),
-        Some(_) => match root.text("Node")? {
+        Some(_) => match root.get_str("Node")? {
             "" => return Err(refused("Must provide Node".to_owned())),
             text => NodeName::new(text)
-                .map_err(|fault| refused(format!("Missing node registration: {fault}")))?,
+                .map_err(|error| refused(format!("Missing node registration: {error}")))?,
         },
     };
-    let behavior = root.text("Behavior")?;
-    let mut checks = check_ids(&root, "Checks")?;
+    let behavior = root.get_str("Behavior")?;
+    let mut checks = parse_check_ids(&root, "Checks")?;
     // Who states an empty list, in whichever field, wants a session that depends on no check.
-    let depends_on_none = root.states("NodeChecks") || (root.states("Checks") && checks.is_empty());
-    let node_checks = if depends_on_none {
-        check_ids(&root, "NodeChecks")?
+    let overrides_default_check =
+        root.has_field("NodeChecks") || (root.has_field("Checks") && checks.is_empty());
+    let node_checks = if overrides_default_check {
+        parse_check_ids(&root, "NodeChecks")?
     } else {
-        vec![check_id(SERF_HEALTH)?]
+        vec![parse_check_id(SERF_HEALTH)?]
     };
     if node_checks.is_empty() {
         checks.clear();
     }
-    let service_checks = service_checks(&root)?;
+    let service_checks = parse_service_checks(&root)?;
     let count = checks.len() + node_checks.len() + service_checks.len();
     if SESSION_CHECKS_MAX < count {
         return Err(refused(format!(
@@ -140,65 +141,65 @@ pub(crate) fn create(
         node_checks,
         service_checks,
         checks,
-        lock_delay_ns: lock_delay_ns(&root)?,
+        lock_delay_ns: parse_lock_delay_ns(&root)?,
         behavior: SessionBehavior::parse(behavior)
             .ok_or_else(|| refused(format!("Invalid Behavior setting '{behavior}'")))?,
-        ttl: ttl(root.text("TTL")?, ttl_min)?.to_owned(),
+        ttl: validate_ttl(root.get_str("TTL")?, ttl_min)?.to_owned(),
         create_revision: Revision(0),
         modify_revision: Revision(0),
     })
 }
 
-fn check_ids(root: &Object<'_>, key: &str) -> Result<Vec<CheckId>, Fault> {
-    root.texts(key)?.into_iter().map(check_id).collect()
+fn parse_check_ids(root: &JsonObject<'_>, key: &str) -> Result<Vec<CheckId>, ApiError> {
+    root.get_str_list(key)?.into_iter().map(parse_check_id).collect()
 }
 
-fn check_id(text: &str) -> Result<CheckId, Fault> {
+fn parse_check_id(text: &str) -> Result<CheckId, ApiError> {
     CheckId::new(text)
-        .map_err(|fault| Fault::Refused(format!("Missing check '{text}' registration: {fault}")))
+        .map_err(|error| ApiError::Refused(format!("Missing check '{text}' registration: {error}")))
 }
 
-fn service_checks(root: &Object<'_>) -> Result<Vec<SessionServiceCheck>, Fault> {
-    let objects = root.objects("ServiceChecks", "structs.ServiceCheck")?;
-    let read = |object: Object<'_>| {
-        let namespace = object.text("Namespace")?.to_owned();
-        Ok(SessionServiceCheck { id: check_id(object.text("ID")?)?, namespace })
+fn parse_service_checks(root: &JsonObject<'_>) -> Result<Vec<SessionServiceCheck>, ApiError> {
+    let objects = root.get_objects("ServiceChecks", "structs.ServiceCheck")?;
+    let read = |object: JsonObject<'_>| {
+        let namespace = object.get_str("Namespace")?.to_owned();
+        Ok(SessionServiceCheck { id: parse_check_id(object.get_str("ID")?)?, namespace })
     };
     objects.into_iter().map(read).collect()
 }
 
 /// Reads a lock delay: a duration, or a number of nanoseconds, which counts seconds where it is so small that
 /// nobody can have meant nanoseconds. Less than nothing is none, and so is what is neither, as in Consul.
-fn lock_delay_ns(root: &Object<'_>) -> Result<u64, Fault> {
+fn parse_lock_delay_ns(root: &JsonObject<'_>) -> Result<u64, ApiError> {
     let key = "LockDelay";
-    let Some(value) = root.value(key) else { return Ok(LOCK_DELAY_DEFAULT_NS) };
+    let Some(value) = root.get_value(key) else { return Ok(LOCK_DELAY_DEFAULT_NS) };
     if let Value::String(text) = value {
         return match parse_duration(text) {
-            Ok(lock_delay) => Ok(nanoseconds(lock_delay)),
+            Ok(lock_delay) => Ok(saturating_nanos(lock_delay)),
             Err(DurationError::Negative) => Ok(0),
-            Err(fault) => Err(Fault::Decode(go_fault(text, &fault))),
+            Err(error) => Err(ApiError::Decode(go_duration_error(text, &error))),
         };
     }
-    let number = value.as_u64().or_else(|| value.as_f64().and_then(whole)).unwrap_or(0);
-    let is_seconds = number < LOCK_DELAY_SECONDS_BELOW;
+    let number = value.as_u64().or_else(|| value.as_f64().and_then(truncate_to_u64)).unwrap_or(0);
+    let is_seconds = number < LOCK_DELAY_SECONDS_THRESHOLD;
     Ok(if is_seconds { number * 1_000_000_000 } else { number })
 }
 
 /// The whole part of a number that a duration in nanoseconds can be.
-fn whole(number: f64) -> Option<u64> {
+fn truncate_to_u64(number: f64) -> Option<u64> {
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is in range")]
     (0.0..9e18).contains(&number).then_some(number as u64)
 }
 
 /// Checks a TTL; none, or one of zero, is for ever.
-fn ttl(text: &str, ttl_min: Duration) -> Result<&str, Fault> {
+fn validate_ttl(text: &str, ttl_min: Duration) -> Result<&str, ApiError> {
     if text.is_empty() {
         return Ok(text);
     }
     let refuse = |nanos: &str| {
-        let (least, most) = (GoDuration(ttl_min), GoDuration(SESSION_TTL_MAX));
-        let text = format!("Invalid Session TTL '{nanos}', must be between [{least}={most}]");
-        Err(Fault::Refused(text))
+        let (min, max) = (GoDuration(ttl_min), GoDuration(SESSION_TTL_MAX));
+        let text = format!("Invalid Session TTL '{nanos}', must be between [{min}={max}]");
+        Err(ApiError::Refused(text))
     };
     match parse_duration(text) {
         Ok(ttl) if ttl.is_zero() || (ttl_min..=SESSION_TTL_MAX).contains(&ttl) => Ok(text),
@@ -207,16 +208,16 @@ fn ttl(text: &str, ttl_min: Duration) -> Result<&str, Fault> {
             let positive = parse_duration(text.trim().trim_start_matches('-')).unwrap_or_default();
             refuse(&format!("-{}", positive.as_nanos()))
         }
-        Err(fault) => {
-            let why = go_fault(text, &fault);
-            Err(Fault::Refused(format!("Session TTL '{text}' invalid: {why}")))
+        Err(error) => {
+            let reason = go_duration_error(text, &error);
+            Err(ApiError::Refused(format!("Session TTL '{text}' invalid: {reason}")))
         }
     }
 }
 
 /// What Go says of a text that is no duration.
-fn go_fault(text: &str, fault: &DurationError) -> String {
-    match fault {
+fn go_duration_error(text: &str, error: &DurationError) -> String {
+    match error {
         DurationError::MissingUnit(_) => format!("time: missing unit in duration {text:?}"),
         DurationError::UnknownUnit(unit) => {
             format!("time: unknown unit {unit:?} in duration {text:?}")
@@ -228,7 +229,7 @@ fn go_fault(text: &str, fault: &DurationError) -> String {
     }
 }
 
-fn nanoseconds(duration: Duration) -> u64 {
+fn saturating_nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
@@ -236,4 +237,4 @@ fn nanoseconds(duration: Duration) -> u64 {
 const LOCK_DELAY_DEFAULT_NS: u64 = 15_000_000_000;
 
 /// Below this a number as lock delay counts seconds (Consul's `lockDelayMinThreshold`).
-const LOCK_DELAY_SECONDS_BELOW: u64 = 1_000;
+const LOCK_DELAY_SECONDS_THRESHOLD: u64 = 1_000;

@@ -14,19 +14,19 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::ApiOptions;
-use crate::endpoint::session::{lock_session, session_id};
-use crate::fault::Fault;
+use crate::endpoint::session::{parse_lock_session, parse_session_id};
+use crate::error::ApiError;
 use crate::json::check::CheckJson;
 use crate::json::kv::KvPairJson;
 use crate::json::node::NodeJson;
-use crate::json::object::{Object, list, parse};
+use crate::json::object::{JsonObject, expect_array, parse_json};
 use crate::json::registration::{self, CHECK_KEYS, SERVICE_KEYS};
 use crate::json::service::ServiceJson;
 
 #[derive(Debug)]
-pub(crate) struct Step {
+pub(crate) struct ParsedTxnOp {
     /// Its place in the list that the client sent.
-    pub place: usize,
+    pub position: usize,
     /// What it is; or what Consul finds wrong with it before it tries any.
     pub operation: Result<TxnOperation, String>,
 }
@@ -34,201 +34,212 @@ pub(crate) struct Step {
 /// Reads a list of operations. What says nothing at all is left out, as in Consul.
 ///
 /// # Errors
-/// [`Fault::Invalid`] where it is no list of the right types, [`Fault::TooLarge`] where there are more than
+/// [`ApiError::Invalid`] where it is no list of the right types, [`ApiError::TooLarge`] where there are more than
 /// [`TRANSACTION_OPERATIONS_MAX`] or a value is larger than is allowed.
-pub(crate) fn steps(body: &[u8], options: &ApiOptions) -> Result<Vec<Step>, Fault> {
-    let unreadable = |fault| match fault {
-        Fault::Decode(text) => Fault::Invalid(format!("Failed to parse body: {text}")),
+pub(crate) fn parse_txn_ops(
+    body: &[u8],
+    options: &ApiOptions,
+) -> Result<Vec<ParsedTxnOp>, ApiError> {
+    let parse_error = |error| match error {
+        ApiError::Decode(text) => ApiError::Invalid(format!("Failed to parse body: {text}")),
         other => other,
     };
-    let value = parse(body).map_err(unreadable)?;
-    let list = list(&value, "api.TxnOps").map_err(unreadable)?;
+    let value = parse_json(body).map_err(parse_error)?;
+    let list = expect_array(&value, "api.TxnOps").map_err(parse_error)?;
     let count = list.len();
     if TRANSACTION_OPERATIONS_MAX < count {
         let text = format!(
             "Transaction contains too many operations ({count} > {TRANSACTION_OPERATIONS_MAX})"
         );
-        return Err(Fault::TooLarge(text));
+        return Err(ApiError::TooLarge(text));
     }
-    let mut steps = Vec::with_capacity(count);
-    for (place, value) in list.iter().enumerate() {
-        match step(value, options) {
+    let mut ops = Vec::with_capacity(count);
+    for (position, value) in list.iter().enumerate() {
+        match parse_txn_op(value, options) {
             Ok(None) => {}
-            Ok(Some(operation)) => steps.push(Step { place, operation: Ok(operation) }),
+            Ok(Some(operation)) => ops.push(ParsedTxnOp { position, operation: Ok(operation) }),
             // What is wrong with the text as a whole is told as such, what a rule forbids with its place.
-            Err(fault @ (Fault::Decode(_) | Fault::TooLarge(_))) => return Err(unreadable(fault)),
-            Err(fault) => {
-                let what = fault.to_string();
-                let is_first = FOUND_FIRST.iter().any(|known| what.starts_with(known));
+            Err(error @ (ApiError::Decode(_) | ApiError::TooLarge(_))) => {
+                return Err(parse_error(error));
+            }
+            Err(error) => {
+                let what = error.to_string();
+                let is_precheck =
+                    PRECHECK_ERROR_PREFIXES.iter().any(|prefix| what.starts_with(prefix));
                 let operation =
-                    if is_first { Err(what) } else { Ok(TxnOperation::Impossible { what }) };
-                steps.push(Step { place, operation });
+                    if is_precheck { Err(what) } else { Ok(TxnOperation::Impossible { what }) };
+                ops.push(ParsedTxnOp { position, operation });
             }
         }
     }
-    Ok(steps)
+    Ok(ops)
 }
 
-fn step(value: &Value, options: &ApiOptions) -> Result<Option<TxnOperation>, Fault> {
-    let root = Object::root(value, "api.TxnOp")?.only(STEP_KEYS)?;
-    if let Some(object) = root.object("KV", "api.KVTxnOp")? {
-        return key(&object.only(KV_KEYS)?, options).map(Some);
+fn parse_txn_op(value: &Value, options: &ApiOptions) -> Result<Option<TxnOperation>, ApiError> {
+    let root = JsonObject::from_value(value, "api.TxnOp")?.allow_only(OP_KEYS)?;
+    if let Some(object) = root.get_object("KV", "api.KVTxnOp")? {
+        return parse_kv_op(&object.allow_only(KV_KEYS)?, options).map(Some);
     }
-    if let Some(object) = root.object("Node", "api.NodeTxnOp")? {
-        return node(&object.only(&["Verb", "Node"])?).map(Some);
+    if let Some(object) = root.get_object("Node", "api.NodeTxnOp")? {
+        return parse_node_op(&object.allow_only(&["Verb", "Node"])?).map(Some);
     }
-    if let Some(object) = root.object("Service", "api.ServiceTxnOp")? {
-        return service(&object.only(&["Verb", "Node", "Service"])?).map(Some);
+    if let Some(object) = root.get_object("Service", "api.ServiceTxnOp")? {
+        return parse_service_op(&object.allow_only(&["Verb", "Node", "Service"])?).map(Some);
     }
-    if let Some(object) = root.object("Check", "api.CheckTxnOp")? {
-        return check(&object.only(&["Verb", "Check"])?).map(Some);
+    if let Some(object) = root.get_object("Check", "api.CheckTxnOp")? {
+        return parse_check_op(&object.allow_only(&["Verb", "Check"])?).map(Some);
     }
-    if let Some(object) = root.object("Session", "api.SessionTxnOp")? {
-        return session(&object.only(&["Verb", "Session"])?).map(Some);
+    if let Some(object) = root.get_object("Session", "api.SessionTxnOp")? {
+        return parse_session_op(&object.allow_only(&["Verb", "Session"])?).map(Some);
     }
     Ok(None)
 }
 
-fn key(object: &Object<'_>, options: &ApiOptions) -> Result<TxnOperation, Fault> {
-    let (verb, path) = (object.text("Verb")?, object.text("Key")?);
-    let revision = Revision(object.unsigned("Index")?);
+fn parse_kv_op(object: &JsonObject<'_>, options: &ApiOptions) -> Result<TxnOperation, ApiError> {
+    let (verb, path) = (object.get_str("Verb")?, object.get_str("Key")?);
+    let revision = Revision(object.get_u64("Index")?);
     if verb == "delete-tree" {
         return Ok(TxnOperation::KvDeleteTree(KvDeleteTree { prefix: KvPrefix::new(path) }));
     }
     if path.is_empty() {
-        return Err(refused("Must provide key"));
+        return Err(refusal_error("Must provide key"));
     }
-    let key = registration::name(KvKey::new(path), "key name")?;
+    let key = registration::require_valid(KvKey::new(path), "key name")?;
     let set = |cas| {
-        let (key, value) = (key.clone(), value(object, options)?);
-        Ok(TxnOperation::KvSet(KvSet { key, value, flags: object.unsigned("Flags")?, cas }))
+        let (key, value) = (key.clone(), decode_kv_value(object, options)?);
+        Ok(TxnOperation::KvSet(KvSet { key, value, flags: object.get_u64("Flags")?, cas }))
     };
     let lock = |session| {
-        let (key, value) = (key.clone(), value(object, options)?);
-        Ok(KvLock { key, value, flags: object.unsigned("Flags")?, session })
+        let (key, value) = (key.clone(), decode_kv_value(object, options)?);
+        Ok(KvLock { key, value, flags: object.get_u64("Flags")?, session })
     };
     match verb {
         "set" => set(None),
         "cas" => set(Some(revision)),
-        "lock" => lock(lock_session(object.text("Session")?)?).map(TxnOperation::KvAcquire),
-        "unlock" => match lock_session(object.text("Session")?) {
+        "lock" => {
+            lock(parse_lock_session(object.get_str("Session")?)?).map(TxnOperation::KvAcquire)
+        }
+        "unlock" => match parse_lock_session(object.get_str("Session")?) {
             Ok(session) => lock(session).map(TxnOperation::KvRelease),
-            Err(fault) if object.text("Session")?.is_empty() => Err(fault),
+            Err(error) if object.get_str("Session")?.is_empty() => Err(error),
             // What can be no session holds no lock.
-            Err(_) => Err(refused(&TxnConflict::LockNotHeld(key).to_string())),
+            Err(_) => Err(refusal_error(&TxnConflict::LockNotHeld(key).to_string())),
         },
         "get" => Ok(TxnOperation::KvGet { key }),
         "get-or-empty" => Ok(TxnOperation::KvGetOrEmpty { key }),
         "get-tree" => Ok(TxnOperation::KvGetTree { prefix: KvPrefix::new(path) }),
         "check-index" => Ok(TxnOperation::KvCheckIndex { key, revision }),
         "check-session" => {
-            let session = Some(object.text("Session")?).filter(|text| !text.is_empty());
-            Ok(TxnOperation::KvCheckSession { key, session: session.map(session_id).transpose()? })
+            let session = Some(object.get_str("Session")?).filter(|text| !text.is_empty());
+            Ok(TxnOperation::KvCheckSession {
+                key,
+                session: session.map(parse_session_id).transpose()?,
+            })
         }
         "check-not-exists" => Ok(TxnOperation::KvCheckNotExists { key }),
         "delete" => Ok(TxnOperation::KvDelete(KvDelete { key, cas: None })),
         "delete-cas" => Ok(TxnOperation::KvDelete(KvDelete { key, cas: Some(revision) })),
-        other => Err(unknown_verb("KV", other)),
+        other => Err(unknown_verb_error("KV", other)),
     }
 }
 
-fn value(object: &Object<'_>, options: &ApiOptions) -> Result<Bytes, Fault> {
-    let text = object.text("Value")?;
-    let illegal = |fault: base64::DecodeError| {
-        let place = match fault {
-            base64::DecodeError::InvalidByte(place, _)
-            | base64::DecodeError::InvalidLastSymbol(place, _) => place,
+fn decode_kv_value(object: &JsonObject<'_>, options: &ApiOptions) -> Result<Bytes, ApiError> {
+    let text = object.get_str("Value")?;
+    let illegal = |error: base64::DecodeError| {
+        let position = match error {
+            base64::DecodeError::InvalidByte(position, _)
+            | base64::DecodeError::InvalidLastSymbol(position, _) => position,
             base64::DecodeError::InvalidLength(_) | base64::DecodeError::InvalidPadding => {
                 text.len()
             }
         };
-        Fault::Decode(format!("illegal base64 data at input byte {place}"))
+        ApiError::Decode(format!("illegal base64 data at input byte {position}"))
     };
     let bytes = STANDARD.decode(text).map_err(illegal)?;
     let (count, bytes_max) = (bytes.len(), options.kv_value_bytes_max);
     if bytes_max < count {
-        let key = object.text("Key")?;
+        let key = object.get_str("Key")?;
         let text = format!("Value for key {key:?} is too large ({count} > {bytes_max} bytes)");
-        return Err(Fault::TooLarge(text));
+        return Err(ApiError::TooLarge(text));
     }
     Ok(Bytes::from(bytes))
 }
 
 /// A step on a node. Which datacenter it states does not count, as in Consul.
-fn node(object: &Object<'_>) -> Result<TxnOperation, Fault> {
-    let verb = object.text("Verb")?;
-    let stated = required(object, "Node", "api.Node")?.only(NODE_KEYS)?;
-    let id = stated.text("ID")?;
+fn parse_node_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
+    let verb = object.get_str("Verb")?;
+    let input = require_object(object, "Node", "api.Node")?.allow_only(NODE_KEYS)?;
+    let id = input.get_str("ID")?;
     if verb == "get" && !id.is_empty() {
         return Ok(TxnOperation::GetNodeById { id: id.to_ascii_lowercase() });
     }
-    let node = registration::node_name(&stated)?;
+    let node = registration::parse_node_name(&input)?;
     let register = || {
-        let machine = Some(registration::machine(&stated, "Meta")?);
+        let node_info = Some(registration::parse_node_attributes(&input, "Meta")?);
         let node = node.clone();
-        Ok(Registration { node, node_info: machine, service: None, checks: Vec::new() })
+        Ok(Registration { node, node_info, service: None, checks: Vec::new() })
     };
-    operation(&stated, verb, "Node", TxnSubject::Node(node.clone()), register)
+    build_catalog_op(&input, verb, "Node", TxnSubject::Node(node.clone()), register)
 }
 
-fn service(object: &Object<'_>) -> Result<TxnOperation, Fault> {
-    let verb = object.text("Verb")?;
-    let node = object.text("Node")?;
+fn parse_service_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
+    let verb = object.get_str("Verb")?;
+    let node = object.get_str("Node")?;
     if node.is_empty() {
-        return Err(refused("Missing node registration"));
+        return Err(refusal_error("Missing node registration"));
     }
-    let node = registration::name(NodeName::new(node), "node name")?;
-    let stated = required(object, "Service", "api.AgentService")?.only(SERVICE_KEYS)?;
+    let node = registration::require_valid(NodeName::new(node), "node name")?;
+    let input = require_object(object, "Service", "api.AgentService")?.allow_only(SERVICE_KEYS)?;
     // Without an id, the service's name is one.
-    let id = match stated.text("ID")? {
-        "" => stated.text("Service")?,
+    let id = match input.get_str("ID")? {
+        "" => input.get_str("Service")?,
         id => id,
     };
     if id.is_empty() {
-        return Err(refused("Must provide service ID"));
+        return Err(refusal_error("Must provide service ID"));
     }
-    let id = registration::name(ServiceId::new(id), "service ID")?;
+    let id = registration::require_valid(ServiceId::new(id), "service ID")?;
     let register = || {
-        let service = Some(registration::service(&stated, &node)?);
+        let service = Some(registration::parse_service(&input, &node)?);
         let node = node.clone();
         Ok(Registration { node, node_info: None, service, checks: Vec::new() })
     };
-    operation(&stated, verb, "Service", TxnSubject::Service(node.clone(), id), register)
+    build_catalog_op(&input, verb, "Service", TxnSubject::Service(node.clone(), id), register)
 }
 
-fn check(object: &Object<'_>) -> Result<TxnOperation, Fault> {
-    let verb = object.text("Verb")?;
-    let stated = required(object, "Check", "api.HealthCheck")?.only(CHECK_KEYS)?;
-    let node = stated.text("Node")?;
+fn parse_check_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
+    let verb = object.get_str("Verb")?;
+    let input = require_object(object, "Check", "api.HealthCheck")?.allow_only(CHECK_KEYS)?;
+    let node = input.get_str("Node")?;
     if node.is_empty() {
-        return Err(refused("Missing node registration"));
+        return Err(refusal_error("Missing node registration"));
     }
-    let node = registration::name(NodeName::new(node), "node name")?;
-    let id = match stated.text("CheckID")? {
-        "" => stated.text("Name")?,
+    let node = registration::require_valid(NodeName::new(node), "node name")?;
+    let id = match input.get_str("CheckID")? {
+        "" => input.get_str("Name")?,
         id => id,
     };
     if id.is_empty() {
-        return Err(refused("Must provide check ID"));
+        return Err(refusal_error("Must provide check ID"));
     }
-    let id = registration::name(CheckId::new(id), "check ID")?;
+    let id = registration::require_valid(CheckId::new(id), "check ID")?;
     let register = || {
-        let checks = vec![registration::check(&stated, &node)?];
+        let checks = vec![registration::parse_check(&input, &node)?];
         Ok(Registration { node: node.clone(), node_info: None, service: None, checks })
     };
-    operation(&stated, verb, "Check", TxnSubject::Check(node.clone(), id), register)
+    build_catalog_op(&input, verb, "Check", TxnSubject::Check(node.clone(), id), register)
 }
 
 /// An operation on a node, service or check, by its verb. `register` reads what is to be known of it.
-fn operation(
-    stated: &Object<'_>,
+fn build_catalog_op(
+    input: &JsonObject<'_>,
     verb: &str,
     kind: &str,
     subject: TxnSubject,
-    register: impl FnOnce() -> Result<Registration, Fault>,
-) -> Result<TxnOperation, Fault> {
+    register: impl FnOnce() -> Result<Registration, ApiError>,
+) -> Result<TxnOperation, ApiError> {
     let cas = match verb {
-        "cas" | "delete-cas" => Some(Revision(stated.unsigned("ModifyIndex")?)),
+        "cas" | "delete-cas" => Some(Revision(input.get_u64("ModifyIndex")?)),
         _ => None,
     };
     match verb {
@@ -238,41 +249,41 @@ fn operation(
             Ok(TxnOperation::Register { subject, registration, cas })
         }
         "delete" | "delete-cas" => Ok(TxnOperation::Deregister { subject, cas }),
-        other => Err(unknown_verb(kind, other)),
+        other => Err(unknown_verb_error(kind, other)),
     }
 }
 
-fn session(object: &Object<'_>) -> Result<TxnOperation, Fault> {
-    let verb = object.text("Verb")?;
-    let stated = required(object, "Session", "api.Session")?;
+fn parse_session_op(object: &JsonObject<'_>) -> Result<TxnOperation, ApiError> {
+    let verb = object.get_str("Verb")?;
+    let input = require_object(object, "Session", "api.Session")?;
     match verb {
         "delete" => {
-            let id = lock_session(stated.text("ID")?)?;
+            let id = parse_lock_session(input.get_str("ID")?)?;
             Ok(TxnOperation::SessionDestroy(SessionDestroy { id, is_expired: false }))
         }
-        other => Err(unknown_verb("Session", other)),
+        other => Err(unknown_verb_error("Session", other)),
     }
 }
 
-fn required<'a>(
-    object: &Object<'a>,
+fn require_object<'a>(
+    object: &JsonObject<'a>,
     key: &'static str,
     name: &'static str,
-) -> Result<Object<'a>, Fault> {
-    object.object(key, name)?.ok_or_else(|| refused(&format!("Must provide {key}")))
+) -> Result<JsonObject<'a>, ApiError> {
+    object.get_object(key, name)?.ok_or_else(|| refusal_error(&format!("Must provide {key}")))
 }
 
-fn unknown_verb(kind: &str, verb: &str) -> Fault {
-    refused(&format!("unknown {kind} verb {verb:?}"))
+fn unknown_verb_error(kind: &str, verb: &str) -> ApiError {
+    refusal_error(&format!("unknown {kind} verb {verb:?}"))
 }
 
-fn refused(text: &str) -> Fault {
-    Fault::Refused(text.to_owned())
+fn refusal_error(text: &str) -> ApiError {
+    ApiError::Refused(text.to_owned())
 }
 
 /// What a transaction found or made.
 #[derive(Serialize)]
-pub(crate) enum FoundJson<'a> {
+pub(crate) enum TxnResultJson<'a> {
     /// An entry of the key/value store.
     #[serde(rename = "KV")]
     Key(KvPairJson<'a>),
@@ -281,10 +292,10 @@ pub(crate) enum FoundJson<'a> {
     Check(Box<CheckJson<'a>>),
 }
 
-impl<'a> FoundJson<'a> {
+impl<'a> TxnResultJson<'a> {
     /// Shows what was found.
-    pub(crate) fn new(found: &'a TxnOutcome, datacenter: &'a str) -> Self {
-        match found {
+    pub(crate) fn new(outcome: &'a TxnOutcome, datacenter: &'a str) -> Self {
+        match outcome {
             TxnOutcome::Key(pair) => Self::Key(KvPairJson::new(pair)),
             TxnOutcome::Node(node) => Self::Node(Box::new(NodeJson::new(node, datacenter))),
             TxnOutcome::Service(_, service) => Self::Service(Box::new(ServiceJson::new(service))),
@@ -296,7 +307,7 @@ impl<'a> FoundJson<'a> {
 /// Why an operation cannot be done.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct FailureJson {
+pub(crate) struct TxnErrorJson {
     /// Its place in the list that the client sent, from 0.
     pub op_index: usize,
     pub what: String,
@@ -305,20 +316,20 @@ pub(crate) struct FailureJson {
 /// What became of a transaction: the one or the other.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct TransactionJson<'a> {
+pub(crate) struct TxnResponseJson<'a> {
     /// What was found or made, in the order of the operations.
-    pub results: Option<Vec<FoundJson<'a>>>,
+    pub results: Option<Vec<TxnResultJson<'a>>>,
     /// Why nothing was done.
-    pub errors: Option<Vec<FailureJson>>,
+    pub errors: Option<Vec<TxnErrorJson>>,
     /// Of a transaction that only looked.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
-    pub look: Option<LookJson>,
+    pub meta: Option<TxnQueryMetaJson>,
 }
 
 /// What Consul says of reads in the body, too; its index is always 0.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct LookJson {
+pub(crate) struct TxnQueryMetaJson {
     /// Nothing: a transaction cannot be waited for.
     pub index: u64,
     /// Milliseconds since the leader was heard.
@@ -329,7 +340,7 @@ pub(crate) struct LookJson {
 }
 
 /// The beginnings of what Consul finds wrong before it tries any operation: then it tells nothing else.
-const FOUND_FIRST: &[&str] = &[
+const PRECHECK_ERROR_PREFIXES: &[&str] = &[
     "Must provide key",
     "Must provide node",
     "Bad node ID",
@@ -338,7 +349,7 @@ const FOUND_FIRST: &[&str] = &[
 ];
 
 /// What a step may state, the first of them goes.
-const STEP_KEYS: &[&str] = &["KV", "Node", "Service", "Check", "Session"];
+const OP_KEYS: &[&str] = &["KV", "Node", "Service", "Check", "Session"];
 
 /// What a step on a key may state.
 const KV_KEYS: &[&str] =

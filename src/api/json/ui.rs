@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::json::check::CheckJson;
 use crate::json::service::ServiceJson;
-use crate::json::{Empty, Shown, stated};
+use crate::json::{AsDisplay, EmptyObject, non_empty_map};
 
 /// A machine with its services and checks.
 #[derive(Serialize)]
@@ -25,7 +25,7 @@ pub(crate) struct NodeDumpJson<'a> {
     id: &'a str,
     node: &'a str,
     /// Where it is reached.
-    address: Shown<'a, Address>,
+    address: AsDisplay<'a, Address>,
     tagged_addresses: Option<&'a BTreeMap<String, String>>,
     meta: Option<&'a Meta>,
     services: Vec<ServiceJson<'a>>,
@@ -42,9 +42,9 @@ impl<'a> NodeDumpJson<'a> {
         Self {
             id: &node.id,
             node: node.name.as_str(),
-            address: Shown(&node.address),
-            tagged_addresses: stated(&node.tagged_addresses),
-            meta: stated(&node.meta),
+            address: AsDisplay(&node.address),
+            tagged_addresses: non_empty_map(&node.tagged_addresses),
+            meta: non_empty_map(&node.meta),
             services: services.map(ServiceJson::new).collect(),
             checks: checks.map(CheckJson::new).collect(),
         }
@@ -56,7 +56,7 @@ impl<'a> NodeDumpJson<'a> {
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct NodeSummaryJson<'a> {
     node: &'a str,
-    address: Shown<'a, Address>,
+    address: AsDisplay<'a, Address>,
     services: usize,
     #[serde(flatten)]
     checks: CheckCounts,
@@ -68,8 +68,8 @@ impl<'a> NodeSummaryJson<'a> {
         services: usize,
         checks: impl Iterator<Item = &'a Arc<Check>>,
     ) -> Self {
-        let checks = checks.fold(CheckCounts::default(), CheckCounts::with);
-        Self { node: node.name.as_str(), address: Shown(&node.address), services, checks }
+        let checks = checks.fold(CheckCounts::default(), CheckCounts::with_check);
+        Self { node: node.name.as_str(), address: AsDisplay(&node.address), services, checks }
     }
 }
 
@@ -84,7 +84,7 @@ struct CheckCounts {
 }
 
 impl CheckCounts {
-    fn with(mut self, check: &Arc<Check>) -> Self {
+    fn with_check(mut self, check: &Arc<Check>) -> Self {
         match check.status {
             HealthStatus::Passing => self.passing += 1,
             HealthStatus::Warning => self.warning += 1,
@@ -109,7 +109,7 @@ pub(crate) struct ServiceSummaryJson<'a> {
     checks: CheckCounts,
     /// Which programs registered instances, by their metadata.
     external_sources: Option<BTreeSet<&'a str>>,
-    gateway_config: Empty,
+    gateway_config: EmptyObject,
 }
 
 impl<'a> ServiceSummaryJson<'a> {
@@ -125,17 +125,17 @@ impl<'a> ServiceSummaryJson<'a> {
             nodes.push(instance.node.name.as_str());
             tags.extend(instance.service.tags.iter().map(Tag::as_str));
             external_sources.extend(instance.service.meta.get(EXTERNAL_SOURCE).map(String::as_str));
-            checks = instance.checks().fold(checks, CheckCounts::with);
+            checks = instance.checks().fold(checks, CheckCounts::with_check);
         }
-        let some = |set: BTreeSet<&'a str>| (!set.is_empty()).then_some(set);
+        let non_empty = |set: BTreeSet<&'a str>| (!set.is_empty()).then_some(set);
         (!nodes.is_empty()).then(|| Self {
             name: name.as_str(),
-            tags: some(tags),
+            tags: non_empty(tags),
             instance_count: nodes.len(),
             nodes,
             checks,
-            external_sources: some(external_sources),
-            gateway_config: Empty::default(),
+            external_sources: non_empty(external_sources),
+            gateway_config: EmptyObject::default(),
         })
     }
 }
@@ -148,8 +148,8 @@ pub(crate) struct TopologyJson {
     protocol: &'static str,
     /// Whether its traffic is redirected.
     transparent_proxy: bool,
-    upstreams: [Empty; 0],
-    downstreams: [Empty; 0],
+    upstreams: [EmptyObject; 0],
+    downstreams: [EmptyObject; 0],
     /// Whether something was left out.
     #[serde(rename = "FilteredByACLs")]
     filtered_by_acls: bool,

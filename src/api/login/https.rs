@@ -8,19 +8,19 @@ use rustls::pki_types::pem::PemObject as _;
 use serde_json::Value;
 use tokio::sync::OnceCell;
 
-use crate::login::TIMEOUT;
+use crate::login::REQUEST_TIMEOUT;
 
 /// Asks one other system.
 pub(in crate::login) struct HttpsClient {
     /// Who vouches for its certificate; the machine's own authorities, if there are none.
-    authorities: Vec<CertificateDer<'static>>,
+    ca_certs: Vec<CertificateDer<'static>>,
     /// How often it may send on.
-    redirects: usize,
+    redirects_max: usize,
     /// Made when it is first needed: reading the machine's authorities takes time.
-    made: OnceCell<Client>,
+    client: OnceCell<Client>,
 }
 
-pub(in crate::login) struct Request<'a> {
+pub(in crate::login) struct JsonRequest<'a> {
     /// `GET`, or `POST` where there is a body.
     pub(in crate::login) url: &'a str,
     /// What proves who we are; empty for those whom anybody may ask.
@@ -30,88 +30,97 @@ pub(in crate::login) struct Request<'a> {
 
 /// Why there is no answer.
 #[derive(Debug)]
-pub(in crate::login) struct AskFault {
-    pub(in crate::login) why: String,
+pub(in crate::login) struct FetchError {
+    pub(in crate::login) reason: String,
     /// Whether the other system is down, rather than that it has no such answer.
-    pub(in crate::login) is_down: bool,
+    pub(in crate::login) is_unavailable: bool,
 }
 
 /// That a system answers otherwise than it should.
-impl From<&str> for AskFault {
-    fn from(why: &str) -> Self {
-        Self { why: why.to_owned(), is_down: false }
+impl From<&str> for FetchError {
+    fn from(reason: &str) -> Self {
+        Self { reason: reason.to_owned(), is_unavailable: false }
     }
 }
 
-fn down(why: String) -> AskFault {
-    AskFault { why, is_down: true }
+fn unavailable_error(reason: String) -> FetchError {
+    FetchError { reason, is_unavailable: true }
 }
 
 impl HttpsClient {
     /// Takes certificates in PEM form. Nothing where text is stated that holds none.
-    pub(in crate::login) fn new(pem: &str, redirects: usize) -> Option<Self> {
-        let authorities = CertificateDer::pem_slice_iter(pem.as_bytes());
-        let authorities = authorities.collect::<Result<Vec<_>, _>>().ok()?;
-        let is_fit = pem.trim().is_empty() || !authorities.is_empty();
-        is_fit.then(|| Self { authorities, redirects, made: OnceCell::new() })
+    pub(in crate::login) fn new(pem: &str, redirects_max: usize) -> Option<Self> {
+        let ca_certs = CertificateDer::pem_slice_iter(pem.as_bytes());
+        let ca_certs = ca_certs.collect::<Result<Vec<_>, _>>().ok()?;
+        let is_valid = pem.trim().is_empty() || !ca_certs.is_empty();
+        is_valid.then(|| Self { ca_certs, redirects_max, client: OnceCell::new() })
     }
 
     /// The answer to a question that is answered with success.
     ///
     /// # Errors
-    /// [`AskFault`]
-    pub(in crate::login) async fn ask(&self, request: &Request<'_>) -> Result<Value, AskFault> {
-        let client = self.client().await.map_err(down)?;
+    /// [`FetchError`]
+    pub(in crate::login) async fn fetch_json(
+        &self,
+        request: &JsonRequest<'_>,
+    ) -> Result<Value, FetchError> {
+        let client = self.client().await.map_err(unavailable_error)?;
         let method = if request.body.is_some() { Method::POST } else { Method::GET };
-        let mut call = client.request(method, request.url).header("Accept", "application/json");
+        let mut builder = client.request(method, request.url).header("Accept", "application/json");
         if !request.bearer.is_empty() {
-            call = call.bearer_auth(request.bearer);
+            builder = builder.bearer_auth(request.bearer);
         }
         if let Some(body) = request.body {
-            call = call.header("Content-Type", "application/json").body(body.to_string());
+            builder = builder.header("Content-Type", "application/json").body(body.to_string());
         }
-        let mut response = call.send().await.map_err(|fault| down(last_cause(&fault)))?;
+        let mut response =
+            builder.send().await.map_err(|error| unavailable_error(root_cause(&error)))?;
         let status = response.status();
         if !status.is_success() {
-            let why = format!("it answered {status}");
-            return Err(AskFault { why, is_down: status.is_server_error() });
+            let reason = format!("it answered {status}");
+            return Err(FetchError { reason, is_unavailable: status.is_server_error() });
         }
         let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|fault| down(last_cause(&fault)))? {
+        while let Some(chunk) =
+            response.chunk().await.map_err(|error| unavailable_error(root_cause(&error)))?
+        {
             body.extend_from_slice(&chunk);
-            if ANSWER_BYTES_MAX < body.len() {
-                let why = format!("its answer has more than {ANSWER_BYTES_MAX} bytes");
-                return Err(AskFault { why, is_down: false });
+            if RESPONSE_BYTES_MAX < body.len() {
+                let reason = format!("its answer has more than {RESPONSE_BYTES_MAX} bytes");
+                return Err(FetchError { reason, is_unavailable: false });
             }
         }
         serde_json::from_slice(&body).map_err(|_| "its answer is no JSON".into())
     }
 
     async fn client(&self) -> Result<&Client, String> {
-        let make = || async {
-            let (authorities, redirects) = (self.authorities.clone(), self.redirects);
+        let init = || async {
+            let (ca_certs, redirects_max) = (self.ca_certs.clone(), self.redirects_max);
             // The machine's authorities are read from disk: not on an async thread.
-            let made = tokio::task::spawn_blocking(move || build(authorities, redirects)).await;
-            made.map_err(|fault| fault.to_string())?
+            let built =
+                tokio::task::spawn_blocking(move || build_client(ca_certs, redirects_max)).await;
+            built.map_err(|error| error.to_string())?
         };
-        self.made.get_or_try_init(make).await
+        self.client.get_or_try_init(init).await
     }
 }
 
-fn build(authorities: Vec<CertificateDer<'static>>, redirects: usize) -> Result<Client, String> {
+fn build_client(
+    ca_certs: Vec<CertificateDer<'static>>,
+    redirects_max: usize,
+) -> Result<Client, String> {
     // Whoever installs it first wins, and everybody installs the same one.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let policy = if redirects == 0 { Policy::none() } else { Policy::limited(redirects) };
-    let trusted =
-        if authorities.is_empty() { TrustRoots::System } else { TrustRoots::Custom(authorities) };
-    let config = client_config(trusted, None).map_err(|fault| last_cause(&fault))?;
-    let builder = Client::builder().timeout(TIMEOUT).redirect(policy);
-    builder.tls_backend_preconfigured(config).build().map_err(|fault| last_cause(&fault))
+    let policy = if redirects_max == 0 { Policy::none() } else { Policy::limited(redirects_max) };
+    let roots = if ca_certs.is_empty() { TrustRoots::System } else { TrustRoots::Custom(ca_certs) };
+    let config = client_config(roots, None).map_err(|error| root_cause(&error))?;
+    let builder = Client::builder().timeout(REQUEST_TIMEOUT).redirect(policy);
+    builder.tls_backend_preconfigured(config).build().map_err(|error| root_cause(&error))
 }
 
 /// What the system said, without the URL over and over.
-fn last_cause(fault: &dyn std::error::Error) -> String {
-    let mut last = fault;
+fn root_cause(error: &dyn std::error::Error) -> String {
+    let mut last = error;
     while let Some(source) = last.source() {
         last = source;
     }
@@ -119,4 +128,4 @@ fn last_cause(fault: &dyn std::error::Error) -> String {
 }
 
 /// The longest answer that is read: the keys of the largest providers take a few thousand.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;

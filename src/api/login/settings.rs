@@ -7,103 +7,106 @@ use std::time::Duration;
 use lictor_base::model::time::parse_duration;
 use serde_json::{Map, Value};
 
-use crate::login::LoginFault;
+use crate::login::LoginError;
 
 /// What is not read yet.
-pub(in crate::login) struct Settings(Map<String, Value>);
+pub(in crate::login) struct AuthMethodSettings(Map<String, Value>);
 
-impl Settings {
-    pub(in crate::login) fn read(text: &str) -> Result<Self, LoginFault> {
+impl AuthMethodSettings {
+    pub(in crate::login) fn parse(text: &str) -> Result<Self, LoginError> {
         match serde_json::from_str(text) {
             Ok(Value::Object(fields)) => Ok(Self(fields)),
             Ok(Value::Null) => Ok(Self(Map::new())),
-            Ok(_) | Err(_) => Err(wrong("it is no JSON object")),
+            Ok(_) | Err(_) => Err(decode_error("it is no JSON object")),
         }
     }
 
     /// Refuses what nothing has read.
-    pub(in crate::login) fn end(self) -> Result<(), LoginFault> {
+    pub(in crate::login) fn reject_unknown_keys(self) -> Result<(), LoginError> {
         let unknown: Vec<String> = self.0.into_iter().map(|(key, _)| key).collect();
         if unknown.is_empty() {
             return Ok(());
         }
         let unknown = unknown.join(", ");
-        Err(wrong(&format!("1 error(s) decoding:\n\n* '' has invalid keys: {unknown}")))
+        Err(decode_error(&format!("1 error(s) decoding:\n\n* '' has invalid keys: {unknown}")))
     }
 
     /// A text; empty where it is absent.
-    pub(in crate::login) fn text(&mut self, key: &str) -> Result<String, LoginFault> {
-        match self.take(key) {
+    pub(in crate::login) fn take_string(&mut self, key: &str) -> Result<String, LoginError> {
+        match self.take_value(key) {
             None => Ok(String::new()),
             Some(Value::String(text)) => Ok(text),
-            Some(_) => Err(wrong(&format!("'{key}' is no text"))),
+            Some(_) => Err(decode_error(&format!("'{key}' is no text"))),
         }
     }
 
     /// Texts. An empty one, as a variable that was never set leaves it, would take a restriction away.
-    pub(in crate::login) fn texts(&mut self, key: &str) -> Result<Vec<String>, LoginFault> {
-        let values = match self.take(key) {
+    pub(in crate::login) fn take_string_list(
+        &mut self,
+        key: &str,
+    ) -> Result<Vec<String>, LoginError> {
+        let values = match self.take_value(key) {
             None => Vec::new(),
             Some(Value::Array(values)) => values,
             Some(value) => vec![value],
         };
         let text = |value| match value {
             Value::String(text) if !text.trim().is_empty() => Ok(text),
-            Value::String(_) => Err(wrong(&format!("'{key}' has an empty text"))),
-            _ => Err(wrong(&format!("'{key}' is no list of texts"))),
+            Value::String(_) => Err(decode_error(&format!("'{key}' has an empty text"))),
+            _ => Err(decode_error(&format!("'{key}' is no list of texts"))),
         };
         values.into_iter().map(text).collect()
     }
 
-    pub(in crate::login) fn texts_by_name(
+    pub(in crate::login) fn take_string_map(
         &mut self,
         key: &str,
-    ) -> Result<BTreeMap<String, String>, LoginFault> {
-        let unfit = || wrong(&format!("'{key}' has something else than texts by name"));
-        let fields = match self.take(key) {
+    ) -> Result<BTreeMap<String, String>, LoginError> {
+        let invalid = || decode_error(&format!("'{key}' has something else than texts by name"));
+        let fields = match self.take_value(key) {
             None => Map::new(),
             Some(Value::Object(fields)) => fields,
-            Some(_) => return Err(unfit()),
+            Some(_) => return Err(invalid()),
         };
         let text = |(name, value)| match value {
             Value::String(text) => Ok((name, text)),
-            _ => Err(unfit()),
+            _ => Err(invalid()),
         };
         fields.into_iter().map(text).collect()
     }
 
     /// For how long a time may be passed: nanoseconds, or a text such as `30s`. Zero stands for the default, and a
     /// negative number for not at all.
-    pub(in crate::login) fn leeway(
+    pub(in crate::login) fn take_leeway(
         &mut self,
         key: &str,
         default: Duration,
-    ) -> Result<Duration, LoginFault> {
-        let unfit = || wrong(&format!("'{key}' is no duration"));
-        let nanos = match self.take(key) {
+    ) -> Result<Duration, LoginError> {
+        let invalid = || decode_error(&format!("'{key}' is no duration"));
+        let nanos = match self.take_value(key) {
             None => 0,
-            Some(Value::Number(number)) => number.as_i64().ok_or_else(unfit)?,
+            Some(Value::Number(number)) => number.as_i64().ok_or_else(invalid)?,
             Some(Value::String(text)) => match text.parse() {
                 Ok(nanos) => nanos,
                 Err(_) if text.starts_with('-') => -1,
                 Err(_) => {
-                    let duration = parse_duration(&text).map_err(|_| unfit())?;
-                    i64::try_from(duration.as_nanos()).map_err(|_| unfit())?
+                    let duration = parse_duration(&text).map_err(|_| invalid())?;
+                    i64::try_from(duration.as_nanos()).map_err(|_| invalid())?
                 }
             },
-            Some(_) => return Err(unfit()),
+            Some(_) => return Err(invalid()),
         };
         Ok(if nanos == 0 { default } else { Duration::from_nanos(nanos.try_into().unwrap_or(0)) })
     }
 
     /// Takes the setting of a key out; `null` is as good as none.
-    fn take(&mut self, key: &str) -> Option<Value> {
+    fn take_value(&mut self, key: &str) -> Option<Value> {
         let found = self.0.keys().find(|found| found.eq_ignore_ascii_case(key)).cloned()?;
         self.0.remove(&found).filter(|value| !value.is_null())
     }
 }
 
 /// That settings cannot be read.
-fn wrong(why: &str) -> LoginFault {
-    LoginFault::Settings(format!("error decoding config: {why}"))
+fn decode_error(reason: &str) -> LoginError {
+    LoginError::InvalidConfig(format!("error decoding config: {reason}"))
 }

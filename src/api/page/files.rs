@@ -13,15 +13,15 @@ macro_rules! embed {
 }
 
 /// What the document loads, by name.
-pub(super) const BUILT_IN: &[(&str, &str)] = embed! {
+pub(super) const EMBEDDED: &[(&str, &str)] = embed! {
     "access.js" "address.js" "api.js" "cluster.js" "dig.js" "dom.js" "editor.js" "health.js"
     "keys.js" "list.js" "main.js" "nodes.js" "overview.js" "page.css" "parts.js" "services.js"
     "token.js"
 };
 
 /// The folder of those files. Its name changes with their content, so browsers may keep them for ever.
-pub(super) static ASSETS: LazyLock<String> = LazyLock::new(|| {
-    let hasher = BUILT_IN.iter().fold(Sha256::new(), |hasher, (_, text)| hasher.chain_update(text));
+pub(super) static ASSETS_DIR: LazyLock<String> = LazyLock::new(|| {
+    let hasher = EMBEDDED.iter().fold(Sha256::new(), |hasher, (_, text)| hasher.chain_update(text));
     format!("assets/{:.16}/", HEXLOWER.encode(&hasher.finalize()))
 });
 
@@ -30,27 +30,27 @@ fn asset_name(path: &str) -> Option<&str> {
     Some(path.strip_prefix("assets/")?.split_once('/')?.1)
 }
 
-pub(super) fn built_in(path: &str) -> Option<&'static str> {
+pub(super) fn embedded_asset(path: &str) -> Option<&'static str> {
     let wanted = asset_name(path)?;
-    BUILT_IN.iter().find(|(name, _)| *name == wanted).map(|(_, text)| *text)
+    EMBEDDED.iter().find(|(name, _)| *name == wanted).map(|(_, text)| *text)
 }
 
 /// Reads a file of the operator's folder; never a hidden one, nor by `..`.
-pub(super) async fn read(folder: &Path, path: &str) -> io::Result<Option<Vec<u8>>> {
-    let (folder, path) = (folder.to_owned(), path.to_owned());
-    tokio::task::spawn_blocking(move || read_blocking(&folder, &path)).await?
+pub(super) async fn read_file(dir: &Path, path: &str) -> io::Result<Option<Vec<u8>>> {
+    let (dir, path) = (dir.to_owned(), path.to_owned());
+    tokio::task::spawn_blocking(move || read_file_blocking(&dir, &path)).await?
 }
 
-fn read_blocking(folder: &Path, path: &str) -> io::Result<Option<Vec<u8>>> {
-    if path.split('/').any(|piece| piece.is_empty() || piece.starts_with('.')) {
+fn read_file_blocking(dir: &Path, path: &str) -> io::Result<Option<Vec<u8>>> {
+    if path.split('/').any(|segment| segment.is_empty() || segment.starts_with('.')) {
         return Ok(None);
     }
-    for file in [Some(path), asset_name(path)].into_iter().flatten().map(|name| folder.join(name)) {
+    for file in [Some(path), asset_name(path)].into_iter().flatten().map(|name| dir.join(name)) {
         match fs_err::metadata(&file) {
-            Ok(found) if UI_FILE_BYTES_MAX < found.len() => {
+            Ok(metadata) if UI_FILE_BYTES_MAX < metadata.len() => {
                 return Err(io::ErrorKind::FileTooLarge.into());
             }
-            Ok(found) if found.is_file() => return fs_err::read(file).map(Some),
+            Ok(metadata) if metadata.is_file() => return fs_err::read(file).map(Some),
             _ => {}
         }
     }

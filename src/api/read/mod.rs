@@ -4,6 +4,6 @@ pub(crate) mod blocking;
 
 pub(crate) mod topics;
 
-pub(crate) mod find;
+pub(crate) mod target;
 
 pub(crate) mod near;

@@ -7,19 +7,19 @@ use lictor_base::model::name::NodeName;
 use lictor_state::catalog::coordinates::NearContext;
 
 use crate::Api;
-use crate::request::call::Call;
+use crate::request::call::ApiCall;
 
 /// The items in the order that `?near` asks for. `node_of` says which node an item is on.
-pub(crate) fn in_order<T>(
+pub(crate) fn sort_by_rtt<T>(
     api: &Api,
-    call: &Call,
+    call: &ApiCall,
     items: impl Iterator<Item = T>,
     node_of: impl Fn(&T) -> &NodeName,
 ) -> Vec<T> {
     let mut items: Vec<T> = items.collect();
-    let Some(text) = call.params.stated("near") else { return items };
+    let Some(text) = call.params.non_empty("near") else { return items };
     let view = api.services.reader.load();
-    let near = view.resolve_near(text, &seeker(api, call));
+    let near = view.resolve_near(text, &near_context(api, call));
     if let Some(near) = near.and_then(|node| view.rtt_sorter(node.folded())) {
         near.sort(&mut items, node_of);
     }
@@ -27,6 +27,6 @@ pub(crate) fn in_order<T>(
 }
 
 /// Who a request looks for something near for.
-pub(crate) fn seeker<'a>(api: &'a Api, call: &'a Call) -> NearContext<'a> {
+pub(crate) fn near_context<'a>(api: &'a Api, call: &'a ApiCall) -> NearContext<'a> {
     NearContext { agent: call.agent_node(&api.options), client: call.client }
 }

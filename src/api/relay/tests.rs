@@ -17,21 +17,21 @@ fn check(target: &str, headers: &[(&str, &str)], expect: Expect) {
         discovery_stale_max: Some(Duration::from_secs(2)),
         rules: Arc::default(),
         translates_wan: false,
-        is_abroad: false,
+        is_cross_dc: false,
         default_secret: None,
-        lends_secret: false,
-        dns_rights: None,
+        uses_default_secret: false,
+        dns_permissions: None,
     };
-    let relayed = relayed_head(&agent, [127, 0, 0, 1].into(), &head);
-    let mut shown = format!("{} {}\n", relayed.method(), relayed.uri());
+    let relayed = build_relay_head(&agent, [127, 0, 0, 1].into(), &head);
+    let mut output = format!("{} {}\n", relayed.method(), relayed.uri());
     for (name, value) in relayed.headers() {
-        writeln!(shown, "{name}: {}", value.to_str().unwrap()).unwrap();
+        writeln!(output, "{name}: {}", value.to_str().unwrap()).unwrap();
     }
-    expect.assert_eq(&shown);
+    expect.assert_eq(&output);
 }
 
 #[test]
-fn what_is_about_a_connection_stays_there() {
+fn hop_by_hop_headers_are_not_forwarded() {
     check(
         "http://agent:8500/v1/kv/%C3%BC?raw&token=a",
         &[],
@@ -62,11 +62,11 @@ fn what_is_about_a_connection_stays_there() {
 }
 
 #[test]
-fn an_agent_of_another_version_is_understood() {
-    let take = |said: &str| {
+fn relay_header_tolerates_other_versions() {
+    let take = |value: &str| {
         let mut headers = HeaderMap::new();
-        headers.insert(RELAYED_BY, HeaderValue::from_str(said).unwrap());
-        let agent = RelayingAgent::take(&mut headers);
+        headers.insert(RELAYED_BY, HeaderValue::from_str(value).unwrap());
+        let agent = RelayingAgent::take_from_headers(&mut headers);
         assert!(headers.is_empty());
         (agent.node.map(|node| node.to_string()), agent.discovery_stale_max)
     };

@@ -11,41 +11,41 @@ use lictor_base::model::prepared_query::PreparedQuery;
 use lictor_state::acl::stored::ANONYMOUS_SECRET;
 use lictor_state::catalog::Instance;
 
-use crate::fault::Fault;
-use crate::request::call::Call;
+use crate::error::ApiError;
+use crate::request::call::ApiCall;
 
 /// Whether the caller may do something.
-pub(crate) trait Permission {
+pub(crate) trait PermissionExt {
     /// Refuses it, and says what is missing: `call.acl.key_write(&key).or_lack("key:write", &key)?`. The name has to be one
     /// that the caller stated, or may know anyway; empty where there is none.
     ///
     /// # Errors
-    /// [`Fault::Lacks`].
-    fn or_lack(self, permission: &'static str, name: impl AsRef<[u8]>) -> Result<(), Fault>;
+    /// [`ApiError::MissingPermission`].
+    fn or_deny(self, permission: &'static str, name: impl AsRef<[u8]>) -> Result<(), ApiError>;
 }
 
-impl Permission for bool {
-    fn or_lack(self, permission: &'static str, name: impl AsRef<[u8]>) -> Result<(), Fault> {
+impl PermissionExt for bool {
+    fn or_deny(self, permission: &'static str, name: impl AsRef<[u8]>) -> Result<(), ApiError> {
         if self {
             return Ok(());
         }
         let name = String::from_utf8_lossy(name.as_ref());
         let on = if name.is_empty() { String::new() } else { format!(" on {name:?}") };
-        Err(Fault::Lacks { permission, on })
+        Err(ApiError::MissingPermission { permission, on })
     }
 }
 
 /// Refuses what the caller may not do, without a word about what it is.
 ///
 /// # Errors
-/// [`Fault::Denied`].
-pub(crate) fn permit(is_allowed: bool) -> Result<(), Fault> {
-    if is_allowed { Ok(()) } else { Err(Fault::Denied) }
+/// [`ApiError::Denied`].
+pub(crate) fn deny_unless(is_allowed: bool) -> Result<(), ApiError> {
+    if is_allowed { Ok(()) } else { Err(ApiError::Denied) }
 }
 
-impl Call {
+impl ApiCall {
     /// Whether something stays in an answer; if not, the answer will say that something was left out.
-    pub(crate) fn shows(&self, is_allowed: bool) -> bool {
+    pub(crate) fn record_visibility(&self, is_allowed: bool) -> bool {
         if !is_allowed {
             self.is_filtered.store(true, Ordering::Relaxed);
         }
@@ -56,52 +56,54 @@ impl Call {
     /// something hidden exists.
     pub(crate) fn is_filtered(&self) -> bool {
         self.is_filtered.load(Ordering::Relaxed)
-            && self.own_secret().is_some_and(|secret| secret != ANONYMOUS_SECRET)
+            && self.client_secret().is_some_and(|secret| secret != ANONYMOUS_SECRET)
     }
 
     /// Whether a node stays.
-    pub(crate) fn shows_node(&self, name: &NodeName) -> bool {
-        self.shows(self.acl.can_read_node(name))
+    pub(crate) fn can_see_node(&self, name: &NodeName) -> bool {
+        self.record_visibility(self.acl.can_read_node(name))
     }
 
     /// Whether a service stays.
-    pub(crate) fn shows_service(&self, name: &ServiceName) -> bool {
-        self.shows(self.acl.can_read_service(name))
+    pub(crate) fn can_see_service(&self, name: &ServiceName) -> bool {
+        self.record_visibility(self.acl.can_read_service(name))
     }
 
     /// Whether a key stays.
-    pub(crate) fn shows_key(&self, key: impl AsRef<[u8]>) -> bool {
-        self.shows(self.acl.can_read_key(key))
+    pub(crate) fn can_see_key(&self, key: impl AsRef<[u8]>) -> bool {
+        self.record_visibility(self.acl.can_read_key(key))
     }
 
     /// Whether an instance stays: its node and its service may be seen.
-    pub(crate) fn shows_instance(&self, instance: &Instance) -> bool {
-        self.shows(self.acl.can_read_instance(&instance.node.name, &instance.service.name))
+    pub(crate) fn can_see_instance(&self, instance: &Instance) -> bool {
+        self.record_visibility(
+            self.acl.can_read_instance(&instance.node.name, &instance.service.name),
+        )
     }
 
     /// Whether a prepared query stays. One without a name that rules could speak of is seen by those who may
     /// change all.
-    pub(crate) fn shows_query(&self, query: &PreparedQuery) -> bool {
+    pub(crate) fn can_see_query(&self, query: &PreparedQuery) -> bool {
         let is_allowed = match query.acl_name() {
             Some(name) => self.acl.can_write_acl() || self.acl.can_read_query(name),
             None => self.acl.can_write_acl(),
         };
-        self.shows(is_allowed)
+        self.record_visibility(is_allowed)
     }
 
     /// Refuses a change of a prepared query that the caller may not make.
     ///
     /// # Errors
-    /// [`Fault::Denied`].
-    pub(crate) fn permit_query(&self, query: &PreparedQuery) -> Result<(), Fault> {
+    /// [`ApiError::Denied`].
+    pub(crate) fn authorize_query_write(&self, query: &PreparedQuery) -> Result<(), ApiError> {
         // As in Consul, who knows the id of a query without a name may change it.
-        permit(query.acl_name().is_none_or(|name| self.acl.can_write_query(name)))
+        deny_unless(query.acl_name().is_none_or(|name| self.acl.can_write_query(name)))
     }
 
     /// Whether a check stays: its node, and its service if it is about one, may be seen.
-    pub(crate) fn shows_check(&self, check: &Check) -> bool {
+    pub(crate) fn can_see_check(&self, check: &Check) -> bool {
         let has_service =
             check.service.as_ref().is_none_or(|service| self.acl.can_read_service(&service.name));
-        self.shows(has_service && self.acl.can_read_node(&check.node))
+        self.record_visibility(has_service && self.acl.can_read_node(&check.node))
     }
 }

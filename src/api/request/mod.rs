@@ -10,14 +10,14 @@ pub(crate) mod cache_control;
 
 pub(crate) mod body;
 
-pub(crate) mod leftover;
+pub(crate) mod unread_body;
 
 pub(crate) mod guard;
 
-pub(crate) mod vet;
+pub(crate) mod authorize;
 
 pub(crate) mod cross_site;
 
-pub(crate) mod select;
+pub(crate) mod selection;
 
 pub mod filter;

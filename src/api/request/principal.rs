@@ -4,45 +4,45 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, header};
 use lictor_base::model::principal::Principal;
 
-use crate::request::params::Params;
+use crate::request::params::QueryParams;
 
 /// Whether a request shows a secret.
-pub(crate) fn shows_secret(head: &Parts) -> bool {
-    principal_of(head) != Principal::Anonymous
+pub(crate) fn has_token(head: &Parts) -> bool {
+    principal_from_head(head) != Principal::Anonymous
 }
 
 /// Who makes a request.
-pub(crate) fn principal_of(head: &Parts) -> Principal {
-    let params = Params::parse(head.uri.query().unwrap_or_default()).unwrap_or_default();
-    principal_in(&params, &head.headers)
+pub(crate) fn principal_from_head(head: &Parts) -> Principal {
+    let params = QueryParams::parse(head.uri.query().unwrap_or_default()).unwrap_or_default();
+    principal_from_params(&params, &head.headers)
 }
 
-pub(crate) fn principal_in(params: &Params, headers: &HeaderMap) -> Principal {
-    Principal::from_secret(secret(params, headers))
+pub(crate) fn principal_from_params(params: &QueryParams, headers: &HeaderMap) -> Principal {
+    Principal::from_secret(find_secret(params, headers))
 }
 
 /// The secret that a request shows: a parameter, else a header of Consul's, else a bearer's (RFC 6750 §2.1).
-fn secret<'a>(params: &'a Params, headers: &'a HeaderMap) -> Option<&'a str> {
+fn find_secret<'a>(params: &'a QueryParams, headers: &'a HeaderMap) -> Option<&'a str> {
     let header = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
     let bearer = || {
         let (scheme, secret) = header(header::AUTHORIZATION)?.split_once(' ')?;
         scheme.eq_ignore_ascii_case("bearer").then(|| secret.trim())
     };
-    let is_stated = |secret: &&str| !secret.is_empty();
-    let shown = params.stated("token").or_else(|| header(TOKEN).filter(is_stated));
-    shown.or_else(|| bearer().filter(is_stated))
+    let is_set = |secret: &&str| !secret.is_empty();
+    let token = params.non_empty("token").or_else(|| header(TOKEN_HEADER).filter(is_set));
+    token.or_else(|| bearer().filter(is_set))
 }
 
 /// Whether an endpoint answers whatever token is shown.
-pub(crate) fn needs_no_token(path: &str) -> bool {
-    ASK_FOR_NO_TOKEN.contains(&path)
+pub(crate) fn is_token_exempt(path: &str) -> bool {
+    TOKEN_EXEMPT_PATHS.contains(&path)
 }
 
 /// Where clients of Consul put a secret.
-pub(crate) const TOKEN: HeaderName = HeaderName::from_static("x-consul-token");
+pub(crate) const TOKEN_HEADER: HeaderName = HeaderName::from_static("x-consul-token");
 
 /// Endpoints that Consul answers whatever token is shown. Programs ask some of them whether an agent works.
-const ASK_FOR_NO_TOKEN: [&str; 7] = [
+const TOKEN_EXEMPT_PATHS: [&str; 7] = [
     // Who has lost the first token may show one that is gone.
     "/v1/acl/bootstrap",
     // Nor does a new login need what an old one gave.

@@ -1,7 +1,7 @@
-use super::redact;
+use super::redact_uri;
 
 #[test]
-fn tokens_are_not_shown_however_they_are_spelled() {
+fn tokens_are_redacted_in_every_encoding() {
     let urls = [
         ("/v1/kv/a", "/v1/kv/a"),
         ("/v1/kv/a%0ab?recurse&index=7", "/v1/kv/a%0ab?recurse&index=7"),
@@ -13,7 +13,7 @@ fn tokens_are_not_shown_however_they_are_spelled() {
         ("/v1/acl/info/s3cret?pretty", "/v1/acl/info/<hidden>?pretty"),
         ("//v1//acl/%69nfo//s3cret", "/v1/acl/info/<hidden>"),
     ];
-    for (sent, shown) in urls {
-        assert_eq!(redact(&sent.parse().unwrap()), shown);
+    for (sent, expected) in urls {
+        assert_eq!(redact_uri(&sent.parse().unwrap()), expected);
     }
 }

@@ -1,22 +1,22 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::fixture::server;
+use crate::fixture::test_api;
 use crate::router::{RouteMatch, Router};
 
 /// Which endpoint answers at a path.
 fn check(path: &str, expected: &str) {
-    let server = server(false, Some(1));
-    let found = match server.router.find(path) {
+    let server = test_api(false, Some(1));
+    let found = match server.router.match_path(path) {
         Some(RouteMatch::Route(route)) => route.path,
-        Some(RouteMatch::LacksSlash) => "lacks its slash",
+        Some(RouteMatch::MissingSlash) => "lacks its slash",
         None => "nobody",
     };
     assert_eq!(found, expected, "{path}");
 }
 
 #[tokio::test]
-async fn the_closest_path_above_answers() {
+async fn longest_matching_prefix_wins() {
     check("/", "nobody");
     check("/v1/kv/", "/v1/kv/");
     check("/v1/kv/a//b/", "/v1/kv/");
@@ -32,7 +32,7 @@ async fn the_closest_path_above_answers() {
 }
 
 #[test]
-fn a_path_of_any_text_is_cut_where_others_are() {
+fn path_is_truncated_at_a_char_boundary() {
     for (path, expected) in [
         ("/v1", "/v1"),
         ("/v1/", "/v1/"),
@@ -40,7 +40,7 @@ fn a_path_of_any_text_is_cut_where_others_are() {
         ("/\u{e4}\u{e4}\u{e4}\u{e4}////", "/\u{e4}\u{e4}"),
         ("\u{1f980}\u{1f980}////", "\u{1f980}"),
     ] {
-        assert_eq!(cut(path, 6), expected, "{path}");
+        assert_eq!(truncate_path(path, 6), expected, "{path}");
     }
 }
 
@@ -57,10 +57,10 @@ impl Router {
     }
 
     /// The path of the route that answers at a path.
-    pub(crate) fn route_of(&self, path: &str) -> Option<&str> {
-        match self.find(path)? {
+    pub(crate) fn route_path(&self, path: &str) -> Option<&str> {
+        match self.match_path(path)? {
             RouteMatch::Route(route) => Some(route.path),
-            RouteMatch::LacksSlash => None,
+            RouteMatch::MissingSlash => None,
         }
     }
 }

@@ -6,10 +6,10 @@ use lictor_state::cluster::ClusterStatus;
 
 use super::{check, check_on};
 use crate::endpoint::metrics;
-use crate::fixture::{server_in, snapshot};
+use crate::fixture::{sample_metrics, test_api_in_cluster};
 
 #[tokio::test]
-async fn an_agents_service_is_registered_checked_and_gone() {
+async fn agent_service_lifecycle() {
     let register = r#"PUT /v1/agent/service/register {"Name":"web","Check":{"TTL":"10m"}}"#;
     check(&[register, "GET /v1/agent/services"], expect![[r#"
         200
@@ -57,7 +57,7 @@ async fn an_agents_service_is_registered_checked_and_gone() {
 }
 
 #[test]
-fn metrics_are_read_by_prometheus() {
+fn metrics_render_as_prometheus_text() {
     expect![[r##"
         # HELP consul_dns_stale_queries consul_dns_stale_queries
         # TYPE consul_dns_stale_queries counter
@@ -72,14 +72,15 @@ fn metrics_are_read_by_prometheus() {
         # TYPE consul_runtime_alloc_bytes gauge
         consul_runtime_alloc_bytes 1.5
     "##]]
-    .assert_eq(&metrics::to_prometheus(&snapshot()));
+    .assert_eq(&metrics::to_prometheus(&sample_metrics()));
 }
 
 #[tokio::test]
-async fn prometheus_is_refused_where_the_operator_wants_it_to_be() {
-    let server = server_in(&ClusterStatus::default(), Arc::new(AclsDisabled), &[], |options| {
-        options.answers_prometheus = false;
-    });
+async fn prometheus_format_can_be_disabled() {
+    let server =
+        test_api_in_cluster(&ClusterStatus::default(), Arc::new(AclsDisabled), &[], |options| {
+            options.prometheus_enabled = false;
+        });
     check_on(
         &server,
         &["GET /v1/agent/metrics?format=prometheus"],
@@ -89,12 +90,12 @@ async fn prometheus_is_refused_where_the_operator_wants_it_to_be() {
         Prometheus is not enabled since its retention time is not positive"#]],
     )
     .await;
-    let answer = server.ask("GET /v1/agent/metrics").await;
-    assert_eq!(answer.status(), 200);
+    let response = server.request("GET /v1/agent/metrics").await;
+    assert_eq!(response.status(), 200);
 }
 
 #[tokio::test]
-async fn metrics_have_consuls_form() {
+async fn metrics_json_matches_consul() {
     check(&["GET /v1/agent/metrics"], expect![[r#"
         200
         content-type: application/json

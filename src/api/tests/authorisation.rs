@@ -8,12 +8,12 @@ use axum::http::{Request, Response, StatusCode};
 use lictor_base::model::principal::Principal;
 use lictor_state::acl::{Authorizer, TokenError, TokenResolver};
 
-use crate::fixture::{Server, server_with, show};
+use crate::fixture::{TestApi, render_response, test_api_with_acls};
 
 const TABLE: &str = include_str!("../../../tests/acl/endpoints.txt");
 
 /// The requests of the table, as `METHOD PATH < BODY`, each with what stands before it in its line.
-fn requests() -> impl Iterator<Item = (&'static str, &'static str)> {
+fn table_requests() -> impl Iterator<Item = (&'static str, &'static str)> {
     TABLE.lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
         let method = line[..line.find(" /v1/")?].rfind(' ')?;
         Some(line.split_at(method + 1))
@@ -21,14 +21,14 @@ fn requests() -> impl Iterator<Item = (&'static str, &'static str)> {
 }
 
 /// The requests that have cells.
-fn rows() -> impl Iterator<Item = (&'static str, &'static str)> {
-    requests().filter(|(before, _)| !before.starts_with("first"))
+fn table_rows() -> impl Iterator<Item = (&'static str, &'static str)> {
+    table_requests().filter(|(prefix, _)| !prefix.starts_with("first"))
 }
 
 /// Knows one secret, which opens everything; without it, nothing is allowed.
-struct OneToken;
+struct MasterTokenOnly;
 
-impl TokenResolver for OneToken {
+impl TokenResolver for MasterTokenOnly {
     fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenError> {
         match principal.secret() {
             Some("master") => Ok(Authorizer::allow_all()),
@@ -39,18 +39,19 @@ impl TokenResolver for OneToken {
 }
 
 /// A server that holds secrets, and the members of its cluster.
-async fn holder() -> Server {
-    let server = server_with(false, Some(1), Arc::new(OneToken), &["secret-node"]);
-    let first = requests().filter(|(before, _)| before.starts_with("first")).map(|(_, line)| line);
+async fn server_with_secrets() -> TestApi {
+    let server = test_api_with_acls(false, Some(1), Arc::new(MasterTokenOnly), &["secret-node"]);
+    let first =
+        table_requests().filter(|(prefix, _)| prefix.starts_with("first")).map(|(_, line)| line);
     for line in std::iter::once("PUT /v1/acl/bootstrap").chain(first) {
-        let shown = ask(&server, line, Some("master")).await;
-        assert!(shown.starts_with("200\n"), "{line}: {shown}");
+        let output = send_and_render(&server, line, Some("master")).await;
+        assert!(output.starts_with("200\n"), "{line}: {output}");
     }
     server
 }
 
 /// Asks with a token, or without one. `$session` stands for the session that is held, `$query` for the prepared query.
-async fn send(server: &Server, line: &str, token: Option<&str>) -> Response<Body> {
+async fn send(server: &TestApi, line: &str, token: Option<&str>) -> Response<Body> {
     let view = server.reader.load_full();
     let session = view.sessions().next().map(|session| session.id.to_string());
     let query = view.prepared_queries().next().map(|query| query.id.to_string());
@@ -66,31 +67,32 @@ async fn send(server: &Server, line: &str, token: Option<&str>) -> Response<Body
 }
 
 /// As [`send`]; the whole answer as text.
-async fn ask(server: &Server, line: &str, token: Option<&str>) -> String {
-    show(send(server, line, token).await).await
+async fn send_and_render(server: &TestApi, line: &str, token: Option<&str>) -> String {
+    render_response(send(server, line, token).await).await
 }
 
 /// Whether a text shows what is called `secret`; `c2VjcmV0` is how JSON shows a value that begins so.
-fn tells_secret(text: &str) -> bool {
+fn leaks_secret(text: &str) -> bool {
     text.contains("secret") || text.contains("c2VjcmV0")
 }
 
 /// What is wrong with the answer to a caller that is to have no rights, if anything.
-async fn judge(line: &str, token: Option<&str>) -> Result<(), String> {
-    let server = holder().await;
-    let before = server.reader.load().revision();
-    let shown = ask(&server, line, token).await;
-    if server.reader.load().revision() != before {
+async fn check_no_leak_or_write(line: &str, token: Option<&str>) -> Result<(), String> {
+    let server = server_with_secrets().await;
+    let prefix = server.reader.load().revision();
+    let output = send_and_render(&server, line, token).await;
+    if server.reader.load().revision() != prefix {
         return Err(format!("{line}: changed the catalog"));
     }
-    let is_answered = shown.starts_with("200\n") || shown.starts_with("404\n");
+    let is_answered = output.starts_with("200\n") || output.starts_with("404\n");
     // A refusal may repeat what the client stated.
-    let stated = line.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-');
-    let stated = stated.filter(|word| shown.contains("lacks permission") && tells_secret(word));
-    if tells_secret(&stated.fold(shown.clone(), |text, word| text.replace(word, ""))) {
-        return Err(format!("{line}: tells a secret\n{shown}"));
+    let echoed =
+        line.split(|character: char| !character.is_ascii_alphanumeric() && character != '-');
+    let echoed = echoed.filter(|word| output.contains("lacks permission") && leaks_secret(word));
+    if leaks_secret(&echoed.fold(output.clone(), |text, word| text.replace(word, ""))) {
+        return Err(format!("{line}: tells a secret\n{output}"));
     }
-    let whole = send(&server, line, Some("master")).await;
+    let unfiltered = send(&server, line, Some("master")).await;
     let master = Principal::from_secret(Some("master"));
     if server.principals.lock().unwrap().iter().any(|principal| *principal != master) {
         return Err(format!("{line}: is not proposed for the client that asks"));
@@ -98,42 +100,42 @@ async fn judge(line: &str, token: Option<&str>) -> Result<(), String> {
     if !is_answered {
         return Ok(());
     }
-    let whole = show(whole).await;
-    let is_marked = |shown: &str| shown.contains("x-consul-results-filtered-by-acls: true\n");
-    let is_due = token == Some("powerless") && tells_secret(&whole);
-    if is_marked(&whole) || is_marked(&shown) != is_due {
+    let unfiltered = render_response(unfiltered).await;
+    let is_marked = |output: &str| output.contains("x-consul-results-filtered-by-acls: true\n");
+    let is_expected = token == Some("powerless") && leaks_secret(&unfiltered);
+    if is_marked(&unfiltered) || is_marked(&output) != is_expected {
         return Err(format!(
-            "{line}: the header about filtered results is wrong\n{shown}\n{whole}"
+            "{line}: the header about filtered results is wrong\n{output}\n{unfiltered}"
         ));
     }
     Ok(())
 }
 
 #[tokio::test]
-async fn caller_without_rights_learns_nothing_and_changes_nothing() {
+async fn unauthorized_caller_reads_and_writes_nothing() {
     // These two create a token for a caller that has none.
     let is_open = |line: &str| line.contains("/v1/acl/login") || line.contains("/v1/acl/bootstrap");
-    let mut wrong = Vec::new();
-    for (_, line) in rows().filter(|(_, line)| !is_open(line)) {
+    let mut failures = Vec::new();
+    for (_, line) in table_rows().filter(|(_, line)| !is_open(line)) {
         for token in [None, Some("powerless")] {
-            wrong.extend(judge(line, token).await.err());
+            failures.extend(check_no_leak_or_write(line, token).await.err());
         }
     }
-    assert!(wrong.is_empty(), "\n{}\n", wrong.join("\n"));
+    assert!(failures.is_empty(), "\n{}\n", failures.join("\n"));
 }
 
 #[tokio::test]
-async fn anonymous_token_is_not_told_that_results_are_filtered() {
-    assert_eq!(judge("GET /v1/catalog/nodes", Some("anonymous")).await, Ok(()));
+async fn anonymous_token_gets_no_filtered_header() {
+    assert_eq!(check_no_leak_or_write("GET /v1/catalog/nodes", Some("anonymous")).await, Ok(()));
 }
 
 #[tokio::test]
 async fn drain_does_not_reveal_whether_an_instance_exists() {
-    let server = holder().await;
+    let server = server_with_secrets().await;
     let register = r#"PUT /v1/agent/service/register < {"Name": "here"}"#;
     assert_eq!(send(&server, register, Some("master")).await.status(), StatusCode::OK);
     let drain = async |id: &str, token: Option<&str>| {
-        ask(&server, &format!("GET /v1/dns/drain?service={id}"), token).await
+        send_and_render(&server, &format!("GET /v1/dns/drain?service={id}"), token).await
     };
     assert!(drain("absent", Some("master")).await.starts_with("200\n"));
     assert!(drain("absent", None).await.starts_with("403\n"));
@@ -141,17 +143,20 @@ async fn drain_does_not_reveal_whether_an_instance_exists() {
 }
 
 #[tokio::test]
-async fn leak_and_change_are_found() {
-    for (line, fault) in [("GET /v1/catalog/nodes", "tells a secret"), ("PUT /v1/kv/b", "changed")]
+async fn leak_and_write_are_detected() {
+    for (line, error) in [("GET /v1/catalog/nodes", "tells a secret"), ("PUT /v1/kv/b", "changed")]
     {
-        assert!(judge(line, Some("master")).await.unwrap_err().contains(fault), "{line}");
+        assert!(
+            check_no_leak_or_write(line, Some("master")).await.unwrap_err().contains(error),
+            "{line}"
+        );
     }
 }
 
 #[tokio::test]
-async fn requests_that_no_real_agent_is_asked_need_rights() {
-    let server = holder().await;
-    for (_, line) in rows().filter(|(cells, _)| cells.starts_with('.')) {
+async fn in_process_only_rows_require_permissions() {
+    let server = server_with_secrets().await;
+    for (_, line) in table_rows().filter(|(cells, _)| cells.starts_with('.')) {
         assert_eq!(send(&server, line, None).await.status(), StatusCode::FORBIDDEN, "{line}");
         assert_ne!(send(&server, line, Some("master")).await.status(), StatusCode::FORBIDDEN);
     }
@@ -159,40 +164,46 @@ async fn requests_that_no_real_agent_is_asked_need_rights() {
 
 #[tokio::test]
 async fn every_method_of_every_route_is_in_the_table() {
-    let router = holder().await.router;
+    let router = server_with_secrets().await.router;
     let mut missing = router.endpoints();
     assert!(100 < missing.len(), "{missing:?}");
-    for (_, line) in rows() {
+    for (_, line) in table_rows() {
         let mut words = line.split([' ', '?']);
         let (method, path) = (words.next().unwrap(), words.next().unwrap());
-        missing.remove(&(router.route_of(path).expect(line), method));
+        missing.remove(&(router.route_path(path).expect(line), method));
     }
     missing.retain(|(path, _)| path.starts_with("/v1/"));
     assert!(missing.is_empty(), "{missing:?}");
 }
 
 #[tokio::test]
-async fn a_secret_is_read_from_the_parameter_then_the_header_then_the_bearers() {
-    let server = holder().await;
+async fn token_precedence_is_param_header_bearer() {
+    let server = server_with_secrets().await;
     let status = async |uri: &str, headers: &[(&str, &str)]| {
         let mut request = Request::builder().uri(uri);
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
         let response = server.send(request.body(Body::empty()).unwrap()).await;
-        show(response).await.lines().next().unwrap().to_owned()
+        render_response(response).await.lines().next().unwrap().to_owned()
     };
-    let (path, ours) = ("/v1/agent/self", "X-Consul-Token");
+    let (path, token_header) = ("/v1/agent/self", "X-Consul-Token");
     assert_eq!(status(path, &[]).await, "403");
     assert_eq!(status("/v1/agent/self?token=master", &[]).await, "200");
-    assert_eq!(status("/v1/agent/self?token=master", &[(ours, "nobody")]).await, "200");
-    assert_eq!(status("/v1/agent/self?token=", &[(ours, "master")]).await, "200");
-    assert_eq!(status(path, &[(ours, "master"), ("Authorization", "Bearer x")]).await, "200");
-    assert_eq!(status(path, &[(ours, ""), ("Authorization", "bearer  master ")]).await, "200");
+    assert_eq!(status("/v1/agent/self?token=master", &[(token_header, "nobody")]).await, "200");
+    assert_eq!(status("/v1/agent/self?token=", &[(token_header, "master")]).await, "200");
+    assert_eq!(
+        status(path, &[(token_header, "master"), ("Authorization", "Bearer x")]).await,
+        "200"
+    );
+    assert_eq!(
+        status(path, &[(token_header, ""), ("Authorization", "bearer  master ")]).await,
+        "200"
+    );
     assert_eq!(status(path, &[("Authorization", "Basic master")]).await, "403");
     // Programs ask whether an agent works, with whatever token they have.
-    let unknown = ask(&server, "GET /v1/status/leader", Some("nobody")).await;
+    let unknown = send_and_render(&server, "GET /v1/status/leader", Some("nobody")).await;
     assert!(unknown.starts_with("200\n"), "{unknown}");
-    let unknown = ask(&server, "GET /v1/catalog/nodes", Some("nobody")).await;
+    let unknown = send_and_render(&server, "GET /v1/catalog/nodes", Some("nobody")).await;
     assert!(unknown.starts_with("403\n") && unknown.ends_with("\nACL not found"), "{unknown}");
 }

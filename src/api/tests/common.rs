@@ -1,8 +1,8 @@
 use expect_test::expect;
 
 use super::registrations::WEB;
-use super::{check, check_on, refusals};
-use crate::fixture::server;
+use super::{check, check_errors, check_on};
+use crate::fixture::test_api;
 
 #[tokio::test]
 async fn leader_is_an_address() {
@@ -17,9 +17,9 @@ async fn leader_is_an_address() {
 }
 
 #[tokio::test]
-async fn no_leader_is_an_empty_text() {
+async fn no_leader_is_an_empty_string() {
     check_on(
-        &server(false, None),
+        &test_api(false, None),
         &["GET /v1/status/leader"],
         expect![[r#"
         200
@@ -31,7 +31,7 @@ async fn no_leader_is_an_empty_text() {
 
 #[tokio::test]
 async fn reads_and_writes_without_a_leader_are_refused() {
-    let server = server(false, None);
+    let server = test_api(false, None);
     let refused = || {
         expect![[r#"
         500
@@ -46,7 +46,7 @@ async fn reads_and_writes_without_a_leader_are_refused() {
 #[tokio::test]
 async fn a_stale_read_needs_no_leader() {
     check_on(
-        &server(false, None),
+        &test_api(false, None),
         &["GET /v1/catalog/nodes?stale"],
         expect![[r#"
         200
@@ -61,7 +61,7 @@ async fn a_stale_read_needs_no_leader() {
 }
 
 #[tokio::test]
-async fn pretty_answers_end_in_a_newline() {
+async fn pretty_json_ends_in_a_newline() {
     let expect = || {
         expect![[r#"
         200
@@ -71,11 +71,11 @@ async fn pretty_answers_end_in_a_newline() {
         ]⏎"#]]
     };
     check(&["GET /v1/catalog/datacenters?pretty"], expect()).await;
-    check_on(&server(true, Some(1)), &["GET /v1/catalog/datacenters"], expect()).await;
+    check_on(&test_api(true, Some(1)), &["GET /v1/catalog/datacenters"], expect()).await;
 }
 
 #[tokio::test]
-async fn a_wrong_method_is_told_the_right_ones() {
+async fn wrong_method_gets_an_allow_header() {
     check(
         &["POST /v1/kv/a"],
         expect![[r#"
@@ -155,7 +155,7 @@ async fn bad_parameters_are_refused() {
         "PUT /v1/kv/a 12345678901234567",
         "DELETE /v1/kv/a?recurse&cas=1",
     ];
-    refusals(&lines, expect![[r#"
+    check_errors(&lines, expect![[r#"
         GET /v1/catalog/nodes?stale&consistent
           400 Cannot specify ?stale with ?consistent, conflicting semantics.
         GET /v1/catalog/nodes?cached&consistent

@@ -4,8 +4,8 @@ use axum::body::Body;
 use axum::http::Request;
 use expect_test::expect;
 
-use super::{check_on, refusals};
-use crate::fixture::{Server, server, show};
+use super::{check_errors, check_on};
+use crate::fixture::{TestApi, render_response, test_api};
 
 #[tokio::test]
 async fn bad_coordinates_are_refused() {
@@ -19,7 +19,7 @@ async fn bad_coordinates_are_refused() {
         r#"PUT /v1/coordinate/update {"Node":"n","Segment":"\u0001","Coord":{}}"#,
         r#"PUT /v1/coordinate/update {"Node":1,"Coord":{}}"#,
     ];
-    refusals(
+    check_errors(
         &lines,
         expect![[r#"
             PUT /v1/coordinate/update {}
@@ -44,27 +44,27 @@ async fn bad_coordinates_are_refused() {
 }
 
 /// Registers nodes with `web` on each, and says where they are.
-async fn place(server: &Server, nodes: &[(&str, &str, u8)]) {
-    for (node, address, at) in nodes {
+async fn register_with_coordinates(server: &TestApi, nodes: &[(&str, &str, u8)]) {
+    for (node, address, position) in nodes {
         let register = format!(
             r#"PUT /v1/catalog/register {{"Node":"{node}","Address":"{address}","Service":{{"Service":"web"}}}}"#
         );
-        server.ask(&register).await;
+        server.request(&register).await;
         let update = format!(
-            r#"PUT /v1/coordinate/update {{"Node":"{node}","Coord":{{"Vec":[0,0,0,0,0,0,0,{at}]}}}}"#
+            r#"PUT /v1/coordinate/update {{"Node":"{node}","Coord":{{"Vec":[0,0,0,0,0,0,0,{position}]}}}}"#
         );
-        server.ask(&update).await;
+        server.request(&update).await;
     }
 }
 
 /// The first letters behind each place where a text has these.
-fn first_letters(text: &str, before: &str) -> String {
-    text.split(before).skip(1).filter_map(|rest| rest.chars().next()).collect()
+fn first_chars_after(text: &str, marker: &str) -> String {
+    text.split(marker).skip(1).filter_map(|rest| rest.chars().next()).collect()
 }
 
 #[tokio::test]
-async fn a_prepared_query_tells_the_nearest_first() {
-    let server = server(false, Some(1));
+async fn prepared_query_sorts_by_rtt() {
+    let server = test_api(false, Some(1));
     let nodes = [
         ("a", "192.0.2.1", 9),
         ("b", "192.0.2.2", 1),
@@ -72,37 +72,46 @@ async fn a_prepared_query_tells_the_nearest_first() {
         ("d", "192.0.2.4", 5),
         ("n1", "192.0.2.5", 8),
     ];
-    place(&server, &nodes).await;
-    server.ask(r#"POST /v1/query {"Name":"q","Service":{"Service":"web","Near":"_agent"}}"#).await;
+    register_with_coordinates(&server, &nodes).await;
+    server
+        .request(r#"POST /v1/query {"Name":"q","Service":{"Service":"web","Near":"_agent"}}"#)
+        .await;
     let order = async |query: &str, ip: [u8; 4]| {
         let request = Request::builder().uri(format!("/v1/query/q/execute{query}"));
         let request = request.body(Body::empty()).unwrap();
-        let shown = show(server.send_from(ip, request).await).await;
-        first_letters(&shown, r#""Node":{"ID":"","Node":""#)
+        let output = render_response(server.send_from(ip, request).await).await;
+        first_chars_after(&output, r#""Node":{"ID":"","Node":""#)
     };
-    let elsewhere = [127, 0, 0, 1];
-    assert_eq!(order("", elsewhere).await, "nadcb", "the query's own wish");
-    assert_eq!(order("?limit=2", elsewhere).await, "na");
+    let unknown_ip = [127, 0, 0, 1];
+    assert_eq!(order("", unknown_ip).await, "nadcb", "the query's own wish");
+    assert_eq!(order("?limit=2", unknown_ip).await, "na");
     assert_eq!(order("?near=_ip", [192, 0, 2, 3]).await, "cbdna");
-    assert_eq!(order("?near=B", elsewhere).await, "bcdna");
+    assert_eq!(order("?near=B", unknown_ip).await, "bcdna");
     // Chance orders what is near to nobody.
-    let shuffled = order("?near=_ip", elsewhere).await;
+    let shuffled = order("?near=_ip", unknown_ip).await;
     let mut letters: Vec<char> = shuffled.chars().collect();
     letters.sort_unstable();
     assert_eq!(letters, ['a', 'b', 'c', 'd', 'n']);
 }
 
 #[tokio::test]
-async fn the_client_itself_may_be_what_is_near() {
-    let server = server(false, Some(1));
-    place(&server, &[("a", "192.0.2.1", 9), ("b", "192.0.2.2", 1), ("c", "192.0.2.3", 2)]).await;
+async fn near_ip_sorts_by_client_address() {
+    let server = test_api(false, Some(1));
+    register_with_coordinates(
+        &server,
+        &[("a", "192.0.2.1", 9), ("b", "192.0.2.2", 1), ("c", "192.0.2.3", 2)],
+    )
+    .await;
     let order = async |ip: [u8; 4], proxied: Option<&str>| {
         let mut request = Request::builder().uri("/v1/catalog/nodes?near=_ip");
         if let Some(clients) = proxied {
             request = request.header("X-Forwarded-For", clients);
         }
         let request = request.body(Body::empty()).unwrap();
-        first_letters(&show(server.send_from(ip, request).await).await, r#""Node":""#)
+        first_chars_after(
+            &render_response(server.send_from(ip, request).await).await,
+            r#""Node":""#,
+        )
     };
     assert_eq!(order([192, 0, 2, 3], None).await, "cba");
     let proxied = order([192, 0, 2, 3], Some("192.0.2.1, 10.0.0.1")).await;

@@ -11,33 +11,33 @@ use expect_test::{Expect, expect};
 use lictor_state::acl::AclsDisabled;
 use lictor_state::cluster::ClusterStatus;
 
-use crate::fixture::server_in;
+use crate::fixture::test_api_in_cluster;
 
 /// Asks a follower that heard its leader seven seconds ago, or that has lost it since; shows what is said of freshness.
 async fn check(
     leader: Option<u64>,
     discovery_stale_max: Option<Duration>,
-    asked: &[(&str, &str)],
+    requests: &[(&str, &str)],
     expect: Expect,
 ) {
     let cluster =
         ClusterStatus { leader, last_contact: Duration::from_secs(7), ..ClusterStatus::default() };
-    let server = server_in(&cluster, Arc::new(AclsDisabled), &[], |options| {
+    let server = test_api_in_cluster(&cluster, Arc::new(AclsDisabled), &[], |options| {
         options.discovery_stale_max = discovery_stale_max;
     });
-    let mut shown = String::new();
-    for (path, cache_control) in asked {
+    let mut output = String::new();
+    for (path, cache_control) in requests {
         let request = Request::get(*path).header("cache-control", *cache_control);
-        let answer = server.send(request.body(Body::empty()).unwrap()).await;
-        write!(shown, "{path} {cache_control}: {}", answer.status().as_u16()).unwrap();
+        let response = server.send(request.body(Body::empty()).unwrap()).await;
+        write!(output, "{path} {cache_control}: {}", response.status().as_u16()).unwrap();
         for name in ["x-consul-effective-consistency", "x-cache", "age", "x-consul-lastcontact"] {
-            if let Some(value) = answer.headers().get(name) {
-                write!(shown, " {name}={}", value.to_str().unwrap()).unwrap();
+            if let Some(value) = response.headers().get(name) {
+                write!(output, " {name}={}", value.to_str().unwrap()).unwrap();
             }
         }
-        shown.push('\n');
+        output.push('\n');
     }
-    expect.assert_eq(&shown);
+    expect.assert_eq(&output);
 }
 
 const CACHED: &[(&str, &str)] = &[
@@ -53,7 +53,7 @@ const CACHED: &[(&str, &str)] = &[
 ];
 
 #[tokio::test]
-async fn what_is_young_enough_is_taken_from_here() {
+async fn cached_read_within_max_age_is_a_hit() {
     check(Some(2), None, CACHED, expect![[r#"
         /v1/health/service/web?cached : 200 x-consul-effective-consistency=stale x-cache=HIT age=7 x-consul-lastcontact=7000
         /v1/health/service/web?cached&stale : 200 x-consul-effective-consistency=stale x-cache=HIT age=7 x-consul-lastcontact=7000
@@ -68,7 +68,7 @@ async fn what_is_young_enough_is_taken_from_here() {
 }
 
 #[tokio::test]
-async fn without_a_leader_what_is_older_will_do_if_the_client_says_so() {
+async fn stale_if_error_applies_without_a_leader() {
     check(None, None, CACHED, expect![[r#"
         /v1/health/service/web?cached : 200 x-consul-effective-consistency=stale x-cache=HIT age=7 x-consul-lastcontact=7000
         /v1/health/service/web?cached&stale : 200 x-consul-effective-consistency=stale x-cache=HIT age=7 x-consul-lastcontact=7000
@@ -83,8 +83,8 @@ async fn without_a_leader_what_is_older_will_do_if_the_client_says_so() {
 }
 
 #[tokio::test]
-async fn reads_of_the_catalog_are_stale_where_an_operator_says_so() {
-    let asked = [
+async fn discovery_max_stale_allows_stale_catalog_reads() {
+    let requests = [
         ("/v1/health/service/web", ""),
         ("/v1/catalog/nodes?leader", ""),
         ("/v1/catalog/nodes?consistent", ""),
@@ -92,7 +92,7 @@ async fn reads_of_the_catalog_are_stale_where_an_operator_says_so() {
         ("/v1/kv/a", ""),
         ("/v1/status/leader", ""),
     ];
-    check(Some(2), Some(Duration::from_secs(10)), &asked, expect![[r#"
+    check(Some(2), Some(Duration::from_secs(10)), &requests, expect![[r#"
         /v1/health/service/web : 200 x-consul-effective-consistency=stale x-consul-lastcontact=7000
         /v1/catalog/nodes?leader : 200 x-consul-effective-consistency=leader x-consul-lastcontact=7000
         /v1/catalog/nodes?consistent : 200 x-consul-effective-consistency=consistent x-consul-lastcontact=7000
@@ -103,7 +103,7 @@ async fn reads_of_the_catalog_are_stale_where_an_operator_says_so() {
     check(
         Some(2),
         Some(Duration::from_secs(5)),
-        &asked[..1],
+        &requests[..1],
         expect![[r#"
         /v1/health/service/web : 200 x-consul-effective-consistency=leader x-consul-lastcontact=7000
     "#]],
@@ -112,18 +112,18 @@ async fn reads_of_the_catalog_are_stale_where_an_operator_says_so() {
 }
 
 #[tokio::test]
-async fn max_stale_asks_the_leader_for_what_is_older() {
-    let asked = [
+async fn exceeding_max_stale_queries_the_leader() {
+    let requests = [
         ("/v1/catalog/nodes?max_stale=10s", ""),
         ("/v1/catalog/nodes?max_stale=5s", ""),
         ("/v1/kv/a?max_stale=10s", ""),
     ];
-    check(Some(2), None, &asked, expect![[r#"
+    check(Some(2), None, &requests, expect![[r#"
         /v1/catalog/nodes?max_stale=10s : 200 x-consul-effective-consistency=stale x-consul-lastcontact=7000
         /v1/catalog/nodes?max_stale=5s : 200 x-consul-effective-consistency=leader x-consul-lastcontact=7000
         /v1/kv/a?max_stale=10s : 404 x-consul-lastcontact=7000
     "#]]).await;
-    check(None, None, &asked, expect![[r#"
+    check(None, None, &requests, expect![[r#"
         /v1/catalog/nodes?max_stale=10s : 200 x-consul-effective-consistency=stale x-consul-lastcontact=7000
         /v1/catalog/nodes?max_stale=5s : 500
         /v1/kv/a?max_stale=10s : 404 x-consul-lastcontact=7000

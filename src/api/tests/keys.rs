@@ -3,14 +3,14 @@ use std::time::Duration;
 use expect_test::expect;
 
 use super::check;
-use crate::fixture::{server, show};
+use crate::fixture::{render_response, test_api};
 
 #[tokio::test]
-async fn keys_are_cut_at_the_separator() {
+async fn key_listing_stops_at_the_separator() {
     let puts = ["PUT /v1/kv/d/ x", "PUT /v1/kv/d/x 1", "PUT /v1/kv/d/y/z 2", "PUT /v1/kv/e 3"];
-    let ask = |line| [&puts[..], &[line]].concat();
+    let after_puts = |line| [&puts[..], &[line]].concat();
     check(
-        &ask("GET /v1/kv/?keys&separator=/"),
+        &after_puts("GET /v1/kv/?keys&separator=/"),
         expect![[r#"
         200
         content-type: application/json
@@ -21,7 +21,7 @@ async fn keys_are_cut_at_the_separator() {
     )
     .await;
     check(
-        &ask("GET /v1/kv/d/?keys&seperator=/"),
+        &after_puts("GET /v1/kv/d/?keys&seperator=/"),
         expect![[r#"
         200
         content-type: application/json
@@ -32,7 +32,7 @@ async fn keys_are_cut_at_the_separator() {
     )
     .await;
     check(
-        &ask("GET /v1/kv/nope?keys"),
+        &after_puts("GET /v1/kv/nope?keys"),
         expect![[r#"
             404
             x-consul-index: 4
@@ -44,7 +44,7 @@ async fn keys_are_cut_at_the_separator() {
 }
 
 #[tokio::test]
-async fn keys_may_hold_slashes_and_any_letters() {
+async fn keys_may_contain_slashes_and_unicode() {
     check(
         &["PUT /v1/kv//a%2Fb%20c+%C3%A9/../x v", "GET /v1/kv//a/b%20c+%C3%A9/../x"],
         expect![[r#"
@@ -59,7 +59,7 @@ async fn keys_may_hold_slashes_and_any_letters() {
 }
 
 #[tokio::test]
-async fn a_raw_value_cannot_be_a_page() {
+async fn raw_value_is_not_rendered_as_html() {
     check(
         &["PUT /v1/kv/a <b>hi</b>", "GET /v1/kv/a?raw"],
         expect![[r#"
@@ -105,20 +105,20 @@ async fn check_and_set_needs_the_revision() {
 
 #[tokio::test(start_paused = true)]
 async fn a_blocking_query_is_woken_by_its_key_only() {
-    let server = server(false, Some(1));
-    server.ask("PUT /v1/kv/a 1").await;
-    let waiting = server.ask("GET /v1/kv/a?index=1&wait=10m&raw");
+    let server = test_api(false, Some(1));
+    server.request("PUT /v1/kv/a 1").await;
+    let waiting = server.request("GET /v1/kv/a?index=1&wait=10m&raw");
     let writing = async {
         while server.reader.waiter_count() == 0 {
             tokio::task::yield_now().await;
         }
-        server.ask("PUT /v1/kv/b 2").await;
-        server.ask("PUT /v1/kv/a 3").await;
+        server.request("PUT /v1/kv/b 2").await;
+        server.request("PUT /v1/kv/a 3").await;
         tokio::time::Instant::now()
     };
-    let begin = tokio::time::Instant::now();
-    let (answer, _) = tokio::join!(waiting, writing);
-    assert_eq!(begin, tokio::time::Instant::now(), "the wait was not run out");
+    let started = tokio::time::Instant::now();
+    let (response, _) = tokio::join!(waiting, writing);
+    assert_eq!(started, tokio::time::Instant::now(), "the wait was not run out");
     expect![[r#"
         200
         content-security-policy: sandbox
@@ -128,17 +128,17 @@ async fn a_blocking_query_is_woken_by_its_key_only() {
         x-consul-lastcontact: 0
         x-content-type-options: nosniff
         3"#]]
-    .assert_eq(&show(answer).await);
+    .assert_eq(&render_response(response).await);
     assert_eq!(server.reader.waiter_count(), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wait_in_vain_ends_with_the_current_data() {
-    let server = server(false, Some(1));
-    server.ask("PUT /v1/kv/a 1").await;
-    let begin = tokio::time::Instant::now();
-    let answer = server.ask("GET /v1/kv/a?index=7&wait=16s&raw").await;
-    let waited = begin.elapsed();
+async fn expired_wait_returns_current_data() {
+    let server = test_api(false, Some(1));
+    server.request("PUT /v1/kv/a 1").await;
+    let started = tokio::time::Instant::now();
+    let response = server.request("GET /v1/kv/a?index=7&wait=16s&raw").await;
+    let waited = started.elapsed();
     assert!(Duration::from_secs(16) <= waited && waited <= Duration::from_millis(17_010));
     expect![[r#"
         200
@@ -149,5 +149,5 @@ async fn a_wait_in_vain_ends_with_the_current_data() {
         x-consul-lastcontact: 0
         x-content-type-options: nosniff
         1"#]]
-    .assert_eq(&show(answer).await);
+    .assert_eq(&render_response(response).await);
 }

@@ -16,7 +16,7 @@ mod policies;
 
 mod time;
 
-mod narrow;
+mod wakeups;
 
 mod freshness;
 
@@ -24,29 +24,29 @@ use std::fmt::Write as _;
 
 use expect_test::Expect;
 
-use crate::fixture::{Server, server, show};
+use crate::fixture::{TestApi, render_response, test_api};
 
 /// Asks line by line and shows the last answer.
 async fn check(lines: &[&str], expect: Expect) {
-    check_on(&server(false, Some(1)), lines, expect).await;
+    check_on(&test_api(false, Some(1)), lines, expect).await;
 }
 
-async fn check_on(server: &Server, lines: &[&str], expect: Expect) {
+async fn check_on(server: &TestApi, lines: &[&str], expect: Expect) {
     let mut last = String::new();
     for line in lines {
-        last = show(server.ask(line).await).await;
+        last = render_response(server.request(line).await).await;
     }
     expect.assert_eq(&last);
 }
 
 /// The status and the first line of the text that a refused request is answered with.
-async fn refusals(lines: &[&str], expect: Expect) {
-    let server = server(false, Some(1));
+async fn check_errors(lines: &[&str], expect: Expect) {
+    let server = test_api(false, Some(1));
     let mut text = String::new();
     for line in lines {
-        let shown = show(server.ask(line).await).await;
-        let status = shown.lines().next().unwrap();
-        let last = shown.lines().last().unwrap();
+        let output = render_response(server.request(line).await).await;
+        let status = output.lines().next().unwrap();
+        let last = output.lines().last().unwrap();
         let line: String = line.chars().take(60).collect();
         writeln!(text, "{line}\n  {status} {last}").unwrap();
     }

@@ -12,9 +12,9 @@ use lictor_state::acl::{
     TokenResolver,
 };
 
-use crate::fixture::{server_with, show};
+use crate::fixture::{render_response, test_api_with_acls};
 
-const HELD: &[&str] = &[
+const SETUP: &[&str] = &[
     r#"PUT /v1/catalog/register {"Node":"n1","Address":"10.0.0.1","Service":{"Service":"web","Port":80},"Checks":[{"Name":"c-node"},{"Name":"c-web","ServiceID":"web"}]}"#,
     r#"PUT /v1/catalog/register {"Node":"n1","Address":"10.0.0.1","Service":{"Service":"db","Port":80},"Check":{"Name":"c-db","ServiceID":"db"}}"#,
     r#"PUT /v1/catalog/register {"Node":"n2","Address":"10.0.0.2","Service":{"Service":"web","Port":80},"Check":{"Name":"c-far","ServiceID":"web"}}"#,
@@ -36,9 +36,9 @@ const NAMES: &[&str] = &[
 ];
 
 /// Applies a policy to the secret `user` and to callers without one, and allows everything to other secrets.
-struct Following(Authorizer);
+struct PolicyForUser(Authorizer);
 
-impl TokenResolver for Following {
+impl TokenResolver for PolicyForUser {
     fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenError> {
         let is_user = principal.secret().is_none_or(|secret| secret == "user");
         Ok(if is_user { self.0.clone() } else { Authorizer::allow_all() })
@@ -47,31 +47,35 @@ impl TokenResolver for Following {
 
 /// Asks line by line, and shows the status and which of the names an answer tells; of other answers the text.
 async fn check(policy: RuleSet, lines: &[&str], expected: Expect) {
-    let server =
-        server_with(false, Some(1), Arc::new(Following(Authorizer::from_rules(policy))), &[]);
-    let ask = async |line: &str, query: &str| {
+    let server = test_api_with_acls(
+        false,
+        Some(1),
+        Arc::new(PolicyForUser(Authorizer::from_rules(policy))),
+        &[],
+    );
+    let send = async |line: &str, query: &str| {
         let mut parts = line.splitn(3, ' ');
         let request =
             Request::builder().method(parts.next().unwrap()).header("X-Consul-Token", "user");
         let uri = format!("{}{query}", parts.next().unwrap());
         let body = Body::from(parts.next().unwrap_or_default().to_owned());
-        show(server.send(request.uri(uri).body(body).unwrap()).await).await
+        render_response(server.send(request.uri(uri).body(body).unwrap()).await).await
     };
-    for line in HELD {
-        let shown = ask(line, "?token=master").await;
-        assert!(shown.starts_with("200\n"), "{line}: {shown}");
+    for line in SETUP {
+        let output = send(line, "?token=master").await;
+        assert!(output.starts_with("200\n"), "{line}: {output}");
     }
     let mut text = String::new();
     for line in lines {
-        let shown = ask(line, "").await;
-        let (status, body) = (shown.lines().next().unwrap(), shown.lines().last().unwrap());
+        let output = send(line, "").await;
+        let (status, body) = (output.lines().next().unwrap(), output.lines().last().unwrap());
         let is_list = body.starts_with(['[', '{']);
-        let told = |name: &&&str| body.contains(&format!("\"{name}\""));
-        let names: Vec<&str> = NAMES.iter().filter(told).copied().collect();
+        let is_listed = |name: &&&str| body.contains(&format!("\"{name}\""));
+        let names: Vec<&str> = NAMES.iter().filter(is_listed).copied().collect();
         // Of an answer without headers and body the status is the last line too.
         let body = if body == status { "" } else { body };
         let body = if is_list { names.join(" ") } else { body.to_owned() };
-        let is_filtered = shown.contains("x-consul-results-filtered-by-acls: true");
+        let is_filtered = output.contains("x-consul-results-filtered-by-acls: true");
         let filtered = if is_filtered { " (filtered)" } else { "" };
         writeln!(text, "{line}\n  {status}{filtered} {body}").unwrap();
     }
@@ -87,7 +91,7 @@ fn policy() -> RuleSet {
 }
 
 #[tokio::test]
-async fn lists_hold_what_the_rules_let_see() {
+async fn lists_are_filtered_by_policy() {
     let lines = [
         "GET /v1/catalog/nodes",
         "GET /v1/catalog/services",
@@ -175,7 +179,7 @@ async fn lists_hold_what_the_rules_let_see() {
 }
 
 #[tokio::test]
-async fn a_service_may_be_registered_where_the_node_stays_as_it_is() {
+async fn service_write_suffices_if_node_is_unchanged() {
     let lines = [
         r#"PUT /v1/catalog/register {"Node":"n1","Address":"10.0.0.1","Service":{"Service":"web","Port":81}}"#,
         r#"PUT /v1/catalog/register {"Node":"n1","Address":"10.0.0.99","Service":{"Service":"web","Port":81}}"#,
@@ -237,7 +241,7 @@ async fn a_service_may_be_registered_where_the_node_stays_as_it_is() {
 }
 
 #[tokio::test]
-async fn writer_of_a_node_may_take_all_of_it_away() {
+async fn node_write_allows_any_deregistration() {
     let rules = RuleSet::new(DefaultPolicy::Deny).with_exact_rule(
         NamedResource::Node,
         "n1",
@@ -267,7 +271,7 @@ async fn writer_of_a_node_may_take_all_of_it_away() {
 }
 
 #[tokio::test]
-async fn an_agents_services_and_checks_are_written_by_who_writes_the_service() {
+async fn agent_services_and_checks_need_service_write() {
     let lines = [
         r#"PUT /v1/agent/service/register {"Name":"web","Port":81}"#,
         r#"PUT /v1/agent/service/register {"Name":"web","ID":"db"}"#,
@@ -337,7 +341,7 @@ async fn an_agents_services_and_checks_are_written_by_who_writes_the_service() {
 }
 
 #[tokio::test]
-async fn keys_are_written_one_by_one_and_a_tree_only_if_all_of_it_may_be() {
+async fn tree_delete_needs_write_on_every_key() {
     let lines = [
         "PUT /v1/kv/app/a 2",
         "PUT /v1/kv/app/b 2",
@@ -382,7 +386,7 @@ async fn keys_are_written_one_by_one_and_a_tree_only_if_all_of_it_may_be() {
 }
 
 #[tokio::test]
-async fn a_prepared_query_sees_by_its_own_token_and_tells_it_to_none_but_managers() {
+async fn prepared_query_uses_and_hides_its_token() {
     let lines = [
         "GET /v1/query",
         "GET /v1/query/q-own/explain",

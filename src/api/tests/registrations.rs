@@ -1,11 +1,11 @@
 use expect_test::expect;
 
-use super::{check, refusals};
+use super::{check, check_errors};
 
 pub(super) const WEB: &str = r#"PUT /v1/catalog/register {"node":"a","ADDRESS":"1.2.3.4","Node_Meta":{"k":"v"},"Service":{"Service":"web","Port":80,"Tags":["v1","v2"]},"Check":{"Name":"c","ServiceID":"web","Status":"warning"}}"#;
 
 #[tokio::test]
-async fn registrations_are_refused_where_consul_refuses_them() {
+async fn invalid_registrations_fail_as_in_consul() {
     let deep = format!("PUT /v1/catalog/register {}", "[".repeat(10_000));
     let lines = [
         "PUT /v1/catalog/register ",
@@ -27,7 +27,7 @@ async fn registrations_are_refused_where_consul_refuses_them() {
         "PUT /v1/catalog/deregister {}",
         &deep,
     ];
-    refusals(&lines, expect![[r#"
+    check_errors(&lines, expect![[r#"
         PUT /v1/catalog/register 
           400 Request decode failed: EOF
         PUT /v1/catalog/register {
@@ -68,7 +68,7 @@ async fn registrations_are_refused_where_consul_refuses_them() {
 }
 
 #[tokio::test]
-async fn a_registered_instance_is_shown_with_node_and_checks() {
+async fn instance_is_returned_with_node_and_checks() {
     check(&[WEB, "GET /v1/health/service/WEB?tag=v1&tag=V2&node-meta=k:v"], expect![[r#"
         200
         content-type: application/json
@@ -81,7 +81,7 @@ async fn a_registered_instance_is_shown_with_node_and_checks() {
 }
 
 #[tokio::test]
-async fn instances_are_left_out_by_tag_health_and_metadata() {
+async fn instances_are_filtered_by_tag_health_and_meta() {
     for query in ["tag=v1&tag=v3", "passing", "passing=1", "node-meta=k:w", "tag=nope"] {
         let line = format!("GET /v1/health/service/web?{query}");
         check(

@@ -89,7 +89,7 @@ impl Answers {
         let principal = if is_own { &Principal::Anonymous } else { principal };
         let Ok(acl) = tokens.authorizer(principal) else { return false };
         match command {
-            Some(command) => lictor_api::may_order(&acl, &self.reader.load(), command),
+            Some(command) => lictor_api::is_command_allowed(&acl, &self.reader.load(), command),
             None => acl.can_write_operator(),
         }
     }

@@ -19,9 +19,9 @@ use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::server::conn::http1::{self, Connection};
 use hyper::service::Service;
 use hyper_util::rt::TokioIo;
-use lictor_api::answer::holding::hold;
-use lictor_api::router::{Respond, Responding};
-use lictor_api::{Caller, Endless};
+use lictor_api::response::guarded_body::attach_guard;
+use lictor_api::router::{HttpService, ResponseFuture};
+use lictor_api::{EndlessStream, HttpCaller};
 use lictor_base::accept::{ConnectionPermit, PeerAddress, lingering_close};
 use lictor_base::model::limits::HTTP_LINGER_TIMEOUT;
 use tokio_util::sync::CancellationToken;
@@ -89,7 +89,7 @@ async fn drive<S: HttpStream>(
 
 /// Passes the requests of one connection to the API.
 struct ApiService {
-    api: Arc<dyn Respond>,
+    api: Arc<dyn HttpService>,
     client: IpAddr,
     phase: Arc<Phase>,
     stop: CancellationToken,
@@ -118,7 +118,7 @@ impl Service<Request<Incoming>> for ApiService {
         }
         self.phase.settle(true);
         let arriving = |body| Body::new(IncomingBody { body, phase: Arc::clone(&self.phase) });
-        let caller = Caller { client: self.client, agent: None };
+        let caller = HttpCaller { client: self.client, agent: None };
         Either::Right(Served {
             responding: self.api.respond(request.map(arriving), caller),
             phase: Arc::clone(&self.phase),
@@ -129,7 +129,7 @@ impl Service<Request<Incoming>> for ApiService {
 
 /// A response that is being made.
 struct Served {
-    responding: Responding,
+    responding: ResponseFuture,
     /// Where its connection is.
     phase: Arc<Phase>,
     /// Set for a blocking query, which a shutdown completes before hyper has disabled keep-alive.
@@ -187,13 +187,13 @@ fn begin(response: Response<Body>, phase: &Arc<Phase>) -> Response<Body> {
     if response.body().size_hint().exact().is_some() {
         return response;
     }
-    if response.extensions().get::<Endless>().is_some() {
+    if response.extensions().get::<EndlessStream>().is_some() {
         if phase.is_over() {
             return response.map(|_| Body::empty());
         }
         phase.settle(false);
     }
-    response.map(|body| hold(body, Unfinished::new(phase)))
+    response.map(|body| attach_guard(body, Unfinished::new(phase)))
 }
 
 /// RFC 9112 §3.2: a request of HTTP/1.1 names its host, and once.

@@ -20,7 +20,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_api::router::Respond;
+use lictor_api::router::HttpService;
 use lictor_base::accept::{
     Accept, ConnectionLimiter, ConnectionMetrics, PeerAddress, accept_until_stopped,
     drain_connections, lingering_close,
@@ -41,7 +41,7 @@ use crate::server::sockets::SocketListener;
 /// What all listeners serve.
 #[derive(Clone)]
 pub(in crate::server) struct Hall {
-    api: Arc<dyn Respond>,
+    api: Arc<dyn HttpService>,
     clients: Arc<ConnectionLimiter>,
     /// Largest head of a request, in bytes.
     head_bytes_max: usize,
@@ -51,7 +51,7 @@ pub(in crate::server) struct Hall {
 impl Hall {
     /// A hall in which the API answers, with heads of up to so many bytes, until the stop.
     pub(in crate::server) fn new(
-        api: Arc<dyn Respond>,
+        api: Arc<dyn HttpService>,
         clients: &Arc<ConnectionLimiter>,
         head_bytes_max: usize,
         stop: &CancellationToken,

@@ -8,8 +8,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::extract::Request;
-use lictor_api::Caller;
-use lictor_api::router::{Respond, Responding};
+use lictor_api::HttpCaller;
+use lictor_api::router::{HttpService, ResponseFuture};
 use lictor_base::accept::Accept;
 use lictor_base::model::limits::TLS_HANDSHAKE_TIMEOUT;
 use lictor_base::tls::{ALPN_HTTP2, AgentTls};
@@ -33,12 +33,12 @@ pub(super) async fn serve(
 /// What the connections of one listener are opened with and answered by.
 struct SecurePort {
     tls: AgentTls,
-    api: Arc<dyn Respond>,
+    api: Arc<dyn HttpService>,
     dns: Arc<StreamService>,
 }
 
-impl Respond for SecurePort {
-    fn respond(&self, request: Request, caller: Caller) -> Responding {
+impl HttpService for SecurePort {
+    fn respond(&self, request: Request, caller: HttpCaller) -> ResponseFuture {
         if StreamService::is_asked_by(&request) && self.tls.https_has_dns() {
             let is_blocked = self.api.is_blocked(request.uri().path());
             return Box::pin(Arc::clone(&self.dns).answer_http1(

@@ -3,8 +3,8 @@ use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::routing::{get, put};
 use futures_util::StreamExt as _;
-use lictor_api::router::Responding;
-use lictor_api::{Caller, Endless};
+use lictor_api::router::ResponseFuture;
+use lictor_api::{EndlessStream, HttpCaller};
 use lictor_base::model::limits::{
     HTTP_HEAD_BYTES_MAX, HTTP_HEAD_READ_TIMEOUT, HTTP_IDLE_TIMEOUT, HTTP_WRITE_TIMEOUT,
 };
@@ -55,7 +55,7 @@ fn hall() -> Hall {
     };
     let endless = || async {
         let lines = futures_util::stream::pending::<Result<String, io::Error>>();
-        (axum::Extension(Endless), axum::body::Body::from_stream(lines))
+        (axum::Extension(EndlessStream), axum::body::Body::from_stream(lines))
     };
     let router = router.route("/refuse", put(refuse)).route("/take", put(take));
     let router = router.route("/endless", get(endless));
@@ -66,8 +66,8 @@ fn hall() -> Hall {
 /// Handlers of a test in the place of the API.
 pub(super) struct TestApi(pub(super) Router);
 
-impl Respond for TestApi {
-    fn respond(&self, request: Request, _: Caller) -> Responding {
+impl HttpService for TestApi {
+    fn respond(&self, request: Request, _: HttpCaller) -> ResponseFuture {
         let responding = self.0.clone().oneshot(request);
         Box::pin(async { responding.await.unwrap_or_else(|never| match never {}) })
     }

@@ -13,9 +13,9 @@ use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use lictor_api::Caller;
+use lictor_api::HttpCaller;
 use lictor_api::relay::RelayingAgent;
-use lictor_api::router::{Respond, Responding};
+use lictor_api::router::{HttpService, ResponseFuture};
 use lictor_base::accept::{ByteStream, lingering_close};
 use lictor_base::model::limits::{
     RELAY_CONNECTION_WINDOW_BYTES, RELAY_STREAM_WINDOW_BYTES, RELAYED_REQUESTS_MAX,
@@ -37,7 +37,7 @@ pub(in crate::server) struct RelayedRequests {
 }
 
 struct OpenApi {
-    api: Arc<dyn Respond>,
+    api: Arc<dyn HttpService>,
     head_bytes_max: usize,
     stop: CancellationToken,
 }
@@ -46,7 +46,7 @@ impl RelayedRequests {
     /// Begins to answer: by this API, requests with heads of up to so many bytes, until the stop.
     pub(in crate::server) fn open(
         &self,
-        api: Arc<dyn Respond>,
+        api: Arc<dyn HttpService>,
         head_bytes_max: usize,
         stop: CancellationToken,
     ) {
@@ -162,9 +162,13 @@ async fn serve(
     }
 }
 
-fn answer(api: &dyn Respond, peer: SocketAddr, mut request: Request<Incoming>) -> Responding {
-    let agent = Arc::new(RelayingAgent::take(request.headers_mut()));
-    let caller = Caller { client: peer.ip(), agent: Some(agent) };
+fn answer(
+    api: &dyn HttpService,
+    peer: SocketAddr,
+    mut request: Request<Incoming>,
+) -> ResponseFuture {
+    let agent = Arc::new(RelayingAgent::take_from_headers(request.headers_mut()));
+    let caller = HttpCaller { client: peer.ip(), agent: Some(agent) };
     api.respond(request.map(Body::new), caller)
 }
 

@@ -8,7 +8,7 @@ use axum::body::{Body, Bytes};
 use axum::http::{Method, Request};
 use axum::response::Response;
 use h2::Reason;
-use lictor_api::relay::{Content, Relay, RelayFault, Relayed};
+use lictor_api::relay::{Relay, RelayBody, RelayError, RelayFuture};
 use lictor_cluster::remote::ServerRoute;
 use lictor_cluster::rpc::Dialer;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -42,7 +42,7 @@ impl<D: Dialer> ServerRelay<D> {
 }
 
 impl<D: Dialer> Relay for ServerRelay<D> {
-    fn relay(&self, request: Request<Content>) -> Relayed {
+    fn relay(&self, request: Request<RelayBody>) -> RelayFuture {
         metrics::counter!("consul.client.rpc").increment(1);
         let shared = Arc::clone(&self.0);
         Box::pin(async move {
@@ -56,11 +56,11 @@ impl<D: Dialer> Relay for ServerRelay<D> {
 }
 
 impl<D: Dialer> RelayInner<D> {
-    async fn pass_on(&self, request: Request<Content>) -> Result<Response, RelayFault> {
+    async fn pass_on(&self, request: Request<RelayBody>) -> Result<Response, RelayError> {
         let (mut head, content) = request.into_parts();
         let (body, copy) = match content {
-            Content::Whole(bytes) => (bytes.clone().into(), Some(bytes)),
-            Content::Arriving(body) => (body, None),
+            RelayBody::Buffered(bytes) => (bytes.clone().into(), Some(bytes)),
+            RelayBody::Streaming(body) => (body, None),
         };
         let is_read = READS.contains(&head.method) && copy.as_ref().is_some_and(Bytes::is_empty);
         let mut answer_now = without_wait(&head.uri).filter(|_| is_read);
@@ -89,29 +89,29 @@ impl<D: Dialer> RelayInner<D> {
             let is_lost = fault.message().is_none() && !is_refused(fault.error());
             if is_lost {
                 if !is_read || losses == LOSSES_MAX {
-                    return Err(RelayFault::Unanswered);
+                    return Err(RelayError::ConnectionLost);
                 }
                 losses += 1;
                 give_up = Instant::now() + self.hold;
             } else if give_up <= Instant::now() {
-                return Err(RelayFault::NoServers);
+                return Err(RelayError::NoServers);
             }
             request = match (fault.take_message(), &copy) {
                 (Some(unsent), _) => unsent,
                 (None, Some(copy)) => Request::from_parts(head.clone(), copy.clone().into()),
-                (None, None) => return Err(RelayFault::Unanswered),
+                (None, None) => return Err(RelayError::ConnectionLost),
             };
         }
     }
 
     /// A place on a connection to the server that the route names, or the next one that can be reached.
-    async fn reach(&self, give_up: Instant) -> Result<RequestPermit, RelayFault> {
+    async fn reach(&self, give_up: Instant) -> Result<RequestPermit, RelayError> {
         let reached = async {
             loop {
                 let server = self.route.wait_for_server().await;
                 match self.connections.place(server).await {
                     Ok(place) => return Ok(place),
-                    Err(PlaceFault::Full) => return Err(RelayFault::Busy),
+                    Err(PlaceFault::Full) => return Err(RelayError::Busy),
                     Err(PlaceFault::Unreachable(reason)) => {
                         tracing::debug!(%server, reason, "cannot pass requests on to a server");
                         self.route.fail_over(server);
@@ -120,7 +120,7 @@ impl<D: Dialer> RelayInner<D> {
                 }
             }
         };
-        timeout_at(give_up, reached).await.unwrap_or(Err(RelayFault::NoServers))
+        timeout_at(give_up, reached).await.unwrap_or(Err(RelayError::NoServers))
     }
 }
 

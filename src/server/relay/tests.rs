@@ -7,9 +7,9 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use futures_util::future::join_all;
-use lictor_api::fixture::{Server, relaying_agent, server_in, show};
-use lictor_api::router::{Respond, Responding};
-use lictor_api::{Caller, Rules};
+use lictor_api::fixture::{TestApi, relaying_test_api, render_response, test_api_in_cluster};
+use lictor_api::router::{HttpService, ResponseFuture};
+use lictor_api::{HttpCaller, HttpRules};
 use lictor_base::accept::ConnectionLimiter;
 use lictor_base::model::limits::HTTP_HEAD_BYTES_MAX;
 use lictor_base::model::name::NodeName;
@@ -28,7 +28,7 @@ use crate::server::http::{CLIENT_METRICS, Hall};
 
 /// An agent, and the servers that it may ask.
 struct Pool {
-    agent: Server,
+    agent: TestApi,
     network: RpcTestNetwork,
     route: ServerRoute,
     /// The RPC of each server, which ends with it.
@@ -39,7 +39,7 @@ struct Pool {
 
 impl Pool {
     /// Servers with these APIs, of which the first one is asked first.
-    fn new(apis: Vec<Arc<dyn Respond>>) -> Self {
+    fn new(apis: Vec<Arc<dyn HttpService>>) -> Self {
         let (network, route) = (RpcTestNetwork::default(), ServerRoute::new(1));
         let (mut rpc, mut servers) = (Vec::new(), Vec::new());
         let shedding = watch::Sender::new(false);
@@ -55,7 +55,7 @@ impl Pool {
         }
         let stop = CancellationToken::new();
         let relay = ServerRelay::new(network.dialer.clone(), route.clone(), HOLD, stop.clone());
-        let mut agent = relaying_agent(Arc::new(relay), |options| {
+        let mut agent = relaying_test_api(Arc::new(relay), |options| {
             options.node = NodeName::new("a1").unwrap();
         });
         agent.stop = stop;
@@ -63,21 +63,21 @@ impl Pool {
     }
 
     /// One server, and the agent that asks it.
-    fn of_one() -> (Server, Self) {
+    fn of_one() -> (TestApi, Self) {
         let server = leader();
         let pool = Self::new(vec![server.router.clone()]);
         (server, pool)
     }
 
     async fn ask(&self, line: &str) -> String {
-        show(self.agent.ask(line).await).await
+        render_response(self.agent.request(line).await).await
     }
 }
 
 /// A server that leads.
-fn leader() -> Server {
+fn leader() -> TestApi {
     let cluster = ClusterStatus { leader: Some(1), is_leader: true, ..ClusterStatus::default() };
-    server_in(&cluster, Arc::new(AclsDisabled), &["n1"], |options| {
+    test_api_in_cluster(&cluster, Arc::new(AclsDisabled), &["n1"], |options| {
         options.kv_value_bytes_max = 2 * 1024 * 1024;
     })
 }
@@ -86,8 +86,8 @@ fn leader() -> Server {
 #[derive(Default)]
 struct Silent(Notify);
 
-impl Respond for Silent {
-    fn respond(&self, _: Request, _: Caller) -> Responding {
+impl HttpService for Silent {
+    fn respond(&self, _: Request, _: HttpCaller) -> ResponseFuture {
         self.0.notify_one();
         Box::pin(std::future::pending())
     }
@@ -98,7 +98,7 @@ async fn put(pool: &Pool, key: u32) -> String {
 }
 
 /// Waits until so many queries wait at a server.
-async fn waiting(server: &Server, count: usize) {
+async fn waiting(server: &TestApi, count: usize) {
     while server.reader.waiter_count() != count {
         sleep(Duration::from_millis(1)).await;
     }
@@ -133,7 +133,7 @@ async fn an_agent_answers_as_its_server_does() {
         "GET /v1/nothing",
         "GET /v1/agent/services",
     ] {
-        let expected = show(asked_directly.ask(line).await).await;
+        let expected = render_response(asked_directly.request(line).await).await;
         assert_eq!(pool.ask(line).await, expected, "{line}");
     }
 }
@@ -142,7 +142,7 @@ async fn an_agent_answers_as_its_server_does() {
 async fn a_blocking_query_wakes_and_ends_with_its_client() {
     let (server, pool) = Pool::of_one();
     pool.ask("PUT /v1/kv/a one").await;
-    let index = server.ask("GET /v1/kv/a").await.headers()["x-consul-index"].clone();
+    let index = server.request("GET /v1/kv/a").await.headers()["x-consul-index"].clone();
     let query = format!("GET /v1/kv/a?raw&index={}", index.to_str().unwrap());
     let changes = async {
         waiting(&server, 1).await;
@@ -178,10 +178,10 @@ async fn large_bodies_pass_both_ways() {
     let (_server, pool) = Pool::of_one();
     let value = "0123456789abcdef".repeat(1024 * 1024 / 16);
     assert!(pool.ask(&format!("PUT /v1/kv/large {value}")).await.ends_with("\ntrue"));
-    let answer = pool.agent.ask("GET /v1/kv/large?raw").await;
+    let answer = pool.agent.request("GET /v1/kv/large?raw").await;
     assert_eq!(to_bytes(answer.into_body(), usize::MAX).await.unwrap(), value);
     // A client that does not read its answer holds up nobody.
-    let _unread = pool.agent.ask("GET /v1/kv/large?raw").await;
+    let _unread = pool.agent.request("GET /v1/kv/large?raw").await;
     assert!(pool.ask("GET /v1/kv/none").await.starts_with("404"));
 }
 
@@ -189,12 +189,12 @@ async fn large_bodies_pass_both_ways() {
 async fn a_snapshot_passes_both_ways() {
     let (_server, pool) = Pool::of_one();
     pool.ask("PUT /v1/kv/a one").await;
-    let saved = pool.agent.ask("GET /v1/snapshot").await;
+    let saved = pool.agent.request("GET /v1/snapshot").await;
     assert_eq!(saved.status(), StatusCode::OK);
     let archive = to_bytes(saved.into_body(), usize::MAX).await.unwrap();
     pool.ask("PUT /v1/kv/a two").await;
     let restore = Request::put("/v1/snapshot").body(Body::from(archive)).unwrap();
-    let restored = show(pool.agent.send(restore).await).await;
+    let restored = render_response(pool.agent.send(restore).await).await;
     assert!(restored.starts_with("200"), "{restored}");
     assert!(pool.ask("GET /v1/kv/a?raw").await.ends_with("\none"));
 }
@@ -243,14 +243,14 @@ async fn writes_and_waiting_reads_leave_a_server_that_sheds_its_client_agents() 
 async fn a_server_that_stops_answering_is_left() {
     let (frozen, server) = (leader(), leader());
     let pool = Pool::new(vec![frozen.router.clone(), server.router.clone()]);
-    server.ask("PUT /v1/kv/first one").await;
+    server.request("PUT /v1/kv/first one").await;
     let freezes = async {
         waiting(&frozen, 1).await;
         pool.network.freeze(1);
         let begun = Instant::now();
         waiting(&server, 1).await;
         assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
-        server.ask("PUT /v1/kv/a one").await;
+        server.request("PUT /v1/kv/a one").await;
         Instant::now()
     };
     let (answer, changed) = tokio::join!(pool.ask("GET /v1/kv/a?raw&index=1"), freezes);
@@ -310,7 +310,7 @@ async fn the_server_takes_the_agent_for_the_one_that_was_asked() {
     // The rules of the agent's operator count, those of the server's do not.
     let block = |beginning: &str| {
         let blocked = vec![beginning.to_owned()];
-        Arc::new(Rules { blocked, ..Rules::default() })
+        Arc::new(HttpRules { blocked_prefixes: blocked, ..HttpRules::default() })
     };
     server.rules.store(block("/v1/kv"));
     pool.agent.rules.store(block("/v1/catalog"));
@@ -321,8 +321,9 @@ async fn the_server_takes_the_agent_for_the_one_that_was_asked() {
 #[tokio::test(start_paused = true)]
 async fn no_agent_asks_for_what_is_about_another_one_alone() {
     let server = leader();
-    let agent = Some(Arc::new(lictor_api::relay::RelayingAgent::take(&mut HeaderMap::new())));
-    let caller = Caller { client: [10, 0, 0, 7].into(), agent };
+    let agent =
+        Some(Arc::new(lictor_api::relay::RelayingAgent::take_from_headers(&mut HeaderMap::new())));
+    let caller = HttpCaller { client: [10, 0, 0, 7].into(), agent };
     let request = Request::put("/v1/agent/leave").body(Body::empty()).unwrap();
     let refused: Response = server.router.respond(request, caller).await;
     assert_eq!(refused.status(), StatusCode::FORBIDDEN);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use lictor_agent::Agent;
-use lictor_api::{OutlineOf, Rules};
+use lictor_api::{HttpRules, OutlineSource};
 use lictor_base::accept::ConnectionLimiter;
 use lictor_base::tls::AgentTls;
 use lictor_config::{Config, ConfigOutline, ConfigSources};
@@ -46,7 +46,7 @@ pub(in crate::server) struct Running {
     /// The level of the log.
     pub(in crate::server) log_level: LogHandle,
     /// What an operator decided about the API's endpoints.
-    pub(in crate::server) rules: Arc<ArcSwap<Rules>>,
+    pub(in crate::server) rules: Arc<ArcSwap<HttpRules>>,
     /// Who is connected to the API.
     pub(in crate::server) clients: Arc<ConnectionLimiter>,
     pub(in crate::server) dns: Dns,
@@ -116,7 +116,7 @@ enum Wake {
     },
     /// To read the configuration again, and whom to tell what came of it.
     Reload(Option<oneshot::Sender<Result<(), String>>>),
-    Outline(OutlineOf, oneshot::Sender<Result<ConfigOutline, String>>),
+    Outline(OutlineSource, oneshot::Sender<Result<ConfigOutline, String>>),
     /// The consensus has ended, for this reason.
     Broken(String),
     /// This agent cannot do its work, for this reason.

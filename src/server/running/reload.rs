@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use imbl::ordmap::DiffItem;
 use lictor_agent::LocalView;
-use lictor_api::OutlineOf;
+use lictor_api::OutlineSource;
 use lictor_base::supervise::catch_panic_async;
 use lictor_base::tls::AgentTls;
 use lictor_config::{
@@ -58,15 +58,15 @@ impl Running {
     }
 
     /// Outlines the configuration, and changes nothing. Large zones take seconds, so that another thread does it.
-    pub(super) async fn outline(&self, of: OutlineOf) -> Result<ConfigOutline, String> {
+    pub(super) async fn outline(&self, of: OutlineSource) -> Result<ConfigOutline, String> {
         let (sources, mut outline, zones) =
             (self.sources.clone(), self.outline.clone(), self.dns.zone_files.zones());
         let work = move || match of {
-            OutlineOf::Running => {
+            OutlineSource::Running => {
                 outline.add_zones(zones.iter().map(AsRef::as_ref));
                 Ok(outline)
             }
-            OutlineOf::Files => outline_files(&sources),
+            OutlineSource::Files => outline_files(&sources),
         };
         tokio::task::spawn_blocking(work).await.map_err(|fault| fault.to_string())?
     }

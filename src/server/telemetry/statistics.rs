@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use lictor_agent::LocalView;
-use lictor_api::Program as _;
+use lictor_api::AgentBackend as _;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
@@ -34,7 +34,7 @@ pub(in crate::server) struct Seen<'a> {
 impl Seen<'_> {
     pub(in crate::server) fn stats(&self) -> Stats {
         let members = self.program.members.load();
-        let servers = self.program.servers();
+        let servers = self.program.wan_members();
         let sections = [
             ("agent", self.agent()),
             ("build", build()),

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_api::{MetricsSnapshot, MetricsSpan, Program as _, Sample};
+use lictor_api::{AgentBackend as _, MetricSample, MetricsSnapshot, MetricsWindow};
 use lictor_base::model::address::wildcard_bind_address;
 use lictor_base::model::terminal::is_terminal_control;
 use lictor_config::StatsdSettings;
@@ -48,7 +48,7 @@ impl StatsdSink {
     async fn run(self, program: Arc<ProgramHandle>, stop: CancellationToken) {
         let (mut turned, mut is_failing) = (program.metrics.turned.subscribe(), false);
         while stop.run_until_cancelled(turned.changed()).await.is_some() {
-            let datagrams = pack(&self.lines(&program.metrics(MetricsSpan::Interval)));
+            let datagrams = pack(&self.lines(&program.metrics(MetricsWindow::Interval)));
             let sent = timeout(SEND_TIMEOUT, self.send(&datagrams)).await;
             let (sent, address) = (sent.unwrap_or_else(|late| Err(late.into())), &self.address);
             match (std::mem::replace(&mut is_failing, sent.is_err()), sent) {
@@ -119,7 +119,7 @@ impl StatsdSink {
 
 /// Single values are not kept. These have the same count, sum, least and greatest value.
 #[expect(clippy::cast_precision_loss, reason = "statistics")]
-fn timings(Sample { count, sum, min, max, .. }: &Sample) -> Vec<String> {
+fn timings(MetricSample { count, sum, min, max, .. }: &MetricSample) -> Vec<String> {
     let mut values = vec![format!("{min}|ms")];
     values.extend((1 < *count).then(|| format!("{max}|ms")));
     let others = count.saturating_sub(2) as f64;
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn labels_become_parts_of_names_or_tags() {
         let labels = vec![("service".to_owned(), "a:1|c\n\u{1b}b".to_owned())];
-        let sample = Sample {
+        let sample = MetricSample {
             name: "t".to_owned(),
             labels,
             count: 6,

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use lictor_api::request::filter::{Filter, Shape};
+use lictor_api::request::filter::{Filter, FilterSchema};
 use serde_json::{Value, json};
 
 /// Reads bytes as a filter of each shape, and has it look at an item.
@@ -16,9 +16,9 @@ pub(crate) fn filter(bytes: &[u8]) {
                 if shown.len() <= SHOWN_BYTES_MAX {
                     let again = Filter::parse(&shown, *shape).expect("it is a filter");
                     assert_eq!(again.to_string(), shown, "{text:?}");
-                    assert_eq!(again.admits(item), filter.admits(item), "{text:?}");
+                    assert_eq!(again.matches(item), filter.matches(item), "{text:?}");
                 }
-                filter.admits(item).expect("it is of the shape");
+                filter.matches(item).expect("it is of the shape");
             }
             Err(fault) => assert!(!fault.to_string().is_empty()),
         }
@@ -26,7 +26,7 @@ pub(crate) fn filter(bytes: &[u8]) {
 }
 
 /// An item of each shape, as it is shown.
-static ITEMS: LazyLock<Vec<(Shape, Value)>> = LazyLock::new(|| {
+static ITEMS: LazyLock<Vec<(FilterSchema, Value)>> = LazyLock::new(|| {
     let node = json!({"ID": "", "Node": "n1", "Address": "10.0.0.1", "Datacenter": "dc1",
         "TaggedAddresses": null, "Meta": {"rack": "r1", "odd-key": "é"}});
     let service = json!({"ID": "web1", "Service": "web", "Tags": ["v1", "primary"], "Address": "",
@@ -38,10 +38,10 @@ static ITEMS: LazyLock<Vec<(Shape, Value)>> = LazyLock::new(|| {
         "Type": "ttl"});
     let instance = json!({"Node": node, "Service": service, "Checks": [check]});
     vec![
-        (Shape::NODE, node),
-        (Shape::SERVICE, service),
-        (Shape::CHECK, check),
-        (Shape::INSTANCE, instance),
+        (FilterSchema::NODE, node),
+        (FilterSchema::SERVICE, service),
+        (FilterSchema::CHECK, check),
+        (FilterSchema::INSTANCE, instance),
     ]
 });
 

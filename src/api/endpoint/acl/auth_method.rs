@@ -13,86 +13,101 @@ use lictor_state::catalog::command::AuthMethodDelete;
 use lictor_state::catalog::{Command, Rejection};
 
 use crate::Api;
-use crate::answer::{json, not_found};
-use crate::endpoint::acl::links::check_name;
-use crate::endpoint::acl::token::secrecy;
-use crate::endpoint::acl::{permit_write, read_acl};
-use crate::fault::Fault;
-use crate::json::acl::Secrecy;
-use crate::json::acl::login::{AuthMethodJson, StatedAuthMethod, read_auth_method};
-use crate::login::{LoginFault, Verifier};
-use crate::request::call::Call;
+use crate::endpoint::acl::links::validate_acl_name;
+use crate::endpoint::acl::token::secret_visibility;
+use crate::endpoint::acl::{read_acl_view, require_acl_write};
+use crate::error::ApiError;
+use crate::json::acl::SecretVisibility;
+use crate::json::acl::login::{AuthMethodInput, AuthMethodJson, read_auth_method};
+use crate::login::{LoginError, LoginVerifier};
+use crate::request::call::ApiCall;
+use crate::response::{json, not_found};
 
-pub(super) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
-    let (view, index) = read_acl(&api, &call).await?;
-    let shown: Vec<_> = view.auth_methods().map(|method| AuthMethodJson::of_list(method)).collect();
-    index.answer(&call, &shown)
+pub(super) async fn list_auth_methods(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let (view, index) = read_acl_view(&api, &call).await?;
+    let items: Vec<_> =
+        view.auth_methods().map(|method| AuthMethodJson::list_entry(method)).collect();
+    index.json_response(&call, &items)
 }
 
-pub(super) async fn one(api: Api, call: Call) -> Result<Response, Fault> {
-    let (view, index) = read_acl(&api, &call).await?;
-    match view.auth_method(&call.named(MISSING)?) {
-        Some(method) => index.answer(&call, &AuthMethodJson::new(method, secrecy(&call))),
+pub(super) async fn get_auth_method(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let (view, index) = read_acl_view(&api, &call).await?;
+    match view.auth_method(&call.required_path_suffix(MISSING_NAME)?) {
+        Some(method) => {
+            index.json_response(&call, &AuthMethodJson::new(method, secret_visibility(&call)))
+        }
         None => Ok(not_found(HeaderMap::new())),
     }
 }
 
-pub(super) async fn create(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    permit_write(&api, &call)?;
-    store(&api, &call, read_auth_method(body).await?).await
+pub(super) async fn create_auth_method(
+    api: Api,
+    call: ApiCall,
+    body: Body,
+) -> Result<Response, ApiError> {
+    require_acl_write(&api, &call)?;
+    store_auth_method(&api, &call, read_auth_method(body).await?).await
 }
 
-pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    permit_write(&api, &call)?;
-    let name = call.rest()?;
-    let mut stated = read_auth_method(body).await?;
-    if stated.name.is_empty() {
-        stated.name.clone_from(&name);
+pub(super) async fn update_auth_method(
+    api: Api,
+    call: ApiCall,
+    body: Body,
+) -> Result<Response, ApiError> {
+    require_acl_write(&api, &call)?;
+    let name = call.path_suffix()?;
+    let mut input = read_auth_method(body).await?;
+    if input.name.is_empty() {
+        input.name.clone_from(&name);
     }
-    if !name.is_empty() && stated.name != name {
-        let text = "Bad request: AuthMethod Name in URL and payload do not match";
-        return Err(Fault::Invalid(text.to_owned()));
+    if !name.is_empty() && input.name != name {
+        let message = "Bad request: AuthMethod Name in URL and payload do not match";
+        return Err(ApiError::Invalid(message.to_owned()));
     }
-    store(&api, &call, stated).await
+    store_auth_method(&api, &call, input).await
 }
 
-pub(super) async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
-    permit_write(&api, &call)?;
-    let name = call.named(MISSING)?;
-    api.change(&call, Command::AuthMethodDelete(AuthMethodDelete { name })).await?;
+pub(super) async fn delete_auth_method(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    require_acl_write(&api, &call)?;
+    let name = call.required_path_suffix(MISSING_NAME)?;
+    api.propose_unconditional(&call, Command::AuthMethodDelete(AuthMethodDelete { name })).await?;
     json(call.pretty, &true)
 }
 
 /// Stores an auth method, if the other system can be asked as it says.
-async fn store(api: &Api, call: &Call, stated: StatedAuthMethod) -> Result<Response, Fault> {
-    let StatedAuthMethod { name, display_name, description, token_ttl, locality, config, .. } =
-        stated;
-    check_name("Auth Method", &name)?;
-    let before = api.services.reader.load().auth_method(&name).cloned();
-    let kind = match before {
-        Some(before) if stated.kind.is_empty() => before.kind.clone(),
-        Some(before) if before.kind != stated.kind => {
-            let text = "the Type field of an Auth Method is immutable";
-            return Err(Fault::Refused(text.to_owned()));
+async fn store_auth_method(
+    api: &Api,
+    call: &ApiCall,
+    input: AuthMethodInput,
+) -> Result<Response, ApiError> {
+    let AuthMethodInput { name, display_name, description, token_ttl, locality, config, .. } =
+        input;
+    validate_acl_name("Auth Method", &name)?;
+    let existing = api.services.reader.load().auth_method(&name).cloned();
+    let kind = match existing {
+        Some(existing) if input.kind.is_empty() => existing.kind.clone(),
+        Some(existing) if existing.kind != input.kind => {
+            let message = "the Type field of an Auth Method is immutable";
+            return Err(ApiError::Refused(message.to_owned()));
         }
-        _ => stated.kind,
+        _ => input.kind,
     };
-    let wrong = |why: &str| Fault::Refused(format!("Invalid Auth Method: {why}"));
-    let unfit = |fault: LoginFault| wrong(&fault.to_string());
-    let verifier = Verifier::new(&kind, &config).map_err(unfit)?;
+    let invalid = |reason: &str| ApiError::Refused(format!("Invalid Auth Method: {reason}"));
+    let invalid_config = |error: LoginError| invalid(&error.to_string());
+    let verifier = LoginVerifier::new(&kind, &config).map_err(invalid_config)?;
     if !["", "local", "global"].contains(&locality.as_str()) {
-        return Err(wrong("TokenLocality should be one of 'local' or 'global'"));
+        return Err(invalid("TokenLocality should be one of 'local' or 'global'"));
     }
     let ttl = GoDuration(token_ttl);
     if !token_ttl.is_zero() && token_ttl < TOKEN_TTL_MIN {
-        let least = GoDuration(TOKEN_TTL_MIN);
-        return Err(Fault::Refused(format!("MaxTokenTTL {ttl} cannot be less than {least}")));
+        let min = GoDuration(TOKEN_TTL_MIN);
+        return Err(ApiError::Refused(format!("MaxTokenTTL {ttl} cannot be less than {min}")));
     }
     if TOKEN_TTL_MAX < token_ttl {
-        let most = GoDuration(TOKEN_TTL_MAX);
-        return Err(Fault::Refused(format!("MaxTokenTTL {ttl} cannot be more than {most}")));
+        let max = GoDuration(TOKEN_TTL_MAX);
+        return Err(ApiError::Refused(format!("MaxTokenTTL {ttl} cannot be more than {max}")));
     }
-    verifier.check(api.services.program.now()).await.map_err(unfit)?;
+    verifier.check_keys(api.services.backend.now()).await.map_err(invalid_config)?;
     let method = AuthMethod {
         name: name.clone(),
         kind,
@@ -104,11 +119,11 @@ async fn store(api: &Api, call: &Call, stated: StatedAuthMethod) -> Result<Respo
         create_revision: Revision(0),
         modify_revision: Revision(0),
     };
-    api.change(call, Command::AuthMethodSet(Box::new(method))).await?;
+    api.propose_unconditional(call, Command::AuthMethodSet(Box::new(method))).await?;
     let view = api.services.reader.load_full();
     let stored: Option<&Arc<AuthMethod>> = view.auth_method(&name);
-    let stored = stored.ok_or(Fault::Reject(Rejection::AuthMethodUnknown(name)))?;
-    json(call.pretty, &AuthMethodJson::new(stored, Secrecy::Shown))
+    let stored = stored.ok_or(ApiError::Rejected(Rejection::AuthMethodUnknown(name)))?;
+    json(call.pretty, &AuthMethodJson::new(stored, SecretVisibility::Visible))
 }
 
-const MISSING: &str = "Bad request: Missing auth method name";
+const MISSING_NAME: &str = "Bad request: Missing auth method name";

@@ -12,124 +12,134 @@ use lictor_state::catalog::command::AclDelete;
 use lictor_state::catalog::{Command, Rejection};
 
 use crate::Api;
-use crate::answer::{json, not_found};
-use crate::endpoint::acl::links::{check_name, is_identity, new_id, parse_id};
-use crate::endpoint::acl::{permit_write, read_acl};
-use crate::fault::Fault;
-use crate::json::acl::login::{BindingRuleJson, StatedBindingRule, read_binding_rule};
-use crate::login::{Applicant, Verifier};
-use crate::request::call::Call;
-use crate::request::filter::{Filter, FilterFault, Shape};
+use crate::endpoint::acl::links::{
+    generate_id, is_valid_identity_name, parse_acl_id, validate_acl_name,
+};
+use crate::endpoint::acl::{read_acl_view, require_acl_write};
+use crate::error::ApiError;
+use crate::json::acl::login::{BindingRuleInput, BindingRuleJson, read_binding_rule};
+use crate::login::{LoginVerifier, VerifiedIdentity};
+use crate::request::call::ApiCall;
+use crate::request::filter::{Filter, FilterError, FilterSchema};
+use crate::response::{json, not_found};
 
-pub(super) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
-    let (view, index) = read_acl(&api, &call).await?;
-    let method = call.params.stated("authmethod").filter(|method| !method.is_empty());
+pub(super) async fn list_binding_rules(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let (view, index) = read_acl_view(&api, &call).await?;
+    let method = call.params.non_empty("authmethod").filter(|method| !method.is_empty());
     let method = method.map(str::to_lowercase);
-    let is_of = |rule: &BindingRule| {
+    let matches_method = |rule: &BindingRule| {
         method.as_ref().is_none_or(|method| rule.method.to_lowercase() == *method)
     };
-    let rules = view.binding_rules().filter(|rule| is_of(rule));
-    let shown: Vec<_> = rules.map(|rule| BindingRuleJson::new(rule)).collect();
-    index.answer(&call, &shown)
+    let rules = view.binding_rules().filter(|rule| matches_method(rule));
+    let items: Vec<_> = rules.map(|rule| BindingRuleJson::new(rule)).collect();
+    index.json_response(&call, &items)
 }
 
-pub(super) async fn one(api: Api, call: Call) -> Result<Response, Fault> {
-    let (view, index) = read_acl(&api, &call).await?;
-    let id = parse_id("binding rule", &call.named(MISSING)?)?;
+pub(super) async fn get_binding_rule(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let (view, index) = read_acl_view(&api, &call).await?;
+    let id = parse_acl_id("binding rule", &call.required_path_suffix(MISSING_ID)?)?;
     match view.binding_rule(&id) {
-        Some(rule) => index.answer(&call, &BindingRuleJson::new(rule)),
+        Some(rule) => index.json_response(&call, &BindingRuleJson::new(rule)),
         None => Ok(not_found(HeaderMap::new())),
     }
 }
 
-pub(super) async fn create(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    permit_write(&api, &call)?;
-    let stated = read_binding_rule(body).await?;
-    if !stated.id.is_empty() {
-        return Err(Fault::Invalid(OTHER_ID.to_owned()));
+pub(super) async fn create_binding_rule(
+    api: Api,
+    call: ApiCall,
+    body: Body,
+) -> Result<Response, ApiError> {
+    require_acl_write(&api, &call)?;
+    let input = read_binding_rule(body).await?;
+    if !input.id.is_empty() {
+        return Err(ApiError::Invalid(ID_MISMATCH.to_owned()));
     }
-    store(&api, &call, new_id()?, stated).await
+    store_binding_rule(&api, &call, generate_id()?, input).await
 }
 
-pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    permit_write(&api, &call)?;
-    let path = call.rest()?;
+pub(super) async fn update_binding_rule(
+    api: Api,
+    call: ApiCall,
+    body: Body,
+) -> Result<Response, ApiError> {
+    require_acl_write(&api, &call)?;
+    let path = call.path_suffix()?;
     if path.is_empty() {
-        return create(api, call, body).await;
+        return create_binding_rule(api, call, body).await;
     }
-    let id = parse_id("binding rule", &path)?;
-    let mut stated = read_binding_rule(body).await?;
-    if !stated.id.is_empty() && !id.eq_str(&stated.id) {
-        return Err(Fault::Invalid(OTHER_ID.to_owned()));
+    let id = parse_acl_id("binding rule", &path)?;
+    let mut input = read_binding_rule(body).await?;
+    if !input.id.is_empty() && !id.eq_str(&input.id) {
+        return Err(ApiError::Invalid(ID_MISMATCH.to_owned()));
     }
-    let before = api.services.reader.load().binding_rule(&id).cloned();
-    let unknown = || Fault::Refused(format!("cannot find binding rule {id}"));
-    let before = before.ok_or_else(unknown)?;
-    if stated.method.is_empty() {
-        stated.method.clone_from(&before.method);
-    } else if stated.method != before.method {
+    let existing = api.services.reader.load().binding_rule(&id).cloned();
+    let unknown = || ApiError::Refused(format!("cannot find binding rule {id}"));
+    let existing = existing.ok_or_else(unknown)?;
+    if input.method.is_empty() {
+        input.method.clone_from(&existing.method);
+    } else if input.method != existing.method {
         let text = "the AuthMethod field of an Binding Rule is immutable";
-        return Err(Fault::Refused(text.to_owned()));
+        return Err(ApiError::Refused(text.to_owned()));
     }
-    store(&api, &call, id, stated).await
+    store_binding_rule(&api, &call, id, input).await
 }
 
-pub(super) async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
-    permit_write(&api, &call)?;
-    let id = parse_id("binding rule", &call.named(MISSING)?)?;
-    api.change(&call, Command::BindingRuleDelete(AclDelete { id })).await?;
+pub(super) async fn delete_binding_rule(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    require_acl_write(&api, &call)?;
+    let id = parse_acl_id("binding rule", &call.required_path_suffix(MISSING_ID)?)?;
+    api.propose_unconditional(&call, Command::BindingRuleDelete(AclDelete { id })).await?;
     json(call.pretty, &true)
 }
 
 /// Stores a binding rule that can give something.
-async fn store(
+async fn store_binding_rule(
     api: &Api,
-    call: &Call,
+    call: &ApiCall,
     id: UuidText,
-    stated: StatedBindingRule,
-) -> Result<Response, Fault> {
-    let wrong = |why: &str| Fault::Refused(format!("Invalid Binding Rule: {why}"));
-    let texts =
-        [("AuthMethod", &stated.method), ("BindType", &stated.kind), ("BindName", &stated.name)];
-    if let Some((missing, _)) = texts.iter().find(|(_, text)| text.is_empty()) {
-        return Err(wrong(&format!("no {missing} is set")));
+    input: BindingRuleInput,
+) -> Result<Response, ApiError> {
+    let invalid = |reason: &str| ApiError::Refused(format!("Invalid Binding Rule: {reason}"));
+    let required =
+        [("AuthMethod", &input.method), ("BindType", &input.kind), ("BindName", &input.name)];
+    if let Some((missing, _)) = required.iter().find(|(_, text)| text.is_empty()) {
+        return Err(invalid(&format!("no {missing} is set")));
     }
-    let method = api.services.reader.load().auth_method(&stated.method).cloned();
-    let unknown = || Fault::Reject(Rejection::AuthMethodUnknown(stated.method.clone()));
+    let method = api.services.reader.load().auth_method(&input.method).cloned();
+    let unknown = || ApiError::Rejected(Rejection::AuthMethodUnknown(input.method.clone()));
     let method = method.ok_or_else(unknown)?;
-    parse_selector(&method.kind, &stated.selector).map_err(|fault| {
-        Fault::Refused(format!("invalid Binding Rule: Selector is invalid: {fault}"))
+    parse_selector(&method.kind, &input.selector).map_err(|error| {
+        ApiError::Refused(format!("invalid Binding Rule: Selector is invalid: {error}"))
     })?;
-    let kind = BindingKind::parse(&stated.kind);
-    let kind = kind.ok_or_else(|| wrong(&format!("unknown BindType {:?}", stated.kind)))?;
-    let name = BindNameTemplate::parse(&stated.name);
-    let name = name.ok_or_else(|| wrong("invalid BindName: a `${` has no `}`"))?;
-    let verifier = Verifier::new(&method.kind, &method.config);
-    let verifier = verifier.map_err(|fault| wrong(&fault.to_string()))?;
-    if let Some(variable) = name.variables().find(|variable| !verifier.tells(variable)) {
-        return Err(wrong(&format!("invalid BindName: unknown variable accessed: {variable}")));
+    let kind = BindingKind::parse(&input.kind);
+    let kind = kind.ok_or_else(|| invalid(&format!("unknown BindType {:?}", input.kind)))?;
+    let name = BindNameTemplate::parse(&input.name);
+    let name = name.ok_or_else(|| invalid("invalid BindName: a `${` has no `}`"))?;
+    let verifier = LoginVerifier::new(&method.kind, &method.config);
+    let verifier = verifier.map_err(|error| invalid(&error.to_string()))?;
+    if let Some(variable) = name.variables().find(|variable| !verifier.has_field(variable)) {
+        return Err(invalid(&format!("invalid BindName: unknown variable accessed: {variable}")));
     }
-    if !can_be_bound(kind, &name.render(|_| "x")) {
-        return Err(wrong("invalid BindName"));
+    if !is_valid_bind_name(kind, &name.render(|_| "x")) {
+        return Err(invalid("invalid BindName"));
     }
     let rule = BindingRule {
         id: id.clone(),
-        description: stated.description,
-        method: stated.method,
-        selector: stated.selector,
+        description: input.description,
+        method: input.method,
+        selector: input.selector,
         kind,
-        name: stated.name,
+        name: input.name,
         create_revision: Revision(0),
         modify_revision: Revision(0),
     };
-    api.change(call, Command::BindingRuleSet(Box::new(rule))).await?;
+    api.propose_unconditional(call, Command::BindingRuleSet(Box::new(rule))).await?;
     let view = api.services.reader.load_full();
-    let gone = || Fault::Refused(format!("cannot find binding rule {id}"));
+    let gone = || ApiError::Refused(format!("cannot find binding rule {id}"));
     json(call.pretty, &BindingRuleJson::new(view.binding_rule(&id).ok_or_else(gone)?))
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Bound {
+pub(super) struct Bindings {
     pub(super) services: Vec<ServiceIdentity>,
     pub(super) nodes: Vec<NodeIdentity>,
     /// Names of roles, which need not be there.
@@ -139,64 +149,69 @@ pub(super) struct Bound {
 /// What the rules of an auth method give for whom somebody is.
 ///
 /// # Errors
-/// [`Fault::Refused`], where a name that is made of what he is can be none.
-pub(super) fn bind<'a>(
-    verifier: &Verifier,
+/// [`ApiError::Refused`], where a name that is made of what he is can be none.
+pub(super) fn apply_binding_rules<'a>(
+    verifier: &LoginVerifier,
     method_kind: &str,
     rules: impl Iterator<Item = &'a BindingRule>,
-    applicant: &Applicant,
+    identity: &VerifiedIdentity,
     datacenter: &str,
-) -> Result<Bound, Fault> {
-    let mut bound = Bound::default();
+) -> Result<Bindings, ApiError> {
+    let mut bindings = Bindings::default();
     for rule in rules {
-        if !parse_selector(method_kind, &rule.selector)?.admits(applicant)? {
+        if !parse_selector(method_kind, &rule.selector)?.matches(identity)? {
             continue;
         }
         let name = BindNameTemplate::parse(&rule.name);
         // The settings may have changed since the rule was made.
-        let unknown =
-            |name: &BindNameTemplate| name.variables().any(|variable| !verifier.tells(variable));
+        let unknown = |name: &BindNameTemplate| {
+            name.variables().any(|variable| !verifier.has_field(variable))
+        };
         let name = name.filter(|name| !unknown(name));
-        let name = name.map(|name| name.render(|variable| applicant.text(variable)));
+        let name = name.map(|name| name.render(|variable| identity.field_value(variable)));
         let name = name.unwrap_or_default();
-        if !can_be_bound(rule.kind, &name) {
+        if !is_valid_bind_name(rule.kind, &name) {
             let kind = rule.kind.as_str();
             let text = format!("computed {kind:?} bind name for bind target is invalid: {name:?}");
-            return Err(Fault::Refused(text));
+            return Err(ApiError::Refused(text));
         }
         match rule.kind {
             BindingKind::Service => {
-                bound.services.push(ServiceIdentity { service: name, datacenters: Vec::new() });
+                bindings.services.push(ServiceIdentity { service: name, datacenters: Vec::new() });
             }
             BindingKind::Node => {
-                bound.nodes.push(NodeIdentity { node: name, datacenter: datacenter.to_owned() });
+                bindings.nodes.push(NodeIdentity { node: name, datacenter: datacenter.to_owned() });
             }
-            BindingKind::Role => bound.roles.push(name),
+            BindingKind::Role => bindings.roles.push(name),
             BindingKind::Unknown => {}
         }
     }
-    bound.services.sort_unstable_by(|one, other| one.service.cmp(&other.service));
-    bound.services.dedup();
-    bound.nodes.sort_unstable_by(|one, other| one.node.cmp(&other.node));
-    bound.nodes.dedup();
-    Ok(bound)
+    bindings.services.sort_unstable_by(|a, b| a.service.cmp(&b.service));
+    bindings.services.dedup();
+    bindings.nodes.sort_unstable_by(|a, b| a.node.cmp(&b.node));
+    bindings.nodes.dedup();
+    Ok(bindings)
 }
 
 /// Whether something can have a name.
-fn can_be_bound(kind: BindingKind, name: &str) -> bool {
+fn is_valid_bind_name(kind: BindingKind, name: &str) -> bool {
     match kind {
-        BindingKind::Service | BindingKind::Node => is_identity(name),
-        BindingKind::Role => check_name("Role", name).is_ok(),
+        BindingKind::Service | BindingKind::Node => is_valid_identity_name(name),
+        BindingKind::Role => validate_acl_name("Role", name).is_ok(),
         BindingKind::Unknown => true,
     }
 }
 
 /// Reads the filter of a rule; an empty one lets everybody pass.
-fn parse_selector(method_kind: &str, selector: &str) -> Result<Filter, FilterFault> {
-    let shape = if method_kind == "kubernetes" { Shape::SERVICE_ACCOUNT } else { Shape::CLAIMS };
+fn parse_selector(method_kind: &str, selector: &str) -> Result<Filter, FilterError> {
+    let shape = if method_kind == "kubernetes" {
+        FilterSchema::SERVICE_ACCOUNT
+    } else {
+        FilterSchema::CLAIMS
+    };
     if selector.trim().is_empty() { Ok(Filter::NONE) } else { Filter::parse(selector, shape) }
 }
 
-const MISSING: &str = "Bad request: Missing binding rule ID";
+const MISSING_ID: &str = "Bad request: Missing binding rule ID";
 
-const OTHER_ID: &str = "Bad request: BindingRule ID in URL and payload do not match";
+const ID_MISMATCH: &str = "Bad request: BindingRule ID in URL and payload do not match";

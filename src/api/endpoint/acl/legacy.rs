@@ -16,157 +16,176 @@ use lictor_state::catalog::reply::Topic;
 use serde::Serialize;
 
 use crate::Api;
-use crate::answer::{json, text};
-use crate::endpoint::acl::links::{new_id, parse_id};
-use crate::endpoint::acl::token::is_stored_elsewhere;
-use crate::endpoint::acl::{check_enabled, permit_write, primary, read_acl};
-use crate::fault::Fault;
+use crate::endpoint::acl::links::{generate_id, parse_acl_id};
+use crate::endpoint::acl::token::should_read_from_primary;
+use crate::endpoint::acl::{primary, read_acl_view, require_acl_write, require_acls_enabled};
+use crate::error::ApiError;
 use crate::json::acl::LegacyTokenJson;
-use crate::json::acl::stated::{StatedLegacyToken, read_legacy};
-use crate::read::blocking::read;
-use crate::relay::send_to_primary;
+use crate::json::acl::input::{LegacyTokenInput, read_legacy_token};
+use crate::read::blocking::read_view;
+use crate::relay::forward_to_primary;
 use crate::request::body::read_json;
-use crate::request::call::Call;
+use crate::request::call::ApiCall;
+use crate::response::{json, plain_text};
 
 #[derive(Serialize)]
-struct IdJson<'a> {
+struct LegacyTokenIdJson<'a> {
     #[serde(rename = "ID")]
     id: &'a str,
 }
 
-pub(super) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
+pub(super) async fn list_legacy_tokens(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     // The list has secrets.
-    permit_write(&api, &call)?;
-    let (view, index) = read_acl(&api, &call).await?;
+    require_acl_write(&api, &call)?;
+    let (view, index) = read_acl_view(&api, &call).await?;
     let tokens = view.acl_tokens();
-    let shown: Vec<_> = tokens.iter().filter_map(|token| LegacyTokenJson::new(token)).collect();
-    index.answer(&call, &shown)
+    let items: Vec<_> = tokens.iter().filter_map(|token| LegacyTokenJson::new(token)).collect();
+    index.json_response(&call, &items)
 }
 
 /// A token, for who knows its secret.
-pub(super) async fn info(api: Api, call: Call) -> Result<Response, Fault> {
-    check_enabled(&api)?;
-    let secret = call.named(MISSING)?;
+pub(super) async fn get_legacy_token(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    require_acls_enabled(&api)?;
+    let secret = call.required_path_suffix(MISSING_ID)?;
     let options = call.read_options(&api.options)?;
-    if primary::is_missing(&api, |view| {
+    if primary::is_missing_in_secondary(&api, |view| {
         view.acl_token_by_secret(SecretHash::from_secret(&secret)).is_some()
     })
     .await
     {
-        return send_to_primary(&api, &call, Method::GET, Bytes::new()).await;
+        return forward_to_primary(&api, &call, Method::GET, Bytes::new()).await;
     }
-    let (view, index) = read(&api, options, vec![Topic::Acl], |view| view.tables().acl).await?;
+    let (view, index) =
+        read_view(&api, options, vec![Topic::Acl], |view| view.tables().acl).await?;
     let token = view.acl_token_by_secret(SecretHash::from_secret(&secret));
-    let shown: Vec<_> = token.iter().filter_map(|token| LegacyTokenJson::new(token)).collect();
-    index.answer(&call, &shown)
+    let items: Vec<_> = token.iter().filter_map(|token| LegacyTokenJson::new(token)).collect();
+    index.json_response(&call, &items)
 }
 
-pub(super) async fn create(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    permit_write(&api, &call)?;
+pub(super) async fn create_legacy_token(
+    api: Api,
+    call: ApiCall,
+    body: Body,
+) -> Result<Response, ApiError> {
+    require_acl_write(&api, &call)?;
     let body = read_json(body).await?;
-    let stated = read_legacy(body.clone().into()).await?;
-    store(&api, &call, stated, body).await
+    let input = read_legacy_token(body.clone().into()).await?;
+    store_legacy_token(&api, &call, input, body).await
 }
 
-pub(super) async fn update(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    permit_write(&api, &call)?;
+pub(super) async fn update_legacy_token(
+    api: Api,
+    call: ApiCall,
+    body: Body,
+) -> Result<Response, ApiError> {
+    require_acl_write(&api, &call)?;
     let body = read_json(body).await?;
-    let stated = read_legacy(body.clone().into()).await?;
-    if stated.id.is_empty() {
-        return Err(Fault::Invalid("ACL ID must be set".to_owned()));
+    let input = read_legacy_token(body.clone().into()).await?;
+    if input.id.is_empty() {
+        return Err(ApiError::Invalid("ACL ID must be set".to_owned()));
     }
-    store(&api, &call, stated, body).await
+    store_legacy_token(&api, &call, input, body).await
 }
 
-pub(super) async fn clone(api: Api, call: Call) -> Result<Response, Fault> {
-    permit_write(&api, &call)?;
-    if is_of_primary(&api, &call.named(MISSING)?).await {
-        return send_to_primary(&api, &call, Method::PUT, Bytes::new()).await;
+pub(super) async fn clone_legacy_token(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    require_acl_write(&api, &call)?;
+    if is_owned_by_primary(&api, &call.required_path_suffix(MISSING_ID)?).await {
+        return forward_to_primary(&api, &call, Method::PUT, Bytes::new()).await;
     }
-    let before = find(&api, &call)?.ok_or(TokenError::Unknown)?;
+    let existing = find_token_by_secret(&api, &call)?.ok_or(TokenError::Unknown)?;
     let token = AclToken {
-        accessor: new_id()?,
-        secret: TokenSecret::new(new_id()?.as_str()),
-        ..AclToken::clone(&before)
+        accessor: generate_id()?,
+        secret: TokenSecret::new(generate_id()?.as_str()),
+        ..AclToken::clone(&existing)
     };
-    answer_stored(&api, &call, token).await
+    store_and_respond(&api, &call, token).await
 }
 
-pub(super) async fn destroy(api: Api, call: Call) -> Result<Response, Fault> {
-    permit_write(&api, &call)?;
-    if is_of_primary(&api, &call.named(MISSING)?).await {
-        return primary::delete_token(&api, &call, Method::PUT, find(&api, &call)?).await;
+pub(super) async fn destroy_legacy_token(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    require_acl_write(&api, &call)?;
+    if is_owned_by_primary(&api, &call.required_path_suffix(MISSING_ID)?).await {
+        return primary::forward_token_delete(
+            &api,
+            &call,
+            Method::PUT,
+            find_token_by_secret(&api, &call)?,
+        )
+        .await;
     }
-    if let Some(token) = find(&api, &call)? {
+    if let Some(token) = find_token_by_secret(&api, &call)? {
         if token.is_anonymous() {
             let text = "Delete operation not permitted on the anonymous token";
-            return Err(Fault::Refused(text.to_owned()));
+            return Err(ApiError::Refused(text.to_owned()));
         }
         let id = token.accessor.clone();
-        api.change(&call, Command::AclTokenDelete(AclDelete { id })).await?;
+        api.propose_unconditional(&call, Command::AclTokenDelete(AclDelete { id })).await?;
     }
     json(call.pretty, &true)
 }
 
 /// The rules of a token, in today's language.
-pub(super) async fn translate(api: Api, call: Call) -> Result<Response, Fault> {
-    let accessor = call.named("Bad request: Missing token ID")?;
-    if is_stored_elsewhere(&api, &call).await? {
-        return send_to_primary(&api, &call, Method::GET, Bytes::new()).await;
+pub(super) async fn translate_token_rules(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let accessor = call.required_path_suffix("Bad request: Missing token ID")?;
+    if should_read_from_primary(&api, &call).await? {
+        return forward_to_primary(&api, &call, Method::GET, Bytes::new()).await;
     }
-    let (view, _) = read_acl(&api, &call).await?;
-    let token = view.acl_token(&parse_id("token", &accessor)?).ok_or(TokenError::Unknown)?;
+    let (view, _) = read_acl_view(&api, &call).await?;
+    let token = view.acl_token(&parse_acl_id("token", &accessor)?).ok_or(TokenError::Unknown)?;
     let legacy = token.legacy.as_ref().ok_or_else(|| {
-        Fault::Refused("The specified token does not have any rules set".to_owned())
+        ApiError::Refused("The specified token does not have any rules set".to_owned())
     })?;
-    let rules = translate_acl_rules(&legacy.text).map_err(Fault::Refused)?;
-    Ok(text(axum::http::StatusCode::OK, &rules))
+    let rules = translate_acl_rules(&legacy.text).map_err(ApiError::Refused)?;
+    Ok(plain_text(axum::http::StatusCode::OK, &rules))
 }
 
-fn find(api: &Api, call: &Call) -> Result<Option<Arc<AclToken>>, Fault> {
-    let secret = call.named(MISSING)?;
+fn find_token_by_secret(api: &Api, call: &ApiCall) -> Result<Option<Arc<AclToken>>, ApiError> {
+    let secret = call.required_path_suffix(MISSING_ID)?;
     Ok(api.services.reader.load().acl_token_by_secret(SecretHash::from_secret(&secret)))
 }
 
-async fn is_of_primary(api: &Api, secret: &str) -> bool {
+async fn is_owned_by_primary(api: &Api, secret: &str) -> bool {
     primary::owns_token(api, |view| view.acl_token_by_secret(SecretHash::from_secret(secret))).await
 }
 
 /// `body` is the request that `stated` was read from.
-async fn store(
+async fn store_legacy_token(
     api: &Api,
-    call: &Call,
-    stated: StatedLegacyToken,
+    call: &ApiCall,
+    input: LegacyTokenInput,
     body: Bytes,
-) -> Result<Response, Fault> {
-    if is_of_primary(api, &stated.id).await {
-        return send_to_primary(api, call, Method::PUT, body).await;
+) -> Result<Response, ApiError> {
+    if is_owned_by_primary(api, &input.id).await {
+        return forward_to_primary(api, call, Method::PUT, body).await;
     }
-    let StatedLegacyToken { id, name, kind, rules: text } = stated;
+    let LegacyTokenInput { id, name, kind, rules: text } = input;
     let is_management = match kind.as_str() {
         "" | "client" => false,
         "management" => true,
-        _ => return Err(Fault::Refused("Invalid ACL Type".to_owned())),
+        _ => return Err(ApiError::Refused("Invalid ACL Type".to_owned())),
     };
     let rules = parse_legacy_acl_rules(&text)
-        .map_err(|fault| Fault::Refused(format!("ACL rule compilation failed: {fault}")))?;
-    let before = api.services.reader.load().acl_token_by_secret(SecretHash::from_secret(&id));
-    let token = match before {
-        Some(before) => AclToken::clone(&before),
+        .map_err(|error| ApiError::Refused(format!("ACL rule compilation failed: {error}")))?;
+    let existing = api.services.reader.load().acl_token_by_secret(SecretHash::from_secret(&id));
+    let token = match existing {
+        Some(existing) => AclToken::clone(&existing),
         None => {
-            let secret = if id.is_empty() { new_id()?.to_string() } else { id };
-            let token = AclToken::new(new_id()?, TokenSecret::new(&secret));
-            AclToken { created: api.services.program.now(), ..token }
+            let secret = if id.is_empty() { generate_id()?.to_string() } else { id };
+            let token = AclToken::new(generate_id()?, TokenSecret::new(&secret));
+            AclToken { created: api.services.backend.now(), ..token }
         }
     };
     let legacy = Some(LegacyRules { is_management, text, rules });
-    answer_stored(api, call, AclToken { description: name, legacy, ..token }).await
+    store_and_respond(api, call, AclToken { description: name, legacy, ..token }).await
 }
 
-async fn answer_stored(api: &Api, call: &Call, token: AclToken) -> Result<Response, Fault> {
+async fn store_and_respond(
+    api: &Api,
+    call: &ApiCall,
+    token: AclToken,
+) -> Result<Response, ApiError> {
     let secret = token.secret.clone();
-    api.change(call, Command::AclTokenSet(Box::new(token))).await?;
-    json(call.pretty, &IdJson { id: secret.as_str() })
+    api.propose_unconditional(call, Command::AclTokenSet(Box::new(token))).await?;
+    json(call.pretty, &LegacyTokenIdJson { id: secret.as_str() })
 }
 
-const MISSING: &str = "Missing ACL";
+const MISSING_ID: &str = "Missing ACL";

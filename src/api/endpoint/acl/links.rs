@@ -6,63 +6,78 @@ use lictor_state::acl::stored::AclIdentities;
 use lictor_state::catalog::View;
 use uuid::Uuid;
 
-use crate::fault::Fault;
-use crate::json::acl::stated::Link;
+use crate::error::ApiError;
+use crate::json::acl::input::AclLinkInput;
 
-pub(super) fn new_id() -> Result<UuidText, Fault> {
-    UuidText::new(&Uuid::new_v4().to_string()).map_err(|fault| Fault::Bug(fault.to_string()))
+pub(super) fn generate_id() -> Result<UuidText, ApiError> {
+    UuidText::new(&Uuid::new_v4().to_string())
+        .map_err(|error| ApiError::Internal(error.to_string()))
 }
 
 /// The id in a path, or what is wrong with it.
-pub(super) fn parse_id(kind: &str, text: &str) -> Result<UuidText, Fault> {
-    let refused = |fault: UuidError| {
-        Fault::Refused(format!("failed acl {kind} lookup: index error: {fault}"))
+pub(super) fn parse_acl_id(kind: &str, text: &str) -> Result<UuidText, ApiError> {
+    let refused = |error: UuidError| {
+        ApiError::Refused(format!("failed acl {kind} lookup: index error: {error}"))
     };
     UuidText::new(text).map_err(refused)
 }
 
 /// Refuses an id in a body that is not the one in the path. `kind` is `Policy`, `Role` or `Token Accessor`.
-pub(super) fn check_same_id(kind: &str, stated: &str, id: &UuidText) -> Result<(), Fault> {
-    if stated.is_empty() || id.eq_str(stated) {
+pub(super) fn require_matching_id(
+    kind: &str,
+    body_id: &str,
+    id: &UuidText,
+) -> Result<(), ApiError> {
+    if body_id.is_empty() || id.eq_str(body_id) {
         return Ok(());
     }
-    Err(Fault::Invalid(format!("Bad request: {kind} ID in URL and payload do not match")))
+    Err(ApiError::Invalid(format!("Bad request: {kind} ID in URL and payload do not match")))
 }
 
 /// Refuses an id for something new: it gets one.
-pub(super) fn check_no_id(kind: &str, stated: &str) -> Result<(), Fault> {
-    if stated.is_empty() {
+pub(super) fn require_no_id(kind: &str, body_id: &str) -> Result<(), ApiError> {
+    if body_id.is_empty() {
         return Ok(());
     }
-    Err(Fault::Invalid(format!("Bad request: Cannot specify the ID when creating a new {kind}")))
+    Err(ApiError::Invalid(format!("Bad request: Cannot specify the ID when creating a new {kind}")))
 }
 
 /// The ids of named policies, each once.
-pub(super) fn policies(view: &View, links: &[Link]) -> Result<Vec<UuidText>, Fault> {
+pub(super) fn resolve_policy_links(
+    view: &View,
+    links: &[AclLinkInput],
+) -> Result<Vec<UuidText>, ApiError> {
     let by_id = |id: &UuidText| view.acl_policy(id).is_some();
-    resolve("policy", links, by_id, |name| view.acl_policy_by_name(name).map(|p| p.id.clone()))
+    resolve_links("policy", links, by_id, |name| {
+        view.acl_policy_by_name(name).map(|p| p.id.clone())
+    })
 }
 
 /// The ids of named roles, each once.
-pub(super) fn roles(view: &View, links: &[Link]) -> Result<Vec<UuidText>, Fault> {
+pub(super) fn resolve_role_links(
+    view: &View,
+    links: &[AclLinkInput],
+) -> Result<Vec<UuidText>, ApiError> {
     let by_id = |id: &UuidText| view.acl_role(id).is_some();
-    resolve("role", links, by_id, |name| view.acl_role_by_name(name).map(|role| role.id.clone()))
+    resolve_links("role", links, by_id, |name| {
+        view.acl_role_by_name(name).map(|role| role.id.clone())
+    })
 }
 
-fn resolve(
+fn resolve_links(
     kind: &str,
-    links: &[Link],
-    is_there: impl Fn(&UuidText) -> bool,
+    links: &[AclLinkInput],
+    exists: impl Fn(&UuidText) -> bool,
     find: impl Fn(&str) -> Option<UuidText>,
-) -> Result<Vec<UuidText>, Fault> {
+) -> Result<Vec<UuidText>, ApiError> {
     let mut ids = Vec::new();
-    for Link { id, name } in links {
+    for AclLinkInput { id, name } in links {
         let found = if id.is_empty() {
-            let unknown = || Fault::Refused(format!("No such ACL {kind} with name {name:?}"));
+            let unknown = || ApiError::Refused(format!("No such ACL {kind} with name {name:?}"));
             find(name).ok_or_else(unknown)?
         } else {
-            let unknown = || Fault::Refused(format!("No such ACL {kind} with ID {id:?}"));
-            UuidText::new(id).ok().filter(|id| is_there(id)).ok_or_else(unknown)?
+            let unknown = || ApiError::Refused(format!("No such ACL {kind} with ID {id:?}"));
+            UuidText::new(id).ok().filter(|id| exists(id)).ok_or_else(unknown)?
         };
         if !ids.contains(&found) {
             ids.push(found);
@@ -72,29 +87,35 @@ fn resolve(
 }
 
 /// Refuses identities that no service or node can have. `owner` is `token` or `role`.
-pub(super) fn check_identities(identities: &AclIdentities, owner: &str) -> Result<(), Fault> {
+pub(super) fn validate_identities(identities: &AclIdentities, owner: &str) -> Result<(), ApiError> {
     for identity in &identities.services {
         let name = &identity.service;
         if name.is_empty() {
-            return refuse(format!(
+            return fail_validation(format!(
                 "Service identity is missing the service name field on this {owner}"
             ));
         }
-        if !is_identity(name) {
-            return refuse(format!("Service identity {name:?} has an invalid name. {LETTERS}"));
+        if !is_valid_identity_name(name) {
+            return fail_validation(format!(
+                "Service identity {name:?} has an invalid name. {ALLOWED_CHARS_HINT}"
+            ));
         }
     }
     for identity in &identities.nodes {
         if identity.node.is_empty() {
-            return refuse(format!("Node identity is missing the node name field on this {owner}"));
+            return fail_validation(format!(
+                "Node identity is missing the node name field on this {owner}"
+            ));
         }
         if identity.datacenter.is_empty() {
-            return refuse(format!(
+            return fail_validation(format!(
                 "Node identity is missing the datacenter field on this {owner}"
             ));
         }
-        if !is_identity(&identity.node) {
-            return refuse(format!("Node identity has an invalid name. {LETTERS}"));
+        if !is_valid_identity_name(&identity.node) {
+            return fail_validation(format!(
+                "Node identity has an invalid name. {ALLOWED_CHARS_HINT}"
+            ));
         }
     }
     for policy in &identities.templated {
@@ -102,7 +123,7 @@ pub(super) fn check_identities(identities: &AclIdentities, owner: &str) -> Resul
         let needs_name =
             PolicyTemplate::from_name_or_id(template).is_some_and(PolicyTemplate::needs_name);
         if needs_name && policy.name.is_empty() {
-            return refuse(format!(
+            return fail_validation(format!(
                 "Templated policy {template:?} on this {owner} needs a `Name` in `TemplateVariables`"
             ));
         }
@@ -111,32 +132,34 @@ pub(super) fn check_identities(identities: &AclIdentities, owner: &str) -> Resul
 }
 
 /// Refuses a name that no policy, role or auth method can have. `kind` is `Policy`, `Role` or `Auth Method`.
-pub(super) fn check_name(kind: &str, name: &str) -> Result<(), Fault> {
-    let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+pub(super) fn validate_acl_name(kind: &str, name: &str) -> Result<(), ApiError> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     if name.is_empty() {
-        return refuse(format!("Invalid {kind}: no Name is set"));
+        return fail_validation(format!("Invalid {kind}: no Name is set"));
     }
-    if NAME_BYTES_MAX < name.len() || !name.bytes().all(is_letter) {
-        return refuse(format!("Invalid {kind}: invalid Name. {LETTERS}"));
+    if NAME_BYTES_MAX < name.len() || !name.bytes().all(is_allowed) {
+        return fail_validation(format!("Invalid {kind}: invalid Name. {ALLOWED_CHARS_HINT}"));
     }
     Ok(())
 }
 
 /// Whether a service or node can have this name, as Consul wants it here: lower case, and no sign at either end.
-pub(super) fn is_identity(name: &str) -> bool {
-    let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
-    let is_inner = |byte: u8| is_plain(byte) || matches!(byte, b'-' | b'_');
+pub(super) fn is_valid_identity_name(name: &str) -> bool {
+    let is_alphanumeric = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+    let is_inner = |byte: u8| is_alphanumeric(byte) || matches!(byte, b'-' | b'_');
     let bytes = name.as_bytes();
     bytes.len() <= 256
         && bytes.iter().all(|byte| is_inner(*byte))
-        && [bytes.first(), bytes.last()].iter().all(|end| end.is_some_and(|byte| is_plain(*byte)))
+        && [bytes.first(), bytes.last()]
+            .iter()
+            .all(|end| end.is_some_and(|byte| is_alphanumeric(*byte)))
 }
 
-fn refuse(text: String) -> Result<(), Fault> {
-    Err(Fault::Refused(text))
+fn fail_validation(text: String) -> Result<(), ApiError> {
+    Err(ApiError::Refused(text))
 }
 
-const LETTERS: &str = "Only alphanumeric characters, '-' and '_' are allowed";
+const ALLOWED_CHARS_HINT: &str = "Only alphanumeric characters, '-' and '_' are allowed";
 
 /// The longest name of a policy or role; Consul's.
 const NAME_BYTES_MAX: usize = 128;

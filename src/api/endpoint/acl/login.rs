@@ -18,96 +18,110 @@ use lictor_state::catalog::{Command, View};
 use lictor_state::cluster::ReadConsistency;
 
 use crate::Api;
-use crate::answer::json;
-use crate::endpoint::acl::binding_rule::bind;
-use crate::endpoint::acl::check_enabled;
-use crate::endpoint::acl::links::new_id;
-use crate::endpoint::acl::token::show_stored;
-use crate::fault::Fault;
-use crate::json::acl::Secrecy;
+use crate::endpoint::acl::binding_rule::apply_binding_rules;
+use crate::endpoint::acl::links::generate_id;
+use crate::endpoint::acl::require_acls_enabled;
+use crate::endpoint::acl::token::stored_token_response;
+use crate::error::ApiError;
+use crate::json::acl::SecretVisibility;
 use crate::json::acl::login::read_login;
-use crate::login::{LoginFault, Verifier};
-use crate::read::blocking::freshen;
-use crate::relay::send_on;
-use crate::request::call::{Call, Freshness};
+use crate::login::{LoginError, LoginVerifier};
+use crate::read::blocking::ensure_freshness;
+use crate::relay::forward_to_datacenter;
+use crate::request::call::{ApiCall, ReadFreshness};
+use crate::response::json;
 
 /// The verifiers of auth methods that somebody logged in by: they keep the keys of other systems.
 #[derive(Default)]
-pub(crate) struct Verifiers(RwLock<BTreeMap<String, KeptVerifier>>);
+pub(crate) struct VerifierCache(RwLock<BTreeMap<String, CachedVerifier>>);
 
 /// A verifier, and the auth method that it was made for.
-type KeptVerifier = (Arc<AuthMethod>, Arc<Verifier>);
+type CachedVerifier = (Arc<AuthMethod>, Arc<LoginVerifier>);
 
-impl Verifiers {
-    fn of(&self, view: &View, method: &Arc<AuthMethod>) -> Result<Arc<Verifier>, LoginFault> {
+impl VerifierCache {
+    fn get_or_create(
+        &self,
+        view: &View,
+        method: &Arc<AuthMethod>,
+    ) -> Result<Arc<LoginVerifier>, LoginError> {
         let name = method.folded_name();
-        let kept = self.0.read().unwrap_or_else(PoisonError::into_inner).get(&name).cloned();
-        let asks_alike =
-            |one: &AuthMethod| (&one.kind, &one.config) == (&method.kind, &method.config);
-        if let Some((_, verifier)) = kept.filter(|(made_for, _)| asks_alike(made_for)) {
+        let cached = self.0.read().unwrap_or_else(PoisonError::into_inner).get(&name).cloned();
+        let has_same_config = |other_method: &AuthMethod| {
+            (&other_method.kind, &other_method.config) == (&method.kind, &method.config)
+        };
+        if let Some((_, verifier)) =
+            cached.filter(|(cached_method, _)| has_same_config(cached_method))
+        {
             return Ok(verifier);
         }
-        let verifier = Arc::new(Verifier::new(&method.kind, &method.config)?);
-        let mut all = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|name, _| view.auth_method(name).is_some());
-        all.insert(name, (Arc::clone(method), Arc::clone(&verifier)));
+        let verifier = Arc::new(LoginVerifier::new(&method.kind, &method.config)?);
+        let mut cache = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        cache.retain(|name, _| view.auth_method(name).is_some());
+        cache.insert(name, (Arc::clone(method), Arc::clone(&verifier)));
         Ok(verifier)
     }
 }
 
 /// The View that a login is decided by.
-async fn fresh_view(api: &Api) -> Result<Arc<View>, Fault> {
-    freshen(api, Freshness::Is(ReadConsistency::Lease)).await?;
+async fn load_fresh_view(api: &Api) -> Result<Arc<View>, ApiError> {
+    ensure_freshness(api, ReadFreshness::Mode(ReadConsistency::Lease)).await?;
     Ok(api.services.reader.load_full())
 }
 
-pub(super) async fn log_in(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    check_enabled(&api)?;
+pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
+    require_acls_enabled(&api)?;
     call.check_datacenter(&api.options)?;
-    let stated = read_login(body).await.map_err(|fault| match fault {
-        Fault::Decode(text) => {
-            Fault::Invalid(format!("Bad request: Failed to decode request body: {text}"))
+    let input = read_login(body).await.map_err(|error| match error {
+        ApiError::Decode(message) => {
+            ApiError::Invalid(format!("Bad request: Failed to decode request body: {message}"))
         }
         other => other,
     })?;
-    if BEARER_BYTES_MAX < stated.bearer.len() {
-        let text = format!("the bearer token has more than {BEARER_BYTES_MAX} bytes");
-        return Err(Fault::TooLarge(text));
+    if BEARER_BYTES_MAX < input.bearer.len() {
+        let message = format!("the bearer token has more than {BEARER_BYTES_MAX} bytes");
+        return Err(ApiError::TooLarge(message));
     }
-    let view = fresh_view(&api).await?;
-    let method = view.auth_method(&stated.method).cloned().ok_or(TokenError::Unknown)?;
-    let refused = |fault: LoginFault| match fault {
+    let view = load_fresh_view(&api).await?;
+    let method = view.auth_method(&input.method).cloned().ok_or(TokenError::Unknown)?;
+    let refused = |error: LoginError| match error {
         // What is wrong there is the operator's matter.
-        LoginFault::Unreachable(why) | LoginFault::Settings(why) => {
-            tracing::warn!("nobody can log in by the auth method `{}`: {why}", method.name);
+        LoginError::Unreachable(reason) | LoginError::InvalidConfig(reason) => {
+            tracing::warn!("nobody can log in by the auth method `{}`: {reason}", method.name);
             let node = &api.options.node;
-            let text = format!("the auth method cannot be asked now: the log of {node} says why");
-            Fault::Refused(text)
+            let message =
+                format!("the auth method cannot be asked now: the log of {node} says why");
+            ApiError::Refused(message)
         }
-        LoginFault::Refused(why) => Fault::Refused(why),
+        LoginError::Rejected(reason) => ApiError::Refused(reason),
     };
-    let verifier = api.verifiers.of(&view, &method).map_err(refused)?;
-    let now = api.services.program.now();
-    let applicant = verifier.identify(&stated.bearer, now).await.map_err(refused)?;
+    let verifier = api.verifiers.get_or_create(&view, &method).map_err(refused)?;
+    let now = api.services.backend.now();
+    let identity = verifier.verify_token(&input.bearer, now).await.map_err(refused)?;
     // The other system may have taken its time.
-    let view = fresh_view(&api).await?;
+    let view = load_fresh_view(&api).await?;
     let name = method.folded_name();
     let rules = view.binding_rules().filter(|rule| rule.method.to_lowercase() == name);
     let datacenter = api.options.datacenter.as_str();
-    let bound = bind(&verifier, &method.kind, rules.map(|rule| &**rule), &applicant, datacenter)?;
-    let roles = bound.roles.iter().filter_map(|name| view.acl_role_by_name(name));
+    let bindings = apply_binding_rules(
+        &verifier,
+        &method.kind,
+        rules.map(|rule| &**rule),
+        &identity,
+        datacenter,
+    )?;
+    let roles = bindings.roles.iter().filter_map(|name| view.acl_role_by_name(name));
     let mut roles: Vec<_> = roles.map(|role| role.id.clone()).collect();
     roles.sort_unstable();
     roles.dedup();
-    if bound.services.is_empty() && bound.nodes.is_empty() && roles.is_empty() {
-        return Err(Fault::Denied);
+    if bindings.services.is_empty() && bindings.nodes.is_empty() && roles.is_empty() {
+        return Err(ApiError::Denied);
     }
     let token = AclToken {
-        description: description(&stated.meta)?,
+        description: login_token_description(&input.meta)?,
         roles,
         identities: AclIdentities {
-            services: bound.services,
-            nodes: bound.nodes,
+            services: bindings.services,
+            nodes: bindings.nodes,
             templated: Vec::new(),
         },
         // Only the primary datacenter can issue global tokens.
@@ -115,44 +129,45 @@ pub(super) async fn log_in(api: Api, call: Call, body: Body) -> Result<Response,
         created: now,
         expires: (method.token_life != 0).then_some(Now(now.0.saturating_add(method.token_life))),
         method: Some(method.name.clone()),
-        ..AclToken::new(new_id()?, TokenSecret::new(new_id()?.as_str()))
+        ..AclToken::new(generate_id()?, TokenSecret::new(generate_id()?.as_str()))
     };
     let accessor = token.accessor.clone();
     let login = AclLogin { token, method: method.modify_revision };
-    api.change(&call, Command::AclLogin(Box::new(login))).await?;
-    show_stored(&api, &call, &accessor, Secrecy::Shown)
+    api.propose_unconditional(&call, Command::AclLogin(Box::new(login))).await?;
+    stored_token_response(&api, &call, &accessor, SecretVisibility::Visible)
 }
 
 /// What a token says of itself: that it is of a login, and what the client remarks.
-fn description(meta: &BTreeMap<String, String>) -> Result<String, Fault> {
-    let remarks =
+fn login_token_description(meta: &BTreeMap<String, String>) -> Result<String, ApiError> {
+    let meta_suffix =
         if meta.is_empty() { String::new() } else { format!(": {}", serde_json::json!(meta)) };
-    if LOGIN_META_BYTES_MAX < remarks.len() {
-        let text = format!("`Meta` has more than {LOGIN_META_BYTES_MAX} bytes");
-        return Err(Fault::TooLarge(text));
+    if LOGIN_META_BYTES_MAX < meta_suffix.len() {
+        let message = format!("`Meta` has more than {LOGIN_META_BYTES_MAX} bytes");
+        return Err(ApiError::TooLarge(message));
     }
-    Ok(format!("token created via login{remarks}"))
+    Ok(format!("token created via login{meta_suffix}"))
 }
 
 /// Deletes the caller's token, if he got it by logging in.
-pub(super) async fn log_out(api: Api, call: Call) -> Result<Response, Fault> {
-    check_enabled(&api)?;
+pub(super) async fn log_out(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    require_acls_enabled(&api)?;
     call.check_datacenter(&api.options)?;
     let view = api.services.reader.load_full();
-    let secret = call.own_secret().map(SecretHash::from_secret);
+    let secret = call.client_secret().map(SecretHash::from_secret);
     let token = secret.and_then(|secret| view.acl_token_by_secret(secret));
     if let Some(primary) = &api.options.primary_datacenter
         && token.is_none()
         && secret.is_some()
-        && !call.is_from_abroad()
+        && !call.is_cross_dc()
     {
-        return send_on(&api, &call, primary.folded(), Method::POST, Bytes::new()).await;
+        return forward_to_datacenter(&api, &call, primary.folded(), Method::POST, Bytes::new())
+            .await;
     }
     let token = token.ok_or(TokenError::Unknown)?;
     if token.method.is_none() {
-        return Err(Fault::Denied);
+        return Err(ApiError::Denied);
     }
     let delete = AclDelete { id: token.accessor.clone() };
-    api.change(&call, Command::AclTokenDelete(delete)).await?;
+    api.propose_unconditional(&call, Command::AclTokenDelete(delete)).await?;
     json(call.pretty, &true)
 }

@@ -7,44 +7,47 @@ use lictor_state::catalog::View;
 use lictor_state::cluster::ReadConsistency;
 use serde_json::{Value, json};
 
-use crate::endpoint::acl::permit_read;
-use crate::fault::Fault;
-use crate::request::call::Call;
-use crate::{Api, ApiOptions, Services, answer};
+use crate::endpoint::acl::require_acl_read;
+use crate::error::ApiError;
+use crate::request::call::ApiCall;
+use crate::{Api, ApiOptions, ApiServices, response};
 
-pub(super) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
-    permit_read(&api, &call)?;
-    let Services { program, propose, reader, .. } = &api.services;
+pub(super) async fn list_missing_rules(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    require_acl_read(&api, &call)?;
+    let ApiServices { backend: program, proposer: propose, reader, .. } = &api.services;
     propose.read_barrier(ReadConsistency::Lease).await?;
-    let (missed, silent) = program.missing_rules(call.principal.clone()).await;
+    let (missing, unreachable) = program.missing_rules(call.principal.clone()).await;
     let view = reader.load();
-    let by_token = missed.chunk_by(|one, other| one.accessor == other.accessor);
-    let shown = json!({
+    let by_token = missing.chunk_by(|a, b| a.accessor == b.accessor);
+    let report = json!({
         "Enabled": api.options.logs_missing_rules,
-        "Truncated": MISSING_RULES_MAX <= missed.len(),
-        "Unanswered": silent,
-        "Tokens": by_token.filter_map(|rules| token(&api.options, &view, rules)).collect::<Vec<_>>(),
+        "Truncated": MISSING_RULES_MAX <= missing.len(),
+        "Unanswered": unreachable,
+        "Tokens": by_token.filter_map(|rules| token_missing_rules(&api.options, &view, rules)).collect::<Vec<_>>(),
     });
-    answer::json(call.pretty, &shown)
+    response::json(call.pretty, &report)
 }
 
 /// The rules that one token still lacks; nothing where it was given them all, or was deleted.
-fn token(options: &ApiOptions, view: &View, missed: &[MissingRule]) -> Option<Value> {
-    let accessor = &missed.first()?.accessor;
+fn token_missing_rules(
+    options: &ApiOptions,
+    view: &View,
+    missing: &[MissingRule],
+) -> Option<Value> {
+    let accessor = &missing.first()?.accessor;
     let token = view.acl_token(accessor);
     let grants = token.as_ref().map(|token| view.grants_for_token(token));
-    let is_lacking = |MissingRule { rule, .. }: &&MissingRule| match &grants {
-        // Whoever wrote `deny` has decided.
-        Some(grants) => {
-            grants.deciding_rule(&options.datacenter, &rule.subject).is_none_or(|(given, _)| {
-                AccessLevel::Deny < given.access && given.access < rule.access
-            })
-        }
-        None => options.primary_datacenter.is_some(),
-    };
-    let rules: Vec<Value> = missed
+    let is_still_missing =
+        |MissingRule { rule, .. }: &&MissingRule| match &grants {
+            // Whoever wrote `deny` has decided.
+            Some(grants) => grants.deciding_rule(&options.datacenter, &rule.subject).is_none_or(
+                |(granted, _)| AccessLevel::Deny < granted.access && granted.access < rule.access,
+            ),
+            None => options.primary_datacenter.is_some(),
+        };
+    let rules: Vec<Value> = missing
         .iter()
-        .filter(is_lacking)
+        .filter(is_still_missing)
         .map(|it| json!({ "Rule": it.rule.to_string(), "Count": it.count }))
         .collect();
     let description = token.as_ref().map_or("", |token| &token.description);

@@ -34,95 +34,111 @@ use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 use serde::Serialize;
 
-pub(crate) use self::login::Verifiers;
+pub(crate) use self::login::VerifierCache;
 use crate::Api;
-use crate::answer::{Index, json, text};
-use crate::fault::Fault;
-use crate::json::object::{Object, list, parse};
-use crate::read::blocking::read;
+use crate::error::ApiError;
+use crate::json::object::{JsonObject, expect_array, parse_json};
+use crate::read::blocking::read_view;
 use crate::request::body::read_json;
-use crate::request::call::Call;
-use crate::request::guard::Permission as _;
+use crate::request::call::ApiCall;
+use crate::request::guard::PermissionExt as _;
+use crate::response::{QueryMeta, json, plain_text};
 use crate::router::{Routes, get, post, put};
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
-        .route("/v1/acl/bootstrap", put(token::bootstrap))
-        .route("/v1/acl/tokens", get(token::list))
-        .route("/v1/acl/token", put(token::create))
-        .route("/v1/acl/token/self", get(token::own))
-        .route("/v1/acl/token/", get(token::one).put(token::put).delete(token::delete))
-        .route("/v1/acl/policies", get(policy::list))
-        .route("/v1/acl/policy", put(policy::create))
-        .route("/v1/acl/policy/name/", get(policy::named))
-        .route("/v1/acl/policy/", get(policy::one).put(policy::put).delete(policy::delete))
-        .route("/v1/acl/roles", get(role::list))
-        .route("/v1/acl/role", put(role::create))
-        .route("/v1/acl/role/name/", get(role::named))
-        .route("/v1/acl/role/", get(role::one).put(role::put).delete(role::delete))
-        .route("/v1/acl/templated-policies", get(template::list))
-        .route("/v1/acl/templated-policy/name/", get(template::named))
-        .route("/v1/acl/templated-policy/preview/", post(template::preview))
-        .route("/v1/acl/auth-methods", get(auth_method::list))
-        .route("/v1/acl/auth-method", put(auth_method::create))
+        .route("/v1/acl/bootstrap", put(token::bootstrap_acl))
+        .route("/v1/acl/tokens", get(token::list_tokens))
+        .route("/v1/acl/token", put(token::create_token))
+        .route("/v1/acl/token/self", get(token::get_self_token))
+        .route(
+            "/v1/acl/token/",
+            get(token::get_token).put(token::update_or_clone_token).delete(token::delete_token),
+        )
+        .route("/v1/acl/policies", get(policy::list_policies))
+        .route("/v1/acl/policy", put(policy::create_policy))
+        .route("/v1/acl/policy/name/", get(policy::get_policy_by_name))
+        .route(
+            "/v1/acl/policy/",
+            get(policy::get_policy).put(policy::update_policy).delete(policy::delete_policy),
+        )
+        .route("/v1/acl/roles", get(role::list_roles))
+        .route("/v1/acl/role", put(role::create_role))
+        .route("/v1/acl/role/name/", get(role::get_role_by_name))
+        .route(
+            "/v1/acl/role/",
+            get(role::get_role).put(role::update_role).delete(role::delete_role),
+        )
+        .route("/v1/acl/templated-policies", get(template::list_policy_templates))
+        .route("/v1/acl/templated-policy/name/", get(template::get_policy_template))
+        .route("/v1/acl/templated-policy/preview/", post(template::preview_policy_template))
+        .route("/v1/acl/auth-methods", get(auth_method::list_auth_methods))
+        .route("/v1/acl/auth-method", put(auth_method::create_auth_method))
         .route(
             "/v1/acl/auth-method/",
-            get(auth_method::one).put(auth_method::put).delete(auth_method::delete),
+            get(auth_method::get_auth_method)
+                .put(auth_method::update_auth_method)
+                .delete(auth_method::delete_auth_method),
         )
-        .route("/v1/acl/binding-rules", get(binding_rule::list))
-        .route("/v1/acl/binding-rule", put(binding_rule::create))
+        .route("/v1/acl/binding-rules", get(binding_rule::list_binding_rules))
+        .route("/v1/acl/binding-rule", put(binding_rule::create_binding_rule))
         .route(
             "/v1/acl/binding-rule/",
-            get(binding_rule::one).put(binding_rule::put).delete(binding_rule::delete),
+            get(binding_rule::get_binding_rule)
+                .put(binding_rule::update_binding_rule)
+                .delete(binding_rule::delete_binding_rule),
         )
         .route("/v1/acl/login", post(login::log_in))
         .route("/v1/acl/logout", post(login::log_out))
-        .route("/v1/acl/explain", get(explain))
-        .route("/v1/acl/missing", get(missing::list))
-        .route("/v1/acl/replication", get(replication))
-        .route("/v1/acl/rules/translate", post(translate))
-        .route("/v1/acl/rules/translate/", get(legacy::translate))
-        .route("/v1/acl/list", get(legacy::list))
-        .route("/v1/acl/info/", get(legacy::info))
-        .route("/v1/acl/create", put(legacy::create))
-        .route("/v1/acl/update", put(legacy::update))
-        .route("/v1/acl/clone/", put(legacy::clone))
-        .route("/v1/acl/destroy/", put(legacy::destroy))
-        .route("/v1/agent/token/", put(agent_token::put))
-        .route("/v1/internal/acl/authorize", post(authorize))
+        .route("/v1/acl/explain", get(explain_access))
+        .route("/v1/acl/missing", get(missing::list_missing_rules))
+        .route("/v1/acl/replication", get(get_replication_status))
+        .route("/v1/acl/rules/translate", post(translate_rules))
+        .route("/v1/acl/rules/translate/", get(legacy::translate_token_rules))
+        .route("/v1/acl/list", get(legacy::list_legacy_tokens))
+        .route("/v1/acl/info/", get(legacy::get_legacy_token))
+        .route("/v1/acl/create", put(legacy::create_legacy_token))
+        .route("/v1/acl/update", put(legacy::update_legacy_token))
+        .route("/v1/acl/clone/", put(legacy::clone_legacy_token))
+        .route("/v1/acl/destroy/", put(legacy::destroy_legacy_token))
+        .route("/v1/agent/token/", put(agent_token::set_agent_token))
+        .route("/v1/internal/acl/authorize", post(authorize_batch))
 }
 
 /// Refuses where ACLs are off.
 ///
 /// # Errors
-/// [`Fault::AclsDisabled`].
-fn check_enabled(api: &Api) -> Result<(), Fault> {
-    if api.services.tokens.is_acl_enabled() { Ok(()) } else { Err(Fault::AclsDisabled) }
+/// [`ApiError::AclsDisabled`].
+fn require_acls_enabled(api: &Api) -> Result<(), ApiError> {
+    if api.services.tokens.is_acl_enabled() { Ok(()) } else { Err(ApiError::AclsDisabled) }
 }
 
 /// Lets pass who may see tokens, policies and roles.
-fn permit_read(api: &Api, call: &Call) -> Result<(), Fault> {
-    check_enabled(api)?;
-    call.acl.can_read_acl().or_lack("acl:read", "")
+fn require_acl_read(api: &Api, call: &ApiCall) -> Result<(), ApiError> {
+    require_acls_enabled(api)?;
+    call.acl.can_read_acl().or_deny("acl:read", "")
 }
 
 /// The View for a reader of tokens, policies and roles.
-async fn read_acl(api: &Api, call: &Call) -> Result<(std::sync::Arc<View>, Index), Fault> {
-    permit_read(api, call)?;
+async fn read_acl_view(
+    api: &Api,
+    call: &ApiCall,
+) -> Result<(std::sync::Arc<View>, QueryMeta), ApiError> {
+    require_acl_read(api, call)?;
     let options = call.read_options(&api.options)?;
-    read(api, options, vec![Topic::Acl], |view| view.tables().acl).await
+    read_view(api, options, vec![Topic::Acl], |view| view.tables().acl).await
 }
 
 /// Lets pass who may change tokens, policies and roles.
-fn permit_write(api: &Api, call: &Call) -> Result<(), Fault> {
-    check_enabled(api)?;
-    call.acl.can_write_acl().or_lack("acl:write", "")?;
+fn require_acl_write(api: &Api, call: &ApiCall) -> Result<(), ApiError> {
+    require_acls_enabled(api)?;
+    call.acl.can_write_acl().or_deny("acl:write", "")?;
     call.check_datacenter(&api.options)
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct ReplicationJson {
+struct ReplicationStatusJson {
     enabled: bool,
     running: bool,
     source_datacenter: &'static str,
@@ -135,10 +151,10 @@ struct ReplicationJson {
 }
 
 /// Reports that replication is off: global tokens are looked up at the primary, and no replication token is used.
-async fn replication(api: Api, call: Call) -> Result<Response, Fault> {
-    check_enabled(&api)?;
+async fn get_replication_status(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    require_acls_enabled(&api)?;
     let never = "0001-01-01T00:00:00Z";
-    let status = ReplicationJson {
+    let status = ReplicationStatusJson {
         enabled: false,
         running: false,
         source_datacenter: "",
@@ -153,17 +169,18 @@ async fn replication(api: Api, call: Call) -> Result<Response, Fault> {
 }
 
 /// Rules of before Consul 1.4 → today's.
-async fn translate(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    permit_read(&api, &call)?;
+async fn translate_rules(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
+    require_acl_read(&api, &call)?;
     let rules = read_json(body).await?;
     let translated = translate_acl_rules(&String::from_utf8_lossy(&rules));
-    let translated = translated.map_err(|fault| Fault::Invalid(format!("Bad request: {fault}")))?;
-    Ok(text(axum::http::StatusCode::OK, &translated))
+    let translated =
+        translated.map_err(|error| ApiError::Invalid(format!("Bad request: {error}")))?;
+    Ok(plain_text(axum::http::StatusCode::OK, &translated))
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct RulingJson<'a> {
+struct AuthorizationJson<'a> {
     resource: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     segment: &'a str,
@@ -172,45 +189,45 @@ struct RulingJson<'a> {
 }
 
 /// What the caller's token may do, asked thing by thing.
-async fn authorize(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    check_enabled(&api)?;
-    let value = parse(&read_json(body).await?)?;
-    let mut rulings = Vec::new();
-    for item in list(&value, "[]structs.ACLAuthorizationRequest")? {
-        let object = Object::root(item, "structs.ACLAuthorizationRequest")?;
-        let (resource, segment) = (object.text("Resource")?, object.text("Segment")?);
-        let access = object.text("Access")?;
-        let allow = may(&call.acl, resource, segment, access)?;
-        rulings.push(RulingJson { resource, segment, access, allow });
+async fn authorize_batch(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
+    require_acls_enabled(&api)?;
+    let value = parse_json(&read_json(body).await?)?;
+    let mut decisions = Vec::new();
+    for item in expect_array(&value, "[]structs.ACLAuthorizationRequest")? {
+        let object = JsonObject::from_value(item, "structs.ACLAuthorizationRequest")?;
+        let (resource, segment) = (object.get_str("Resource")?, object.get_str("Segment")?);
+        let access = object.get_str("Access")?;
+        let allow = is_allowed(&call.acl, resource, segment, access)?;
+        decisions.push(AuthorizationJson { resource, segment, access, allow });
     }
-    json(call.pretty, &rulings)
+    json(call.pretty, &decisions)
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct DecisionJson {
+struct AccessDecisionJson {
     allow: bool,
     reason: String,
 }
 
 /// Which rule decides whether the caller's token may do something.
-async fn explain(api: Api, call: Call) -> Result<Response, Fault> {
-    check_enabled(&api)?;
-    let stated = |name: &str| call.params.stated(name).unwrap_or_default();
-    let (resource, segment) = (stated("resource"), stated("segment"));
-    let allow = may(&call.acl, resource, segment, stated("access"))?;
+async fn explain_access(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    require_acls_enabled(&api)?;
+    let param = |name: &str| call.params.non_empty(name).unwrap_or_default();
+    let (resource, segment) = (param("resource"), param("segment"));
+    let allow = is_allowed(&call.acl, resource, segment, param("access"))?;
     let secret = api.services.tokens.secret_for(&call.principal);
     let view = api.services.reader.load();
     let grants =
         secret.and_then(|secret| view.grants_for_secret(SecretHash::from_secret(secret.as_str())));
-    let deciding = grants.as_ref().and_then(|grants| {
+    let deciding_rule = grants.as_ref().and_then(|grants| {
         let subject = match resource.parse::<NamedResource>() {
             Ok(kind) => RuleSubject::Exact(kind, segment.to_owned()),
             Err(()) => RuleSubject::ClusterWide(resource.parse().ok()?),
         };
         grants.deciding_rule(&api.options.datacenter, &subject)
     });
-    let reason = match deciding {
+    let reason = match deciding_rule {
         Some((rule, Some(policy))) if policy.is_synthetic() => {
             format!("`{rule}` of the identity `{}`", policy.name)
         }
@@ -219,26 +236,31 @@ async fn explain(api: Api, call: Call) -> Result<Response, Fault> {
         None if grants.is_some() => {
             "no rule of the token is about it, so the default decides".to_owned()
         }
-        None if api.options.primary_datacenter.is_some() && call.own_secret().is_some() => {
+        None if api.options.primary_datacenter.is_some() && call.client_secret().is_some() => {
             "the token is of the primary datacenter, which knows its rules".to_owned()
         }
         None => "this agent's own token decides".to_owned(),
     };
-    json(call.pretty, &DecisionJson { allow, reason })
+    json(call.pretty, &AccessDecisionJson { allow, reason })
 }
 
 /// Whether something may be done, in the words of rules.
 ///
 /// # Errors
-/// [`Fault::Invalid`], where there is no such thing or right.
-fn may(acl: &Authorizer, resource: &str, segment: &str, access: &str) -> Result<bool, Fault> {
-    let invalid = |what: &str, word: &str| {
-        Fault::Invalid(format!("Bad request: Invalid {what} requested: {word:?}"))
+/// [`ApiError::Invalid`], where there is no such thing or right.
+fn is_allowed(
+    acl: &Authorizer,
+    resource: &str,
+    segment: &str,
+    access: &str,
+) -> Result<bool, ApiError> {
+    let invalid = |what: &str, value: &str| {
+        ApiError::Invalid(format!("Bad request: Invalid {what} requested: {value:?}"))
     };
-    let wanted = access.parse().map_err(|()| invalid("access level", access))?;
+    let level = access.parse().map_err(|()| invalid("access level", access))?;
     if let Ok(kind) = resource.parse::<NamedResource>() {
-        return Ok(acl.allows(kind, segment, wanted));
+        return Ok(acl.allows(kind, segment, level));
     }
     let kind: ClusterResource = resource.parse().map_err(|()| invalid("ACL resource", resource))?;
-    Ok(acl.allows_cluster_wide(kind, wanted))
+    Ok(acl.allows_cluster_wide(kind, level))
 }

@@ -10,107 +10,117 @@ use lictor_state::catalog::Command;
 use lictor_state::catalog::command::AclDelete;
 
 use crate::Api;
-use crate::answer::json;
-use crate::endpoint::acl::links::{check_name, check_no_id, check_same_id, new_id, parse_id};
-use crate::endpoint::acl::primary::{Replicated, is_secondary};
-use crate::endpoint::acl::{permit_write, read_acl};
-use crate::fault::Fault;
+use crate::endpoint::acl::links::{
+    generate_id, parse_acl_id, require_matching_id, require_no_id, validate_acl_name,
+};
+use crate::endpoint::acl::primary::{ReplicatedAclKind, is_secondary_datacenter};
+use crate::endpoint::acl::{read_acl_view, require_acl_write};
+use crate::error::ApiError;
 use crate::json::acl::PolicyJson;
-use crate::json::acl::stated::{StatedPolicy, read_policy};
-use crate::request::call::Call;
+use crate::json::acl::input::{PolicyInput, read_policy};
+use crate::request::call::ApiCall;
+use crate::response::json;
 
-pub(super) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
-    let (view, index) = read_acl(&api, &call).await?;
+pub(super) async fn list_policies(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let (view, index) = read_acl_view(&api, &call).await?;
     let policies = view.acl_policies();
-    let shown: Vec<_> = policies.iter().map(|policy| PolicyJson::of_list(policy)).collect();
-    index.answer(&call, &shown)
+    let items: Vec<_> = policies.iter().map(|policy| PolicyJson::list_entry(policy)).collect();
+    index.json_response(&call, &items)
 }
 
-pub(super) async fn one(api: Api, call: Call) -> Result<Response, Fault> {
-    let (view, index) = read_acl(&api, &call).await?;
-    let id = call.named("Bad request: Missing policy ID")?;
-    let policy = view.acl_policy(&parse_id("policy", &id)?).ok_or_else(unknown)?;
-    index.answer(&call, &PolicyJson::new(&policy))
+pub(super) async fn get_policy(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let (view, index) = read_acl_view(&api, &call).await?;
+    let id = call.required_path_suffix("Bad request: Missing policy ID")?;
+    let policy = view.acl_policy(&parse_acl_id("policy", &id)?).ok_or_else(policy_not_found)?;
+    index.json_response(&call, &PolicyJson::new(&policy))
 }
 
-pub(super) async fn named(api: Api, call: Call) -> Result<Response, Fault> {
-    let (view, index) = read_acl(&api, &call).await?;
-    let name = call.named("Bad request: Missing policy Name")?;
-    let policy = view.acl_policy_by_name(&name).ok_or_else(unknown)?;
-    index.answer(&call, &PolicyJson::new(&policy))
+pub(super) async fn get_policy_by_name(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let (view, index) = read_acl_view(&api, &call).await?;
+    let name = call.required_path_suffix("Bad request: Missing policy Name")?;
+    let policy = view.acl_policy_by_name(&name).ok_or_else(policy_not_found)?;
+    index.json_response(&call, &PolicyJson::new(&policy))
 }
 
 /// Newer versions of Consul say so; 1.8 refuses, which clients take for a token that may not read.
-fn unknown() -> Fault {
-    Fault::NotFound("ACL not found".to_owned())
+fn policy_not_found() -> ApiError {
+    ApiError::NotFound("ACL not found".to_owned())
 }
 
-pub(super) async fn create(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    permit_write(&api, &call)?;
-    if is_secondary(&api) {
-        return Replicated::Policy.put(&api, &call, body).await;
+pub(super) async fn create_policy(
+    api: Api,
+    call: ApiCall,
+    body: Body,
+) -> Result<Response, ApiError> {
+    require_acl_write(&api, &call)?;
+    if is_secondary_datacenter(&api) {
+        return ReplicatedAclKind::Policy.forward_put(&api, &call, body).await;
     }
-    let stated = read_policy(body).await?;
-    check_no_id("policy", &stated.id)?;
-    store(&api, &call, new_id()?, stated).await
+    let input = read_policy(body).await?;
+    require_no_id("policy", &input.id)?;
+    store_policy(&api, &call, generate_id()?, input).await
 }
 
-pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    permit_write(&api, &call)?;
-    let path = call.rest()?;
+pub(super) async fn update_policy(
+    api: Api,
+    call: ApiCall,
+    body: Body,
+) -> Result<Response, ApiError> {
+    require_acl_write(&api, &call)?;
+    let path = call.path_suffix()?;
     if path.is_empty() {
-        return create(api, call, body).await;
+        return create_policy(api, call, body).await;
     }
-    let id = parse_id("policy", &path)?;
-    if Replicated::Policy.is_of_primary(&api, &id) {
-        return Replicated::Policy.put(&api, &call, body).await;
+    let id = parse_acl_id("policy", &path)?;
+    if ReplicatedAclKind::Policy.is_owned_by_primary(&api, &id) {
+        return ReplicatedAclKind::Policy.forward_put(&api, &call, body).await;
     }
-    let stated = read_policy(body).await?;
-    check_same_id("Policy", &stated.id, &id)?;
+    let input = read_policy(body).await?;
+    require_matching_id("Policy", &input.id, &id)?;
     let view = api.services.reader.load_full();
-    let missing = || Fault::Refused(format!("cannot find policy {id}"));
+    let missing = || ApiError::Refused(format!("cannot find policy {id}"));
     if view.acl_policy(&id).ok_or_else(missing)?.is_global_management() {
         let text = "Changing the Rules for the builtin global-management policy is not permitted";
-        return Err(Fault::Refused(text.to_owned()));
+        return Err(ApiError::Refused(text.to_owned()));
     }
     drop(view);
-    store(&api, &call, id, stated).await
+    store_policy(&api, &call, id, input).await
 }
 
-pub(super) async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
-    permit_write(&api, &call)?;
-    let id = parse_id("policy", &call.named("Bad request: Missing policy ID")?)?;
+pub(super) async fn delete_policy(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    require_acl_write(&api, &call)?;
+    let id = parse_acl_id("policy", &call.required_path_suffix("Bad request: Missing policy ID")?)?;
     if AclPolicy::global_management().id == id {
         let text = "Delete operation not permitted on the builtin global-management policy";
-        return Err(Fault::Refused(text.to_owned()));
+        return Err(ApiError::Refused(text.to_owned()));
     }
-    if Replicated::Policy.is_of_primary(&api, &id) {
-        return Replicated::Policy.delete(&api, &call, id).await;
+    if ReplicatedAclKind::Policy.is_owned_by_primary(&api, &id) {
+        return ReplicatedAclKind::Policy.forward_delete(&api, &call, id).await;
     }
-    api.change(&call, Command::AclPolicyDelete(AclDelete { id })).await?;
+    api.propose_unconditional(&call, Command::AclPolicyDelete(AclDelete { id })).await?;
     json(call.pretty, &true)
 }
 
 /// Stores a policy, and shows it as it was stored.
-async fn store(
+async fn store_policy(
     api: &Api,
-    call: &Call,
+    call: &ApiCall,
     id: UuidText,
-    stated: StatedPolicy,
-) -> Result<Response, Fault> {
-    let StatedPolicy { name, description, rules: text, datacenters, .. } = stated;
-    check_name("Policy", &name)?;
+    input: PolicyInput,
+) -> Result<Response, ApiError> {
+    let PolicyInput { name, description, rules: text, datacenters, .. } = input;
+    validate_acl_name("Policy", &name)?;
     let policy = AclPolicy {
         id: id.clone(),
         name,
         description,
-        rules: parse_acl_rules(&text).map_err(Fault::Refused)?,
+        rules: parse_acl_rules(&text).map_err(ApiError::Refused)?,
         text,
         datacenters,
         create_revision: Revision(0),
         modify_revision: Revision(0),
     };
-    api.change(call, Command::AclPolicySet(Box::new(policy))).await?;
-    let stored = api.services.reader.load().acl_policy(&id).ok_or_else(unknown)?;
+    api.propose_unconditional(call, Command::AclPolicySet(Box::new(policy))).await?;
+    let stored = api.services.reader.load().acl_policy(&id).ok_or_else(policy_not_found)?;
     json(call.pretty, &PolicyJson::new(&stored))
 }

@@ -11,105 +11,108 @@ use lictor_state::catalog::Command;
 use lictor_state::catalog::command::AclDelete;
 
 use crate::Api;
-use crate::answer::{json, not_found};
 use crate::endpoint::acl::links::{
-    check_identities, check_name, check_no_id, check_same_id, new_id, parse_id, policies,
+    generate_id, parse_acl_id, require_matching_id, require_no_id, resolve_policy_links,
+    validate_acl_name, validate_identities,
 };
-use crate::endpoint::acl::primary::{Replicated, await_replication, is_secondary};
-use crate::endpoint::acl::{permit_write, read_acl};
-use crate::fault::Fault;
+use crate::endpoint::acl::primary::{
+    ReplicatedAclKind, await_replication, is_secondary_datacenter,
+};
+use crate::endpoint::acl::{read_acl_view, require_acl_write};
+use crate::error::ApiError;
 use crate::json::acl::RoleJson;
-use crate::json::acl::stated::{StatedRole, read_role};
-use crate::request::call::Call;
+use crate::json::acl::input::{RoleInput, read_role};
+use crate::request::call::ApiCall;
+use crate::response::{json, not_found};
 
-pub(super) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
-    let (view, index) = read_acl(&api, &call).await?;
-    let policy = call.params.stated("policy");
+pub(super) async fn list_roles(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let (view, index) = read_acl_view(&api, &call).await?;
+    let policy = call.params.non_empty("policy");
     let has_policy = |role: &&std::sync::Arc<AclRole>| {
         policy.is_none_or(|policy| role.policies.iter().any(|id| id.eq_str(policy)))
     };
-    let shown: Vec<_> =
+    let items: Vec<_> =
         view.acl_roles().filter(has_policy).map(|role| RoleJson::new(&view, role)).collect();
-    index.answer(&call, &shown)
+    index.json_response(&call, &items)
 }
 
-pub(super) async fn one(api: Api, call: Call) -> Result<Response, Fault> {
-    let (view, index) = read_acl(&api, &call).await?;
-    let id = call.named("Bad request: Missing role ID")?;
-    match view.acl_role(&parse_id("role", &id)?) {
-        Some(role) => index.answer(&call, &RoleJson::new(&view, role)),
+pub(super) async fn get_role(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let (view, index) = read_acl_view(&api, &call).await?;
+    let id = call.required_path_suffix("Bad request: Missing role ID")?;
+    match view.acl_role(&parse_acl_id("role", &id)?) {
+        Some(role) => index.json_response(&call, &RoleJson::new(&view, role)),
         None => Ok(not_found(HeaderMap::new())),
     }
 }
 
-pub(super) async fn named(api: Api, call: Call) -> Result<Response, Fault> {
-    let (view, index) = read_acl(&api, &call).await?;
-    let name = call.named("Bad request: Missing role Name")?;
+pub(super) async fn get_role_by_name(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let (view, index) = read_acl_view(&api, &call).await?;
+    let name = call.required_path_suffix("Bad request: Missing role Name")?;
     match view.acl_role_by_name(&name) {
-        Some(role) => index.answer(&call, &RoleJson::new(&view, role)),
+        Some(role) => index.json_response(&call, &RoleJson::new(&view, role)),
         None => Ok(not_found(HeaderMap::new())),
     }
 }
 
-pub(super) async fn create(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    permit_write(&api, &call)?;
-    if is_secondary(&api) {
-        return Replicated::Role.put(&api, &call, body).await;
+pub(super) async fn create_role(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
+    require_acl_write(&api, &call)?;
+    if is_secondary_datacenter(&api) {
+        return ReplicatedAclKind::Role.forward_put(&api, &call, body).await;
     }
-    let stated = read_role(body).await?;
-    check_no_id("role", &stated.id)?;
-    store(&api, &call, new_id()?, stated).await
+    let input = read_role(body).await?;
+    require_no_id("role", &input.id)?;
+    store_role(&api, &call, generate_id()?, input).await
 }
 
-pub(super) async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    permit_write(&api, &call)?;
-    let path = call.rest()?;
+pub(super) async fn update_role(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
+    require_acl_write(&api, &call)?;
+    let path = call.path_suffix()?;
     if path.is_empty() {
-        return create(api, call, body).await;
+        return create_role(api, call, body).await;
     }
-    let id = parse_id("role", &path)?;
-    if Replicated::Role.is_of_primary(&api, &id) {
-        return Replicated::Role.put(&api, &call, body).await;
+    let id = parse_acl_id("role", &path)?;
+    if ReplicatedAclKind::Role.is_owned_by_primary(&api, &id) {
+        return ReplicatedAclKind::Role.forward_put(&api, &call, body).await;
     }
-    let stated = read_role(body).await?;
-    check_same_id("Role", &stated.id, &id)?;
+    let input = read_role(body).await?;
+    require_matching_id("Role", &input.id, &id)?;
     if api.services.reader.load().acl_role(&id).is_none() {
-        return Err(Fault::Refused(format!("cannot find role {id}")));
+        return Err(ApiError::Refused(format!("cannot find role {id}")));
     }
-    store(&api, &call, id, stated).await
+    store_role(&api, &call, id, input).await
 }
 
-pub(super) async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
-    permit_write(&api, &call)?;
-    let id = parse_id("role", &call.named("Bad request: Missing role ID")?)?;
-    if Replicated::Role.is_of_primary(&api, &id) {
-        return Replicated::Role.delete(&api, &call, id).await;
+pub(super) async fn delete_role(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    require_acl_write(&api, &call)?;
+    let id = parse_acl_id("role", &call.required_path_suffix("Bad request: Missing role ID")?)?;
+    if ReplicatedAclKind::Role.is_owned_by_primary(&api, &id) {
+        return ReplicatedAclKind::Role.forward_delete(&api, &call, id).await;
     }
-    api.change(&call, Command::AclRoleDelete(AclDelete { id })).await?;
+    api.propose_unconditional(&call, Command::AclRoleDelete(AclDelete { id })).await?;
     json(call.pretty, &true)
 }
 
 /// Stores a role, and shows it as it was stored.
-async fn store(
+async fn store_role(
     api: &Api,
-    call: &Call,
+    call: &ApiCall,
     id: UuidText,
-    stated: StatedRole,
-) -> Result<Response, Fault> {
-    let StatedRole { name, description, policies: links, identities, .. } = stated;
-    check_name("Role", &name)?;
-    check_identities(&identities, "role")?;
-    await_replication(api, |view| policies(view, &links).is_ok()).await;
+    input: RoleInput,
+) -> Result<Response, ApiError> {
+    let RoleInput { name, description, policies: links, identities, .. } = input;
+    validate_acl_name("Role", &name)?;
+    validate_identities(&identities, "role")?;
+    await_replication(api, |view| resolve_policy_links(view, &links).is_ok()).await;
     let role = AclRole {
         id: id.clone(),
         name,
         description,
-        policies: policies(&api.services.reader.load(), &links)?,
+        policies: resolve_policy_links(&api.services.reader.load(), &links)?,
         identities,
         create_revision: Revision(0),
         modify_revision: Revision(0),
     };
-    api.change(call, Command::AclRoleSet(Box::new(role))).await?;
+    api.propose_unconditional(call, Command::AclRoleSet(Box::new(role))).await?;
     let view = api.services.reader.load_full();
     let stored = view.acl_role(&id).ok_or(TokenError::Unknown)?;
     json(call.pretty, &RoleJson::new(&view, stored))

@@ -8,45 +8,50 @@ use lictor_state::acl::PolicyTemplate;
 use lictor_state::acl::stored::{AclIdentities, AclPolicy, TemplatedPolicy};
 
 use crate::Api;
-use crate::answer::json;
-use crate::endpoint::acl::links::check_identities;
-use crate::endpoint::acl::permit_read;
-use crate::fault::Fault;
-use crate::json::acl::stated::read_variables;
-use crate::json::acl::{PolicyJson, TemplateJson, rules_text};
-use crate::request::call::Call;
+use crate::endpoint::acl::links::validate_identities;
+use crate::endpoint::acl::require_acl_read;
+use crate::error::ApiError;
+use crate::json::acl::input::read_name_variable;
+use crate::json::acl::{PolicyJson, PolicyTemplateJson, format_rules};
+use crate::request::call::ApiCall;
+use crate::response::json;
 
-pub(super) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
-    permit_read(&api, &call)?;
-    let templates = PolicyTemplate::ALL.map(|one| (one.name(), TemplateJson::new(one)));
+pub(super) async fn list_policy_templates(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    require_acl_read(&api, &call)?;
+    let templates =
+        PolicyTemplate::ALL.map(|template| (template.name(), PolicyTemplateJson::new(template)));
     json(call.pretty, &BTreeMap::from(templates))
 }
 
-pub(super) async fn named(api: Api, call: Call) -> Result<Response, Fault> {
-    permit_read(&api, &call)?;
-    json(call.pretty, &TemplateJson::new(find(&call)?))
+pub(super) async fn get_policy_template(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    require_acl_read(&api, &call)?;
+    json(call.pretty, &PolicyTemplateJson::new(template_from_path(&call)?))
 }
 
 /// The policy that a template makes for a name.
-pub(super) async fn preview(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    permit_read(&api, &call)?;
-    let template = find(&call)?;
-    let name = read_variables(body).await?;
+pub(super) async fn preview_policy_template(
+    api: Api,
+    call: ApiCall,
+    body: Body,
+) -> Result<Response, ApiError> {
+    require_acl_read(&api, &call)?;
+    let template = template_from_path(&call)?;
+    let name = read_name_variable(body).await?;
     let template = template.name().to_owned();
     let templated = vec![TemplatedPolicy { template, name, datacenters: Vec::new() }];
     let identities = AclIdentities { templated, ..AclIdentities::default() };
-    check_identities(&identities, "preview")?;
+    validate_identities(&identities, "preview")?;
     let policies = identities.policies().map(|policy| AclPolicy {
         name: format!("synthetic-policy-{}", policy.name.trim_start_matches("builtin/")),
-        text: rules_text(&policy.rules),
+        text: format_rules(&policy.rules),
         ..AclPolicy::clone(&policy)
     });
     let policies: Vec<AclPolicy> = policies.collect();
     json(call.pretty, &policies.first().map(PolicyJson::new))
 }
 
-fn find(call: &Call) -> Result<PolicyTemplate, Fault> {
-    let name = call.named("Bad request: Missing templated policy Name")?;
-    let unknown = || Fault::Invalid(format!("Invalid templated policy Name: {name}"));
+fn template_from_path(call: &ApiCall) -> Result<PolicyTemplate, ApiError> {
+    let name = call.required_path_suffix("Bad request: Missing templated policy Name")?;
+    let unknown = || ApiError::Invalid(format!("Invalid templated policy Name: {name}"));
     PolicyTemplate::from_name_or_id(&name).ok_or_else(unknown)
 }

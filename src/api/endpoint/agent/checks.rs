@@ -9,105 +9,118 @@ use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::CheckId;
 
 use crate::Api;
-use crate::answer::{self, empty};
-use crate::fault::Fault;
+use crate::error::ApiError;
 use crate::json::check::CheckJson;
-use crate::json::object::{Object, parse};
+use crate::json::object::{JsonObject, parse_json};
+use crate::request::authorize::{authorize_check_change, authorize_check_registration};
 use crate::request::body::read_json;
-use crate::request::call::Call;
-use crate::request::filter::Shape;
-use crate::request::vet::{vet_check, vet_check_change};
+use crate::request::call::ApiCall;
+use crate::request::filter::FilterSchema;
+use crate::response::{self, empty};
 use lictor_agent::{AgentError, LocalCheck};
 
 /// All checks by id.
-pub(crate) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
-    let filter = call.filter(Shape::CHECK)?;
+pub(crate) async fn list_local_checks(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let filter = call.parse_filter(FilterSchema::CHECK)?;
     let local = api.services.agent.local();
     let node = api.options.node.as_str();
-    let stays = |check: &&Arc<LocalCheck>| {
+    let is_visible = |check: &&Arc<LocalCheck>| {
         let service = check.definition.service_id.as_ref().and_then(|id| local.services.get(id));
         match service {
-            Some(service) => call.shows_service(&service.definition.name),
-            None => call.shows_node(&api.options.node),
+            Some(service) => call.can_see_service(&service.definition.name),
+            None => call.can_see_node(&api.options.node),
         }
     };
-    let checks = local.checks.values().filter(stays);
-    let kept = filter.keep(checks.map(|check| CheckJson::local(check, &local, node)))?;
+    let checks = local.checks.values().filter(is_visible);
+    let filtered =
+        filter.retain_matching(checks.map(|check| CheckJson::from_local(check, &local, node)))?;
     let by_id: BTreeMap<&str, &CheckJson<'_>> =
-        kept.iter().map(|check| (check.check_id, check)).collect();
-    answer::list(&call, &by_id)
+        filtered.iter().map(|check| (check.check_id, check)).collect();
+    response::json_list(&call, &by_id)
 }
 
-pub(crate) async fn register(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
+pub(crate) async fn register_check(
+    api: Api,
+    call: ApiCall,
+    body: Body,
+) -> Result<Response, ApiError> {
     let body = read_json(body).await?;
     let decoded = lictor_config::check_from_json(&body);
-    let definition = decoded.map_err(|fault| Fault::Invalid(fault.to_string()))?;
+    let definition = decoded.map_err(|error| ApiError::Invalid(error.to_string()))?;
     let node = &api.options.node;
-    vet_check(&call.acl, &api.services.agent.local(), node, &definition)?;
+    authorize_check_registration(&call.acl, &api.services.agent.local(), node, &definition)?;
     api.services.agent.register_check(definition).await?;
     Ok(empty())
 }
 
 /// States a check no more. One that is not there is gone already, as in Consul up to 1.10.
-pub(crate) async fn deregister(api: Api, call: Call) -> Result<Response, Fault> {
-    let text = call.rest()?;
+pub(crate) async fn deregister_check(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let text = call.path_suffix()?;
     if text.is_empty() {
-        return Err(Fault::Refused("CheckID missing".to_owned()));
+        return Err(ApiError::Refused("CheckID missing".to_owned()));
     }
     let Ok(id) = CheckId::new(&text) else { return Ok(empty()) };
-    vet_check_change(&call.acl, &api.services.agent.local(), &api.options.node, &id)?;
+    authorize_check_change(&call.acl, &api.services.agent.local(), &api.options.node, &id)?;
     match api.services.agent.deregister_check(&id).await {
         Ok(()) | Err(AgentError::UnknownCheck(_)) => Ok(empty()),
-        Err(fault) => Err(Fault::Agent(fault)),
+        Err(error) => Err(ApiError::Agent(error)),
     }
 }
 
 /// Says that a TTL check passes.
-pub(crate) async fn pass(api: Api, call: Call) -> Result<Response, Fault> {
-    note(&api, &call, HealthStatus::Passing).await
+pub(crate) async fn pass_ttl_check(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    set_ttl_status_with_note(&api, &call, HealthStatus::Passing).await
 }
 
 /// Says that a TTL check warns.
-pub(crate) async fn warn(api: Api, call: Call) -> Result<Response, Fault> {
-    note(&api, &call, HealthStatus::Warning).await
+pub(crate) async fn warn_ttl_check(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    set_ttl_status_with_note(&api, &call, HealthStatus::Warning).await
 }
 
 /// Says that a TTL check is critical.
-pub(crate) async fn fail(api: Api, call: Call) -> Result<Response, Fault> {
-    note(&api, &call, HealthStatus::Critical).await
+pub(crate) async fn fail_ttl_check(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    set_ttl_status_with_note(&api, &call, HealthStatus::Critical).await
 }
 
 /// Says what a TTL check is, with an output of any length.
-pub(crate) async fn update(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    let id = call.rest()?;
+pub(crate) async fn update_ttl_check(
+    api: Api,
+    call: ApiCall,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let id = call.path_suffix()?;
     let body = read_json(body).await?;
-    let value = parse(&body)?;
-    let root = Object::root(&value, "checkUpdate")?.only(&["Status", "Output"])?;
-    let word = root.text("Status")?;
-    let invalid = || Fault::Invalid(format!("Invalid check status: '{word}'"));
-    let status = HealthStatus::parse(word).ok_or_else(invalid)?;
-    speak(&api, &call, &id, status, root.text("Output")?).await
+    let value = parse_json(&body)?;
+    let root = JsonObject::from_value(&value, "checkUpdate")?.allow_only(&["Status", "Output"])?;
+    let status_name = root.get_str("Status")?;
+    let invalid = || ApiError::Invalid(format!("Invalid check status: '{status_name}'"));
+    let status = HealthStatus::parse(status_name).ok_or_else(invalid)?;
+    set_ttl_status(&api, &call, &id, status, root.get_str("Output")?).await
 }
 
-async fn note(api: &Api, call: &Call, status: HealthStatus) -> Result<Response, Fault> {
-    let note = call.params.first("note").unwrap_or_default();
-    speak(api, call, &call.rest()?, status, note).await
-}
-
-async fn speak(
+async fn set_ttl_status_with_note(
     api: &Api,
-    call: &Call,
+    call: &ApiCall,
+    status: HealthStatus,
+) -> Result<Response, ApiError> {
+    let note = call.params.first("note").unwrap_or_default();
+    set_ttl_status(api, call, &call.path_suffix()?, status, note).await
+}
+
+async fn set_ttl_status(
+    api: &Api,
+    call: &ApiCall,
     id: &str,
     status: HealthStatus,
     output: &str,
-) -> Result<Response, Fault> {
+) -> Result<Response, ApiError> {
     // A check that is not there has no TTL either: that is what Consul says of it.
-    let no_ttl = || Fault::Agent(AgentError::NotTtl(id.to_owned()));
+    let no_ttl = || ApiError::Agent(AgentError::NotTtl(id.to_owned()));
     let parsed = CheckId::new(id).map_err(|_| no_ttl())?;
-    vet_check_change(&call.acl, &api.services.agent.local(), &api.options.node, &parsed)?;
+    authorize_check_change(&call.acl, &api.services.agent.local(), &api.options.node, &parsed)?;
     match api.services.agent.update_ttl(&parsed, status, output.to_owned()).await {
         Ok(()) => Ok(empty()),
         Err(AgentError::UnknownCheck(_)) => Err(no_ttl()),
-        Err(fault) => Err(Fault::Agent(fault)),
+        Err(error) => Err(ApiError::Agent(error)),
     }
 }

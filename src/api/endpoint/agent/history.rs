@@ -6,35 +6,35 @@ use lictor_base::model::history::{HistoryEntry, summarize_history};
 use lictor_base::model::time::parse_duration;
 use serde_json::{Value, json};
 
-use crate::fault::Fault;
-use crate::request::call::Call;
-use crate::{Api, answer};
+use crate::error::ApiError;
+use crate::request::call::ApiCall;
+use crate::{Api, response};
 
 /// The changes of the last `?since=8h`, one by one and summed up.
-pub(super) async fn history(api: Api, call: Call) -> Result<Response, Fault> {
+pub(super) async fn get_history(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.check_datacenter(&api.options)?;
-    let span = parse_duration(call.params.stated("since").unwrap_or("24h"));
-    let span = span.map_err(|fault| Fault::Invalid(format!("Invalid since: {fault}")))?;
-    let program = &api.services.program;
-    let ((chronicle, silent), now) = (program.history().await, program.now());
-    let mut entries = Vec::from(chronicle.entries);
+    let period = parse_duration(call.params.non_empty("since").unwrap_or("24h"));
+    let period = period.map_err(|error| ApiError::Invalid(format!("Invalid since: {error}")))?;
+    let program = &api.services.backend;
+    let ((history, unreachable), now) = (program.history().await, program.now());
+    let mut entries = Vec::from(history.entries);
     entries.retain(|entry| {
         // The changes of the member say the same as its `serfHealth`.
-        now.since(entry.time) <= span
+        now.since(entry.time) <= period
             && entry.id != SERF_HEALTH
-            && call.shows_node(&entry.node)
-            && entry.service.as_ref().is_none_or(|name| call.shows_service(name))
+            && call.can_see_node(&entry.node)
+            && entry.service.as_ref().is_none_or(|name| call.can_see_service(name))
     });
-    let shown = json!({
-        "KnownSince": (now.since(chronicle.since) < span).then(|| chronicle.since.to_string()),
-        "Unanswered": silent.iter().filter(|name| call.shows_node(name)).collect::<Vec<_>>(),
+    let report = json!({
+        "KnownSince": (now.since(history.since) < period).then(|| history.since.to_string()),
+        "Unanswered": unreachable.iter().filter(|name| call.can_see_node(name)).collect::<Vec<_>>(),
         "Summary": summarize_history(&entries),
-        "Changes": entries.iter().map(change).collect::<Vec<_>>(),
+        "Changes": entries.iter().map(history_entry_json).collect::<Vec<_>>(),
     });
-    answer::list(&call, &shown)
+    response::json_list(&call, &report)
 }
 
-fn change(entry: &HistoryEntry) -> Value {
+fn history_entry_json(entry: &HistoryEntry) -> Value {
     json!({
         "Time": entry.time.to_string(),
         "Kind": entry.kind,

@@ -19,59 +19,59 @@ use lictor_base::model::node::Meta;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_state::catalog::View;
 
-use crate::answer::{empty, json, list};
-use crate::fault::Fault;
-use crate::json::agent::{MemberJson, SelfConfigJson, SelfJson, VersionJson, XdsJson};
+use crate::error::ApiError;
+use crate::json::agent::{AgentSelfConfigJson, AgentSelfJson, MemberJson, VersionJson, XdsJson};
 use crate::json::coordinate::CoordinateJson;
-use crate::request::call::{Call, parse_bool};
-use crate::request::filter::Shape;
-use crate::request::guard::Permission as _;
+use crate::request::call::{ApiCall, parse_bool};
+use crate::request::filter::FilterSchema;
+use crate::request::guard::PermissionExt as _;
+use crate::response::{empty, json, json_list};
 use crate::router::{Routes, get, put};
-use crate::{Api, OutlineOf};
+use crate::{Api, OutlineSource};
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
-        .route("/v1/agent/self", get(own))
-        .route("/v1/agent/members", get(members))
-        .route("/v1/agent/maintenance", put(maintenance))
-        .route("/v1/agent/reload", put(reload))
-        .route("/v1/agent/outline", get(outline))
-        .route("/v1/agent/leave", put(leave))
-        .route("/v1/agent/host", get(host))
-        .route("/v1/agent/tasks", get(tasks::tasks))
-        .route("/v1/agent/history", get(history::history))
-        .route("/v1/agent/version", get(version))
-        .route("/v1/agent/monitor", get(monitor::monitor))
-        .route("/v1/agent/join/", put(join))
+        .route("/v1/agent/self", get(get_agent_self))
+        .route("/v1/agent/members", get(list_members))
+        .route("/v1/agent/maintenance", put(set_node_maintenance))
+        .route("/v1/agent/reload", put(reload_config))
+        .route("/v1/agent/outline", get(get_config_outline))
+        .route("/v1/agent/leave", put(leave_cluster))
+        .route("/v1/agent/host", get(get_host_info))
+        .route("/v1/agent/tasks", get(tasks::list_tasks))
+        .route("/v1/agent/history", get(history::get_history))
+        .route("/v1/agent/version", get(get_version))
+        .route("/v1/agent/monitor", get(monitor::stream_logs))
+        .route("/v1/agent/join/", put(join_cluster))
         .route("/v1/agent/force-leave/", put(force_leave))
-        .route("/v1/agent/start-over", put(start_over))
-        .route("/v1/agent/services", get(services::list))
-        .route("/v1/agent/service/register", put(services::register))
-        .route("/v1/agent/service/deregister/", put(services::deregister))
-        .route("/v1/agent/service/maintenance/", put(services::maintenance))
-        .route("/v1/agent/service/", get(services::one))
-        .route("/v1/agent/checks", get(checks::list))
-        .route("/v1/agent/check/register", put(checks::register))
-        .route("/v1/agent/check/deregister/", put(checks::deregister))
-        .route("/v1/agent/check/pass/", put(checks::pass))
-        .route("/v1/agent/check/warn/", put(checks::warn))
-        .route("/v1/agent/check/fail/", put(checks::fail))
-        .route("/v1/agent/check/update/", put(checks::update))
-        .route("/v1/agent/health/service/name/", get(health::by_name))
-        .route("/v1/agent/health/service/id/", get(health::by_id))
+        .route("/v1/agent/start-over", put(request_start_over))
+        .route("/v1/agent/services", get(services::list_local_services))
+        .route("/v1/agent/service/register", put(services::register_service))
+        .route("/v1/agent/service/deregister/", put(services::deregister_service))
+        .route("/v1/agent/service/maintenance/", put(services::set_service_maintenance))
+        .route("/v1/agent/service/", get(services::get_local_service))
+        .route("/v1/agent/checks", get(checks::list_local_checks))
+        .route("/v1/agent/check/register", put(checks::register_check))
+        .route("/v1/agent/check/deregister/", put(checks::deregister_check))
+        .route("/v1/agent/check/pass/", put(checks::pass_ttl_check))
+        .route("/v1/agent/check/warn/", put(checks::warn_ttl_check))
+        .route("/v1/agent/check/fail/", put(checks::fail_ttl_check))
+        .route("/v1/agent/check/update/", put(checks::update_ttl_check))
+        .route("/v1/agent/health/service/name/", get(health::get_health_by_name))
+        .route("/v1/agent/health/service/id/", get(health::get_health_by_id))
 }
 
 /// Who this agent is.
-async fn own(api: Api, call: Call) -> Result<Response, Fault> {
+async fn get_agent_self(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = &api.options;
-    call.acl.can_read_agent(&options.node).or_lack("agent:read", options.node.as_str())?;
-    let program = &api.services.program;
+    call.acl.can_read_agent(&options.node).or_deny("agent:read", options.node.as_str())?;
+    let program = &api.services.backend;
     let view = api.services.reader.load_full();
     let no_meta = Meta::new();
     let members = program.members();
     let member = members.iter().find(|member| member.name == options.node);
-    let shown = SelfJson {
-        config: SelfConfigJson {
+    let output = AgentSelfJson {
+        config: AgentSelfConfigJson {
             datacenter: options.datacenter.folded(),
             node_name: options.node.as_str(),
             node_id: &options.node_id,
@@ -81,137 +81,141 @@ async fn own(api: Api, call: Call) -> Result<Response, Fault> {
         },
         debug_config: program.debug_config(),
         coord: options
-            .tells_coordinate
-            .then(|| CoordinateJson::new(&own_coordinate(&view, &options.node))),
+            .coordinates_enabled
+            .then(|| CoordinateJson::new(&local_coordinate(&view, &options.node))),
         member: member.map(MemberJson::new),
         stats: program.stats(),
         xds: XdsJson::default(),
         meta: view.node(options.node.folded()).map_or(&no_meta, |entry| &entry.node.meta),
     };
-    json(call.pretty, &shown)
+    json(call.pretty, &output)
 }
 
 /// Where this machine is in the network: at the origin, until it is known better.
-fn own_coordinate(view: &View, node: &NodeName) -> Coordinate {
-    let known = view.node_coordinates(node.folded());
-    let own = known.and_then(|known| known.segments.get(""));
-    own.copied().unwrap_or_else(Coordinate::origin)
+fn local_coordinate(view: &View, node: &NodeName) -> Coordinate {
+    let coordinates = view.node_coordinates(node.folded());
+    let coordinate = coordinates.and_then(|coordinates| coordinates.segments.get(""));
+    coordinate.copied().unwrap_or_else(Coordinate::origin)
 }
 
 /// Which machine this is.
-async fn host(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.can_read_operator().or_lack("operator:read", "")?;
-    json(call.pretty, &api.services.program.host())
+async fn get_host_info(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    call.acl.can_read_operator().or_deny("operator:read", "")?;
+    json(call.pretty, &api.services.backend.host_info())
 }
 
 /// Which version this is.
-async fn version(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.can_read_agent(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
-    json(call.pretty, &VersionJson::own())
+async fn get_version(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
+    json(call.pretty, &VersionJson::current())
 }
 
 /// Whom the gossip sees.
-async fn members(api: Api, call: Call) -> Result<Response, Fault> {
-    if call.params.stated("segment").is_some_and(|segment| segment != "_all") {
-        let text = "Network segments are not supported in this version of lictor";
-        return Err(Fault::Refused(text.to_owned()));
+async fn list_members(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    if call.params.non_empty("segment").is_some_and(|segment| segment != "_all") {
+        let message = "Network segments are not supported in this version of lictor";
+        return Err(ApiError::Refused(message.to_owned()));
     }
-    let filter = call.filter(Shape::MEMBER)?;
-    let program = &api.services.program;
+    let filter = call.parse_filter(FilterSchema::MEMBER)?;
+    let program = &api.services.backend;
     // A switch needs a value here, as in Consul.
-    let is_wan = call.params.stated("wan").is_some();
-    let members = if is_wan { program.servers() } else { program.members() };
-    let shown = members.iter().filter(|member| call.shows_node(&member.name));
-    list(&call, &filter.keep(shown.map(MemberJson::new))?)
+    let is_wan = call.params.non_empty("wan").is_some();
+    let members = if is_wan { program.wan_members() } else { program.members() };
+    let output = members.iter().filter(|member| call.can_see_node(&member.name));
+    json_list(&call, &filter.retain_matching(output.map(MemberJson::new))?)
 }
 
 /// Takes the whole node out of the answers, or puts it back.
-async fn maintenance(api: Api, call: Call) -> Result<Response, Fault> {
-    let reason = maintenance_reason(&call)?;
-    call.acl.can_write_node(&api.options.node).or_lack("node:write", api.options.node.as_str())?;
+async fn set_node_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let reason = parse_maintenance_params(&call)?;
+    call.acl.can_write_node(&api.options.node).or_deny("node:write", api.options.node.as_str())?;
     api.services.agent.set_node_maintenance(reason).await?;
     Ok(empty())
 }
 
 /// Reads the configuration again.
-async fn reload(api: Api, call: Call) -> Result<Response, Fault> {
+async fn reload_config(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl
         .can_write_agent(&api.options.node)
-        .or_lack("agent:write", api.options.node.as_str())?;
-    api.services.program.reload().await.map_err(Fault::Refused)?;
+        .or_deny("agent:write", api.options.node.as_str())?;
+    api.services.backend.reload().await.map_err(ApiError::Refused)?;
     Ok(empty())
 }
 
 /// What the files stated that the agent runs with, or with `?next` what they state now. It is no parameter of `reload`,
 /// which an older agent would ignore, and reload.
-async fn outline(api: Api, call: Call) -> Result<Response, Fault> {
+async fn get_config_outline(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl
         .can_write_agent(&api.options.node)
-        .or_lack("agent:write", api.options.node.as_str())?;
-    let of = if call.switch("next")? { OutlineOf::Files } else { OutlineOf::Running };
-    json(call.pretty, &api.services.program.outline(of).await.map_err(Fault::Refused)?)
+        .or_deny("agent:write", api.options.node.as_str())?;
+    let source =
+        if call.bool_param("next")? { OutlineSource::Files } else { OutlineSource::Running };
+    json(
+        call.pretty,
+        &api.services.backend.config_outline(source).await.map_err(ApiError::Refused)?,
+    )
 }
 
-async fn leave(api: Api, call: Call) -> Result<Response, Fault> {
+async fn leave_cluster(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl
         .can_write_agent(&api.options.node)
-        .or_lack("agent:write", api.options.node.as_str())?;
-    api.services.program.leave().await.map_err(Fault::Refused)?;
+        .or_deny("agent:write", api.options.node.as_str())?;
+    api.services.backend.leave().await.map_err(ApiError::Refused)?;
     Ok(empty())
 }
 
 /// Joins the pool of another agent.
-async fn join(api: Api, call: Call) -> Result<Response, Fault> {
+async fn join_cluster(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl
         .can_write_agent(&api.options.node)
-        .or_lack("agent:write", api.options.node.as_str())?;
-    let address = call.rest()?;
-    let fault = |reason| Fault::Refused(format!("Failed to join {address}: {reason}"));
+        .or_deny("agent:write", api.options.node.as_str())?;
+    let address = call.path_suffix()?;
+    let error = |reason| ApiError::Refused(format!("Failed to join {address}: {reason}"));
     let is_wan = call.params.has("wan");
-    api.services.program.join(address.clone(), is_wan).await.map_err(fault)?;
+    api.services.backend.join(address.clone(), is_wan).await.map_err(error)?;
     Ok(empty())
 }
 
 /// Declares a failed member gone. One that is alive comes back at once, so nothing is done about it.
-async fn force_leave(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.can_write_operator().or_lack("operator:write", "")?;
-    let name = call.rest()?;
-    let program = &api.services.program;
-    let mut members = program.members().into_iter().chain(program.servers());
+async fn force_leave(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    call.acl.can_write_operator().or_deny("operator:write", "")?;
+    let name = call.path_suffix()?;
+    let program = &api.services.backend;
+    let mut members = program.members().into_iter().chain(program.wan_members());
     let member = members.find(|member| member.name.as_str() == name);
     match member {
-        None => return Err(Fault::Refused(format!("agent: No node found with name '{name}'"))),
+        None => return Err(ApiError::Refused(format!("agent: No node found with name '{name}'"))),
         Some(member) => {
-            let is_pruned = call.params.has("prune");
+            let should_prune = call.params.has("prune");
             api.services
-                .program
-                .force_leave(member.name, is_pruned)
+                .backend
+                .force_leave(member.name, should_prune)
                 .await
-                .map_err(Fault::Refused)?;
+                .map_err(ApiError::Refused)?;
         }
     }
     Ok(empty())
 }
 
 /// Needs only `agent:write`, because without a cluster only the agent recovery token can be resolved.
-async fn start_over(api: Api, call: Call) -> Result<Response, Fault> {
+async fn request_start_over(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl
         .can_write_agent(&api.options.node)
-        .or_lack("agent:write", api.options.node.as_str())?;
-    api.services.program.start_over().await.map_err(Fault::Refused)?;
+        .or_deny("agent:write", api.options.node.as_str())?;
+    api.services.backend.abandon_previous_cluster().await.map_err(ApiError::Refused)?;
     Ok(empty())
 }
 
 /// What `enable` and `reason` say: `Some(reason)` enters maintenance, `None` leaves it.
-fn maintenance_reason(call: &Call) -> Result<Option<String>, Fault> {
+fn parse_maintenance_params(call: &ApiCall) -> Result<Option<String>, ApiError> {
     let Some(enable) = call.params.first("enable") else {
-        return Err(Fault::Invalid("Missing value for enable".to_owned()));
+        return Err(ApiError::Invalid("Missing value for enable".to_owned()));
     };
-    let invalid = || Fault::Invalid(format!("Invalid value for enable: {enable:?}"));
+    let invalid = || ApiError::Invalid(format!("Invalid value for enable: {enable:?}"));
     let is_enabled = parse_bool(enable).ok_or_else(invalid)?;
-    let reason = call.params.stated("reason").unwrap_or(NO_REASON);
+    let reason = call.params.non_empty("reason").unwrap_or(DEFAULT_MAINTENANCE_REASON);
     Ok(is_enabled.then(|| reason.to_owned()))
 }
 
 /// What a maintenance check notes when nobody said why.
-const NO_REASON: &str = "Maintenance mode was enabled without a reason.";
+const DEFAULT_MAINTENANCE_REASON: &str = "Maintenance mode was enabled without a reason.";

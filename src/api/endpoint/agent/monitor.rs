@@ -7,26 +7,27 @@ use futures_util::StreamExt as _;
 use futures_util::stream;
 use lictor_config::LogLevel;
 
-use crate::fault::Fault;
-use crate::request::call::Call;
-use crate::request::guard::Permission as _;
-use crate::{Api, Endless};
+use crate::error::ApiError;
+use crate::request::call::ApiCall;
+use crate::request::guard::PermissionExt as _;
+use crate::{Api, EndlessStream};
 
 /// Sends log lines until the client goes or the program ends.
-pub(crate) async fn monitor(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.can_read_agent(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
-    let level = match call.params.stated("loglevel") {
+pub(crate) async fn stream_logs(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
+    let level = match call.params.non_empty("loglevel") {
         None => LogLevel::Info,
-        Some(word) => LogLevel::parse(word)
-            .ok_or_else(|| Fault::Invalid(format!("Bad request: Unknown log level: {word}")))?,
+        Some(level_name) => LogLevel::parse(level_name).ok_or_else(|| {
+            ApiError::Invalid(format!("Bad request: Unknown log level: {level_name}"))
+        })?,
     };
-    let watched = api.services.program.monitor(level, call.params.has("logjson"));
-    let watched = watched.map_err(Fault::Busy)?;
-    let lines = stream::unfold(watched, async |mut watched| {
-        let line = watched.lines.recv().await?;
-        Some((Ok::<_, std::convert::Infallible>(line), watched))
+    let subscription = api.services.backend.monitor_log(level, call.params.has("logjson"));
+    let subscription = subscription.map_err(ApiError::Busy)?;
+    let lines = stream::unfold(subscription, async |mut subscription| {
+        let line = subscription.lines.recv().await?;
+        Some((Ok::<_, std::convert::Infallible>(line), subscription))
     });
     let stop = api.services.stop.clone();
     let lines = lines.take_until(stop.cancelled_owned());
-    Ok((Extension(Endless), Body::from_stream(lines)).into_response())
+    Ok((Extension(EndlessStream), Body::from_stream(lines)).into_response())
 }

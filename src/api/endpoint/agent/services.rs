@@ -8,62 +8,65 @@ use axum::response::Response;
 use lictor_base::model::name::ServiceId;
 
 use crate::Api;
-use crate::answer::{self, CONTENT_HASH, empty, json_with, to_bytes};
-use crate::endpoint::agent::maintenance_reason;
-use crate::fault::Fault;
+use crate::endpoint::agent::parse_maintenance_params;
+use crate::error::ApiError;
 use crate::json::service::AgentServiceJson;
-use crate::read::blocking::wait_for;
+use crate::read::blocking::wait_for_change;
+use crate::request::authorize::{authorize_service_change, authorize_service_registration};
 use crate::request::body::read_json;
-use crate::request::call::Call;
-use crate::request::filter::Shape;
-use crate::request::guard::permit;
-use crate::request::vet::{vet_service, vet_service_change};
+use crate::request::call::ApiCall;
+use crate::request::filter::FilterSchema;
+use crate::request::guard::deny_unless;
+use crate::response::{self, CONTENT_HASH, empty, json_with_headers, to_json_bytes};
 use lictor_agent::{AgentError, LocalView};
 
 /// All services by id.
-pub(crate) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
-    let filter = call.filter(Shape::SERVICE)?;
+pub(crate) async fn list_local_services(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let filter = call.parse_filter(FilterSchema::SERVICE)?;
     let local = api.services.agent.local();
     let services = local.services.values();
-    let shown = services.filter(|local| call.shows_service(&local.definition.name));
+    let visible = services.filter(|local| call.can_see_service(&local.definition.name));
     let datacenter = api.options.datacenter.folded();
-    let shown = shown.map(|local| AgentServiceJson::new(&local.definition, datacenter));
-    let kept = filter.keep(shown)?;
+    let visible = visible.map(|local| AgentServiceJson::new(&local.definition, datacenter));
+    let filtered = filter.retain_matching(visible)?;
     let by_id: BTreeMap<&str, &AgentServiceJson<'_>> =
-        kept.iter().map(|service| (service.id, service)).collect();
-    answer::list(&call, &by_id)
+        filtered.iter().map(|service| (service.id, service)).collect();
+    response::json_list(&call, &by_id)
 }
 
 /// One service, with a number that changes with its content. Who names the number in `hash` waits for another one.
-pub(crate) async fn one(api: Api, call: Call) -> Result<Response, Fault> {
-    let text = call.rest()?;
-    let block = call.hash_block(&api.options)?;
-    let unknown = || Fault::NotFound(format!("unknown service ID: {text}"));
+pub(crate) async fn get_local_service(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let text = call.path_suffix()?;
+    let block = call.hash_blocking_options(&api.options)?;
+    let unknown = || ApiError::NotFound(format!("unknown service ID: {text}"));
     let id = ServiceId::new(&text).map_err(|_| unknown())?;
     let (agent, datacenter) = (&api.services.agent, api.options.datacenter.folded());
-    let named = agent.local().services.get(&id).map(|service| service.definition.name.clone());
-    permit(named.is_none_or(|name| call.acl.can_read_service(&name)))?;
+    let service_name =
+        agent.local().services.get(&id).map(|service| service.definition.name.clone());
+    deny_unless(service_name.is_none_or(|name| call.acl.can_read_service(&name)))?;
     // Made before the first look, so that no change falls between the two.
-    let mut restated = agent.watch_local_view();
-    if let Some((seen, wait)) = block {
+    let mut watcher = agent.watch_local_view();
+    if let Some((client_hash, wait)) = block {
         let changed = async {
-            while content_hash(&agent.local(), &id, datacenter)?.is_some_and(|hash| hash == seen) {
-                restated.changed().await;
+            while content_hash(&agent.local(), &id, datacenter)?
+                .is_some_and(|hash| hash == client_hash)
+            {
+                watcher.changed().await;
             }
             Ok(())
         };
-        wait_for(&api, wait, changed).await?;
+        wait_for_change(&api, wait, changed).await?;
     }
     let local = agent.local();
     let service = local.services.get(&id).ok_or_else(unknown)?;
-    permit(call.acl.can_read_service(&service.definition.name))?;
+    deny_unless(call.acl.can_read_service(&service.definition.name))?;
     let hash = content_hash(&local, &id, datacenter)?.unwrap_or_default();
     let mut headers = HeaderMap::new();
     if let Ok(value) = HeaderValue::from_str(&hash) {
         headers.insert(CONTENT_HASH, value);
     }
-    let shown = AgentServiceJson::new(&service.definition, datacenter).with_hash(hash);
-    json_with(call.pretty, StatusCode::OK, headers, &shown)
+    let visible = AgentServiceJson::new(&service.definition, datacenter).with_hash(hash);
+    json_with_headers(call.pretty, StatusCode::OK, headers, &visible)
 }
 
 /// The number of a service's content, if it is there.
@@ -71,18 +74,22 @@ fn content_hash(
     local: &LocalView,
     id: &ServiceId,
     datacenter: &str,
-) -> Result<Option<String>, Fault> {
+) -> Result<Option<String>, ApiError> {
     let Some(service) = local.services.get(id) else { return Ok(None) };
-    let plain = to_bytes(false, &AgentServiceJson::new(&service.definition, datacenter))?;
-    Ok(Some(format!("{:016x}", fnv1a(&plain))))
+    let bytes = to_json_bytes(false, &AgentServiceJson::new(&service.definition, datacenter))?;
+    Ok(Some(format!("{:016x}", fnv1a(&bytes))))
 }
 
-pub(crate) async fn register(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
+pub(crate) async fn register_service(
+    api: Api,
+    call: ApiCall,
+    body: Body,
+) -> Result<Response, ApiError> {
     let body = read_json(body).await?;
     let decoded = lictor_config::service_from_json(&body);
-    let mut definition = decoded.map_err(|fault| Fault::Invalid(fault.to_string()))?;
-    let replace_checks = call.switch("replace-existing-checks")?;
-    vet_service(&call.acl, &api.services.agent.local(), &definition)?;
+    let mut definition = decoded.map_err(|error| ApiError::Invalid(error.to_string()))?;
+    let replace_checks = call.bool_param("replace-existing-checks")?;
+    authorize_service_registration(&call.acl, &api.services.agent.local(), &definition)?;
     if definition.token.is_empty() && api.services.tokens.is_acl_enabled() {
         // Who may register a service here may do so in the catalog.
         call.principal.secret().unwrap_or_default().clone_into(&mut definition.token);
@@ -92,26 +99,26 @@ pub(crate) async fn register(api: Api, call: Call, body: Body) -> Result<Respons
 }
 
 /// States a service no more. One that is not there is gone already, as in Consul up to 1.10.
-pub(crate) async fn deregister(api: Api, call: Call) -> Result<Response, Fault> {
-    let text = call.rest()?;
+pub(crate) async fn deregister_service(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let text = call.path_suffix()?;
     if text.is_empty() {
-        return Err(Fault::Refused("ServiceID missing".to_owned()));
+        return Err(ApiError::Refused("ServiceID missing".to_owned()));
     }
     let Ok(id) = ServiceId::new(&text) else { return Ok(empty()) };
-    vet_service_change(&call.acl, &api.services.agent.local(), &id)?;
+    authorize_service_change(&call.acl, &api.services.agent.local(), &id)?;
     match api.services.agent.deregister_service(&id).await {
         Ok(()) | Err(AgentError::UnknownService(_)) => Ok(empty()),
-        Err(fault) => Err(Fault::Agent(fault)),
+        Err(error) => Err(ApiError::Agent(error)),
     }
 }
 
 /// Takes a service out of the answers, or puts it back.
-pub(crate) async fn maintenance(api: Api, call: Call) -> Result<Response, Fault> {
-    let text = call.named("Missing service ID")?;
-    let reason = maintenance_reason(&call)?;
-    let unknown = |_| Fault::Agent(AgentError::UnknownService(text.clone()));
+pub(crate) async fn set_service_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let text = call.required_path_suffix("Missing service ID")?;
+    let reason = parse_maintenance_params(&call)?;
+    let unknown = |_| ApiError::Agent(AgentError::UnknownService(text.clone()));
     let id = ServiceId::new(&text).map_err(unknown)?;
-    vet_service_change(&call.acl, &api.services.agent.local(), &id)?;
+    authorize_service_change(&call.acl, &api.services.agent.local(), &id)?;
     api.services.agent.set_service_maintenance(&id, reason).await?;
     Ok(empty())
 }

@@ -7,33 +7,33 @@ use axum::response::Response;
 use lictor_base::supervise;
 use serde_json::{Value, json};
 
-use crate::fault::Fault;
-use crate::request::call::Call;
-use crate::request::guard::Permission as _;
-use crate::{Api, answer};
+use crate::error::ApiError;
+use crate::request::call::ApiCall;
+use crate::request::guard::PermissionExt as _;
+use crate::{Api, response};
 
-pub(super) async fn tasks(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.can_read_agent(&api.options.node).or_lack("agent:read", api.options.node.as_str())?;
-    let parts = supervise::supervised_tasks().into_iter().map(|part| {
+pub(super) async fn list_tasks(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
+    let supervised = supervise::supervised_tasks().into_iter().map(|task| {
         let (seconds, panics) =
-            (part.started_at.elapsed().as_secs(), part.panics.load(Ordering::Relaxed));
-        json!({ "Name": part.name, "Seconds": seconds, "Panics": panics })
+            (task.started_at.elapsed().as_secs(), task.panics.load(Ordering::Relaxed));
+        json!({ "Name": task.name, "Seconds": seconds, "Panics": panics })
     });
     let threads = fs_err::read_dir("/proc/self/task").into_iter().flatten().flatten();
     let runtime = tokio::runtime::Handle::current().metrics();
-    let shown = json!({
+    let report = json!({
         "Tasks": runtime.num_alive_tasks(),
         "Queued": runtime.global_queue_depth(),
         "BlockingQueries": api.services.reader.waiter_count(),
-        "Parts": parts.collect::<Vec<_>>(),
-        "Threads": threads.filter_map(|entry| thread(&entry.path())).collect::<Vec<_>>(),
+        "Parts": supervised.collect::<Vec<_>>(),
+        "Threads": threads.filter_map(|entry| read_thread_stats(&entry.path())).collect::<Vec<_>>(),
     });
-    answer::json(call.pretty, &shown)
+    response::json(call.pretty, &report)
 }
 
 /// A thread by its folder in proc(5); nothing where it has just ended.
-fn thread(folder: &Path) -> Option<Value> {
-    let read = |name| fs_err::read_to_string(folder.join(name)).ok();
+fn read_thread_stats(dir: &Path) -> Option<Value> {
+    let read = |name| fs_err::read_to_string(dir.join(name)).ok();
     let stat = read("stat")?;
     let (name, rest) = stat.split_once('(')?.1.rsplit_once(") ")?;
     // Time in the program and in the kernel, in hundredths of a second.

@@ -14,48 +14,55 @@ use lictor_state::catalog::apply::AutopilotSet;
 use lictor_state::cluster::{ClusterStatus, PeerReport, RaftPeer};
 
 use crate::Api;
-use crate::answer::{json, json_with};
-use crate::endpoint::operator::servers;
-use crate::fault::Fault;
-use crate::json::object::{Object, parse};
-use crate::json::operator::{AutopilotJson, HealthJson, ServerHealthJson, StateJson};
-use crate::read::blocking::freshen;
+use crate::endpoint::operator::raft_servers;
+use crate::error::ApiError;
+use crate::json::object::{JsonObject, parse_json};
+use crate::json::operator::{
+    AutopilotConfigJson, AutopilotHealthJson, AutopilotStateJson, ServerHealthJson,
+};
+use crate::read::blocking::ensure_freshness;
 use crate::request::body::read_json;
-use crate::request::call::Call;
-use crate::request::guard::Permission as _;
+use crate::request::call::ApiCall;
+use crate::request::guard::PermissionExt as _;
 use crate::request::params::parse_number;
+use crate::response::{json, json_with_headers};
 
-pub(crate) async fn settings(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.can_read_operator().or_lack("operator:read", "")?;
+pub(crate) async fn get_autopilot_config(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    call.acl.can_read_operator().or_deny("operator:read", "")?;
     let options = call.read_options(&api.options)?;
-    freshen(&api, options.freshness).await?;
+    ensure_freshness(&api, options.freshness).await?;
     let view = api.services.reader.load_full();
-    json(call.pretty, &AutopilotJson::new(view.autopilot().map(|entry| &**entry)))
+    json(call.pretty, &AutopilotConfigJson::new(view.autopilot().map(|entry| &**entry)))
 }
 
 /// Changes the settings. What is not stated becomes nothing, as in Consul.
-pub(crate) async fn set(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    call.acl.can_write_operator().or_lack("operator:write", "")?;
+pub(crate) async fn set_autopilot_config(
+    api: Api,
+    call: ApiCall,
+    body: Body,
+) -> Result<Response, ApiError> {
+    call.acl.can_write_operator().or_deny("operator:write", "")?;
     call.check_datacenter(&api.options)?;
     let body = read_json(body).await?;
-    let settings = decode(&body).map_err(|fault| match fault {
-        Fault::Decode(text) => {
-            Fault::Invalid(format!("Bad request: Error parsing autopilot config: {text}"))
+    let settings = parse_autopilot_config(&body).map_err(|error| match error {
+        ApiError::Decode(text) => {
+            ApiError::Invalid(format!("Bad request: Error parsing autopilot config: {text}"))
         }
         other => other,
     })?;
     let cas = call.params.first("cas").map(|text| {
-        let wrong =
-            |fault: Fault| Fault::Invalid(format!("Bad request: Error parsing cas value: {fault}"));
-        parse_number(text).map(Revision).map_err(wrong)
+        let invalid = |error: ApiError| {
+            ApiError::Invalid(format!("Bad request: Error parsing cas value: {error}"))
+        };
+        parse_number(text).map(Revision).map_err(invalid)
     });
     let command = Command::AutopilotSet(AutopilotSet { settings, cas: cas.transpose()? });
     json(call.pretty, &api.propose(&call, command).await?)
 }
 
-fn decode(body: &[u8]) -> Result<AutopilotConfig, Fault> {
-    let value = parse(body)?;
-    let object = Object::root(&value, "AutopilotConfiguration")?.only(&[
+fn parse_autopilot_config(body: &[u8]) -> Result<AutopilotConfig, ApiError> {
+    let value = parse_json(body)?;
+    let object = JsonObject::from_value(&value, "AutopilotConfiguration")?.allow_only(&[
         "CleanupDeadServers",
         "LastContactThreshold",
         "MaxTrailingLogs",
@@ -68,56 +75,57 @@ fn decode(body: &[u8]) -> Result<AutopilotConfig, Fault> {
         "ModifyIndex",
     ])?;
     for index in ["CreateIndex", "ModifyIndex"] {
-        object.unsigned(index)?;
+        object.get_u64(index)?;
     }
     Ok(AutopilotConfig {
-        cleanup_dead_servers: object.truth("CleanupDeadServers")?,
-        last_contact_threshold: object.duration("LastContactThreshold")?,
-        max_trailing_logs: object.unsigned("MaxTrailingLogs")?,
-        min_quorum: object.unsigned("MinQuorum")?,
-        server_stabilization_time: object.duration("ServerStabilizationTime")?,
-        redundancy_zone_tag: object.text("RedundancyZoneTag")?.to_owned(),
-        disable_upgrade_migration: object.truth("DisableUpgradeMigration")?,
-        upgrade_version_tag: object.text("UpgradeVersionTag")?.to_owned(),
+        cleanup_dead_servers: object.get_bool("CleanupDeadServers")?,
+        last_contact_threshold: object.get_duration("LastContactThreshold")?,
+        max_trailing_logs: object.get_u64("MaxTrailingLogs")?,
+        min_quorum: object.get_u64("MinQuorum")?,
+        server_stabilization_time: object.get_duration("ServerStabilizationTime")?,
+        redundancy_zone_tag: object.get_str("RedundancyZoneTag")?.to_owned(),
+        disable_upgrade_migration: object.get_bool("DisableUpgradeMigration")?,
+        upgrade_version_tag: object.get_str("UpgradeVersionTag")?.to_owned(),
     })
 }
 
 /// How the servers are: 429 where one is not well, for those who only look at the status.
-pub(crate) async fn health(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.can_read_operator().or_lack("operator:read", "")?;
+pub(crate) async fn get_autopilot_health(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    call.acl.can_read_operator().or_deny("operator:read", "")?;
     call.check_datacenter(&api.options)?;
-    let health = examine(&api);
+    let health = evaluate_cluster_health(&api);
     let status = if health.healthy { StatusCode::OK } else { StatusCode::TOO_MANY_REQUESTS };
-    json_with(call.pretty, status, HeaderMap::new(), &health)
+    json_with_headers(call.pretty, status, HeaderMap::new(), &health)
 }
 
 /// The same as newer clients ask for it.
-pub(crate) async fn state(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.can_read_operator().or_lack("operator:read", "")?;
+pub(crate) async fn get_autopilot_state(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    call.acl.can_read_operator().or_deny("operator:read", "")?;
     call.check_datacenter(&api.options)?;
-    json(call.pretty, &StateJson::new(examine(&api)))
+    json(call.pretty, &AutopilotStateJson::new(evaluate_cluster_health(&api)))
 }
 
 /// What is known of the servers.
-fn examine(api: &Api) -> HealthJson {
+fn evaluate_cluster_health(api: &Api) -> AutopilotHealthJson {
     let view = api.services.reader.load();
-    let known = ServerFacts {
+    let context = ServerHealthContext {
         api,
-        cluster: api.services.propose.cluster_status(),
-        members: api.services.program.members(),
-        now: api.services.program.now(),
+        cluster: api.services.proposer.cluster_status(),
+        members: api.services.backend.members(),
+        now: api.services.backend.now(),
     };
     let settings = view.autopilot_settings();
-    let health = known.cluster.health(&api.options.node, &known.members, &settings);
-    let ids = servers(api, &known.cluster, &view).into_iter().map(|server| server.id);
-    let peers = ids.zip(&known.cluster.peers).zip(&health.peers);
-    let servers =
-        peers.map(|((id, peer), is_healthy)| known.health(id, peer, *is_healthy)).collect();
-    HealthJson::new(servers, &health)
+    let health = context.cluster.health(&api.options.node, &context.members, &settings);
+    let ids = raft_servers(api, &context.cluster, &view).into_iter().map(|server| server.id);
+    let peers = ids.zip(&context.cluster.peers).zip(&health.peers);
+    let servers = peers
+        .map(|((id, peer), is_healthy)| context.server_health(id, peer, *is_healthy))
+        .collect();
+    AutopilotHealthJson::new(servers, &health)
 }
 
 /// What there is to judge servers by.
-struct ServerFacts<'a> {
+struct ServerHealthContext<'a> {
     api: &'a Api,
     cluster: ClusterStatus,
     /// Whom the gossip sees.
@@ -125,9 +133,9 @@ struct ServerFacts<'a> {
     now: Now,
 }
 
-impl ServerFacts<'_> {
+impl ServerHealthContext<'_> {
     /// How one server is. One that did not answer lately has zeros.
-    fn health(&self, id: String, peer: &RaftPeer, is_healthy: bool) -> ServerHealthJson {
+    fn server_health(&self, id: String, peer: &RaftPeer, is_healthy: bool) -> ServerHealthJson {
         let cluster = &self.cluster;
         let member = self.members.iter().find(|member| member.name == peer.node);
         let report = if peer.node == self.api.options.node {
@@ -136,8 +144,9 @@ impl ServerFacts<'_> {
             cluster.reports.iter().find(|report| report.id == peer.id).cloned()
         };
         let build = member.and_then(|member| member.tags.get("build"));
-        let of = |read: fn(&PeerReport) -> Duration| report.as_ref().map_or(Duration::ZERO, read);
-        let unchanged_for = of(|report| report.unchanged_for);
+        let report_duration =
+            |read: fn(&PeerReport) -> Duration| report.as_ref().map_or(Duration::ZERO, read);
+        let unchanged_for = report_duration(|report| report.unchanged_for);
         let unchanged_ms = u64::try_from(unchanged_for.as_millis()).unwrap_or(u64::MAX);
         ServerHealthJson {
             id,
@@ -146,7 +155,7 @@ impl ServerFacts<'_> {
             serf_status: member.map_or("none", |member| member.status.as_str()),
             version: build.map(|build| build.trim_end_matches(':').to_owned()).unwrap_or_default(),
             leader: cluster.leader == Some(peer.id),
-            last_contact: GoDuration(of(|report| report.last_contact)).to_string(),
+            last_contact: GoDuration(report_duration(|report| report.last_contact)).to_string(),
             last_term: report.as_ref().map_or(0, |report| report.last_log_term),
             last_index: report.as_ref().map_or(0, |report| report.last_log),
             healthy: is_healthy,

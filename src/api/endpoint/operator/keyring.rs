@@ -13,30 +13,35 @@ use lictor_base::model::gossip_key::{GossipKey, KeyringOperation, MemberKeyringR
 use serde_json::Value;
 
 use crate::Api;
-use crate::answer::{empty, json};
-use crate::fault::Fault;
-use crate::json::object::{Object, parse};
+use crate::error::ApiError;
+use crate::json::object::{JsonObject, parse_json};
 use crate::json::operator::KeyringJson;
-use crate::relay::send_on;
+use crate::relay::forward_to_datacenter;
 use crate::request::body::read_json;
-use crate::request::call::Call;
-use crate::request::guard::Permission as _;
+use crate::request::call::ApiCall;
+use crate::request::guard::PermissionExt as _;
+use crate::response::{empty, json};
 
 /// The keys and how many agents have them, or that there are none, in the words that scripts look for.
-pub(crate) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.can_read_keyring().or_lack("keyring:read", "")?;
-    let is_local_only = is_local_only(&call)?;
-    let mut errors = Errors::default();
+pub(crate) async fn list_gossip_keys(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    call.acl.can_read_keyring().or_deny("keyring:read", "")?;
+    let is_local_only = parse_local_only(&call)?;
+    let mut errors = KeyringErrors::default();
     let mut pools = Vec::new();
-    for is_wan in pools_asked(&call, is_local_only) {
-        let answers = api.services.program.order_keys(is_wan, KeyringOperation::List).await;
-        errors.note(&api, is_wan, &answers);
-        pools.push(serde_json::to_value(keyring(&api, is_wan, &answers)).unwrap_or_default());
+    for is_wan in pools_to_query(&call, is_local_only) {
+        let responses =
+            api.services.backend.run_keyring_operation(is_wan, KeyringOperation::List).await;
+        errors.record_failures(&api, is_wan, &responses);
+        pools.push(
+            serde_json::to_value(summarize_keyring(&api, is_wan, &responses)).unwrap_or_default(),
+        );
     }
     if !is_local_only {
-        for body in ask_abroad(&api, &call, &Method::GET, &Bytes::new(), &mut errors).await {
-            let theirs: Vec<Value> = serde_json::from_slice(&body).unwrap_or_default();
-            pools.extend(theirs);
+        for body in
+            query_remote_datacenters(&api, &call, &Method::GET, &Bytes::new(), &mut errors).await
+        {
+            let remote_pools: Vec<Value> = serde_json::from_slice(&body).unwrap_or_default();
+            pools.extend(remote_pools);
         }
     }
     errors.into_result()?;
@@ -44,48 +49,65 @@ pub(crate) async fn list(api: Api, call: Call) -> Result<Response, Fault> {
 }
 
 /// Has all agents understand a further key.
-pub(crate) async fn install(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    change(&api, &call, body, &Method::POST, KeyringOperation::Install).await
+pub(crate) async fn install_gossip_key(
+    api: Api,
+    call: ApiCall,
+    body: Body,
+) -> Result<Response, ApiError> {
+    change_keyring(&api, &call, body, &Method::POST, KeyringOperation::Install).await
 }
 
 /// Has all agents encrypt with a key.
-pub(crate) async fn choose(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    change(&api, &call, body, &Method::PUT, KeyringOperation::Use).await
+pub(crate) async fn use_gossip_key(
+    api: Api,
+    call: ApiCall,
+    body: Body,
+) -> Result<Response, ApiError> {
+    change_keyring(&api, &call, body, &Method::PUT, KeyringOperation::Use).await
 }
 
 /// Has all agents forget a key.
-pub(crate) async fn remove(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    change(&api, &call, body, &Method::DELETE, KeyringOperation::Remove).await
+pub(crate) async fn remove_gossip_key(
+    api: Api,
+    call: ApiCall,
+    body: Body,
+) -> Result<Response, ApiError> {
+    change_keyring(&api, &call, body, &Method::DELETE, KeyringOperation::Remove).await
 }
 
-async fn change(
+async fn change_keyring(
     api: &Api,
-    call: &Call,
+    call: &ApiCall,
     body: Body,
     method: &Method,
-    order: fn(GossipKey) -> KeyringOperation,
-) -> Result<Response, Fault> {
-    call.acl.can_write_keyring().or_lack("keyring:write", "")?;
-    if is_local_only(call)? {
+    operation: fn(GossipKey) -> KeyringOperation,
+) -> Result<Response, ApiError> {
+    call.acl.can_write_keyring().or_deny("keyring:write", "")?;
+    if parse_local_only(call)? {
         let text = "Invalid use of local-only: local-only can only be set for list requests";
-        return Err(bad(text));
+        return Err(bad_request(text));
     }
     let body = read_json(body).await?;
-    let key = parse(&body)
-        .and_then(|value| Ok(Object::root(&value, "keyringArgs")?.text("Key")?.to_owned()));
-    let key = key.map_err(|fault| bad(&fault.to_string()))?;
-    let mut errors = Errors::default();
+    let key = parse_json(&body).and_then(|value| {
+        Ok(JsonObject::from_value(&value, "keyringArgs")?.get_str("Key")?.to_owned())
+    });
+    let key = key.map_err(|error| bad_request(&error.to_string()))?;
+    let mut errors = KeyringErrors::default();
     match GossipKey::new(&key) {
         Ok(key) => {
-            for is_wan in pools_asked(call, false) {
-                let answers = api.services.program.order_keys(is_wan, order(key.clone())).await;
-                errors.note(api, is_wan, &answers);
+            for is_wan in pools_to_query(call, false) {
+                let responses = api
+                    .services
+                    .backend
+                    .run_keyring_operation(is_wan, operation(key.clone()))
+                    .await;
+                errors.record_failures(api, is_wan, &responses);
             }
-            ask_abroad(api, call, method, &body, &mut errors).await;
+            query_remote_datacenters(api, call, method, &body, &mut errors).await;
         }
-        Err(fault) => {
-            for is_wan in pools_asked(call, false) {
-                errors.0.push(format!("{} error: {fault}", pool_name(api, is_wan)));
+        Err(error) => {
+            for is_wan in pools_to_query(call, false) {
+                errors.0.push(format!("{} error: {error}", pool_name(api, is_wan)));
             }
         }
     }
@@ -93,39 +115,42 @@ async fn change(
 }
 
 /// Whether each pool to ask is that of all datacenters.
-fn pools_asked(call: &Call, is_local_only: bool) -> impl Iterator<Item = bool> + use<> {
-    let asks_all = !is_local_only && !is_from_abroad(call);
-    [true, false].into_iter().filter(move |is_wan| !is_wan || asks_all)
+fn pools_to_query(call: &ApiCall, is_local_only: bool) -> impl Iterator<Item = bool> + use<> {
+    let includes_wan = !is_local_only && !is_from_remote_datacenter(call);
+    [true, false].into_iter().filter(move |is_wan| !is_wan || includes_wan)
 }
 
 /// Whether a server of another datacenter asks. It asks the pool of all servers and the other datacenters itself.
-fn is_from_abroad(call: &Call) -> bool {
-    call.is_from_abroad()
+fn is_from_remote_datacenter(call: &ApiCall) -> bool {
+    call.is_cross_dc()
 }
 
 /// Has the other datacenters do the same in their own pools, and returns what they say.
-async fn ask_abroad(
+async fn query_remote_datacenters(
     api: &Api,
-    call: &Call,
+    call: &ApiCall,
     method: &Method,
     body: &Bytes,
-    errors: &mut Errors,
+    errors: &mut KeyringErrors,
 ) -> Vec<Bytes> {
-    let mut answers = Vec::new();
-    if is_from_abroad(call) {
-        return answers;
+    let mut responses = Vec::new();
+    if is_from_remote_datacenter(call) {
+        return responses;
     }
     let names = api.datacenters().into_iter().map(|area| area.datacenter);
     for name in names.filter(|name| *name != api.options.datacenter) {
-        let read = match send_on(api, call, name.folded(), method.clone(), body.clone()).await {
-            Ok(response) => {
-                let is_fine = response.status().is_success();
-                read_json(response.into_body()).await.map(|body| (is_fine, body))
-            }
-            Err(fault) => Err(fault),
-        };
-        match read {
-            Ok((true, body)) => answers.push(body),
+        let result =
+            match forward_to_datacenter(api, call, name.folded(), method.clone(), body.clone())
+                .await
+            {
+                Ok(response) => {
+                    let is_success = response.status().is_success();
+                    read_json(response.into_body()).await.map(|body| (is_success, body))
+                }
+                Err(error) => Err(error),
+            };
+        match result {
+            Ok((true, body)) => responses.push(body),
             Ok((false, body)) => {
                 let text = String::from_utf8_lossy(&body);
                 let lines = text.lines().filter_map(|line| line.trim().strip_prefix("* "));
@@ -135,16 +160,16 @@ async fn ask_abroad(
                     errors.0.push(format!("{name} (LAN) error: {}", text.trim()));
                 }
             }
-            Err(fault) => errors.0.push(format!("{name} (LAN) error: {fault}")),
+            Err(error) => errors.0.push(format!("{name} (LAN) error: {error}")),
         }
     }
-    answers
+    responses
 }
 
 /// How many members have each key.
-fn keyring(api: &Api, is_wan: bool, answers: &[MemberKeyringReport]) -> KeyringJson {
+fn summarize_keyring(api: &Api, is_wan: bool, responses: &[MemberKeyringReport]) -> KeyringJson {
     let (mut keys, mut primary_keys) = (BTreeMap::new(), BTreeMap::new());
-    for MemberKeyringReport { report, .. } in answers {
+    for MemberKeyringReport { report, .. } in responses {
         for key in &report.keys {
             *keys.entry(key.to_string()).or_insert(0) += 1;
         }
@@ -158,54 +183,57 @@ fn keyring(api: &Api, is_wan: bool, answers: &[MemberKeyringReport]) -> KeyringJ
         segment: "",
         keys,
         primary_keys,
-        num_nodes: answers.len(),
+        num_nodes: responses.len(),
     }
 }
 
 /// What `?local-only` says, after `?relay-factor`, of which nothing comes.
-fn is_local_only(call: &Call) -> Result<bool, Fault> {
-    if let Some(text) = call.params.stated("relay-factor") {
-        let wrong = |fault: std::num::ParseIntError| {
-            let why = match fault.kind() {
+fn parse_local_only(call: &ApiCall) -> Result<bool, ApiError> {
+    if let Some(text) = call.params.non_empty("relay-factor") {
+        let invalid = |error: std::num::ParseIntError| {
+            let reason = match error.kind() {
                 std::num::IntErrorKind::PosOverflow | std::num::IntErrorKind::NegOverflow => {
                     "value out of range"
                 }
                 _ => "invalid syntax",
             };
-            bad(&format!("Error parsing relay factor: strconv.Atoi: parsing {text:?}: {why}"))
+            bad_request(&format!(
+                "Error parsing relay factor: strconv.Atoi: parsing {text:?}: {reason}"
+            ))
         };
-        let factor: i64 = text.parse().map_err(wrong)?;
+        let factor: i64 = text.parse().map_err(invalid)?;
         if !(0..=RELAY_FACTOR_MAX).contains(&factor) {
             let text = format!("Relay factor must be in range: [0, {RELAY_FACTOR_MAX}]");
-            return Err(bad(&format!("Invalid relay-factor: {text}")));
+            return Err(bad_request(&format!("Invalid relay-factor: {text}")));
         }
     }
-    call.switch("local-only")
+    call.bool_param("local-only")
 }
 
-fn bad(text: &str) -> Fault {
-    Fault::Invalid(format!("Bad request: {text}"))
+fn bad_request(text: &str) -> ApiError {
+    ApiError::Invalid(format!("Bad request: {text}"))
 }
 
 /// What went wrong, told as Consul does.
 #[derive(Default)]
-struct Errors(Vec<String>);
+struct KeyringErrors(Vec<String>);
 
-impl Errors {
+impl KeyringErrors {
     /// Notes the members of a pool that did not do what they were told.
-    fn note(&mut self, api: &Api, is_wan: bool, answers: &[MemberKeyringReport]) {
-        let refused = answers.iter().filter_map(|answer| {
-            answer.report.refusal.as_ref().map(|reason| format!("{}: {reason}", answer.node))
+    fn record_failures(&mut self, api: &Api, is_wan: bool, responses: &[MemberKeyringReport]) {
+        let failures = responses.iter().filter_map(|response| {
+            response.report.refusal.as_ref().map(|reason| format!("{}: {reason}", response.node))
         });
-        let refused: Vec<String> = refused.collect();
-        if !refused.is_empty() {
-            let (pool, count) = (pool_name(api, is_wan), refused.len());
-            self.0.push(format!("{pool} error: {count}/{} nodes reported failure", answers.len()));
-            self.0.extend(refused);
+        let failures: Vec<String> = failures.collect();
+        if !failures.is_empty() {
+            let (pool, count) = (pool_name(api, is_wan), failures.len());
+            self.0
+                .push(format!("{pool} error: {count}/{} nodes reported failure", responses.len()));
+            self.0.extend(failures);
         }
     }
 
-    fn into_result(self) -> Result<(), Fault> {
+    fn into_result(self) -> Result<(), ApiError> {
         if self.0.is_empty() {
             return Ok(());
         }
@@ -213,7 +241,7 @@ impl Errors {
         for line in self.0 {
             let _ = writeln!(text, "\t* {line}");
         }
-        Err(Fault::Refused(text + "\n"))
+        Err(ApiError::Refused(text + "\n"))
     }
 }
 

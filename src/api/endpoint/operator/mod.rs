@@ -8,37 +8,37 @@ mod usage;
 
 pub(crate) mod keyring;
 
-pub(crate) use self::usage::usage;
+pub(crate) use self::usage::get_usage;
 
 use lictor_state::catalog::View;
 use lictor_state::cluster::{ClusterStatus, RaftPeer};
 
 use crate::Api;
-use crate::json::operator::ServerJson;
+use crate::json::operator::RaftServerJson;
 use crate::router::{Routes, delete, get, post};
 
 pub(crate) fn routes() -> Routes {
-    let (install, choose) = (keyring::install, keyring::choose);
-    let keyring = get(keyring::list).post(install).put(choose);
-    let keyring = keyring.delete(keyring::remove);
-    let autopilot = get(autopilot::settings).put(autopilot::set);
+    let (install, use_key) = (keyring::install_gossip_key, keyring::use_gossip_key);
+    let keyring = get(keyring::list_gossip_keys).post(install).put(use_key);
+    let keyring = keyring.delete(keyring::remove_gossip_key);
+    let autopilot = get(autopilot::get_autopilot_config).put(autopilot::set_autopilot_config);
     let transfer = raft::transfer_leader;
     Routes::default()
-        .route("/v1/operator/raft/configuration", get(raft::configuration))
+        .route("/v1/operator/raft/configuration", get(raft::get_raft_configuration))
         .route("/v1/operator/raft/peer", delete(raft::remove_peer))
         .route("/v1/operator/raft/transfer-leader", post(transfer).put(transfer))
         .route("/v1/operator/autopilot/configuration", autopilot)
-        .route("/v1/operator/autopilot/health", get(autopilot::health))
-        .route("/v1/operator/autopilot/state", get(autopilot::state))
-        .route("/v1/operator/usage", get(usage))
+        .route("/v1/operator/autopilot/health", get(autopilot::get_autopilot_health))
+        .route("/v1/operator/autopilot/state", get(autopilot::get_autopilot_state))
+        .route("/v1/operator/usage", get(get_usage))
         .route("/v1/operator/keyring", keyring)
 }
 
 /// The servers, in the order of the cluster's own list.
-pub(crate) fn servers(api: &Api, cluster: &ClusterStatus, view: &View) -> Vec<ServerJson> {
-    let own = (&api.options.node, api.options.node_id.as_str());
-    let server = |peer: &RaftPeer| ServerJson {
-        id: peer.public_id(view, own),
+pub(crate) fn raft_servers(api: &Api, cluster: &ClusterStatus, view: &View) -> Vec<RaftServerJson> {
+    let local = (&api.options.node, api.options.node_id.as_str());
+    let server = |peer: &RaftPeer| RaftServerJson {
+        id: peer.public_id(view, local),
         node: peer.node.as_str().to_owned(),
         address: peer.address.to_string(),
         leader: cluster.leader == Some(peer.id),

@@ -5,78 +5,78 @@ use lictor_state::cluster::PeerChange;
 use serde::Serialize;
 
 use crate::Api;
-use crate::answer::json;
-use crate::endpoint::operator::servers;
-use crate::fault::Fault;
-use crate::json::operator::{ConfigurationJson, ServerJson};
-use crate::read::blocking::freshen;
-use crate::request::call::Call;
-use crate::request::guard::Permission as _;
+use crate::endpoint::operator::raft_servers;
+use crate::error::ApiError;
+use crate::json::operator::{RaftConfigurationJson, RaftServerJson};
+use crate::read::blocking::ensure_freshness;
+use crate::request::call::ApiCall;
+use crate::request::guard::PermissionExt as _;
+use crate::response::json;
 
-pub(crate) async fn configuration(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.can_read_operator().or_lack("operator:read", "")?;
+pub(crate) async fn get_raft_configuration(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    call.acl.can_read_operator().or_deny("operator:read", "")?;
     let options = call.read_options(&api.options)?;
-    freshen(&api, options.freshness).await?;
-    let cluster = api.services.propose.cluster_status();
-    let servers = servers(&api, &cluster, &api.services.reader.load());
-    json(call.pretty, &ConfigurationJson { servers, index: cluster.membership_index })
+    ensure_freshness(&api, options.freshness).await?;
+    let cluster = api.services.proposer.cluster_status();
+    let servers = raft_servers(&api, &cluster, &api.services.reader.load());
+    json(call.pretty, &RaftConfigurationJson { servers, index: cluster.membership_index })
 }
 
 /// Takes a server out of the cluster.
-pub(crate) async fn remove_peer(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.can_write_operator().or_lack("operator:write", "")?;
-    let bad = |text: &str| Err(Fault::Invalid(format!("Bad request: {text}")));
-    let (id, address) = (call.params.stated("id"), call.params.stated("address"));
+pub(crate) async fn remove_peer(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    call.acl.can_write_operator().or_deny("operator:write", "")?;
+    let bad_request = |message: &str| Err(ApiError::Invalid(format!("Bad request: {message}")));
+    let (id, address) = (call.params.non_empty("id"), call.params.non_empty("address"));
     call.check_datacenter(&api.options)?;
-    let (kind, named) = match (id, address) {
+    let (kind, value) = match (id, address) {
         (None, None) => {
-            return bad(
+            return bad_request(
                 "Must specify either ?id with the server's ID or ?address with IP:port of peer to remove",
             );
         }
-        (Some(_), Some(_)) => return bad("Must specify only one of ?id or ?address"),
+        (Some(_), Some(_)) => return bad_request("Must specify only one of ?id or ?address"),
         (Some(id), None) => ("id", id),
         (None, Some(address)) => ("address", address),
     };
     let missing =
-        || Fault::Refused(format!("{kind} {named:?} was not found in the Raft configuration"));
-    let number = find(&api, |server| match kind {
-        "id" => server.id == named,
-        _ => server.address == named,
+        || ApiError::Refused(format!("{kind} {value:?} was not found in the Raft configuration"));
+    let peer_id = find_peer_id(&api, |server| match kind {
+        "id" => server.id == value,
+        _ => server.address == value,
     });
-    let change = PeerChange::Remove(number.ok_or_else(missing)?);
-    api.services.propose.change_peers(&call.principal, change).await?;
-    Ok(crate::answer::empty())
+    let change = PeerChange::Remove(peer_id.ok_or_else(missing)?);
+    api.services.proposer.change_peers(&call.principal, change).await?;
+    Ok(crate::response::empty())
 }
 
 /// What a transfer of leadership came to.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct TransferJson {
+struct LeaderTransferJson {
     /// Whether it was ordered.
     success: bool,
 }
 
 /// Lets another server lead.
-pub(crate) async fn transfer_leader(api: Api, call: Call) -> Result<Response, Fault> {
-    call.acl.can_write_operator().or_lack("operator:write", "")?;
+pub(crate) async fn transfer_leader(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    call.acl.can_write_operator().or_deny("operator:write", "")?;
     call.check_datacenter(&api.options)?;
-    let to = match call.params.stated("id") {
+    let to = match call.params.non_empty("id") {
         None => None,
         Some(id) => {
             let missing =
-                || Fault::Refused(format!("id {id:?} was not found in the Raft configuration"));
-            Some(find(&api, |server| server.id == id).ok_or_else(missing)?)
+                || ApiError::Refused(format!("id {id:?} was not found in the Raft configuration"));
+            Some(find_peer_id(&api, |server| server.id == id).ok_or_else(missing)?)
         }
     };
-    api.services.propose.change_peers(&call.principal, PeerChange::Lead(to)).await?;
-    json(call.pretty, &TransferJson { success: true })
+    api.services.proposer.change_peers(&call.principal, PeerChange::Lead(to)).await?;
+    json(call.pretty, &LeaderTransferJson { success: true })
 }
 
 /// The number of the first server that fits.
-fn find(api: &Api, fits: impl Fn(&ServerJson) -> bool) -> Option<u64> {
-    let cluster = api.services.propose.cluster_status();
-    let servers = servers(api, &cluster, &api.services.reader.load());
-    let at = servers.iter().position(fits)?;
-    cluster.peers.get(at).map(|peer| peer.id)
+fn find_peer_id(api: &Api, predicate: impl Fn(&RaftServerJson) -> bool) -> Option<u64> {
+    let cluster = api.services.proposer.cluster_status();
+    let servers = raft_servers(api, &cluster, &api.services.reader.load());
+    let position = servers.iter().position(predicate)?;
+    cluster.peers.get(position).map(|peer| peer.id)
 }

@@ -11,12 +11,12 @@ use lictor_state::catalog::prepared::ResolvedQuery;
 use lictor_state::cluster::ReadConsistency;
 use serde::{Deserialize, Serialize};
 
-use super::{Execution, latest};
+use super::{QueryExecution, read_without_blocking};
 use crate::Api;
-use crate::fault::Fault;
-use crate::relay::{RelayingAgent, own_agent, send_abroad};
+use crate::error::ApiError;
+use crate::relay::{RelayingAgent, forward_via, local_relaying_agent};
 use crate::request::body::read_json;
-use crate::request::call::{Call, Freshness, ReadOptions};
+use crate::request::call::{ApiCall, ReadFreshness, ReadOptions};
 
 /// What another datacenter is to find.
 #[derive(Serialize, Deserialize)]
@@ -30,30 +30,30 @@ struct FailoverQuery {
 /// The answer of the first datacenter that has instances, else of the last one; nothing where none is to be asked.
 pub(super) async fn fail_over(
     api: &Api,
-    call: &Call,
-    execution: &Execution<'_>,
+    call: &ApiCall,
+    execution: &QueryExecution<'_>,
 ) -> Option<Response> {
-    let known = api.services.datacenters.as_ref()?;
+    let datacenters = api.services.datacenters.as_ref()?;
     let rules = api.services.rules.load_full();
-    let agent = call.agent().cloned().unwrap_or_else(|| own_agent(api, rules));
-    let others = known.list().into_iter().map(|area| area.datacenter);
+    let agent = call.agent().cloned().unwrap_or_else(|| local_relaying_agent(api, rules));
+    let others = datacenters.list().into_iter().map(|area| area.datacenter);
     let others: Vec<Datacenter> = others.filter(|name| *name != api.options.datacenter).collect();
     let mut last = None;
     let candidates = execution.query.service.failover.candidates(&others);
-    for (before, datacenter) in candidates.iter().enumerate() {
-        let lent = FailoverQuery {
+    for (attempt, datacenter) in candidates.iter().enumerate() {
+        let failover_query = FailoverQuery {
             query: execution.query.clone(),
             near: execution.near.to_owned(),
             limit: execution.limit,
-            failovers: before + 1,
+            failovers: attempt + 1,
         };
-        let body = serde_json::to_vec(&lent).unwrap_or_default();
+        let body = serde_json::to_vec(&failover_query).unwrap_or_default();
         // Those that it goes to do not hand it on.
-        let agent = RelayingAgent { is_abroad: true, ..agent.clone() };
-        let Some(way) = known.relay_to(datacenter.folded()) else { continue };
-        match send_abroad(call, (way, agent), Method::PUT, body.into()).await {
+        let agent = RelayingAgent { is_cross_dc: true, ..agent.clone() };
+        let Some(relay) = datacenters.relay_to(datacenter.folded()) else { continue };
+        match forward_via(call, (relay, agent), Method::PUT, body.into()).await {
             Ok(mut response) if response.status().is_success() => {
-                let is_empty = response.headers_mut().remove(EMPTY).is_some();
+                let is_empty = response.headers_mut().remove(EMPTY_RESULT_HEADER).is_some();
                 last = Some(response);
                 if !is_empty {
                     break;
@@ -63,8 +63,8 @@ pub(super) async fn fail_over(
                 let status = response.status();
                 tracing::warn!(%datacenter, %status, "cannot look there for instances of a prepared query");
             }
-            Err(fault) => {
-                tracing::warn!(%datacenter, error = %fault, "cannot look there for instances of a prepared query");
+            Err(error) => {
+                tracing::warn!(%datacenter, error = %error, "cannot look there for instances of a prepared query");
             }
         }
     }
@@ -72,21 +72,27 @@ pub(super) async fn fail_over(
 }
 
 /// Executes a query of another datacenter.
-pub(super) async fn execute_for(api: &Api, call: &Call, body: Body) -> Result<Response, Fault> {
-    let lent: FailoverQuery = serde_json::from_slice(&read_json(body).await?)
-        .map_err(|fault| Fault::Invalid(format!("Invalid prepared query: {fault}")))?;
-    let FailoverQuery { query, near, limit, failovers } = lent;
+pub(super) async fn execute_failover_query(
+    api: &Api,
+    call: &ApiCall,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let failover_query: FailoverQuery = serde_json::from_slice(&read_json(body).await?)
+        .map_err(|error| ApiError::Invalid(format!("Invalid prepared query: {error}")))?;
+    let FailoverQuery { query, near, limit, failovers } = failover_query;
     // It is better to find what was there a moment ago than nothing.
-    let freshness = Freshness::Is(ReadConsistency::Stale);
-    let (view, index) = latest(api, ReadOptions { freshness, block: None }).await?;
+    let freshness = ReadFreshness::Mode(ReadConsistency::Stale);
+    let (view, index) =
+        read_without_blocking(api, ReadOptions { freshness, blocking: None }).await?;
     let ResolvedQuery { query, filter, .. } = ResolvedQuery::from_remote_datacenter(query);
-    let execution = Execution { query: &query, filter: &filter, near: &near, limit, failovers };
+    let execution =
+        QueryExecution { query: &query, filter: &filter, near: &near, limit, failovers };
     let mut executed = execution.run(api, call, &view, &index).await?;
     if executed.is_empty {
-        executed.response.headers_mut().insert(EMPTY, HeaderValue::from_static("1"));
+        executed.response.headers_mut().insert(EMPTY_RESULT_HEADER, HeaderValue::from_static("1"));
     }
     Ok(executed.response)
 }
 
 /// Says that an answer has no instances.
-const EMPTY: HeaderName = HeaderName::from_static("x-lictor-empty");
+const EMPTY_RESULT_HEADER: HeaderName = HeaderName::from_static("x-lictor-empty");

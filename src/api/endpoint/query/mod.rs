@@ -22,139 +22,147 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::Api;
-use crate::answer::{Index, empty, json, translate};
-use crate::fault::Fault;
+use crate::error::ApiError;
 use crate::json::prepared_query::{
-    CreatedJson, ExecutedJson, ExplainedJson, FreshnessJson, PreparedQueryJson, StatedQuery,
-    read as read_query,
+    PreparedQueryInput, PreparedQueryJson, QueryCreatedJson, QueryExplanationJson, QueryMetaJson,
+    QueryResultJson, parse_query as read_query,
 };
 use crate::json::service::InstanceJson;
-use crate::meter::time_since;
-use crate::read::blocking::read;
-use crate::read::near::seeker;
+use crate::read::blocking::read_view;
+use crate::read::near::near_context;
 use crate::request::body::read_json;
-use crate::request::call::{Call, ReadOptions, parse_bool};
-use crate::request::guard::permit;
-use crate::router::{Routes, get as on_get, refuse_method};
+use crate::request::call::{ApiCall, ReadOptions, parse_bool};
+use crate::request::guard::deny_unless;
+use crate::response::{QueryMeta, empty, json, translate};
+use crate::router::{Routes, get as on_get, method_not_allowed};
+use crate::telemetry::record_elapsed;
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
-        .route("/v1/query", on_get(list).post(create))
-        .route("/v1/query/", on_get(get).put(put).delete(delete))
+        .route("/v1/query", on_get(list_queries).post(create_query))
+        .route("/v1/query/", on_get(dispatch_query_get).put(update_query).delete(delete_query))
 }
 
-async fn list(api: Api, call: Call) -> Result<Response, Fault> {
+async fn list_queries(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.read_options(&api.options)?;
     let revision = |view: &View| view.tables().prepared_queries;
-    let (view, index) = read(&api, options, vec![Topic::PreparedQueries], revision).await?;
-    let shown = view.prepared_queries().filter(|query| call.shows_query(query));
-    let shown: Vec<_> = shown.map(|query| PreparedQueryJson::new(query, &call)).collect();
-    index.answer(&call, &shown)
+    let (view, index) = read_view(&api, options, vec![Topic::PreparedQueries], revision).await?;
+    let items = view.prepared_queries().filter(|query| call.can_see_query(query));
+    let items: Vec<_> = items.map(|query| PreparedQueryJson::new(query, &call)).collect();
+    index.json_response(&call, &items)
 }
 
 /// Stores a query under a new id.
-async fn create(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
+async fn create_query(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     call.check_datacenter(&api.options)?;
-    let stamp = Uuid::new_v4().to_string();
-    let id = PreparedQueryId::new(&stamp).map_err(|fault| Fault::Bug(fault.to_string()))?;
-    let stated = read_query(&read_json(body).await?, id)?;
-    if !stated.id.is_empty() {
+    let uuid = Uuid::new_v4().to_string();
+    let id = PreparedQueryId::new(&uuid).map_err(|error| ApiError::Internal(error.to_string()))?;
+    let input = read_query(&read_json(body).await?, id)?;
+    if !input.id.is_empty() {
         let text = "ID must be empty when creating a new prepared query";
-        return Err(Fault::Refused(text.to_owned()));
+        return Err(ApiError::Refused(text.to_owned()));
     }
-    call.permit_query(&stated.query)?;
-    let query = check(stated)?;
+    call.authorize_query_write(&input.query)?;
+    let query = validate_query(input)?;
     let id = query.id.clone();
-    api.change(&call, Command::PreparedQueryCreate(Box::new(query))).await?;
-    json(call.pretty, &CreatedJson { id: id.as_str() })
+    api.propose_unconditional(&call, Command::PreparedQueryCreate(Box::new(query))).await?;
+    json(call.pretty, &QueryCreatedJson { id: id.as_str() })
 }
 
 /// One query, what comes of it (`/execute`), or what it means (`/explain`).
-async fn get(api: Api, call: Call) -> Result<Response, Fault> {
-    let path = call.rest()?;
-    match Verb::of(&path) {
-        (name, Verb::Execute) => {
-            let begun = Instant::now();
-            let executed = execute(&api, &call, name).await;
-            time_since("consul.prepared-query.execute", begun);
+async fn dispatch_query_get(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let path = call.path_suffix()?;
+    match QueryAction::split_path(&path) {
+        (name, QueryAction::Execute) => {
+            let started = Instant::now();
+            let executed = execute_query(&api, &call, name).await;
+            record_elapsed("consul.prepared-query.execute", started);
             executed
         }
-        (name, Verb::Explain) => {
-            let begun = Instant::now();
-            let explained = explain(&api, &call, name).await;
-            time_since("consul.prepared-query.explain", begun);
+        (name, QueryAction::Explain) => {
+            let started = Instant::now();
+            let explained = explain_query(&api, &call, name).await;
+            record_elapsed("consul.prepared-query.explain", started);
             explained
         }
-        (id, Verb::None) => one(&api, &call, id).await,
+        (id, QueryAction::None) => get_query(&api, &call, id).await,
     }
 }
 
 /// Puts a query in the place of the one with the path's id.
-async fn put(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    let path = call.rest()?;
-    let (id, verb) = Verb::of(&path);
-    if verb == Verb::Execute && call.is_from_abroad() {
-        return failover::execute_for(&api, &call, body).await;
+async fn update_query(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
+    let path = call.path_suffix()?;
+    let (id, action) = QueryAction::split_path(&path);
+    if action == QueryAction::Execute && call.is_cross_dc() {
+        return failover::execute_failover_query(&api, &call, body).await;
     }
-    if verb != Verb::None {
+    if action != QueryAction::None {
         return Ok(only_read(&Method::PUT));
     }
     call.check_datacenter(&api.options)?;
     let body = read_json(body).await?;
     let id = PreparedQueryId::new(id);
     // What cannot be read is said before what cannot be found; an empty body is a query without anything.
-    let read_as = id.clone().or_else(|_| PreparedQueryId::new(&Uuid::nil().to_string()));
-    let read_as = read_as.map_err(|fault| Fault::Bug(fault.to_string()))?;
+    let body_id = id.clone().or_else(|_| PreparedQueryId::new(&Uuid::nil().to_string()));
+    let body_id = body_id.map_err(|error| ApiError::Internal(error.to_string()))?;
     let body = if body.is_empty() { &b"null"[..] } else { &body };
-    let stated = read_query(body, read_as)?;
-    let id = id.map_err(modified_id)?;
-    call.permit_query(&stated.query)?;
-    let before = existing(&api, &id)?;
-    call.permit_query(&before)?;
-    api.change(&call, Command::PreparedQueryUpdate(Box::new(check(stated)?))).await?;
+    let input = read_query(body, body_id)?;
+    let id = id.map_err(invalid_id_error)?;
+    call.authorize_query_write(&input.query)?;
+    let existing = find_existing_query(&api, &id)?;
+    call.authorize_query_write(&existing)?;
+    api.propose_unconditional(
+        &call,
+        Command::PreparedQueryUpdate(Box::new(validate_query(input)?)),
+    )
+    .await?;
     Ok(empty())
 }
 
 /// Takes a query away.
-async fn delete(api: Api, call: Call) -> Result<Response, Fault> {
-    let path = call.rest()?;
-    let (id, Verb::None) = Verb::of(&path) else { return Ok(only_read(&Method::DELETE)) };
+async fn delete_query(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let path = call.path_suffix()?;
+    let (id, QueryAction::None) = QueryAction::split_path(&path) else {
+        return Ok(only_read(&Method::DELETE));
+    };
     call.check_datacenter(&api.options)?;
-    let id = PreparedQueryId::new(id).map_err(modified_id)?;
-    let before = existing(&api, &id)?;
-    call.permit_query(&before)?;
-    api.change(&call, Command::PreparedQueryDelete(PreparedQueryDelete { id })).await?;
+    let id = PreparedQueryId::new(id).map_err(invalid_id_error)?;
+    let existing = find_existing_query(&api, &id)?;
+    call.authorize_query_write(&existing)?;
+    api.propose_unconditional(&call, Command::PreparedQueryDelete(PreparedQueryDelete { id }))
+        .await?;
     Ok(empty())
 }
 
-async fn one(api: &Api, call: &Call, id: &str) -> Result<Response, Fault> {
-    let id = PreparedQueryId::new(id).map_err(|fault| Fault::Refused(unreadable_id(fault)))?;
+async fn get_query(api: &Api, call: &ApiCall, id: &str) -> Result<Response, ApiError> {
+    let id =
+        PreparedQueryId::new(id).map_err(|error| ApiError::Refused(invalid_id_message(error)))?;
     let options = call.read_options(&api.options)?;
     let topics = vec![Topic::PreparedQuery(id.clone())];
     // There is nothing to wait for in a query that is gone: its id never comes back.
     let gone = Revision(u64::MAX);
     let revision = |view: &View| view.prepared_query(&id).map_or(gone, |q| q.modify_revision);
-    let (view, index) = read(api, options, topics, revision).await?;
-    let query = view.prepared_query(&id).ok_or_else(not_found)?;
+    let (view, index) = read_view(api, options, topics, revision).await?;
+    let query = view.prepared_query(&id).ok_or_else(query_not_found)?;
     // Who knows the id of a query without a name may see it.
-    permit(query.acl_name().is_none() || call.shows_query(query))?;
-    index.answer(call, &[PreparedQueryJson::new(query, call)])
+    deny_unless(query.acl_name().is_none() || call.can_see_query(query))?;
+    index.json_response(call, &[PreparedQueryJson::new(query, call)])
 }
 
-async fn execute(api: &Api, call: &Call, name: &str) -> Result<Response, Fault> {
-    let limit = limit(call)?;
-    let is_mesh = match call.params.stated("connect") {
+async fn execute_query(api: &Api, call: &ApiCall, name: &str) -> Result<Response, ApiError> {
+    let limit = parse_limit(call)?;
+    let is_mesh = match call.params.non_empty("connect") {
         None => false,
         Some(text) => parse_bool(text).ok_or_else(|| {
-            let why = format!("strconv.ParseBool: parsing {text:?}: invalid syntax");
-            Fault::Refused(format!("Error parsing 'connect' value: {why}"))
+            let reason = format!("strconv.ParseBool: parsing {text:?}: invalid syntax");
+            ApiError::Refused(format!("Error parsing 'connect' value: {reason}"))
         })?,
     };
-    let (view, index) = latest(api, call.cacheable_options(&api.options)?).await?;
-    let ResolvedQuery { query, filter, .. } = find(&view, name)?;
+    let (view, index) = read_without_blocking(api, call.cacheable_options(&api.options)?).await?;
+    let ResolvedQuery { query, filter, .. } = resolve_query(&view, name)?;
     let filter = if is_mesh { Arc::new(InstanceFilter::clone(&filter).for_mesh()) } else { filter };
-    let near = call.params.stated("near").unwrap_or(&query.service.near);
-    let execution = Execution { query: &query, filter: &filter, near, limit, failovers: 0 };
+    let near = call.params.non_empty("near").unwrap_or(&query.service.near);
+    let execution = QueryExecution { query: &query, filter: &filter, near, limit, failovers: 0 };
     let executed = execution.run(api, call, &view, &index).await?;
     // There is no mesh anywhere.
     if executed.is_empty
@@ -167,7 +175,7 @@ async fn execute(api: &Api, call: &Call, name: &str) -> Result<Response, Fault> 
 }
 
 /// What is to be found, and for whom.
-struct Execution<'a> {
+struct QueryExecution<'a> {
     query: &'a PreparedQuery,
     /// Which instances are meant.
     filter: &'a InstanceFilter,
@@ -180,75 +188,85 @@ struct Execution<'a> {
 }
 
 /// What came of it.
-struct ExecutedQuery {
+struct QueryResponse {
     response: Response,
     /// Whether no instance was found.
     is_empty: bool,
 }
 
-impl Execution<'_> {
+impl QueryExecution<'_> {
     async fn run(
         &self,
         api: &Api,
-        call: &Call,
+        call: &ApiCall,
         view: &View,
-        index: &Index,
-    ) -> Result<ExecutedQuery, Fault> {
+        index: &QueryMeta,
+    ) -> Result<QueryResponse, ApiError> {
         let query = self.query;
         // A query's own token decides, if it has one.
-        let own = Principal::from_secret(Some(&query.token));
-        let is_own = own != Principal::Anonymous;
-        if let Some(looked_up) = api.services.tokens.fetch_token(&own).filter(|_| is_own) {
-            looked_up.await?;
+        let query_auth = Principal::from_secret(Some(&query.token));
+        let has_token = query_auth != Principal::Anonymous;
+        if let Some(lookup) = api.services.tokens.fetch_token(&query_auth).filter(|_| has_token) {
+            lookup.await?;
         }
-        let own = is_own.then(|| api.services.tokens.authorizer(&own)).transpose()?;
-        let acl = own.as_ref().unwrap_or(&call.acl);
+        let query_auth =
+            has_token.then(|| api.services.tokens.authorizer(&query_auth)).transpose()?;
+        let acl = query_auth.as_ref().unwrap_or(&call.acl);
         let mut instances = view.matching_instances(self.filter);
-        instances.retain(|i| call.shows(acl.can_read_instance(&i.node.name, &i.service.name)));
+        instances.retain(|i| {
+            call.record_visibility(acl.can_read_instance(&i.node.name, &i.service.name))
+        });
         shuffle(&mut instances);
-        if let Some(near) = view.resolve_near(self.near, &seeker(api, call)) {
+        if let Some(near) = view.resolve_near(self.near, &near_context(api, call)) {
             view.sort_by_proximity(&mut instances, &near);
         }
         instances.truncate(self.limit);
-        let mut room = Vec::new();
-        let told = translate::instances(call, instances, &mut room);
+        let mut buffer = Vec::new();
+        let translated = translate::translate_instances(call, instances, &mut buffer);
         let datacenter = api.options.datacenter.folded();
-        let shown = told.iter().map(|instance| InstanceJson::new(instance, datacenter)).collect();
+        let items =
+            translated.iter().map(|instance| InstanceJson::new(instance, datacenter)).collect();
         let name = ServiceName::new(&query.service.service);
-        let is_named =
-            call.shows(name.is_err() || name.is_ok_and(|name| acl.can_read_service(&name)));
-        let executed = ExecutedJson::new(query, shown, datacenter, freshness(index));
-        let executed = executed.after(self.failovers);
-        let executed = if is_named { executed } else { executed.without_service() };
-        Ok(ExecutedQuery { response: index.answer(call, &executed)?, is_empty: told.is_empty() })
+        let is_service_visible = call
+            .record_visibility(name.is_err() || name.is_ok_and(|name| acl.can_read_service(&name)));
+        let executed = QueryResultJson::new(query, items, datacenter, query_meta(index));
+        let executed = executed.with_failovers(self.failovers);
+        let executed = if is_service_visible { executed } else { executed.without_service() };
+        Ok(QueryResponse {
+            response: index.json_response(call, &executed)?,
+            is_empty: translated.is_empty(),
+        })
     }
 }
 
-async fn explain(api: &Api, call: &Call, name: &str) -> Result<Response, Fault> {
+async fn explain_query(api: &Api, call: &ApiCall, name: &str) -> Result<Response, ApiError> {
     // It limits nothing here, and has to be a number all the same, as for Consul.
-    limit(call)?;
-    let (view, index) = latest(api, call.read_options(&api.options)?).await?;
-    let query = find(&view, name)?.query;
-    permit(call.shows_query(&query))?;
-    let freshness = freshness(&index);
-    index.answer(call, &ExplainedJson { query: PreparedQueryJson::new(&query, call), freshness })
+    parse_limit(call)?;
+    let (view, index) = read_without_blocking(api, call.read_options(&api.options)?).await?;
+    let query = resolve_query(&view, name)?.query;
+    deny_unless(call.can_see_query(&query))?;
+    let freshness = query_meta(&index);
+    index.json_response(
+        call,
+        &QueryExplanationJson { query: PreparedQueryJson::new(&query, call), freshness },
+    )
 }
 
 /// What the path asks for beside the query itself.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Verb {
+enum QueryAction {
     None,
     /// What comes of it.
     Execute,
     Explain,
 }
 
-impl Verb {
+impl QueryAction {
     /// The verb at the end of a path, and what stands before it.
-    fn of(path: &str) -> (&str, Self) {
+    fn split_path(path: &str) -> (&str, Self) {
         // As in Consul, a verb alone is a query's name too.
-        let (name, verb) = path.rsplit_once('/').unwrap_or((path, path));
-        match verb {
+        let (name, action) = path.rsplit_once('/').unwrap_or((path, path));
+        match action {
             "execute" => (name, Self::Execute),
             "explain" => (name, Self::Explain),
             _ => (path, Self::None),
@@ -257,40 +275,46 @@ impl Verb {
 }
 
 /// The View, which is not waited for, as fresh as the read asks for.
-async fn latest(api: &Api, options: ReadOptions) -> Result<(Arc<View>, Index), Fault> {
-    let options = ReadOptions { block: None, ..options };
-    read(api, options, Vec::new(), |_| Revision(1)).await
+async fn read_without_blocking(
+    api: &Api,
+    options: ReadOptions,
+) -> Result<(Arc<View>, QueryMeta), ApiError> {
+    let options = ReadOptions { blocking: None, ..options };
+    read_view(api, options, Vec::new(), |_| Revision(1)).await
 }
 
-fn find(view: &View, name: &str) -> Result<ResolvedQuery, Fault> {
-    let refused = |fault: TemplateError| Fault::Refused(fault.to_string());
-    view.resolve_prepared_query(name).map_err(refused)?.ok_or_else(not_found)
+fn resolve_query(view: &View, name: &str) -> Result<ResolvedQuery, ApiError> {
+    let refused = |error: TemplateError| ApiError::Refused(error.to_string());
+    view.resolve_prepared_query(name).map_err(refused)?.ok_or_else(query_not_found)
 }
 
 /// The query that is to be changed.
-fn existing(api: &Api, id: &PreparedQueryId) -> Result<Arc<PreparedQuery>, Fault> {
+fn find_existing_query(api: &Api, id: &PreparedQueryId) -> Result<Arc<PreparedQuery>, ApiError> {
     let found = api.services.reader.load().prepared_query(id).cloned();
-    found.ok_or_else(|| Fault::Reject(Rejection::PreparedQueryUnknown(id.clone())))
+    found.ok_or_else(|| ApiError::Rejected(Rejection::PreparedQueryUnknown(id.clone())))
 }
 
 /// What must be true before a query is proposed.
-fn check(stated: StatedQuery) -> Result<PreparedQuery, Fault> {
-    let query = stated.query;
-    query.validate().map_err(|fault| Fault::Refused(format!("Invalid prepared query: {fault}")))?;
-    let uncompiled = |why: String| Fault::Refused(format!("failed compiling template: {why}"));
-    if let Some(kind) = stated.unknown_template {
-        return Err(uncompiled(format!("Bad Template.Type '{kind}'")));
+fn validate_query(input: PreparedQueryInput) -> Result<PreparedQuery, ApiError> {
+    let query = input.query;
+    query
+        .validate()
+        .map_err(|error| ApiError::Refused(format!("Invalid prepared query: {error}")))?;
+    let compile_error =
+        |reason: String| ApiError::Refused(format!("failed compiling template: {reason}"));
+    if let Some(kind) = input.unknown_template {
+        return Err(compile_error(format!("Bad Template.Type '{kind}'")));
     }
-    validate_template(&query).map_err(|fault| uncompiled(fault.to_string()))?;
+    validate_template(&query).map_err(|error| compile_error(error.to_string()))?;
     Ok(query)
 }
 
 /// How many instances are told at most.
-fn limit(call: &Call) -> Result<usize, Fault> {
-    let Some(text) = call.params.stated("limit") else { return Ok(usize::MAX) };
+fn parse_limit(call: &ApiCall) -> Result<usize, ApiError> {
+    let Some(text) = call.params.non_empty("limit") else { return Ok(usize::MAX) };
     let limit: i64 = text.parse().map_err(|_| {
-        let why = format!("strconv.Atoi: parsing {text:?}: invalid syntax");
-        Fault::Refused(format!("Bad limit: {why}"))
+        let reason = format!("strconv.Atoi: parsing {text:?}: invalid syntax");
+        ApiError::Refused(format!("Bad limit: {reason}"))
     })?;
     Ok(usize::try_from(limit).ok().filter(|limit| 0 < *limit).unwrap_or(usize::MAX))
 }
@@ -300,27 +324,27 @@ fn shuffle<T>(instances: &mut [T]) {
     fastrand::shuffle(instances);
 }
 
-fn freshness(index: &Index) -> FreshnessJson {
-    FreshnessJson {
+fn query_meta(index: &QueryMeta) -> QueryMetaJson {
+    QueryMetaJson {
         index: 0,
         last_contact: index.last_contact_ms * 1_000_000,
         known_leader: index.has_leader,
-        consistency_level: index.consistency_word(),
+        consistency_level: index.consistency_name(),
     }
 }
 
 fn only_read(method: &Method) -> Response {
-    refuse_method(method, "GET")
+    method_not_allowed(method, "GET")
 }
 
-fn not_found() -> Fault {
-    Fault::NotFound("Query not found".to_owned())
+fn query_not_found() -> ApiError {
+    ApiError::NotFound("Query not found".to_owned())
 }
 
-fn unreadable_id(fault: UuidError) -> String {
-    format!("failed prepared query lookup: index error: {fault}")
+fn invalid_id_message(error: UuidError) -> String {
+    format!("failed prepared query lookup: index error: {error}")
 }
 
-fn modified_id(fault: UuidError) -> Fault {
-    Fault::Refused(format!("Prepared Query lookup failed: {}", unreadable_id(fault)))
+fn invalid_id_error(error: UuidError) -> ApiError {
+    ApiError::Refused(format!("Prepared Query lookup failed: {}", invalid_id_message(error)))
 }

@@ -8,7 +8,7 @@ mod save;
 
 mod restore;
 
-mod mistakes;
+mod safeguards;
 
 use std::sync::Arc;
 
@@ -17,22 +17,22 @@ use tokio::sync::Semaphore;
 
 use crate::router::{Routes, get};
 
-use self::restore::restore;
-use self::save::save;
+use self::restore::restore_snapshot;
+use self::save::save_snapshot;
 
 pub(crate) fn routes() -> Routes {
-    Routes::default().route("/v1/snapshot", get(save).put(restore))
+    Routes::default().route("/v1/snapshot", get(save_snapshot).put(restore_snapshot))
 }
 
 /// How many snapshots may be under way.
 #[derive(Clone)]
-pub(crate) struct Gate {
+pub(crate) struct SnapshotLimiter {
     saves: Arc<Semaphore>,
     /// Restores: one. Two would only take each other's place.
     restores: Arc<Semaphore>,
 }
 
-impl Default for Gate {
+impl Default for SnapshotLimiter {
     fn default() -> Self {
         let saves = Arc::new(Semaphore::new(SNAPSHOTS_RUNNING_MAX));
         Self { saves, restores: Arc::new(Semaphore::new(1)) }

@@ -24,47 +24,52 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::Api;
-use crate::answer::empty;
-use crate::endpoint::snapshot::mistakes::vet;
-use crate::fault::Fault;
-use crate::meter::time_since;
-use crate::request::call::Call;
-use crate::request::guard::Permission as _;
+use crate::endpoint::snapshot::safeguards::validate_consul_restore;
+use crate::error::ApiError;
+use crate::request::call::ApiCall;
+use crate::request::guard::PermissionExt as _;
+use crate::response::empty;
+use crate::telemetry::record_elapsed;
 
 /// Puts a snapshot in the place of everything. Nothing is touched before all of it was found good.
-pub(crate) async fn restore(api: Api, call: Call, body: Body) -> Result<Response, Fault> {
-    call.acl.can_snapshot().or_lack("acl:write", "")?;
+pub(crate) async fn restore_snapshot(
+    api: Api,
+    call: ApiCall,
+    body: Body,
+) -> Result<Response, ApiError> {
+    call.acl.can_snapshot().or_deny("acl:write", "")?;
     call.check_datacenter(&api.options)?;
     if call.params.has("stale") {
-        return Err(Fault::Refused("stale not allowed for restore".to_owned()));
+        return Err(ApiError::Refused("stale not allowed for restore".to_owned()));
     }
-    let grace = call.params.stated("grace").map(parse_duration).transpose();
-    let grace = grace.map_err(|fault| Fault::Invalid(format!("Invalid grace: {fault}")))?;
-    let busy = || Fault::Refused("another snapshot is being restored; try again".to_owned());
-    let _permit = api.gate.restores.try_acquire().map_err(|_| busy())?;
-    let (sender, receiver) = mpsc::channel(PIECES_HELD_MAX);
-    let (ours, is_forced) = (api.clone(), call.params.has("force"));
-    let look = tokio::task::spawn_blocking(move || look(&ours, receiver, is_forced));
-    let fed = feed(&api, body, sender).await;
-    let looked = look.await.map_err(|fault| Fault::Bug(fault.to_string()))?;
+    let grace = call.params.non_empty("grace").map(parse_duration).transpose();
+    let grace = grace.map_err(|error| ApiError::Invalid(format!("Invalid grace: {error}")))?;
+    let busy = || ApiError::Refused("another snapshot is being restored; try again".to_owned());
+    let _permit = api.snapshot_limiter.restores.try_acquire().map_err(|_| busy())?;
+    let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);
+    let (task_api, is_forced) = (api.clone(), call.params.has("force"));
+    let decoder =
+        tokio::task::spawn_blocking(move || decode_snapshot(&task_api, receiver, is_forced));
+    let pumped = pump_body(&api, body, sender).await;
+    let decoded = decoder.await.map_err(|error| ApiError::Internal(error.to_string()))?;
     // What ails the body is the reason for what ails the file.
-    fed?;
-    let ReadSnapshot { index, provenance, parts } = looked?;
+    pumped?;
+    let ValidatedSnapshot { index, provenance, parts } = decoded?;
     let id = uuid::Uuid::new_v4().to_string();
     tracing::info!(index, parts = parts.len(), "restoring a snapshot");
-    let begun = Instant::now();
-    let restored = replace(&api, &call, &id, parts, grace).await;
+    let started = Instant::now();
+    let restored = stage_and_commit(&api, &call, &id, parts, grace).await;
     if restored.is_err() {
         // Otherwise the leader clears away what is left, after a while.
         let command = Command::DropStaged(AbortRestore { restore: id });
-        let _ = api.services.propose.propose(&call.principal, command).await;
+        let _ = api.services.proposer.propose(&call.principal, command).await;
     }
     restored?;
-    time_since("consul.raft.restoreUserSnapshot", begun);
+    record_elapsed("consul.raft.restoreUserSnapshot", started);
     tracing::info!(index, from = %call.client, "restored user snapshot");
     let mut lines: Vec<String> =
-        provenance.skipped.iter().map(|left| format!("Left out: {left}\n")).collect();
-    lines.extend(global_tokens_note(&api));
+        provenance.skipped.iter().map(|skipped| format!("Left out: {skipped}\n")).collect();
+    lines.extend(global_tokens_warning(&api));
     for SkippedRecords { kind, count, reason, .. } in &provenance.skipped {
         tracing::info!(kind, count, reason, "records of the snapshot were left out");
     }
@@ -72,7 +77,7 @@ pub(crate) async fn restore(api: Api, call: Call, body: Body) -> Result<Response
 }
 
 /// Announces that a secondary datacenter is about to drop the global tokens that it has restored.
-fn global_tokens_note(api: &Api) -> Option<String> {
+fn global_tokens_warning(api: &Api) -> Option<String> {
     let primary = api.options.primary_datacenter.as_ref()?.as_str();
     let view = api.services.reader.load();
     view.acl_tokens().iter().any(|token| view.is_restored_global_token(token)).then(|| {
@@ -81,7 +86,7 @@ fn global_tokens_note(api: &Api) -> Option<String> {
 }
 
 /// A snapshot that was found good.
-struct ReadSnapshot {
+struct ValidatedSnapshot {
     index: u64,
     provenance: ArchiveProvenance,
     /// Its catalog as a backup, in parts as large as one Command carries.
@@ -89,16 +94,16 @@ struct ReadSnapshot {
 }
 
 /// Reads a snapshot from pieces. Its catalog is dropped here, before the servers make theirs of the parts.
-fn look(
+fn decode_snapshot(
     api: &Api,
     mut receiver: mpsc::Receiver<io::Result<Bytes>>,
     is_forced: bool,
-) -> Result<ReadSnapshot, Fault> {
-    let refused = |fault: ArchiveError| Fault::Refused(fault.to_string());
-    let pieces = ChunkReader::new(std::iter::from_fn(|| receiver.blocking_recv()));
-    let archive = archive::read(pieces, RULE_PARSER).map_err(refused)?;
+) -> Result<ValidatedSnapshot, ApiError> {
+    let refused = |error: ArchiveError| ApiError::Refused(error.to_string());
+    let reader = ChunkReader::new(std::iter::from_fn(|| receiver.blocking_recv()));
+    let archive = archive::read(reader, RULE_PARSER).map_err(refused)?;
     if archive.provenance.is_from_consul && !is_forced {
-        vet(&archive, &api.options.datacenter, &api.services.reader.load())?;
+        validate_consul_restore(&archive, &api.options.datacenter, &api.services.reader.load())?;
     }
     let Archive { meta: description, catalog, provenance } = archive;
     let (mut backup, mut parts) = (BackupEncoder::new(&catalog), Vec::new());
@@ -106,74 +111,90 @@ fn look(
         let mut part = Vec::with_capacity(RESTORE_CHUNK_BYTES);
         let read = backup.by_ref().take(RESTORE_CHUNK_BYTES as u64).read_to_end(&mut part);
         if read.map_err(ArchiveError::Io).map_err(refused)? == 0 {
-            return Ok(ReadSnapshot { index: description.index, provenance, parts });
+            return Ok(ValidatedSnapshot { index: description.index, provenance, parts });
         }
         parts.push(part.into());
     }
 }
 
 /// Hands a body over piece by piece, until nobody wants more of it.
-async fn feed(api: &Api, body: Body, sender: mpsc::Sender<io::Result<Bytes>>) -> Result<(), Fault> {
+async fn pump_body(
+    api: &Api,
+    body: Body,
+    sender: mpsc::Sender<io::Result<Bytes>>,
+) -> Result<(), ApiError> {
     let mut stream = body.into_data_stream();
     let deadline = Instant::now() + SNAPSHOT_BODY_TIMEOUT;
     let mut count: u64 = 0;
-    let fault = loop {
-        let patience = deadline.min(Instant::now() + SNAPSHOT_CHUNK_TIMEOUT);
-        let piece = tokio::select! {
+    let error = loop {
+        let chunk_deadline = deadline.min(Instant::now() + SNAPSHOT_CHUNK_TIMEOUT);
+        let chunk = tokio::select! {
             // A stop does not wait for a slow client.
             biased;
-            () = api.services.stop.cancelled() => break Fault::Propose(ProposeError::Stopping),
-            piece = tokio::time::timeout_at(patience, stream.next()) => piece,
+            () = api.services.stop.cancelled() => break ApiError::Propose(ProposeError::Stopping),
+            chunk = tokio::time::timeout_at(chunk_deadline, stream.next()) => chunk,
         };
-        let Ok(piece) = piece else {
-            break Fault::TooSlow("Request body did not arrive in time".to_owned());
+        let Ok(chunk) = chunk else {
+            break ApiError::BodyTimeout("Request body did not arrive in time".to_owned());
         };
-        let Some(piece) = piece else { return Ok(()) };
-        let Ok(piece) = piece else { break Fault::Decode("unexpected EOF".to_owned()) };
-        count = count.saturating_add(u64::try_from(piece.len()).unwrap_or(u64::MAX));
+        let Some(chunk) = chunk else { return Ok(()) };
+        let Ok(chunk) = chunk else { break ApiError::Decode("unexpected EOF".to_owned()) };
+        count = count.saturating_add(u64::try_from(chunk.len()).unwrap_or(u64::MAX));
         if SNAPSHOT_STATE_BYTES_MAX < count {
-            let text =
+            let message =
                 format!("Request body too large, max size: {SNAPSHOT_STATE_BYTES_MAX} bytes");
-            break Fault::TooLarge(text);
+            break ApiError::TooLarge(message);
         }
-        if sender.send(Ok(piece)).await.is_err() {
+        if sender.send(Ok(chunk)).await.is_err() {
             // It was refused already.
             return Ok(());
         }
     };
     let _ = sender.send(Err(io::ErrorKind::ConnectionAborted.into())).await;
-    Err(fault)
+    Err(error)
 }
 
 /// Has the parts set aside everywhere, then put in place. One after the other: each follows on the one before.
-async fn replace(
+async fn stage_and_commit(
     api: &Api,
-    call: &Call,
+    call: &ApiCall,
     id: &str,
     parts: Vec<Bytes>,
     grace: Option<Duration>,
-) -> Result<(), Fault> {
+) -> Result<(), ApiError> {
     let restore = || id.to_owned();
     let count = u32::try_from(parts.len()).unwrap_or(u32::MAX);
     for (number, bytes) in (0..).zip(parts) {
-        done(api, call, Command::StagePart(StageRestorePart { restore: restore(), number, bytes }))
-            .await?;
+        propose_restore_command(
+            api,
+            call,
+            Command::StagePart(StageRestorePart { restore: restore(), number, bytes }),
+        )
+        .await?;
     }
-    done(api, call, Command::Restore(CommitRestore { restore: restore(), parts: count, grace }))
-        .await
+    propose_restore_command(
+        api,
+        call,
+        Command::Restore(CommitRestore { restore: restore(), parts: count, grace }),
+    )
+    .await
 }
 
-async fn done(api: &Api, call: &Call, command: Command) -> Result<(), Fault> {
-    match api.services.propose.propose(&call.principal, command).await? {
+async fn propose_restore_command(
+    api: &Api,
+    call: &ApiCall,
+    command: Command,
+) -> Result<(), ApiError> {
+    match api.services.proposer.propose(&call.principal, command).await? {
         Reply::Done(_) => Ok(()),
-        Reply::Rejected(reject) => Err(Fault::Reject(reject)),
+        Reply::Rejected(reject) => Err(ApiError::Rejected(reject)),
         other @ (Reply::CasMismatch
         | Reply::LockFailed(_)
         | Reply::Transacted(_)
         | Reply::Aborted(_)
-        | Reply::Updated(_)) => Err(Fault::Bug(format!("a restore came to {other:?}"))),
+        | Reply::Updated(_)) => Err(ApiError::Internal(format!("a restore came to {other:?}"))),
     }
 }
 
 /// Pieces that arrived and are not looked at.
-const PIECES_HELD_MAX: usize = 4;
+const BUFFERED_CHUNKS_MAX: usize = 4;

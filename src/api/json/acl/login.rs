@@ -10,10 +10,10 @@ use lictor_state::acl::auth_method::{AuthMethod, BindingRule};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::fault::Fault;
-use crate::json::acl::stated::{decode, read, read_or_null};
-use crate::json::acl::{HIDDEN, Secrecy};
-use crate::json::object::Object;
+use crate::error::ApiError;
+use crate::json::acl::input::{read_acl_body, read_body_or_null, with_decode_context};
+use crate::json::acl::{HIDDEN_SECRET, SecretVisibility};
+use crate::json::object::JsonObject;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -35,26 +35,26 @@ pub(crate) struct AuthMethodJson<'a> {
 }
 
 impl<'a> AuthMethodJson<'a> {
-    pub(crate) fn new(method: &'a AuthMethod, secrecy: Secrecy) -> Self {
-        let life = Duration::from_millis(method.token_life);
+    pub(crate) fn new(method: &'a AuthMethod, visibility: SecretVisibility) -> Self {
+        let ttl = Duration::from_millis(method.token_life);
         let mut config: Value = serde_json::from_str(&method.config).unwrap_or_default();
-        if let (Secrecy::Hidden, Value::Object(settings)) = (secrecy, &mut config) {
+        if let (SecretVisibility::Hidden, Value::Object(settings)) = (visibility, &mut config) {
             let mut settings = settings.iter_mut();
             let secret = settings.find(|(key, _)| key.eq_ignore_ascii_case("ServiceAccountJWT"));
             if let Some((_, secret)) = secret {
-                *secret = HIDDEN.into();
+                *secret = HIDDEN_SECRET.into();
             }
         }
         Self {
-            max_token_ttl: (!life.is_zero()).then(|| GoDuration(life).to_string()),
+            max_token_ttl: (!ttl.is_zero()).then(|| GoDuration(ttl).to_string()),
             token_locality: &method.locality,
             config: Some(config),
-            ..Self::of_list(method)
+            ..Self::list_entry(method)
         }
     }
 
     /// The same in a list, which leaves out how the other system is asked.
-    pub(crate) fn of_list(method: &'a AuthMethod) -> Self {
+    pub(crate) fn list_entry(method: &'a AuthMethod) -> Self {
         Self {
             max_token_ttl: None,
             name: &method.name,
@@ -98,7 +98,7 @@ impl<'a> BindingRuleJson<'a> {
     }
 }
 
-pub(crate) struct StatedAuthMethod {
+pub(crate) struct AuthMethodInput {
     pub(crate) name: String,
     pub(crate) kind: String,
     pub(crate) display_name: String,
@@ -109,7 +109,7 @@ pub(crate) struct StatedAuthMethod {
     pub(crate) config: String,
 }
 
-pub(crate) struct StatedBindingRule {
+pub(crate) struct BindingRuleInput {
     pub(crate) id: String,
     pub(crate) description: String,
     pub(crate) method: String,
@@ -119,55 +119,58 @@ pub(crate) struct StatedBindingRule {
 }
 
 /// Who wants a token, as another system knows him.
-pub(crate) struct StatedLogin {
+pub(crate) struct LoginInput {
     pub(crate) method: String,
     pub(crate) bearer: String,
     /// Remarks that the token keeps.
     pub(crate) meta: BTreeMap<String, String>,
 }
 
-pub(crate) async fn read_auth_method(body: Body) -> Result<StatedAuthMethod, Fault> {
-    let value = read(body, "AuthMethod").await?;
-    decode("AuthMethod", || {
-        let object = Object::root(&value, "structs.ACLAuthMethod")?.only(AUTH_METHOD_KEYS)?;
-        let config = object.entries("Config", "map[string]interface {}")?.cloned();
+pub(crate) async fn read_auth_method(body: Body) -> Result<AuthMethodInput, ApiError> {
+    let value = read_acl_body(body, "AuthMethod").await?;
+    with_decode_context("AuthMethod", || {
+        let object = JsonObject::from_value(&value, "structs.ACLAuthMethod")?
+            .allow_only(AUTH_METHOD_KEYS)?;
+        let config = object.get_map("Config", "map[string]interface {}")?.cloned();
         let mut config = config.map_or(Value::Null, Value::Object);
         config.sort_all_objects();
-        Ok(StatedAuthMethod {
-            name: object.text("Name")?.to_owned(),
-            kind: object.text("Type")?.to_owned(),
-            display_name: object.text("DisplayName")?.to_owned(),
-            description: object.text("Description")?.to_owned(),
-            token_ttl: object.duration("MaxTokenTTL")?,
-            locality: object.text("TokenLocality")?.to_owned(),
+        Ok(AuthMethodInput {
+            name: object.get_str("Name")?.to_owned(),
+            kind: object.get_str("Type")?.to_owned(),
+            display_name: object.get_str("DisplayName")?.to_owned(),
+            description: object.get_str("Description")?.to_owned(),
+            token_ttl: object.get_duration("MaxTokenTTL")?,
+            locality: object.get_str("TokenLocality")?.to_owned(),
             config: config.to_string(),
         })
     })
 }
 
-pub(crate) async fn read_binding_rule(body: Body) -> Result<StatedBindingRule, Fault> {
-    let value = read(body, "BindingRule").await?;
-    decode("BindingRule", || {
-        let object = Object::root(&value, "structs.ACLBindingRule")?.only(BINDING_RULE_KEYS)?;
-        Ok(StatedBindingRule {
-            id: object.text("ID")?.to_owned(),
-            description: object.text("Description")?.to_owned(),
-            method: object.text("AuthMethod")?.to_owned(),
-            selector: object.text("Selector")?.to_owned(),
-            kind: object.text("BindType")?.to_owned(),
-            name: object.text("BindName")?.to_owned(),
+pub(crate) async fn read_binding_rule(body: Body) -> Result<BindingRuleInput, ApiError> {
+    let value = read_acl_body(body, "BindingRule").await?;
+    with_decode_context("BindingRule", || {
+        let object = JsonObject::from_value(&value, "structs.ACLBindingRule")?
+            .allow_only(BINDING_RULE_KEYS)?;
+        Ok(BindingRuleInput {
+            id: object.get_str("ID")?.to_owned(),
+            description: object.get_str("Description")?.to_owned(),
+            method: object.get_str("AuthMethod")?.to_owned(),
+            selector: object.get_str("Selector")?.to_owned(),
+            kind: object.get_str("BindType")?.to_owned(),
+            name: object.get_str("BindName")?.to_owned(),
         })
     })
 }
 
-pub(crate) async fn read_login(body: Body) -> Result<StatedLogin, Fault> {
-    let value = read_or_null(body).await?;
-    let object = Object::root(&value, "structs.ACLLoginParams")?.only(LOGIN_KEYS)?;
-    Ok(StatedLogin {
-        method: object.text("AuthMethod")?.to_owned(),
+pub(crate) async fn read_login(body: Body) -> Result<LoginInput, ApiError> {
+    let value = read_body_or_null(body).await?;
+    let object =
+        JsonObject::from_value(&value, "structs.ACLLoginParams")?.allow_only(LOGIN_KEYS)?;
+    Ok(LoginInput {
+        method: object.get_str("AuthMethod")?.to_owned(),
         // Some programs break long lines.
-        bearer: object.text("BearerToken")?.split_whitespace().collect(),
-        meta: object.texts_by_name("Meta")?,
+        bearer: object.get_str("BearerToken")?.split_whitespace().collect(),
+        meta: object.get_string_map("Meta")?,
     })
 }
 

@@ -1,8 +1,8 @@
-//! Tokens, policies and roles as they are shown. What clients state is read in [`stated`].
+//! Tokens, policies and roles as they are shown. What clients state is read in [`input`].
 
 pub(crate) mod login;
 
-pub(crate) mod stated;
+pub(crate) mod input;
 
 use std::sync::Arc;
 
@@ -20,11 +20,11 @@ use lictor_state::catalog::View;
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 
-use crate::json::listed;
+use crate::json::non_empty_list;
 
 /// A policy or role that something has.
 #[derive(Serialize)]
-pub(crate) struct LinkJson {
+pub(crate) struct AclLinkJson {
     #[serde(rename = "ID")]
     id: UuidText,
     #[serde(rename = "Name")]
@@ -64,13 +64,13 @@ struct TemplatedPolicyJson<'a> {
     template_id: &'static str,
     template_name: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    template_variables: Option<VariablesJson<'a>>,
+    template_variables: Option<TemplateVariablesJson<'a>>,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     datacenters: &'a [String],
 }
 
 #[derive(Serialize)]
-struct VariablesJson<'a> {
+struct TemplateVariablesJson<'a> {
     name: &'a str,
 }
 
@@ -89,7 +89,7 @@ impl<'a> IdentitiesJson<'a> {
                 .map_or("", PolicyTemplate::id),
             template_name: &policy.template,
             template_variables: (!policy.name.is_empty())
-                .then_some(VariablesJson { name: &policy.name }),
+                .then_some(TemplateVariablesJson { name: &policy.name }),
             datacenters: &policy.datacenters,
         });
         Self {
@@ -102,10 +102,10 @@ impl<'a> IdentitiesJson<'a> {
 
 /// How much of a token is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Secrecy {
+pub(crate) enum SecretVisibility {
     /// All, with the secret under the old name too, as after a bootstrap.
     Bootstrap,
-    Shown,
+    Visible,
     /// All, with something in the secret's place.
     Hidden,
 }
@@ -121,9 +121,9 @@ pub(crate) struct TokenJson<'a> {
     secret_id: &'a str,
     description: &'a str,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    policies: Vec<LinkJson>,
+    policies: Vec<AclLinkJson>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    roles: Vec<LinkJson>,
+    roles: Vec<AclLinkJson>,
     #[serde(flatten)]
     identities: IdentitiesJson<'a>,
     local: bool,
@@ -140,15 +140,15 @@ pub(crate) struct TokenJson<'a> {
 }
 
 impl<'a> TokenJson<'a> {
-    pub(crate) fn new(view: &View, token: &'a AclToken, secrecy: Secrecy) -> Self {
+    pub(crate) fn new(view: &View, token: &'a AclToken, visibility: SecretVisibility) -> Self {
         let secret = token.secret.as_str();
         let parts = (&token.description, &token.policies, &token.roles, &token.identities);
         Self {
-            id: (secrecy == Secrecy::Bootstrap).then_some(secret),
+            id: (visibility == SecretVisibility::Bootstrap).then_some(secret),
             accessor_id: token.accessor.as_str(),
-            secret_id: match secrecy {
-                Secrecy::Bootstrap | Secrecy::Shown => secret,
-                Secrecy::Hidden => HIDDEN,
+            secret_id: match visibility {
+                SecretVisibility::Bootstrap | SecretVisibility::Visible => secret,
+                SecretVisibility::Hidden => HIDDEN_SECRET,
             },
             description: &token.description,
             policies: policy_links(view, &token.policies),
@@ -156,14 +156,14 @@ impl<'a> TokenJson<'a> {
                 .roles
                 .iter()
                 .filter_map(|id| view.acl_role(id))
-                .map(|role| LinkJson { id: role.id.clone(), name: role.name.clone() })
+                .map(|role| AclLinkJson { id: role.id.clone(), name: role.name.clone() })
                 .collect(),
             identities: IdentitiesJson::new(&token.identities),
             local: token.is_local,
             auth_method: token.method.as_deref(),
-            expiration_time: token.expires.map(time),
-            create_time: time(token.created),
-            hash: hash(&parts),
+            expiration_time: token.expires.map(format_timestamp),
+            create_time: format_timestamp(token.created),
+            hash: content_hash(&parts),
             create_index: token.create_revision,
             modify_index: token.modify_revision,
             legacy: token.legacy.is_some(),
@@ -181,7 +181,7 @@ pub(crate) struct PolicyJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     rules: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    datacenters: Option<DatacentersJson<'a>>,
+    datacenters: Option<PolicyDatacentersJson<'a>>,
     hash: String,
     create_index: Revision,
     modify_index: Revision,
@@ -190,23 +190,23 @@ pub(crate) struct PolicyJson<'a> {
 /// Where a policy applies. Lists have `null` where it does everywhere, and other answers no field.
 #[derive(Serialize)]
 #[serde(untagged)]
-enum DatacentersJson<'a> {
+enum PolicyDatacentersJson<'a> {
     Everywhere(()),
     Listed(&'a [String]),
 }
 
 impl<'a> PolicyJson<'a> {
     pub(crate) fn new(policy: &'a AclPolicy) -> Self {
-        let datacenters = listed(&policy.datacenters);
+        let datacenters = non_empty_list(&policy.datacenters);
         Self {
             rules: Some(&policy.text),
-            datacenters: datacenters.map(DatacentersJson::Listed),
-            ..Self::of_list(policy)
+            datacenters: datacenters.map(PolicyDatacentersJson::Listed),
+            ..Self::list_entry(policy)
         }
     }
 
     /// The same in a list, which leaves the rules out.
-    pub(crate) fn of_list(policy: &'a AclPolicy) -> Self {
+    pub(crate) fn list_entry(policy: &'a AclPolicy) -> Self {
         let description = public_description(&policy.description);
         let parts = (&policy.name, description, &policy.text, &policy.datacenters);
         Self {
@@ -214,11 +214,11 @@ impl<'a> PolicyJson<'a> {
             name: &policy.name,
             description,
             rules: None,
-            datacenters: Some(match listed(&policy.datacenters) {
-                Some(listed) => DatacentersJson::Listed(listed),
-                None => DatacentersJson::Everywhere(()),
+            datacenters: Some(match non_empty_list(&policy.datacenters) {
+                Some(listed) => PolicyDatacentersJson::Listed(listed),
+                None => PolicyDatacentersJson::Everywhere(()),
             }),
-            hash: hash(&parts),
+            hash: content_hash(&parts),
             create_index: policy.create_revision,
             modify_index: policy.modify_revision,
         }
@@ -233,7 +233,7 @@ pub(crate) struct RoleJson<'a> {
     name: &'a str,
     description: &'a str,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    policies: Vec<LinkJson>,
+    policies: Vec<AclLinkJson>,
     #[serde(flatten)]
     identities: IdentitiesJson<'a>,
     hash: String,
@@ -250,7 +250,7 @@ impl<'a> RoleJson<'a> {
             description,
             policies: policy_links(view, &role.policies),
             identities: IdentitiesJson::new(&role.identities),
-            hash: hash(&(&role.name, description, &role.policies, &role.identities)),
+            hash: content_hash(&(&role.name, description, &role.policies, &role.identities)),
             create_index: role.create_revision,
             modify_index: role.modify_revision,
         }
@@ -260,7 +260,7 @@ impl<'a> RoleJson<'a> {
 /// A template of policies.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct TemplateJson {
+pub(crate) struct PolicyTemplateJson {
     template_name: &'static str,
     /// Which variables it takes, as JSON Schema.
     schema: &'static str,
@@ -268,22 +268,22 @@ pub(crate) struct TemplateJson {
     template: String,
 }
 
-impl TemplateJson {
+impl PolicyTemplateJson {
     pub(crate) fn new(template: PolicyTemplate) -> Self {
         Self {
             template_name: template.name(),
-            schema: if template.needs_name() { SCHEMA_OF_NAME } else { "" },
-            template: rules_text(&template.rules("{{.Name}}")),
+            schema: if template.needs_name() { NAME_VARIABLE_SCHEMA } else { "" },
+            template: format_rules(&template.rules("{{.Name}}")),
         }
     }
 }
 
 /// Rules as people write them.
-pub(crate) fn rules_text(rules: &[AclRule]) -> String {
+pub(crate) fn format_rules(rules: &[AclRule]) -> String {
     rules.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
-const SCHEMA_OF_NAME: &str = r#"{"type":"object","properties":{"name":{"type":"string","minLength":1}},"required":["name"]}"#;
+const NAME_VARIABLE_SCHEMA: &str = r#"{"type":"object","properties":{"name":{"type":"string","minLength":1}},"required":["name"]}"#;
 
 /// A token as Consul showed it before 1.4, under its secret.
 #[derive(Serialize)]
@@ -301,9 +301,11 @@ pub(crate) struct LegacyTokenJson<'a> {
 impl<'a> LegacyTokenJson<'a> {
     /// Nothing for a token that the old form cannot show.
     pub(crate) fn new(token: &'a AclToken) -> Option<Self> {
-        let manages = token.policies.iter().any(|id| id.as_str() == GLOBAL_MANAGEMENT_ID);
+        let has_global_management =
+            token.policies.iter().any(|id| id.as_str() == GLOBAL_MANAGEMENT_ID);
         let legacy = token.legacy.as_ref();
-        let is_management = manages || legacy.is_some_and(|legacy| legacy.is_management);
+        let is_management =
+            has_global_management || legacy.is_some_and(|legacy| legacy.is_management);
         (is_management || legacy.is_some()).then(|| Self {
             id: token.secret.as_str(),
             name: &token.description,
@@ -315,27 +317,27 @@ impl<'a> LegacyTokenJson<'a> {
     }
 }
 
-fn policy_links(view: &View, ids: &[UuidText]) -> Vec<LinkJson> {
+fn policy_links(view: &View, ids: &[UuidText]) -> Vec<AclLinkJson> {
     let policies = ids.iter().filter_map(|id| view.acl_policy(id));
     let link =
-        |policy: Arc<AclPolicy>| LinkJson { id: policy.id.clone(), name: policy.name.clone() };
+        |policy: Arc<AclPolicy>| AclLinkJson { id: policy.id.clone(), name: policy.name.clone() };
     policies.map(link).collect()
 }
 
 /// A moment as Go writes it.
-fn time(moment: Now) -> String {
-    if moment == Now::default() {
+fn format_timestamp(timestamp: Now) -> String {
+    if timestamp == Now::default() {
         return "0001-01-01T00:00:00Z".to_owned();
     }
-    let (date, time) = moment.date_and_time();
-    format!("{date}T{time}.{:03}Z", moment.0 % 1_000)
+    let (date, time) = timestamp.date_and_time();
+    format!("{date}T{time}.{:03}Z", timestamp.0 % 1_000)
 }
 
 /// Another text for another content: all that clients use it for.
-fn hash<T: Serialize>(content: &T) -> String {
+fn content_hash<T: Serialize>(content: &T) -> String {
     let bytes = serde_json::to_vec(content).unwrap_or_default();
     BASE64_STANDARD.encode(Sha256::digest(bytes))
 }
 
 /// What stands in the place of a secret; Consul's.
-pub(super) const HIDDEN: &str = "<hidden>";
+pub(super) const HIDDEN_SECRET: &str = "<hidden>";

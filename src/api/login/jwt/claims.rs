@@ -6,155 +6,167 @@ use std::time::Duration;
 use lictor_base::model::time::Now;
 use serde_json::{Map, Value};
 
-use crate::login::settings::Settings;
-use crate::login::{Applicant, LoginFault};
+use crate::login::settings::AuthMethodSettings;
+use crate::login::{LoginError, VerifiedIdentity};
 
 /// Who must have issued a token, for whom, and when.
-pub(in crate::login::jwt) struct Rules {
+pub(in crate::login::jwt) struct ClaimRules {
     /// Anybody, if it is empty.
     issuer: String,
     /// One of them must be among those that the token is for.
     audiences: Vec<String>,
     /// How long a token lives that does not say so.
-    expiration: Duration,
+    expiration_leeway: Duration,
     /// How long before its end a token counts that does not say from when on.
-    not_before: Duration,
+    not_before_leeway: Duration,
     /// How much clocks may differ.
-    skew: Duration,
+    clock_skew: Duration,
 }
 
 /// Claims → names by which binding rules know them.
-pub(in crate::login::jwt) struct Mappings {
-    texts: BTreeMap<String, String>,
+pub(in crate::login::jwt) struct ClaimMappings {
+    values: BTreeMap<String, String>,
     lists: BTreeMap<String, String>,
 }
 
-impl Rules {
-    pub(in crate::login::jwt) fn read(settings: &mut Settings) -> Result<Self, LoginFault> {
+impl ClaimRules {
+    pub(in crate::login::jwt) fn from_settings(
+        settings: &mut AuthMethodSettings,
+    ) -> Result<Self, LoginError> {
         Ok(Self {
-            issuer: settings.text("BoundIssuer")?,
-            audiences: settings.texts("BoundAudiences")?,
-            expiration: settings.leeway("ExpirationLeeway", LIFE)?,
-            not_before: settings.leeway("NotBeforeLeeway", LIFE)?,
-            skew: settings.leeway("ClockSkewLeeway", SKEW)?,
+            issuer: settings.take_string("BoundIssuer")?,
+            audiences: settings.take_string_list("BoundAudiences")?,
+            expiration_leeway: settings.take_leeway("ExpirationLeeway", LEEWAY_DEFAULT)?,
+            not_before_leeway: settings.take_leeway("NotBeforeLeeway", LEEWAY_DEFAULT)?,
+            clock_skew: settings.take_leeway("ClockSkewLeeway", CLOCK_SKEW_DEFAULT)?,
         })
     }
 
     /// Checks claims. `provider` is who must have issued them where it says so itself. Such a token has an end, and need
     /// not be meant for us unless the settings say so.
-    pub(in crate::login::jwt) fn check(
+    pub(in crate::login::jwt) fn validate(
         &self,
         claims: &Map<String, Value>,
-        provider: Option<&str>,
+        oidc_issuer: Option<&str>,
         now: Now,
     ) -> Result<(), &'static str> {
         let issuer = claims.get("iss").and_then(Value::as_str).unwrap_or_default();
-        let bound = provider.unwrap_or(&self.issuer);
+        let bound = oidc_issuer.unwrap_or(&self.issuer);
         if !bound.is_empty() && bound != issuer {
             return Err("validation failed, invalid issuer claim (iss)");
         }
         let audiences = match claims.get("aud") {
             None | Some(Value::Null) => &[],
             Some(Value::Array(list)) => list.as_slice(),
-            Some(one) => std::slice::from_ref(one),
+            Some(audience) => std::slice::from_ref(audience),
         };
-        if provider.is_none() && self.audiences.is_empty() && !audiences.is_empty() {
+        if oidc_issuer.is_none() && self.audiences.is_empty() && !audiences.is_empty() {
             return Err("audience claim found in JWT but no audiences are bound");
         }
-        let is_meant = |bound: &String| audiences.iter().any(|one| one.as_str() == Some(bound));
-        if !self.audiences.is_empty() && !self.audiences.iter().any(is_meant) {
+        let is_in_audience =
+            |bound: &String| audiences.iter().any(|audience| audience.as_str() == Some(bound));
+        if !self.audiences.is_empty() && !self.audiences.iter().any(is_in_audience) {
             return Err("aud claim does not match any bound audience");
         }
-        self.check_times(claims, provider.is_some(), now)
+        self.validate_times(claims, oidc_issuer.is_some(), now)
     }
 
-    fn check_times(
+    fn validate_times(
         &self,
         claims: &Map<String, Value>,
-        must_end: bool,
+        requires_expiry: bool,
         now: Now,
     ) -> Result<(), &'static str> {
-        let [issued, begins, ends] = ["iat", "nbf", "exp"].map(|key| moment(claims.get(key)));
-        let (issued, begins, ends) = (issued?, begins?, ends?);
-        if must_end && ends.is_none() {
+        let [issued_at, not_before, expires_at] =
+            ["iat", "nbf", "exp"].map(|key| parse_numeric_date(claims.get(key)));
+        let (issued_at, not_before, expires_at) = (issued_at?, not_before?, expires_at?);
+        if requires_expiry && expires_at.is_none() {
             return Err(EXPIRED);
         }
-        let ends = match (issued.max(begins), ends) {
+        let expires_at = match (issued_at.max(not_before), expires_at) {
             (None, None) => {
                 return Err("no issue time, notbefore, or expiration time encoded in token");
             }
-            (Some(start), None) => start.after(self.expiration),
-            (_, Some(ends)) => ends,
+            (Some(start), None) => start.after(self.expiration_leeway),
+            (_, Some(expires_at)) => expires_at,
         };
-        let before = |moment: Now, span: Duration| {
-            Now(moment.0.saturating_sub(u64::try_from(span.as_millis()).unwrap_or(u64::MAX)))
+        let before = |instant: Now, duration: Duration| {
+            Now(instant.0.saturating_sub(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
         };
-        let begins = begins.or(issued).unwrap_or_else(|| before(ends, self.not_before));
-        if now.after(self.skew) < begins {
+        let not_before =
+            not_before.or(issued_at).unwrap_or_else(|| before(expires_at, self.not_before_leeway));
+        if now.after(self.clock_skew) < not_before {
             return Err("validation failed, token not valid yet (nbf)");
         }
-        if ends < before(now, self.skew) {
+        if expires_at < before(now, self.clock_skew) {
             return Err(EXPIRED);
         }
-        if issued.is_some_and(|issued| now.after(self.skew) < issued) {
+        if issued_at.is_some_and(|issued_at| now.after(self.clock_skew) < issued_at) {
             return Err("validation failed, token issued in the future (iat)");
         }
         Ok(())
     }
 }
 
-impl Mappings {
-    pub(in crate::login::jwt) fn read(settings: &mut Settings) -> Result<Self, LoginFault> {
+impl ClaimMappings {
+    pub(in crate::login::jwt) fn from_settings(
+        settings: &mut AuthMethodSettings,
+    ) -> Result<Self, LoginError> {
         let mut read = |key: &str| {
-            let mappings = settings.texts_by_name(key)?;
+            let mappings = settings.take_string_map(key)?;
             let mut names = BTreeSet::new();
             if let Some(name) = mappings.values().find(|name| !names.insert(*name)) {
-                return Err(LoginFault::Settings(format!(
+                return Err(LoginError::InvalidConfig(format!(
                     "{key} contains multiple mappings for key {name:?}"
                 )));
             }
             Ok(mappings)
         };
-        Ok(Self { texts: read("ClaimMappings")?, lists: read("ListClaimMappings")? })
+        Ok(Self { values: read("ClaimMappings")?, lists: read("ListClaimMappings")? })
     }
 
     /// Whether a single text is taken under a name.
-    pub(in crate::login::jwt) fn tells(&self, name: &str) -> bool {
-        self.texts.values().any(|known| known == name)
+    pub(in crate::login::jwt) fn has_field(&self, name: &str) -> bool {
+        self.values.values().any(|mapped| mapped == name)
     }
 
     /// What claims say of their owner.
-    pub(in crate::login::jwt) fn take(
+    pub(in crate::login::jwt) fn map_claims(
         &self,
         claims: &Map<String, Value>,
-    ) -> Result<Applicant, String> {
+    ) -> Result<VerifiedIdentity, String> {
         let (mut value, mut list) = (BTreeMap::new(), BTreeMap::new());
-        for (claim, name) in &self.texts {
-            if let Some(found) = find(claims, claim) {
-                let unfit = || format!("error converting claim '{claim}' to string: it is none");
-                value.insert(name.clone(), text(found).ok_or_else(unfit)?);
+        for (claim, name) in &self.values {
+            if let Some(found) = find_claim(claims, claim) {
+                let invalid = || format!("error converting claim '{claim}' to string: it is none");
+                value.insert(name.clone(), scalar_to_string(found).ok_or_else(invalid)?);
             }
         }
         for (claim, name) in &self.lists {
-            let Some(found) = find(claims, claim) else { continue };
+            let Some(found) = find_claim(claims, claim) else { continue };
             let items = found.as_array().map_or(std::slice::from_ref(found), Vec::as_slice);
-            let unfit = || format!("a value in {claim:?} list claim could not be parsed as string");
-            let texts = items.iter().map(|item| text(item).ok_or_else(unfit));
-            let texts = texts.collect::<Result<Vec<String>, String>>()?;
-            list.insert(name.clone(), texts.into_iter().filter(|text| !text.is_empty()).collect());
+            let invalid =
+                || format!("a value in {claim:?} list claim could not be parsed as string");
+            let strings = items.iter().map(|item| scalar_to_string(item).ok_or_else(invalid));
+            let strings = strings.collect::<Result<Vec<String>, String>>()?;
+            list.insert(
+                name.clone(),
+                strings.into_iter().filter(|text| !text.is_empty()).collect(),
+            );
         }
-        Ok(Applicant::Claims { value, list })
+        Ok(VerifiedIdentity::Claims { value, list })
     }
 }
 
 /// A claim by its name, or by the way to it (RFC 6901) if that begins with `/`.
-fn find<'a>(claims: &'a Map<String, Value>, claim: &str) -> Option<&'a Value> {
+fn find_claim<'a>(claims: &'a Map<String, Value>, claim: &str) -> Option<&'a Value> {
     let found = match claim.strip_prefix('/') {
         None => claims.get(claim),
-        Some(way) => {
-            let mut steps = way.split('/').map(|step| step.replace("~1", "/").replace("~0", "~"));
+        Some(pointer) => {
+            let mut steps =
+                pointer.split('/').map(|step| step.replace("~1", "/").replace("~0", "~"));
             let first = claims.get(&steps.next()?);
-            steps.fold(first, |here, step| match here? {
+            steps.fold(first, |current, step| match current? {
                 Value::Object(fields) => fields.get(&step),
                 Value::Array(items) => items.get(step.parse::<usize>().ok()?),
                 _ => None,
@@ -165,29 +177,29 @@ fn find<'a>(claims: &'a Map<String, Value>, claim: &str) -> Option<&'a Value> {
 }
 
 /// A single value as text.
-fn text(value: &Value) -> Option<String> {
+fn scalar_to_string(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
-        Value::Bool(truth) => Some(truth.to_string()),
+        Value::Bool(flag) => Some(flag.to_string()),
         Value::Number(number) => Some(number.to_string()),
         Value::Null | Value::Array(_) | Value::Object(_) => None,
     }
 }
 
 /// Seconds, whole or not; zero is as good as nothing.
-fn moment(claim: Option<&Value>) -> Result<Option<Now>, &'static str> {
+fn parse_numeric_date(claim: Option<&Value>) -> Result<Option<Now>, &'static str> {
     let Some(claim) = claim.filter(|claim| !claim.is_null()) else { return Ok(None) };
     let seconds = claim.as_f64().filter(|seconds| 0.0 <= *seconds);
     let seconds = seconds.ok_or("a time of the token is no number of seconds")?;
-    let span = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
-    let moment = Now(u64::try_from(span.as_millis()).unwrap_or(u64::MAX));
-    Ok((moment != Now(0)).then_some(moment))
+    let duration = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
+    let instant = Now(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
+    Ok((instant != Now(0)).then_some(instant))
 }
 
 const EXPIRED: &str = "validation failed, token is expired (exp)";
 
 /// How long a token lives that says only its beginning or its end; Consul's.
-const LIFE: Duration = Duration::from_secs(150);
+const LEEWAY_DEFAULT: Duration = Duration::from_secs(150);
 
 /// How much clocks may differ where nothing is stated; Consul's.
-const SKEW: Duration = Duration::from_secs(60);
+const CLOCK_SKEW_DEFAULT: Duration = Duration::from_secs(60);

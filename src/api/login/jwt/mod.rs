@@ -11,128 +11,135 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use lictor_base::model::time::Now;
 use serde_json::{Map, Value};
 
-use self::claims::{Mappings, Rules};
-use self::keys::PublicKey;
-use self::remote::{KeySet, RemoteKeys};
-use crate::login::settings::Settings;
-use crate::login::{Applicant, LoginFault};
+use self::claims::{ClaimMappings, ClaimRules};
+use self::keys::JwtPublicKey;
+use self::remote::{JwtKeySet, RemoteKeyCache};
+use crate::login::settings::AuthMethodSettings;
+use crate::login::{LoginError, VerifiedIdentity};
 
 /// Knows who may sign, and what is taken from what they sign.
-pub(in crate::login) struct Jwt {
+pub(in crate::login) struct JwtVerifier {
     keys: VerifierKeys,
     /// The only algorithms that count; if there are none, any that fits a key.
     algorithms: Vec<String>,
-    rules: Rules,
-    mappings: Mappings,
+    rules: ClaimRules,
+    mappings: ClaimMappings,
 }
 
 enum VerifierKeys {
-    Stated(Vec<PublicKey>),
-    Remote(RemoteKeys),
+    Static(Vec<JwtPublicKey>),
+    Remote(RemoteKeyCache),
 }
 
 /// A JWT whose signature nobody has checked yet.
-pub(in crate::login) struct Unverified<'a> {
+pub(in crate::login) struct UnverifiedJwt<'a> {
     /// `alg`: how it is signed.
     algorithm: String,
     /// `kid`: with which key; empty where it does not say.
     key_id: String,
-    signed: &'a str,
+    signing_input: &'a str,
     signature: Vec<u8>,
     claims: Map<String, Value>,
 }
 
-impl Jwt {
-    pub(in crate::login) fn new(mut settings: Settings) -> Result<Self, LoginFault> {
-        let stated = settings.texts("JWTValidationPubKeys")?;
-        let remote = REMOTE
-            .map(|source| (source, settings.text(source.url), settings.text(source.authority)));
-        let algorithms = settings.texts("JWTSupportedAlgs")?;
-        let rules = Rules::read(&mut settings)?;
-        let mappings = Mappings::read(&mut settings)?;
-        settings.end()?;
+impl JwtVerifier {
+    pub(in crate::login) fn new(mut settings: AuthMethodSettings) -> Result<Self, LoginError> {
+        let static_keys = settings.take_string_list("JWTValidationPubKeys")?;
+        let remote = REMOTE_KEY_SOURCES.map(|source| {
+            (source, settings.take_string(source.url_key), settings.take_string(source.ca_cert_key))
+        });
+        let algorithms = settings.take_string_list("JWTSupportedAlgs")?;
+        let rules = ClaimRules::from_settings(&mut settings)?;
+        let mappings = ClaimMappings::from_settings(&mut settings)?;
+        settings.reject_unknown_keys()?;
         if let Some(unknown) =
             algorithms.iter().find(|name| !keys::ALGORITHMS.contains(&name.as_str()))
         {
-            return wrong(format!("Invalid supported algorithm: {unknown}"));
+            return config_error(format!("Invalid supported algorithm: {unknown}"));
         }
-        if !algorithms.is_empty() && algorithms.iter().all(|name| name == UNSUPPORTED) {
-            return wrong(format!("{UNSUPPORTED} is not supported"));
+        if !algorithms.is_empty() && algorithms.iter().all(|name| name == UNSUPPORTED_ALGORITHM) {
+            return config_error(format!("{UNSUPPORTED_ALGORITHM} is not supported"));
         }
         let mut sources = Vec::new();
-        for (source, url, authority) in remote {
-            let (url, authority) = (url?, authority?);
+        for (source, url, ca_cert) in remote {
+            let (url, ca_cert) = (url?, ca_cert?);
             if !url.is_empty() {
-                let keys = RemoteKeys::new(source.is_discovery, url, &authority);
-                let unfit = || {
+                let keys = RemoteKeyCache::new(source.is_discovery, url, &ca_cert);
+                let invalid = || {
                     let text = "could not parse CA PEM value successfully";
-                    LoginFault::Settings(format!("error checking {}: {text}", source.authority))
+                    LoginError::InvalidConfig(format!(
+                        "error checking {}: {text}",
+                        source.ca_cert_key
+                    ))
                 };
-                sources.push(VerifierKeys::Remote(keys.ok_or_else(unfit)?));
-            } else if !authority.is_empty() {
-                let (url, authority) = (source.url, source.authority);
-                return wrong(format!("'{authority}' should not be set unless '{url}' is set"));
+                sources.push(VerifierKeys::Remote(keys.ok_or_else(invalid)?));
+            } else if !ca_cert.is_empty() {
+                let (url, ca_cert) = (source.url_key, source.ca_cert_key);
+                return config_error(format!(
+                    "'{ca_cert}' should not be set unless '{url}' is set"
+                ));
             }
         }
-        if !stated.is_empty() {
-            sources.push(VerifierKeys::Stated(keys::read_all(&stated)?));
+        if !static_keys.is_empty() {
+            sources.push(VerifierKeys::Static(keys::parse_pem_keys(&static_keys)?));
         }
         let (Some(keys), true) = (sources.pop(), sources.is_empty()) else {
             let text = "exactly one of 'JWTValidationPubKeys', 'JWKSURL', or 'OIDCDiscoveryURL' must be set for type \"jwt\"";
-            return wrong(text.to_owned());
+            return config_error(text.to_owned());
         };
         Ok(Self { keys, algorithms, rules, mappings })
     }
 
     /// Finds out whether keys are to be had.
-    pub(in crate::login) async fn check(&self, now: Now) -> Result<(), LoginFault> {
+    pub(in crate::login) async fn check_keys(&self, now: Now) -> Result<(), LoginError> {
         match &self.keys {
-            VerifierKeys::Stated(_) => Ok(()),
-            VerifierKeys::Remote(remote) => remote.find(now, |_| true).await.map(|_| ()),
+            VerifierKeys::Static(_) => Ok(()),
+            VerifierKeys::Remote(remote) => remote.find_key_set(now, |_| true).await.map(|_| ()),
         }
     }
 
     /// Whether a claim is taken under a name.
-    pub(in crate::login) fn tells(&self, name: &str) -> bool {
-        self.mappings.tells(name)
+    pub(in crate::login) fn has_field(&self, name: &str) -> bool {
+        self.mappings.has_field(name)
     }
 
-    pub(in crate::login) async fn identify(
+    pub(in crate::login) async fn verify_token(
         &self,
         bearer: &str,
         now: Now,
-    ) -> Result<Applicant, LoginFault> {
+    ) -> Result<VerifiedIdentity, LoginError> {
         if bearer.is_empty() {
-            return refuse("missing jwt");
+            return reject("missing jwt");
         }
-        let parsed = parse(bearer);
-        let token =
-            parsed.map_err(|why| LoginFault::Refused(format!("error parsing token: {why}")))?;
+        let parsed = parse_jwt(bearer);
+        let token = parsed
+            .map_err(|reason| LoginError::Rejected(format!("error parsing token: {reason}")))?;
         if !self.algorithms.is_empty() && !self.algorithms.contains(&token.algorithm) {
-            return refuse(
+            return reject(
                 "error verifying token: it is signed with an algorithm that is not in 'JWTSupportedAlgs'",
             );
         }
         let issuer = match &self.keys {
-            VerifierKeys::Stated(keys) if keys.iter().any(|key| key.has_signed(&token)) => None,
-            VerifierKeys::Stated(_) => {
-                return refuse("no known key successfully validated the token signature");
+            VerifierKeys::Static(keys) if keys.iter().any(|key| key.has_signed(&token)) => None,
+            VerifierKeys::Static(_) => {
+                return reject("no known key successfully validated the token signature");
             }
             VerifierKeys::Remote(remote) => {
-                let fits = |set: &KeySet| {
-                    let is_allowed = !self.algorithms.is_empty() || set.allows(&token.algorithm);
+                let verifies = |set: &JwtKeySet| {
+                    let is_allowed =
+                        !self.algorithms.is_empty() || set.allows_algorithm(&token.algorithm);
                     is_allowed && set.keys.iter().any(|key| key.has_signed(&token))
                 };
-                let Some(set) = remote.find(now, fits).await? else {
-                    return refuse("error verifying token: failed to verify id token signature");
+                let Some(set) = remote.find_key_set(now, verifies).await? else {
+                    return reject("error verifying token: failed to verify id token signature");
                 };
                 set.issuer.clone()
             }
         };
         self.rules
-            .check(&token.claims, issuer.as_deref(), now)
-            .map_err(|why| LoginFault::Refused(format!("error validating claims: {why}")))?;
-        self.mappings.take(&token.claims).map_err(LoginFault::Refused)
+            .validate(&token.claims, issuer.as_deref(), now)
+            .map_err(|reason| LoginError::Rejected(format!("error validating claims: {reason}")))?;
+        self.mappings.map_claims(&token.claims).map_err(LoginError::Rejected)
     }
 }
 
@@ -140,9 +147,9 @@ impl Jwt {
 ///
 /// # Errors
 /// What is wrong with it, for people.
-pub(in crate::login) fn parse(text: &str) -> Result<Unverified<'_>, &'static str> {
+pub(in crate::login) fn parse_jwt(text: &str) -> Result<UnverifiedJwt<'_>, &'static str> {
     let mut parts = text.split('.');
-    let (Some(head), Some(body), Some(signature), None) =
+    let (Some(header), Some(payload), Some(signature), None) =
         (parts.next(), parts.next(), parts.next(), parts.next())
     else {
         return Err("compact JWS format must have three parts");
@@ -151,43 +158,54 @@ pub(in crate::login) fn parse(text: &str) -> Result<Unverified<'_>, &'static str
     let object = |part| {
         decode(part).and_then(|bytes| serde_json::from_slice::<Map<String, Value>>(&bytes).ok())
     };
-    let (Some(head), Some(claims), Some(signature)) =
-        (object(head), object(body), decode(signature))
+    let (Some(header), Some(claims), Some(signature)) =
+        (object(header), object(payload), decode(signature))
     else {
         return Err("its parts are no JSON objects in base 64");
     };
     // RFC 7515 §4.1.11: what must be understood, and is not, makes it invalid.
-    if head.contains_key("crit") {
+    if header.contains_key("crit") {
         return Err("it has critical headers, which are not understood");
     }
-    let text_of = |key: &str| head.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
-    let signed = text.rsplit_once('.').map_or("", |(signed, _)| signed);
-    Ok(Unverified { algorithm: text_of("alg"), key_id: text_of("kid"), signed, signature, claims })
+    let header_field =
+        |key: &str| header.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
+    let signing_input = text.rsplit_once('.').map_or("", |(signing_input, _)| signing_input);
+    Ok(UnverifiedJwt {
+        algorithm: header_field("alg"),
+        key_id: header_field("kid"),
+        signing_input,
+        signature,
+        claims,
+    })
 }
 
-fn wrong<T>(text: String) -> Result<T, LoginFault> {
-    Err(LoginFault::Settings(text))
+fn config_error<T>(text: String) -> Result<T, LoginError> {
+    Err(LoginError::InvalidConfig(text))
 }
 
-fn refuse<T>(text: &str) -> Result<T, LoginFault> {
-    Err(LoginFault::Refused(text.to_owned()))
+fn reject<T>(text: &str) -> Result<T, LoginError> {
+    Err(LoginError::Rejected(text.to_owned()))
 }
 
 /// An algorithm that settings may name beside others, but that no signature here is checked with.
-const UNSUPPORTED: &str = "ES512";
+const UNSUPPORTED_ALGORITHM: &str = "ES512";
 
 /// A way to keys that another system publishes.
 #[derive(Clone, Copy)]
-struct Source {
+struct KeySourceSettings {
     /// The setting that says where.
-    url: &'static str,
+    url_key: &'static str,
     /// The setting with the authorities of its certificate.
-    authority: &'static str,
+    ca_cert_key: &'static str,
     /// Whether it is a provider of OpenID Connect, which says where its keys are.
     is_discovery: bool,
 }
 
-const REMOTE: [Source; 2] = [
-    Source { url: "JWKSURL", authority: "JWKSCACert", is_discovery: false },
-    Source { url: "OIDCDiscoveryURL", authority: "OIDCDiscoveryCACert", is_discovery: true },
+const REMOTE_KEY_SOURCES: [KeySourceSettings; 2] = [
+    KeySourceSettings { url_key: "JWKSURL", ca_cert_key: "JWKSCACert", is_discovery: false },
+    KeySourceSettings {
+        url_key: "OIDCDiscoveryURL",
+        ca_cert_key: "OIDCDiscoveryCACert",
+        is_discovery: true,
+    },
 ];

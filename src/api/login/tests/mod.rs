@@ -13,35 +13,35 @@ use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use serde_json::{Value, json};
 
-use crate::login::Verifier;
+use crate::login::LoginVerifier;
 
 /// The moment of these tests, in seconds.
 const NOW: u64 = 1_800_000_000;
 
 /// Somebody who signs tokens.
-struct Signer {
+struct JwtSigner {
     pair: EcdsaKeyPair,
     pem: String,
 }
 
-impl Signer {
+impl JwtSigner {
     fn new() -> Self {
-        let made = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
-        let der = made.serialize_der();
+        let generated = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let der = generated.serialize_der();
         let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
         let pair = EcdsaKeyPair::from_pkcs8(algorithm, &der, &SystemRandom::new()).unwrap();
-        Self { pair, pem: made.public_key_pem() }
+        Self { pair, pem: generated.public_key_pem() }
     }
 
-    fn sign(&self, head: &Value, claims: &Value) -> String {
+    fn sign(&self, header: &Value, claims: &Value) -> String {
         let part = |value: &Value| BASE64.encode(value.to_string());
-        let signed = format!("{}.{}", part(head), part(claims));
+        let signed = format!("{}.{}", part(header), part(claims));
         let signature = self.pair.sign(&SystemRandom::new(), signed.as_bytes()).unwrap();
         format!("{signed}.{}", BASE64.encode(signature))
     }
 
     /// The public key as a JSON Web Key.
-    fn published(&self, id: &str) -> Value {
+    fn to_jwk(&self, id: &str) -> Value {
         let (x, y) = self.pair.public_key().as_ref()[1..].split_at(32);
         let (x, y) = (BASE64.encode(x), BASE64.encode(y));
         json!({ "kty": "EC", "crv": "P-256", "kid": id, "x": x, "y": y })
@@ -49,15 +49,15 @@ impl Signer {
 }
 
 /// What comes of a bearer token, in a line.
-async fn outcome(verifier: &Verifier, bearer: &str, now: u64) -> String {
-    match verifier.identify(bearer, Now(now * 1_000)).await {
+async fn login_outcome(verifier: &LoginVerifier, bearer: &str, now: u64) -> String {
+    match verifier.verify_token(bearer, Now(now * 1_000)).await {
         Ok(applicant) => serde_json::to_string(&applicant).unwrap(),
-        Err(fault) => fault.to_string(),
+        Err(error) => error.to_string(),
     }
 }
 
 /// The example tokens of RFC 7515, A.2 and A.3, which ended in 2011.
-const HEADS: [&str; 2] = ["eyJhbGciOiJSUzI1NiJ9", "eyJhbGciOiJFUzI1NiJ9"];
+const HEADERS: [&str; 2] = ["eyJhbGciOiJSUzI1NiJ9", "eyJhbGciOiJFUzI1NiJ9"];
 
 const CLAIMS: &str = "eyJpc3MiOiJqb2UiLA0KICJleHAiOjEzMDA4MTkzODAsDQogImh0dHA6Ly9leGFtcGxlLmNvbS9pc19yb290Ijp0cnVlfQ";
 
@@ -83,50 +83,59 @@ MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEf83OJ3D2xF1Bg8vub9tLe1gHMzV7
 ];
 
 #[tokio::test]
-async fn signatures_of_the_standard_count_under_the_right_key_alone() {
-    for own in [0, 1] {
+async fn rfc7515_examples_verify_only_with_the_right_key() {
+    for key_index in [0, 1] {
         let settings = json!({
-            "JWTValidationPubKeys": [PUBLIC_KEYS[own]],
+            "JWTValidationPubKeys": [PUBLIC_KEYS[key_index]],
             "ClaimMappings": { "iss": "name", "/http:~1~1example.com~1is_root": "root" },
         });
-        let verifier = Verifier::new("jwt", &settings.to_string()).unwrap();
-        let of = |head: usize, signature: &str| format!("{}.{CLAIMS}.{signature}", HEADS[head]);
-        let ask = async |bearer: String| outcome(&verifier, &bearer, 1_300_819_300).await;
+        let verifier = LoginVerifier::new("jwt", &settings.to_string()).unwrap();
+        let build_token =
+            |header: usize, signature: &str| format!("{}.{CLAIMS}.{signature}", HEADERS[header]);
+        let login = async |bearer: String| login_outcome(&verifier, &bearer, 1_300_819_300).await;
         let joe = r#"{"value":{"name":"joe","root":"true"},"list":{}}"#;
-        assert_eq!(ask(of(own, SIGNATURES[own])).await, joe);
-        let strange = "no known key successfully validated the token signature";
-        assert_eq!(ask(of(1 - own, SIGNATURES[1 - own])).await, strange);
-        assert_eq!(ask(of(1 - own, SIGNATURES[own])).await, strange);
+        assert_eq!(login(build_token(key_index, SIGNATURES[key_index])).await, joe);
+        let unknown_key = "no known key successfully validated the token signature";
+        assert_eq!(login(build_token(1 - key_index, SIGNATURES[1 - key_index])).await, unknown_key);
+        assert_eq!(login(build_token(1 - key_index, SIGNATURES[key_index])).await, unknown_key);
         assert_eq!(
-            ask(of(own, &SIGNATURES[own].replace("cC4", "cC5").replace("DtE", "DtF"))).await,
-            strange
+            login(build_token(
+                key_index,
+                &SIGNATURES[key_index].replace("cC4", "cC5").replace("DtE", "DtF")
+            ))
+            .await,
+            unknown_key
         );
         // Whoever knows only the public key makes no token of it.
-        let secret = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, PUBLIC_KEYS[own].as_bytes());
+        let secret =
+            ring::hmac::Key::new(ring::hmac::HMAC_SHA256, PUBLIC_KEYS[key_index].as_bytes());
         let signed = format!("{}.{CLAIMS}", BASE64.encode(r#"{"alg":"HS256"}"#));
         let forged = BASE64.encode(ring::hmac::sign(&secret, signed.as_bytes()));
-        assert_eq!(ask(format!("{signed}.{forged}")).await, strange);
-        assert_eq!(ask(format!("{}.{CLAIMS}.", BASE64.encode(r#"{"alg":"none"}"#))).await, strange);
+        assert_eq!(login(format!("{signed}.{forged}")).await, unknown_key);
+        assert_eq!(
+            login(format!("{}.{CLAIMS}.", BASE64.encode(r#"{"alg":"none"}"#))).await,
+            unknown_key
+        );
     }
 }
 
 /// Shows what comes of claims, each under settings.
 async fn check_claims(cases: &[(Value, Value)], expected: &Expect) {
-    let signer = Signer::new();
-    let mut shown = String::new();
+    let signer = JwtSigner::new();
+    let mut output = String::new();
     for (settings, claims) in cases {
         let mut settings = settings.clone();
         settings["JWTValidationPubKeys"] = json!(signer.pem);
-        let verifier = Verifier::new("jwt", &settings.to_string()).unwrap();
+        let verifier = LoginVerifier::new("jwt", &settings.to_string()).unwrap();
         let bearer = signer.sign(&json!({ "alg": "ES256" }), claims);
-        let came = outcome(&verifier, &bearer, NOW).await;
-        writeln!(shown, "{claims}\n    {came}").unwrap();
+        let result = login_outcome(&verifier, &bearer, NOW).await;
+        writeln!(output, "{claims}\n    {result}").unwrap();
     }
-    expected.assert_eq(&shown);
+    expected.assert_eq(&output);
 }
 
 #[tokio::test]
-async fn a_token_counts_in_its_time() {
+async fn time_claims_are_validated() {
     check_claims(
         &[
             (json!({}), json!({ "iat": NOW, "exp": NOW + 10 })),
@@ -182,7 +191,7 @@ async fn a_token_counts_in_its_time() {
 }
 
 #[tokio::test]
-async fn a_token_counts_for_whom_it_is_meant() {
+async fn issuer_and_audience_are_validated() {
     let bound = json!({ "BoundIssuer": "sso", "BoundAudiences": ["lictor", "dns"] });
     check_claims(
         &[
@@ -218,7 +227,7 @@ async fn a_token_counts_for_whom_it_is_meant() {
 }
 
 #[tokio::test]
-async fn claims_are_taken_under_their_names() {
+async fn claims_are_mapped_to_configured_names() {
     let mapped = json!({
         "ClaimMappings": { "sub": "name", "/org/teams/0": "team", "admin": "admin" },
         "ListClaimMappings": { "groups": "groups" }
@@ -248,15 +257,15 @@ async fn claims_are_taken_under_their_names() {
 }
 
 #[tokio::test]
-async fn what_is_no_token_is_refused() {
-    let signer = Signer::new();
+async fn malformed_token_is_rejected() {
+    let signer = JwtSigner::new();
     let settings = json!({ "jwtvalidationpubkeys": [signer.pem] }).to_string();
-    let verifier = Verifier::new("jwt", &settings).unwrap();
+    let verifier = LoginVerifier::new("jwt", &settings).unwrap();
     let critical = signer.sign(&json!({ "alg": "ES256", "crit": ["b64"] }), &json!({ "iat": NOW }));
-    let mut shown = String::new();
+    let mut output = String::new();
     for bearer in ["", "x", "a.b.c", "e30.e30", "e30.e30.e30.e30", "e30.W10.e30", &critical] {
-        let came = outcome(&verifier, bearer, NOW).await;
-        writeln!(shown, "{}: {came}", bearer.get(..15).unwrap_or(bearer)).unwrap();
+        let result = login_outcome(&verifier, bearer, NOW).await;
+        writeln!(output, "{}: {result}", bearer.get(..15).unwrap_or(bearer)).unwrap();
     }
     expect![[r#"
         : missing jwt
@@ -267,11 +276,11 @@ async fn what_is_no_token_is_refused() {
         e30.W10.e30: error parsing token: its parts are no JSON objects in base 64
         eyJhbGciOiJFUzI: error parsing token: it has critical headers, which are not understood
     "#]]
-    .assert_eq(&shown);
+    .assert_eq(&output);
 }
 
 #[test]
-fn settings_say_what_is_wrong_with_them() {
+fn invalid_settings_report_the_cause() {
     let key = PUBLIC_KEYS[1];
     let jwt = [
         json!(null),
@@ -294,12 +303,12 @@ fn settings_say_what_is_wrong_with_them() {
         json!({ "Host": "https://kube" }),
         json!({ "Host": "https://kube", "CACert": "x", "ServiceAccountJWT": "x" }),
     ];
-    let mut shown = String::new();
+    let mut output = String::new();
     let all =
         jwt.iter().map(|one| ("jwt", one)).chain(kubernetes.iter().map(|one| ("kubernetes", one)));
     for (kind, settings) in all.chain([("ldap", &json!({}))]) {
-        let fault = Verifier::new(kind, &settings.to_string()).err().unwrap();
-        writeln!(shown, "{fault}").unwrap();
+        let error = LoginVerifier::new(kind, &settings.to_string()).err().unwrap();
+        writeln!(output, "{error}").unwrap();
     }
     expect![[r#"
         exactly one of 'JWTValidationPubKeys', 'JWKSURL', or 'OIDCDiscoveryURL' must be set for type "jwt"
@@ -322,5 +331,5 @@ fn settings_say_what_is_wrong_with_them() {
         Config.CACert is required
         error parsing kubernetes ca cert: data does not contain any valid RSA or ECDSA certificates
         Type should be one of: [jwt kubernetes]
-    "#]].assert_eq(&shown);
+    "#]].assert_eq(&output);
 }

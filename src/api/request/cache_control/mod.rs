@@ -18,7 +18,7 @@ pub(crate) struct CacheControl {
 
 /// Whether the leader was asked for an answer with `?cached`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CacheUse {
+pub(crate) enum CacheStatus {
     Miss,
     /// What is here was taken, which is this old.
     Hit {
@@ -39,10 +39,10 @@ impl CacheControl {
                 ("must-revalidate", _) => parsed.age_max = Some(Duration::ZERO),
                 ("max-age" | "stale-if-error", "") => {}
                 ("max-age", value) => {
-                    let age = seconds(value)?;
+                    let age = parse_seconds(value)?;
                     parsed.age_max = Some(parsed.age_max.map_or(age, |before| before.min(age)));
                 }
-                ("stale-if-error", value) => parsed.stale_if_error = seconds(value)?,
+                ("stale-if-error", value) => parsed.stale_if_error = parse_seconds(value)?,
                 _ => {}
             }
         }
@@ -50,20 +50,20 @@ impl CacheControl {
     }
 
     /// Whether an answer of this age will do without asking the leader.
-    pub(crate) fn admits(&self, age: Duration) -> bool {
+    pub(crate) fn allows_age(&self, age: Duration) -> bool {
         // What must be younger than nothing has to be asked for, also on the leader itself.
         self.age_max.is_none_or(|age_max| !age_max.is_zero() && age <= age_max)
     }
 
     /// Whether it will do after the leader was asked in vain.
-    pub(crate) fn admits_after_error(&self, age: Duration) -> bool {
+    pub(crate) fn allows_age_on_error(&self, age: Duration) -> bool {
         let age_max = self.age_max.unwrap_or(Duration::MAX);
         !self.stale_if_error.is_zero() && age <= age_max.saturating_add(self.stale_if_error)
     }
 }
 
 /// Whole seconds; less than none is none (Go reads negative ones, and Consul takes them).
-fn seconds(text: &str) -> Option<Duration> {
+fn parse_seconds(text: &str) -> Option<Duration> {
     let seconds: i64 = text.parse().ok()?;
     Some(Duration::from_secs(u64::try_from(seconds).unwrap_or(0)))
 }

@@ -8,43 +8,45 @@ use lictor_base::model::limits::{
 use regex::{Regex, RegexBuilder};
 
 use crate::request::call::parse_bool;
-use crate::request::filter::expression::{Draft, Expression, Kind, Selector};
-use crate::request::filter::fault::FilterFault;
+use crate::request::filter::error::FilterError;
+use crate::request::filter::expression::{
+    FieldSelector, FilterExpr, OperatorKind, ParsedComparison,
+};
 use crate::request::filter::literal::parse_number;
-use crate::request::filter::shape::{FieldKind, ItemField, Shape};
+use crate::request::filter::shape::{FieldKind, FilterField, FilterSchema};
 
 /// A comparison that fits the shape of the items.
 #[derive(Clone, Debug)]
-pub(in crate::request::filter) struct Comparison {
+pub(in crate::request::filter) struct CompiledComparison {
     /// As it was written.
-    draft: Draft,
+    parsed: ParsedComparison,
     /// The way to what is compared.
-    pub steps: Vec<Step>,
+    pub steps: Vec<SelectorStep>,
     /// What it is compared with.
-    pub test: Test,
+    pub predicate: FilterPredicate,
     /// Whether the contrary is asked for.
     pub is_negated: bool,
 }
 
 /// One name of a selector.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::request::filter) struct Step {
+pub(in crate::request::filter) struct SelectorStep {
     /// The name of a field, or a key.
     pub name: String,
     /// What the comparison comes to where there is nothing of this name: of a field, as if it was empty; of a key,
     /// as for something that is unlike everything.
-    pub absent: bool,
+    pub result_if_absent: bool,
 }
 
 /// What something is compared with.
 #[derive(Clone, Debug)]
-pub(in crate::request::filter) enum Test {
+pub(in crate::request::filter) enum FilterPredicate {
     /// Equal to a text.
-    Text(String),
+    EqualsString(String),
     /// Equal to a number.
-    Number(i64),
+    EqualsNumber(i64),
     /// Equal to a truth.
-    Truth(bool),
+    EqualsBool(bool),
     /// Has it as an element, a key or a part.
     Contains(String),
     Empty,
@@ -52,58 +54,61 @@ pub(in crate::request::filter) enum Test {
     Matches(Regex),
 }
 
-impl fmt::Display for Comparison {
+impl fmt::Display for CompiledComparison {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.draft.fmt(out)
+        self.parsed.fmt(out)
     }
 }
 
 /// Checks an expression against the shape of items.
 ///
 /// # Errors
-/// [`FilterFault`], the first in the order of the text.
+/// [`FilterError`], the first in the order of the text.
 pub(in crate::request::filter) fn compile(
-    draft: Expression<Draft>,
-    shape: Shape,
-) -> Result<Expression<Comparison>, FilterFault> {
+    parsed: FilterExpr<ParsedComparison>,
+    schema: FilterSchema,
+) -> Result<FilterExpr<CompiledComparison>, FilterError> {
     let mut patterns = 0;
-    draft.try_map(&mut |draft| {
-        patterns += usize::from(draft.operator.test == Kind::Matches);
+    parsed.try_map(&mut |parsed| {
+        patterns += usize::from(parsed.operator.kind == OperatorKind::Matches);
         if FILTER_PATTERNS_MAX < patterns {
-            return Err(FilterFault::TooManyPatterns);
+            return Err(FilterError::TooManyPatterns);
         }
-        compare(draft, shape)
+        compile_comparison(parsed, schema)
     })
 }
 
-fn compare(draft: Draft, shape: Shape) -> Result<Comparison, FilterFault> {
-    let way = resolve(&draft.selector, shape)?;
-    let kind = way.last().map_or(FieldKind::Object(shape.fields()), |stop| stop.kind);
-    let test = test(&draft, kind)?;
-    let is_negated = draft.operator.is_negated;
+fn compile_comparison(
+    parsed: ParsedComparison,
+    schema: FilterSchema,
+) -> Result<CompiledComparison, FilterError> {
+    let segments = resolve_selector(&parsed.selector, schema)?;
+    let kind = segments.last().map_or(FieldKind::Object(schema.fields()), |segment| segment.kind);
+    let predicate = compile_predicate(&parsed, kind)?;
+    let is_negated = parsed.operator.is_negated;
     // A map has no such key: that is unlike everything, and empty.
-    let keyless = matches!(test, Test::Empty) != is_negated;
-    let mut absent = test.of_nothing(kind) != is_negated;
-    let mut steps = Vec::with_capacity(way.len());
-    for (index, stop) in way.iter().enumerate().rev() {
-        let is_last = index + 1 == way.len();
-        absent = match (stop.is_key, is_last, stop.kind) {
+    let result_if_no_key = matches!(predicate, FilterPredicate::Empty) != is_negated;
+    let mut result_if_absent = predicate.matches_zero_value(kind) != is_negated;
+    let mut steps = Vec::with_capacity(segments.len());
+    for (index, segment) in segments.iter().enumerate().rev() {
+        let is_last = index + 1 == segments.len();
+        result_if_absent = match (segment.is_key, is_last, segment.kind) {
             (true, ..)
-            | (false, false, FieldKind::TextMap | FieldKind::TextsMap | FieldKind::ObjectMap(_)) => {
-                keyless
+            | (false, false, FieldKind::StrMap | FieldKind::StrListMap | FieldKind::ObjectMap(_)) => {
+                result_if_no_key
             }
-            (false, false, FieldKind::Objects(_)) => false,
+            (false, false, FieldKind::ObjectList(_)) => false,
             // It is empty, or an object of which everything is.
-            (false, ..) => absent,
+            (false, ..) => result_if_absent,
         };
-        steps.push(Step { name: stop.name.clone(), absent });
+        steps.push(SelectorStep { name: segment.name.clone(), result_if_absent });
     }
     steps.reverse();
-    Ok(Comparison { draft, steps, test, is_negated })
+    Ok(CompiledComparison { parsed, steps, predicate, is_negated })
 }
 
 /// What a name of a selector led to.
-struct SelectorEnd {
+struct ResolvedSegment {
     name: String,
     /// Whether it is a key of a map.
     is_key: bool,
@@ -111,90 +116,106 @@ struct SelectorEnd {
     kind: FieldKind,
 }
 
-fn resolve(selector: &Selector, shape: Shape) -> Result<Vec<SelectorEnd>, FilterFault> {
-    let mut here = FieldKind::Object(shape.fields());
-    let mut way = Vec::with_capacity(selector.0.len());
+fn resolve_selector(
+    selector: &FieldSelector,
+    schema: FilterSchema,
+) -> Result<Vec<ResolvedSegment>, FilterError> {
+    let mut current = FieldKind::Object(schema.fields());
+    let mut segments = Vec::with_capacity(selector.0.len());
     for (index, name) in selector.0.iter().enumerate() {
-        let (next, is_key) = match here {
-            FieldKind::Object(fields) | FieldKind::Objects(fields) => {
-                (ItemField::find(fields, name).map(|field| field.kind), false)
+        let (next, is_key) = match current {
+            FieldKind::Object(fields) | FieldKind::ObjectList(fields) => {
+                (FilterField::find(fields, name).map(|field| field.kind), false)
             }
             FieldKind::ObjectMap(fields) => (Some(FieldKind::Object(fields)), true),
-            FieldKind::TextMap => (Some(FieldKind::Text), true),
-            FieldKind::TextsMap => (Some(FieldKind::Texts), true),
-            FieldKind::Text | FieldKind::Number | FieldKind::Truth | FieldKind::Texts => {
+            FieldKind::StrMap => (Some(FieldKind::Str), true),
+            FieldKind::StrListMap => (Some(FieldKind::StrList), true),
+            FieldKind::Str | FieldKind::Number | FieldKind::Bool | FieldKind::StrList => {
                 (None, false)
             }
         };
         let Some(kind) = next else {
             let path = selector.0.iter().take(index + 1).cloned().collect();
-            return Err(FilterFault::Selector(Selector(path).to_string()));
+            return Err(FilterError::InvalidSelector(FieldSelector(path).to_string()));
         };
-        way.push(SelectorEnd { name: name.clone(), is_key, kind });
-        here = kind;
+        segments.push(ResolvedSegment { name: name.clone(), is_key, kind });
+        current = kind;
     }
-    Ok(way)
+    Ok(segments)
 }
 
-fn test(draft: &Draft, kind: FieldKind) -> Result<Test, FilterFault> {
-    let value = &draft.value;
-    let selector = || draft.selector.to_string();
-    let unusable = |why| FilterFault::Value { value: value.clone(), selector: selector(), why };
-    match (draft.operator.test, kind) {
-        (Kind::Equal, FieldKind::Text) => Ok(Test::Text(value.clone())),
-        (Kind::Equal, FieldKind::Number) => parse_number(value).map(Test::Number).map_err(unusable),
-        (Kind::Equal, FieldKind::Truth) => {
-            let why = || format!("strconv.ParseBool: parsing {value:?}: invalid syntax");
-            parse_bool(value).map(Test::Truth).ok_or_else(|| unusable(why()))
+fn compile_predicate(
+    parsed: &ParsedComparison,
+    kind: FieldKind,
+) -> Result<FilterPredicate, FilterError> {
+    let value = &parsed.value;
+    let selector = || parsed.selector.to_string();
+    let invalid_value =
+        |reason| FilterError::InvalidValue { value: value.clone(), selector: selector(), reason };
+    match (parsed.operator.kind, kind) {
+        (OperatorKind::Equal, FieldKind::Str) => Ok(FilterPredicate::EqualsString(value.clone())),
+        (OperatorKind::Equal, FieldKind::Number) => {
+            parse_number(value).map(FilterPredicate::EqualsNumber).map_err(invalid_value)
+        }
+        (OperatorKind::Equal, FieldKind::Bool) => {
+            let reason = || format!("strconv.ParseBool: parsing {value:?}: invalid syntax");
+            parse_bool(value)
+                .map(FilterPredicate::EqualsBool)
+                .ok_or_else(|| invalid_value(reason()))
         }
         (
-            Kind::In,
-            FieldKind::Text
-            | FieldKind::Texts
-            | FieldKind::TextMap
-            | FieldKind::TextsMap
+            OperatorKind::In,
+            FieldKind::Str
+            | FieldKind::StrList
+            | FieldKind::StrMap
+            | FieldKind::StrListMap
             | FieldKind::ObjectMap(_),
-        ) => Ok(Test::Contains(value.clone())),
+        ) => Ok(FilterPredicate::Contains(value.clone())),
         (
-            Kind::Empty,
-            FieldKind::Texts
-            | FieldKind::TextMap
-            | FieldKind::TextsMap
+            OperatorKind::Empty,
+            FieldKind::StrList
+            | FieldKind::StrMap
+            | FieldKind::StrListMap
             | FieldKind::ObjectMap(_)
-            | FieldKind::Objects(_),
-        ) => Ok(Test::Empty),
-        (Kind::Matches, FieldKind::Text) => pattern(value).map(Test::Matches),
-        (Kind::Equal | Kind::In | Kind::Empty | Kind::Matches, _) => Err(FilterFault::Operator {
-            operator: draft.operator.to_string(),
+            | FieldKind::ObjectList(_),
+        ) => Ok(FilterPredicate::Empty),
+        (OperatorKind::Matches, FieldKind::Str) => {
+            compile_regex(value).map(FilterPredicate::Matches)
+        }
+        (
+            OperatorKind::Equal | OperatorKind::In | OperatorKind::Empty | OperatorKind::Matches,
+            _,
+        ) => Err(FilterError::InvalidOperator {
+            operator: parsed.operator.to_string(),
             selector: selector(),
         }),
     }
 }
 
-fn pattern(text: &str) -> Result<Regex, FilterFault> {
+fn compile_regex(text: &str) -> Result<Regex, FilterError> {
     let built = RegexBuilder::new(text)
         .size_limit(FILTER_PATTERN_BYTES_MAX)
         .dfa_size_limit(FILTER_PATTERN_BYTES_MAX)
         .nest_limit(FILTER_PATTERN_DEPTH_MAX)
         .build();
-    built.map_err(|fault| {
-        let text_of_fault = fault.to_string();
+    built.map_err(|error| {
+        let message = error.to_string();
         // The reason stands in the last line, below a drawing of the place.
-        let last = text_of_fault.lines().last().unwrap_or_default();
-        let why = last.strip_prefix("error: ").unwrap_or(last).to_owned();
-        FilterFault::Pattern { pattern: text.to_owned(), why }
+        let last = message.lines().last().unwrap_or_default();
+        let reason = last.strip_prefix("error: ").unwrap_or(last).to_owned();
+        FilterError::InvalidPattern { pattern: text.to_owned(), reason }
     })
 }
 
-impl Test {
+impl FilterPredicate {
     /// What it comes to for something empty of a type: no text, zero, a list without elements.
-    fn of_nothing(&self, kind: FieldKind) -> bool {
+    fn matches_zero_value(&self, kind: FieldKind) -> bool {
         match self {
-            Self::Text(text) => text.is_empty(),
+            Self::EqualsString(text) => text.is_empty(),
             // Every text has the empty one as a part, but no list as an element.
-            Self::Contains(text) => text.is_empty() && kind == FieldKind::Text,
-            Self::Number(number) => *number == 0,
-            Self::Truth(truth) => !truth,
+            Self::Contains(text) => text.is_empty() && kind == FieldKind::Str,
+            Self::EqualsNumber(number) => *number == 0,
+            Self::EqualsBool(flag) => !flag,
             Self::Empty => true,
             Self::Matches(regex) => regex.is_match(""),
         }

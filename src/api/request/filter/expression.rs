@@ -6,73 +6,73 @@ use crate::request::filter::literal::quote;
 
 /// Comparisons, joined. `C` is a comparison: as it was written, or checked against a shape.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::request::filter) enum Expression<C> {
+pub(in crate::request::filter) enum FilterExpr<C> {
     /// All of them, two at least.
-    All(Vec<Self>),
+    And(Vec<Self>),
     /// Any of them, two at least.
-    Any(Vec<Self>),
+    Or(Vec<Self>),
     Not(Box<Self>),
-    One(C),
+    Comparison(C),
 }
 
-impl<C> Expression<C> {
+impl<C> FilterExpr<C> {
     /// Whether it holds, given what says so of comparisons. Recurses as deep as the text was nested.
-    pub(in crate::request::filter) fn holds<E>(
+    pub(in crate::request::filter) fn evaluate<E>(
         &self,
-        meets: &impl Fn(&C) -> Result<bool, E>,
+        evaluate_comparison: &impl Fn(&C) -> Result<bool, E>,
     ) -> Result<bool, E> {
         match self {
-            Self::All(parts) => {
-                for part in parts {
-                    if !part.holds(meets)? {
+            Self::And(operands) => {
+                for operand in operands {
+                    if !operand.evaluate(evaluate_comparison)? {
                         return Ok(false);
                     }
                 }
                 Ok(true)
             }
-            Self::Any(parts) => {
-                for part in parts {
-                    if part.holds(meets)? {
+            Self::Or(operands) => {
+                for operand in operands {
+                    if operand.evaluate(evaluate_comparison)? {
                         return Ok(true);
                     }
                 }
                 Ok(false)
             }
-            Self::Not(part) => Ok(!part.holds(meets)?),
-            Self::One(comparison) => meets(comparison),
+            Self::Not(operand) => Ok(!operand.evaluate(evaluate_comparison)?),
+            Self::Comparison(comparison) => evaluate_comparison(comparison),
         }
     }
 
     /// The same with other comparisons.
     pub(in crate::request::filter) fn try_map<D, E>(
         self,
-        turn: &mut impl FnMut(C) -> Result<D, E>,
-    ) -> Result<Expression<D>, E> {
-        let turn_all = |parts: Vec<Self>, turn: &mut _| {
-            parts.into_iter().map(|part| part.try_map(turn)).collect::<Result<Vec<_>, E>>()
+        map: &mut impl FnMut(C) -> Result<D, E>,
+    ) -> Result<FilterExpr<D>, E> {
+        let map_all = |operands: Vec<Self>, map: &mut _| {
+            operands.into_iter().map(|operand| operand.try_map(map)).collect::<Result<Vec<_>, E>>()
         };
         Ok(match self {
-            Self::All(parts) => Expression::All(turn_all(parts, turn)?),
-            Self::Any(parts) => Expression::Any(turn_all(parts, turn)?),
-            Self::Not(part) => Expression::Not(Box::new(part.try_map(turn)?)),
-            Self::One(comparison) => Expression::One(turn(comparison)?),
+            Self::And(operands) => FilterExpr::And(map_all(operands, map)?),
+            Self::Or(operands) => FilterExpr::Or(map_all(operands, map)?),
+            Self::Not(operand) => FilterExpr::Not(Box::new(operand.try_map(map)?)),
+            Self::Comparison(comparison) => FilterExpr::Comparison(map(comparison)?),
         })
     }
 }
 
-impl<C: fmt::Display> fmt::Display for Expression<C> {
+impl<C: fmt::Display> fmt::Display for FilterExpr<C> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (parts, word) = match self {
-            Self::All(parts) => (parts, "and"),
-            Self::Any(parts) => (parts, "or"),
-            Self::Not(part) => return write!(out, "not ({part})"),
-            Self::One(comparison) => return comparison.fmt(out),
+        let (operands, keyword) = match self {
+            Self::And(operands) => (operands, "and"),
+            Self::Or(operands) => (operands, "or"),
+            Self::Not(operand) => return write!(out, "not ({operand})"),
+            Self::Comparison(comparison) => return comparison.fmt(out),
         };
-        for (index, part) in parts.iter().enumerate() {
-            let separator = if index == 0 { String::new() } else { format!(" {word} ") };
-            match part {
-                Self::One(comparison) => write!(out, "{separator}{comparison}")?,
-                Self::All(_) | Self::Any(_) | Self::Not(_) => write!(out, "{separator}({part})")?,
+        for (index, operand) in operands.iter().enumerate() {
+            let separator = if index == 0 { String::new() } else { format!(" {keyword} ") };
+            match operand {
+                Self::Comparison(comparison) => write!(out, "{separator}{comparison}")?,
+                Self::And(_) | Self::Or(_) | Self::Not(_) => write!(out, "{separator}({operand})")?,
             }
         }
         Ok(())
@@ -81,39 +81,43 @@ impl<C: fmt::Display> fmt::Display for Expression<C> {
 
 /// A comparison as it was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::request::filter) struct Draft {
+pub(in crate::request::filter) struct ParsedComparison {
     /// What of an item is looked at.
-    pub selector: Selector,
-    pub operator: Operator,
+    pub selector: FieldSelector,
+    pub operator: MatchOperator,
     /// What it is compared with; empty where the operator needs nothing.
     pub value: String,
 }
 
-impl fmt::Display for Draft {
+impl fmt::Display for ParsedComparison {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (selector, value) = (self.selector.written(), quote(&self.value));
-        match self.operator.test {
-            Kind::Empty if self.operator.is_negated => write!(out, "{selector} is not empty"),
-            Kind::Empty => write!(out, "{selector} is empty"),
-            Kind::Equal if self.operator.is_negated => write!(out, "{selector} != {value}"),
-            Kind::Equal => write!(out, "{selector} == {value}"),
-            Kind::In if self.operator.is_negated => write!(out, "{value} not in {selector}"),
-            Kind::In => write!(out, "{value} in {selector}"),
-            Kind::Matches if self.operator.is_negated => {
+        let (selector, value) = (self.selector.to_source(), quote(&self.value));
+        match self.operator.kind {
+            OperatorKind::Empty if self.operator.is_negated => {
+                write!(out, "{selector} is not empty")
+            }
+            OperatorKind::Empty => write!(out, "{selector} is empty"),
+            OperatorKind::Equal if self.operator.is_negated => write!(out, "{selector} != {value}"),
+            OperatorKind::Equal => write!(out, "{selector} == {value}"),
+            OperatorKind::In if self.operator.is_negated => {
+                write!(out, "{value} not in {selector}")
+            }
+            OperatorKind::In => write!(out, "{value} in {selector}"),
+            OperatorKind::Matches if self.operator.is_negated => {
                 write!(out, "{selector} not matches {value}")
             }
-            Kind::Matches => write!(out, "{selector} matches {value}"),
+            OperatorKind::Matches => write!(out, "{selector} matches {value}"),
         }
     }
 }
 
 /// The way to a part of an item: names of fields and keys, one at least.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::request::filter) struct Selector(pub Vec<String>);
+pub(in crate::request::filter) struct FieldSelector(pub Vec<String>);
 
-impl Selector {
+impl FieldSelector {
     /// How it can be written in a filter.
-    fn written(&self) -> String {
+    fn to_source(&self) -> String {
         let step = |(index, name): (usize, &String)| match (index, is_identifier(name)) {
             (0, _) => name.clone(),
             (_, true) => format!(".{name}"),
@@ -124,7 +128,7 @@ impl Selector {
 }
 
 /// How errors name it, and what it means where a value stands.
-impl fmt::Display for Selector {
+impl fmt::Display for FieldSelector {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&self.0.join("."))
     }
@@ -132,15 +136,15 @@ impl fmt::Display for Selector {
 
 /// How a part of an item is looked at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::request::filter) struct Operator {
-    pub test: Kind,
+pub(in crate::request::filter) struct MatchOperator {
+    pub kind: OperatorKind,
     /// Whether its contrary is asked for.
     pub is_negated: bool,
 }
 
 /// The tests of the language.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::request::filter) enum Kind {
+pub(in crate::request::filter) enum OperatorKind {
     /// `==`
     Equal,
     /// `in`, and `contains` the other way round: an element of a list, a key of a map, a part of a text.
@@ -152,19 +156,19 @@ pub(in crate::request::filter) enum Kind {
 }
 
 /// How errors name it: Consul's words.
-impl fmt::Display for Operator {
+impl fmt::Display for MatchOperator {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let word = match (self.test, self.is_negated) {
-            (Kind::Equal, false) => "Equal",
-            (Kind::Equal, true) => "Not Equal",
-            (Kind::In, false) => "In",
-            (Kind::In, true) => "Not In",
-            (Kind::Empty, false) => "Is Empty",
-            (Kind::Empty, true) => "Is Not Empty",
-            (Kind::Matches, false) => "Matches",
-            (Kind::Matches, true) => "Not Matches",
+        let keyword = match (self.kind, self.is_negated) {
+            (OperatorKind::Equal, false) => "Equal",
+            (OperatorKind::Equal, true) => "Not Equal",
+            (OperatorKind::In, false) => "In",
+            (OperatorKind::In, true) => "Not In",
+            (OperatorKind::Empty, false) => "Is Empty",
+            (OperatorKind::Empty, true) => "Is Not Empty",
+            (OperatorKind::Matches, false) => "Matches",
+            (OperatorKind::Matches, true) => "Not Matches",
         };
-        out.write_str(word)
+        out.write_str(keyword)
     }
 }
 

@@ -1,9 +1,9 @@
 //! Values as Go reads them: quoted text, whole numbers.
 
 /// What Go's `strconv.Unquote` makes of what stands between double quotes; nothing where that is no text.
-pub(in crate::request::filter) fn unquote(inside: &str) -> Option<String> {
-    let mut bytes = Vec::with_capacity(inside.len());
-    let mut rest = inside;
+pub(in crate::request::filter) fn unquote(contents: &str) -> Option<String> {
+    let mut bytes = Vec::with_capacity(contents.len());
+    let mut rest = contents;
     while let Some(c) = rest.chars().next() {
         rest = rest.get(c.len_utf8()..)?;
         match c {
@@ -17,9 +17,9 @@ pub(in crate::request::filter) fn unquote(inside: &str) -> Option<String> {
 
 /// Takes what stands behind a backslash; the rest of the text.
 fn unescape<'t>(text: &'t str, bytes: &mut Vec<u8>) -> Option<&'t str> {
-    let word = text.chars().next()?;
-    let rest = text.get(word.len_utf8()..)?;
-    let plain = match word {
+    let escape = text.chars().next()?;
+    let rest = text.get(escape.len_utf8()..)?;
+    let plain = match escape {
         'a' => 0x07,
         'b' => 0x08,
         'f' => 0x0c,
@@ -29,18 +29,18 @@ fn unescape<'t>(text: &'t str, bytes: &mut Vec<u8>) -> Option<&'t str> {
         'v' => 0x0b,
         '\\' => b'\\',
         'x' => {
-            let (code, rest) = digits(rest, 2, 16)?;
+            let (code, rest) = parse_digits(rest, 2, 16)?;
             bytes.push(u8::try_from(code).ok()?);
             return Some(rest);
         }
         'u' | 'U' => {
-            let (code, rest) = digits(rest, if word == 'u' { 4 } else { 8 }, 16)?;
-            let letter = char::from_u32(code)?;
-            bytes.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes());
+            let (code, rest) = parse_digits(rest, if escape == 'u' { 4 } else { 8 }, 16)?;
+            let character = char::from_u32(code)?;
+            bytes.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
             return Some(rest);
         }
         '0'..='7' => {
-            let (code, rest) = digits(text, 3, 8)?;
+            let (code, rest) = parse_digits(text, 3, 8)?;
             bytes.push(u8::try_from(code).ok()?);
             return Some(rest);
         }
@@ -51,7 +51,7 @@ fn unescape<'t>(text: &'t str, bytes: &mut Vec<u8>) -> Option<&'t str> {
 }
 
 /// A number of exactly so many digits, and the rest of the text.
-fn digits(text: &str, count: usize, base: u32) -> Option<(u32, &str)> {
+fn parse_digits(text: &str, count: usize, base: u32) -> Option<(u32, &str)> {
     let (digits, rest) = text.split_at_checked(count)?;
     let is_digits = digits.chars().all(|digit| digit.is_digit(base));
     is_digits.then(|| u32::from_str_radix(digits, base).ok())?.map(|code| (code, rest))
@@ -71,7 +71,7 @@ pub(in crate::request::filter) fn quote(text: &str) -> String {
 
 /// What Go's `strconv.ParseInt` makes of a text, its base taken from its beginning. The error is Go's.
 pub(in crate::request::filter) fn parse_number(text: &str) -> Result<i64, String> {
-    let fault = |why| format!("strconv.ParseInt: parsing {text:?}: {why}");
+    let error = |reason| format!("strconv.ParseInt: parsing {text:?}: {reason}");
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let lower = unsigned.to_ascii_lowercase();
     let (base, digits) = match lower.split_at_checked(2) {
@@ -90,9 +90,9 @@ pub(in crate::request::filter) fn parse_number(text: &str) -> Result<i64, String
         .split('_')
         .all(|digits| !digits.is_empty() && digits.chars().all(|digit| digit.is_digit(base)));
     if !is_number {
-        return Err(fault("invalid syntax"));
+        return Err(error("invalid syntax"));
     }
     let sign = if text.starts_with('-') { "-" } else { "" };
     let plain = format!("{sign}{}", between.replace('_', ""));
-    i64::from_str_radix(&plain, base).map_err(|_| fault("value out of range"))
+    i64::from_str_radix(&plain, base).map_err(|_| error("value out of range"))
 }

@@ -4,9 +4,9 @@
 //! Service.Port == 80 and (Checks.Status != passing or "v1" in Service.Tags) and Node.Meta["odd-key"] matches `^r`
 //! ```
 //! Invariants
-//! - What an endpoint's items have is written down once, as a [`Shape`]; a selector that it does not have, an operator
+//! - What an endpoint's items have is written down once, as a [`FilterSchema`]; a selector that it does not have, an operator
 //!   that its type does not know, and a value of another type are refused before anything is looked at.
-//! - Items are not copied to be looked at: [`walk`] goes down their serialisation, so that a filter sees what the
+//! - Items are not copied to be looked at: [`evaluate`] goes down their serialisation, so that a filter sees what the
 //!   client would.
 //! - A list of objects stands for any of its objects, also under `!=` and `not in`; a key that a map has not is unlike
 //!   everything, contains nothing, and is empty.
@@ -31,26 +31,26 @@ mod shape;
 
 mod compile;
 
-mod walk;
+mod evaluate;
 
-mod fault;
+mod error;
 
 use std::fmt;
 
 use serde::Serialize;
 
-use self::compile::{Comparison, compile};
-use self::expression::Expression;
+use self::compile::{CompiledComparison, compile};
+use self::expression::FilterExpr;
 
-pub use self::fault::{FilterFault, FilterPosition};
-pub use self::shape::Shape;
-pub use self::walk::Unfit;
+pub use self::error::{FilterError, FilterPosition};
+pub use self::evaluate::SchemaMismatchError;
+pub use self::shape::FilterSchema;
 
 /// Which items of an answer stay.
 #[derive(Clone, Debug)]
 pub struct Filter {
     /// What they have to be like; all stay where nothing was said.
-    expression: Option<Expression<Comparison>>,
+    expression: Option<FilterExpr<CompiledComparison>>,
 }
 
 impl Filter {
@@ -60,38 +60,38 @@ impl Filter {
     /// Reads a filter for items of a shape.
     ///
     /// # Errors
-    /// [`FilterFault`], with the position where the text is no filter.
-    pub fn parse(text: &str, shape: Shape) -> Result<Self, FilterFault> {
-        let draft = parser::parse(text)?;
-        Ok(Self { expression: Some(compile(draft, shape)?) })
+    /// [`FilterError`], with the position where the text is no filter.
+    pub fn parse(text: &str, schema: FilterSchema) -> Result<Self, FilterError> {
+        let parsed = parser::parse(text)?;
+        Ok(Self { expression: Some(compile(parsed, schema)?) })
     }
 
     /// Whether it may drop anything.
-    pub(crate) fn is_stated(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         self.expression.is_some()
     }
 
     /// Whether an item stays.
     ///
     /// # Errors
-    /// [`Unfit`], where the item is not of the shape that the filter was read for.
-    pub fn admits<T: Serialize>(&self, item: &T) -> Result<bool, Unfit> {
+    /// [`SchemaMismatchError`], where the item is not of the shape that the filter was read for.
+    pub fn matches<T: Serialize>(&self, item: &T) -> Result<bool, SchemaMismatchError> {
         let Some(expression) = &self.expression else { return Ok(true) };
-        expression.holds(&|comparison| walk::meets(item, comparison))
+        expression.evaluate(&|comparison| evaluate::evaluate_comparison(item, comparison))
     }
 
     /// The items that stay.
     ///
     /// # Errors
-    /// As [`Filter::admits`].
-    pub(crate) fn keep<T: Serialize>(
+    /// As [`Filter::matches`].
+    pub(crate) fn retain_matching<T: Serialize>(
         &self,
         items: impl Iterator<Item = T>,
-    ) -> Result<Vec<T>, Unfit> {
-        let decide = |item: T| match self.admits(&item) {
+    ) -> Result<Vec<T>, SchemaMismatchError> {
+        let decide = |item: T| match self.matches(&item) {
             Ok(true) => Some(Ok(item)),
             Ok(false) => None,
-            Err(unfit) => Some(Err(unfit)),
+            Err(error) => Some(Err(error)),
         };
         items.filter_map(decide).collect()
     }

@@ -3,26 +3,30 @@
 
 use lictor_base::model::limits::{FILTER_BYTES_MAX, FILTER_COMPARISONS_MAX, FILTER_DEPTH_MAX};
 
-use crate::request::filter::expression::{Draft, Expression, Kind, Operator, Selector};
-use crate::request::filter::fault::{FilterFault, FilterPosition};
+use crate::request::filter::error::{FilterError, FilterPosition};
+use crate::request::filter::expression::{
+    FieldSelector, FilterExpr, MatchOperator, OperatorKind, ParsedComparison,
+};
 use crate::request::filter::literal::unquote;
 
 /// Reads a filter.
 ///
 /// # Errors
-/// [`FilterFault`], where the text is none, or goes beyond a limit.
-pub(in crate::request::filter) fn parse(text: &str) -> Result<Expression<Draft>, FilterFault> {
+/// [`FilterError`], where the text is none, or goes beyond a limit.
+pub(in crate::request::filter) fn parse(
+    text: &str,
+) -> Result<FilterExpr<ParsedComparison>, FilterError> {
     if FILTER_BYTES_MAX < text.len() {
-        return Err(FilterFault::TooLong(text.len()));
+        return Err(FilterError::TooLong(text.len()));
     }
     let mut parser =
-        FilterParser { text, at: 0, furthest: (0, "a comparison"), depth: 0, comparisons: 0 };
-    let parsed = parser.whole();
-    parsed.map_err(|stop| match stop {
-        Stop::Fault(fault) => fault,
-        Stop::Mismatch => {
+        FilterParser { text, offset: 0, furthest: (0, "a comparison"), depth: 0, comparisons: 0 };
+    let parsed = parser.parse_filter();
+    parsed.map_err(|failure| match failure {
+        ParseFailure::Fatal(error) => error,
+        ParseFailure::Mismatch => {
             let (offset, expected) = parser.furthest;
-            FilterFault::Unexpected { at: FilterPosition::of(text, offset), expected }
+            FilterError::Unexpected { at: FilterPosition::from_offset(text, offset), expected }
         }
     })
 }
@@ -30,7 +34,7 @@ pub(in crate::request::filter) fn parse(text: &str) -> Result<Expression<Draft>,
 struct FilterParser<'t> {
     text: &'t str,
     /// Bytes that were read.
-    at: usize,
+    offset: usize,
     /// The furthest place at which something else was expected, and what.
     furthest: (usize, &'static str),
     /// Groups and `not`s that are open.
@@ -40,22 +44,22 @@ struct FilterParser<'t> {
 }
 
 /// Why something was not read.
-enum Stop {
+enum ParseFailure {
     /// Something else stands there; another rule may fit.
     Mismatch,
     /// No rule can fit.
-    Fault(FilterFault),
+    Fatal(FilterError),
 }
 
 /// What was read, or why it was not.
-type FilterResult<T> = Result<T, Stop>;
+type ParseResult<T> = Result<T, ParseFailure>;
 
 impl FilterParser<'_> {
-    fn whole(&mut self) -> FilterResult<Expression<Draft>> {
-        self.space();
-        let expression = self.any()?;
-        self.space();
-        if self.rest().is_empty() {
+    fn parse_filter(&mut self) -> ParseResult<FilterExpr<ParsedComparison>> {
+        self.skip_whitespace();
+        let expression = self.parse_or()?;
+        self.skip_whitespace();
+        if self.remaining().is_empty() {
             Ok(expression)
         } else {
             self.mismatch("`and`, `or` or the end")
@@ -63,308 +67,326 @@ impl FilterParser<'_> {
     }
 
     /// Alternatives, joined by `or`.
-    fn any(&mut self) -> FilterResult<Expression<Draft>> {
-        let mut parts = vec![self.all()?];
-        while self.joined_by("or")? {
-            parts.push(self.all()?);
+    fn parse_or(&mut self) -> ParseResult<FilterExpr<ParsedComparison>> {
+        let mut operands = vec![self.parse_and()?];
+        while self.eat_conjunction("or")? {
+            operands.push(self.parse_and()?);
         }
-        Ok(joined(parts, Expression::Any))
+        Ok(join_operands(operands, FilterExpr::Or))
     }
 
     /// Conditions, joined by `and`.
-    fn all(&mut self) -> FilterResult<Expression<Draft>> {
-        let mut parts = vec![self.negation()?];
-        while self.joined_by("and")? {
-            parts.push(self.negation()?);
+    fn parse_and(&mut self) -> ParseResult<FilterExpr<ParsedComparison>> {
+        let mut operands = vec![self.parse_not()?];
+        while self.eat_conjunction("and")? {
+            operands.push(self.parse_not()?);
         }
-        Ok(joined(parts, Expression::All))
+        Ok(join_operands(operands, FilterExpr::And))
     }
 
     /// Whether a word in white space follows. White space alone may also stand before a bracket or the end.
-    fn joined_by(&mut self, word: &str) -> FilterResult<bool> {
-        let begin = self.at;
-        if !(self.space() && self.take(word)) {
-            self.at = begin;
+    fn eat_conjunction(&mut self, word: &str) -> ParseResult<bool> {
+        let start = self.offset;
+        if !(self.skip_whitespace() && self.eat(word)) {
+            self.offset = start;
             return Ok(false);
         }
-        self.needed_space()?;
+        self.require_whitespace()?;
         Ok(true)
     }
 
-    fn negation(&mut self) -> FilterResult<Expression<Draft>> {
-        let begin = self.at;
-        if self.take("not") && self.space() {
-            let inner = self.nested(Self::negation);
+    fn parse_not(&mut self) -> ParseResult<FilterExpr<ParsedComparison>> {
+        let start = self.offset;
+        if self.eat("not") && self.skip_whitespace() {
+            let inner = self.parse_nested(Self::parse_not);
             match inner {
                 // Twice not is not at all.
-                Ok(Expression::Not(part)) => return Ok(*part),
-                Ok(part) => return Ok(Expression::Not(Box::new(part))),
-                Err(Stop::Fault(fault)) => return Err(Stop::Fault(fault)),
+                Ok(FilterExpr::Not(operand)) => return Ok(*operand),
+                Ok(operand) => return Ok(FilterExpr::Not(Box::new(operand))),
+                Err(ParseFailure::Fatal(error)) => return Err(ParseFailure::Fatal(error)),
                 // `not` may be a selector or a value too.
-                Err(Stop::Mismatch) => {}
+                Err(ParseFailure::Mismatch) => {}
             }
         }
-        self.at = begin;
-        self.group()
+        self.offset = start;
+        self.parse_group()
     }
 
-    fn group(&mut self) -> FilterResult<Expression<Draft>> {
-        if !self.take("(") {
-            return self.comparison().map(Expression::One);
+    fn parse_group(&mut self) -> ParseResult<FilterExpr<ParsedComparison>> {
+        if !self.eat("(") {
+            return self.parse_comparison().map(FilterExpr::Comparison);
         }
-        self.space();
-        let inner = self.nested(Self::any)?;
-        self.space();
-        if self.take(")") {
+        self.skip_whitespace();
+        let inner = self.parse_nested(Self::parse_or)?;
+        self.skip_whitespace();
+        if self.eat(")") {
             Ok(inner)
         } else {
-            self.fault(self.at, "grouping", "Unmatched parentheses")
+            self.syntax_error(self.offset, "grouping", "Unmatched parentheses")
         }
     }
 
     /// Reads something inside of something; the limit of this is that of all recursion.
-    fn nested<T>(&mut self, read: impl FnOnce(&mut Self) -> FilterResult<T>) -> FilterResult<T> {
+    fn parse_nested<T>(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> ParseResult<T>,
+    ) -> ParseResult<T> {
         if FILTER_DEPTH_MAX <= self.depth {
-            return Err(Stop::Fault(FilterFault::TooDeep(FilterPosition::of(self.text, self.at))));
+            return Err(ParseFailure::Fatal(FilterError::TooDeep(FilterPosition::from_offset(
+                self.text,
+                self.offset,
+            ))));
         }
         self.depth += 1;
-        let done = read(self);
+        let result = read(self);
         self.depth -= 1;
-        done
+        result
     }
 
-    fn comparison(&mut self) -> FilterResult<Draft> {
+    fn parse_comparison(&mut self) -> ParseResult<ParsedComparison> {
         if FILTER_COMPARISONS_MAX <= self.comparisons {
-            return Err(Stop::Fault(FilterFault::TooMany(FilterPosition::of(self.text, self.at))));
+            return Err(ParseFailure::Fatal(FilterError::TooManyComparisons(
+                FilterPosition::from_offset(self.text, self.offset),
+            )));
         }
-        let draft = match self.selector() {
-            Ok(selector) => self.selected(selector),
-            Err(Stop::Mismatch) => match self.literal() {
-                Ok(value) => self.contained(value),
-                Err(Stop::Mismatch) => self.mismatch("a comparison"),
-                Err(Stop::Fault(fault)) => Err(Stop::Fault(fault)),
+        let comparison = match self.parse_selector() {
+            Ok(selector) => self.parse_after_selector(selector),
+            Err(ParseFailure::Mismatch) => match self.parse_literal() {
+                Ok(value) => self.parse_in_comparison(value),
+                Err(ParseFailure::Mismatch) => self.mismatch("a comparison"),
+                Err(ParseFailure::Fatal(error)) => Err(ParseFailure::Fatal(error)),
             },
-            Err(Stop::Fault(fault)) => Err(Stop::Fault(fault)),
+            Err(ParseFailure::Fatal(error)) => Err(ParseFailure::Fatal(error)),
         }?;
         self.comparisons += 1;
-        Ok(draft)
+        Ok(comparison)
     }
 
     /// What follows a selector: an operator and a value, or the selector was a value itself.
-    fn selected(&mut self, selector: Selector) -> FilterResult<Draft> {
-        let begin = self.at;
-        for (words, test) in FOLLOWED_BY_VALUE {
+    fn parse_after_selector(&mut self, selector: FieldSelector) -> ParseResult<ParsedComparison> {
+        let start = self.offset;
+        for (words, kind) in BINARY_OPERATORS {
             for is_negated in [false, true] {
-                self.at = begin;
-                if self.operator(words, is_negated) {
-                    let operator = Operator { test: *test, is_negated };
-                    return Ok(Draft { selector, operator, value: self.value()? });
+                self.offset = start;
+                if self.eat_operator(words, is_negated) {
+                    let operator = MatchOperator { kind: *kind, is_negated };
+                    return Ok(ParsedComparison { selector, operator, value: self.parse_value()? });
                 }
             }
         }
-        for (words, is_negated) in FOLLOWED_BY_NOTHING {
-            self.at = begin;
-            if self.words(words) {
-                let operator = Operator { test: Kind::Empty, is_negated: *is_negated };
-                return Ok(Draft { selector, operator, value: String::new() });
+        for (words, is_negated) in UNARY_OPERATORS {
+            self.offset = start;
+            if self.eat_keywords(words) {
+                let operator = MatchOperator { kind: OperatorKind::Empty, is_negated: *is_negated };
+                return Ok(ParsedComparison { selector, operator, value: String::new() });
             }
         }
-        self.at = begin;
-        self.contained(selector.to_string())
+        self.offset = start;
+        self.parse_in_comparison(selector.to_string())
     }
 
     /// What follows a value that stands in front.
-    fn contained(&mut self, value: String) -> FilterResult<Draft> {
-        let begin = self.at;
+    fn parse_in_comparison(&mut self, value: String) -> ParseResult<ParsedComparison> {
+        let start = self.offset;
         for is_negated in [false, true] {
-            self.at = begin;
-            if self.operator("in", is_negated) {
-                let at = self.at;
-                let operator = Operator { test: Kind::In, is_negated };
-                return match self.selector() {
-                    Ok(selector) => Ok(Draft { selector, operator, value }),
-                    Err(Stop::Mismatch) => self.fault(at, "match", "Invalid selector"),
-                    Err(Stop::Fault(fault)) => Err(Stop::Fault(fault)),
+            self.offset = start;
+            if self.eat_operator("in", is_negated) {
+                let at = self.offset;
+                let operator = MatchOperator { kind: OperatorKind::In, is_negated };
+                return match self.parse_selector() {
+                    Ok(selector) => Ok(ParsedComparison { selector, operator, value }),
+                    Err(ParseFailure::Mismatch) => {
+                        self.syntax_error(at, "match", "Invalid selector")
+                    }
+                    Err(ParseFailure::Fatal(error)) => Err(ParseFailure::Fatal(error)),
                 };
             }
         }
-        self.at = begin;
-        self.space();
+        self.offset = start;
+        self.skip_whitespace();
         self.mismatch("an operator")
     }
 
     /// Reads an operator with the white space around it: a word needs some, a sign does not.
-    fn operator(&mut self, word: &str, is_negated: bool) -> bool {
+    fn eat_operator(&mut self, word: &str, is_negated: bool) -> bool {
         match (word, is_negated) {
             ("==", _) => {
-                self.space();
-                let is_found = self.take(if is_negated { "!=" } else { "==" });
+                self.skip_whitespace();
+                let is_found = self.eat(if is_negated { "!=" } else { "==" });
                 if is_found {
-                    self.space();
+                    self.skip_whitespace();
                 }
                 is_found
             }
-            (word, false) => self.words(&[word]) && self.space(),
-            (word, true) => self.words(&["not", word]) && self.space(),
+            (word, false) => self.eat_keywords(&[word]) && self.skip_whitespace(),
+            (word, true) => self.eat_keywords(&["not", word]) && self.skip_whitespace(),
         }
     }
 
     /// Reads words, each behind white space.
-    fn words(&mut self, words: &[&str]) -> bool {
-        let is_read = words.iter().all(|word| self.space() && self.take(word));
-        if !is_read {
-            self.expect("an operator");
+    fn eat_keywords(&mut self, words: &[&str]) -> bool {
+        let is_match = words.iter().all(|word| self.skip_whitespace() && self.eat(word));
+        if !is_match {
+            self.record_expected("an operator");
         }
-        is_read
+        is_match
     }
 
-    fn value(&mut self) -> FilterResult<String> {
-        match self.selector() {
+    fn parse_value(&mut self) -> ParseResult<String> {
+        match self.parse_selector() {
             Ok(selector) => Ok(selector.to_string()),
-            Err(Stop::Mismatch) => self.literal(),
-            Err(Stop::Fault(fault)) => Err(Stop::Fault(fault)),
+            Err(ParseFailure::Mismatch) => self.parse_literal(),
+            Err(ParseFailure::Fatal(error)) => Err(ParseFailure::Fatal(error)),
         }
     }
 
-    fn selector(&mut self) -> FilterResult<Selector> {
-        let begin = self.at;
-        let mut names = vec![self.identifier()?];
+    fn parse_selector(&mut self) -> ParseResult<FieldSelector> {
+        let start = self.offset;
+        let mut names = vec![self.parse_identifier()?];
         loop {
-            if self.take(".") {
-                let name = self.identifier();
+            if self.eat(".") {
+                let name = self.parse_identifier();
                 if name.is_err() {
-                    self.at = begin;
+                    self.offset = start;
                 }
                 names.push(name?);
-            } else if self.take("[") {
-                names.push(self.index()?);
+            } else if self.eat("[") {
+                names.push(self.parse_index()?);
             } else {
-                return Ok(Selector(names));
+                return Ok(FieldSelector(names));
             }
         }
     }
 
-    fn identifier(&mut self) -> FilterResult<String> {
-        if !self.rest().starts_with(|first: char| first.is_ascii_alphabetic()) {
+    fn parse_identifier(&mut self) -> ParseResult<String> {
+        if !self.remaining().starts_with(|first: char| first.is_ascii_alphabetic()) {
             return self.mismatch("a name");
         }
-        Ok(self.take_while(|c| c.is_ascii_alphanumeric() || c == '_').to_owned())
+        Ok(self.eat_while(|c| c.is_ascii_alphanumeric() || c == '_').to_owned())
     }
 
     /// What stands in square brackets.
-    fn index(&mut self) -> FilterResult<String> {
-        self.space();
-        if !self.rest().starts_with(['"', '`']) {
-            return self.fault(self.at, "index", "Invalid index");
+    fn parse_index(&mut self) -> ParseResult<String> {
+        self.skip_whitespace();
+        if !self.remaining().starts_with(['"', '`']) {
+            return self.syntax_error(self.offset, "index", "Invalid index");
         }
-        let name = self.quoted()?;
-        self.space();
-        if self.take("]") {
+        let name = self.parse_string()?;
+        self.skip_whitespace();
+        if self.eat("]") {
             Ok(name)
         } else {
-            self.fault(self.at, "index", "Unclosed index expression")
+            self.syntax_error(self.offset, "index", "Unclosed index expression")
         }
     }
 
-    fn literal(&mut self) -> FilterResult<String> {
-        match self.rest().chars().next() {
-            Some('"' | '`') => self.quoted(),
-            Some('-' | '0'..='9') => self.number(),
+    fn parse_literal(&mut self) -> ParseResult<String> {
+        match self.remaining().chars().next() {
+            Some('"' | '`') => self.parse_string(),
+            Some('-' | '0'..='9') => self.parse_number(),
             Some(_) | None => self.mismatch("a value"),
         }
     }
 
-    fn number(&mut self) -> FilterResult<String> {
-        let begin = self.at;
-        self.take("-");
-        if !self.take("0") && self.take_while(|c| c.is_ascii_digit()).is_empty() {
+    fn parse_number(&mut self) -> ParseResult<String> {
+        let start = self.offset;
+        self.eat("-");
+        if !self.eat("0") && self.eat_while(|c| c.is_ascii_digit()).is_empty() {
             return self.mismatch("a digit");
         }
-        let whole = self.at;
-        if self.take(".") && self.take_while(|c| c.is_ascii_digit()).is_empty() {
-            self.at = whole;
+        let integer_end = self.offset;
+        if self.eat(".") && self.eat_while(|c| c.is_ascii_digit()).is_empty() {
+            self.offset = integer_end;
         }
-        if !(self.rest().is_empty()
-            || self.rest().starts_with(is_space)
-            || self.rest().starts_with(')'))
+        if !(self.remaining().is_empty()
+            || self.remaining().starts_with(is_space)
+            || self.remaining().starts_with(')'))
         {
-            return self.fault(self.at, "number", "Invalid number literal");
+            return self.syntax_error(self.offset, "number", "Invalid number literal");
         }
-        Ok(self.text.get(begin..self.at).unwrap_or_default().to_owned())
+        Ok(self.text.get(start..self.offset).unwrap_or_default().to_owned())
     }
 
     /// A text in double quotes, with escapes, or in backticks, without.
-    fn quoted(&mut self) -> FilterResult<String> {
-        let begin = self.at;
-        let (mark, is_raw) = if self.rest().starts_with('`') { ('`', true) } else { ('"', false) };
-        let inside = self.rest().get(1..).unwrap_or_default();
-        let Some(length) = inside.find(mark) else {
-            return self.fault(self.text.len(), "string", "Unterminated string literal");
+    fn parse_string(&mut self) -> ParseResult<String> {
+        let start = self.offset;
+        let (delimiter, is_raw) =
+            if self.remaining().starts_with('`') { ('`', true) } else { ('"', false) };
+        let contents = self.remaining().get(1..).unwrap_or_default();
+        let Some(length) = contents.find(delimiter) else {
+            return self.syntax_error(self.text.len(), "string", "Unterminated string literal");
         };
-        let inside = inside.get(..length).unwrap_or_default();
+        let contents = contents.get(..length).unwrap_or_default();
         // Go takes carriage returns out of raw texts.
-        let value = if is_raw { Some(inside.replace('\r', "")) } else { unquote(inside) };
-        let Some(value) = value else { return self.fault(begin, "string", "invalid syntax") };
-        self.at += length + 2;
+        let value = if is_raw { Some(contents.replace('\r', "")) } else { unquote(contents) };
+        let Some(value) = value else {
+            return self.syntax_error(start, "string", "invalid syntax");
+        };
+        self.offset += length + 2;
         Ok(value)
     }
 
     /// Reads white space; whether there was some.
-    fn space(&mut self) -> bool {
-        !self.take_while(is_space).is_empty()
+    fn skip_whitespace(&mut self) -> bool {
+        !self.eat_while(is_space).is_empty()
     }
 
-    fn needed_space(&mut self) -> FilterResult<()> {
-        if self.space() { Ok(()) } else { self.mismatch("white space") }
+    fn require_whitespace(&mut self) -> ParseResult<()> {
+        if self.skip_whitespace() { Ok(()) } else { self.mismatch("white space") }
     }
 
     /// Reads a word, if it stands here.
-    fn take(&mut self, word: &str) -> bool {
-        let is_here = self.rest().starts_with(word);
-        if is_here {
-            self.at += word.len();
+    fn eat(&mut self, word: &str) -> bool {
+        let is_match = self.remaining().starts_with(word);
+        if is_match {
+            self.offset += word.len();
         }
-        is_here
+        is_match
     }
 
-    fn take_while(&mut self, is_part: impl Fn(char) -> bool) -> &str {
-        let begin = self.at;
-        self.at += self.rest().find(|c| !is_part(c)).unwrap_or(self.rest().len());
-        self.text.get(begin..self.at).unwrap_or_default()
+    fn eat_while(&mut self, predicate: impl Fn(char) -> bool) -> &str {
+        let start = self.offset;
+        self.offset += self.remaining().find(|c| !predicate(c)).unwrap_or(self.remaining().len());
+        self.text.get(start..self.offset).unwrap_or_default()
     }
 
-    fn rest(&self) -> &str {
-        self.text.get(self.at..).unwrap_or_default()
+    fn remaining(&self) -> &str {
+        self.text.get(self.offset..).unwrap_or_default()
     }
 
-    fn mismatch<T>(&mut self, expected: &'static str) -> FilterResult<T> {
-        self.expect(expected);
-        Err(Stop::Mismatch)
+    fn mismatch<T>(&mut self, expected: &'static str) -> ParseResult<T> {
+        self.record_expected(expected);
+        Err(ParseFailure::Mismatch)
     }
 
     /// Remembers what would have fitted here, unless reading once came further.
-    fn expect(&mut self, expected: &'static str) {
-        if self.furthest.0 <= self.at {
-            self.furthest = (self.at, expected);
+    fn record_expected(&mut self, expected: &'static str) {
+        if self.furthest.0 <= self.offset {
+            self.furthest = (self.offset, expected);
         }
     }
 
-    fn fault<T>(&self, at: usize, rule: &'static str, what: &'static str) -> FilterResult<T> {
-        let at = FilterPosition::of(self.text, at);
-        Err(Stop::Fault(FilterFault::Malformed { at, rule, what }))
+    fn syntax_error<T>(
+        &self,
+        at: usize,
+        rule: &'static str,
+        message: &'static str,
+    ) -> ParseResult<T> {
+        let at = FilterPosition::from_offset(self.text, at);
+        Err(ParseFailure::Fatal(FilterError::Malformed { at, rule, message }))
     }
 }
 
 /// Several parts joined, or the only one as it is.
-fn joined(
-    mut parts: Vec<Expression<Draft>>,
-    join: fn(Vec<Expression<Draft>>) -> Expression<Draft>,
-) -> Expression<Draft> {
-    match (parts.len(), parts.pop()) {
+fn join_operands(
+    mut operands: Vec<FilterExpr<ParsedComparison>>,
+    join: fn(Vec<FilterExpr<ParsedComparison>>) -> FilterExpr<ParsedComparison>,
+) -> FilterExpr<ParsedComparison> {
+    match (operands.len(), operands.pop()) {
         (1, Some(only)) => only,
         (_, last) => {
-            parts.extend(last);
-            join(parts)
+            operands.extend(last);
+            join(operands)
         }
     }
 }
@@ -374,9 +396,12 @@ fn is_space(c: char) -> bool {
 }
 
 /// Operators between a selector and a value, in the order in which they are tried; `!=` is the contrary of `==`.
-const FOLLOWED_BY_VALUE: &[(&str, Kind)] =
-    &[("==", Kind::Equal), ("contains", Kind::In), ("matches", Kind::Matches)];
+const BINARY_OPERATORS: &[(&str, OperatorKind)] = &[
+    ("==", OperatorKind::Equal),
+    ("contains", OperatorKind::In),
+    ("matches", OperatorKind::Matches),
+];
 
 /// Operators behind a selector alone, and whether they are contraries.
-const FOLLOWED_BY_NOTHING: &[(&[&str], bool)] =
+const UNARY_OPERATORS: &[(&[&str], bool)] =
     &[(&["is", "empty"], false), (&["is", "not", "empty"], true)];

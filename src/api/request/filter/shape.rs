@@ -3,11 +3,11 @@
 
 /// What the items of an endpoint have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shape(&'static [ItemField]);
+pub struct FilterSchema(&'static [FilterField]);
 
 /// Something that an item has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::request::filter) struct ItemField {
+pub(in crate::request::filter) struct FilterField {
     /// Its name in JSON.
     pub name: &'static str,
     pub kind: FieldKind,
@@ -16,21 +16,21 @@ pub(in crate::request::filter) struct ItemField {
 /// The type of something that an item has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::request::filter) enum FieldKind {
-    Text,
+    Str,
     Number,
-    Truth,
+    Bool,
     /// A list of texts.
-    Texts,
-    TextMap,
+    StrList,
+    StrMap,
     /// Lists of texts by key.
-    TextsMap,
-    Object(&'static [ItemField]),
+    StrListMap,
+    Object(&'static [FilterField]),
     /// A list of objects, of which any counts.
-    Objects(&'static [ItemField]),
-    ObjectMap(&'static [ItemField]),
+    ObjectList(&'static [FilterField]),
+    ObjectMap(&'static [FilterField]),
 }
 
-impl Shape {
+impl FilterSchema {
     /// Nodes: `/v1/catalog/nodes`.
     pub const NODE: Self = Self(NODE);
     /// Instances with their node: `/v1/catalog/service/:s` and, before they are counted, `/v1/catalog/services`.
@@ -51,126 +51,126 @@ impl Shape {
     /// What Kubernetes says of a service account: the same.
     pub const SERVICE_ACCOUNT: Self = Self(SERVICE_ACCOUNT);
 
-    pub(in crate::request::filter) fn fields(self) -> &'static [ItemField] {
+    pub(in crate::request::filter) fn fields(self) -> &'static [FilterField] {
         self.0
     }
 }
 
-impl ItemField {
+impl FilterField {
     /// The field of a name.
     pub(in crate::request::filter) fn find(fields: &'static [Self], name: &str) -> Option<Self> {
         fields.iter().find(|field| field.name == name).copied()
     }
 }
 
-const fn text(name: &'static str) -> ItemField {
-    ItemField { name, kind: FieldKind::Text }
+const fn string(name: &'static str) -> FilterField {
+    FilterField { name, kind: FieldKind::Str }
 }
 
-const fn number(name: &'static str) -> ItemField {
-    ItemField { name, kind: FieldKind::Number }
+const fn number(name: &'static str) -> FilterField {
+    FilterField { name, kind: FieldKind::Number }
 }
 
-const fn truth(name: &'static str) -> ItemField {
-    ItemField { name, kind: FieldKind::Truth }
+const fn boolean(name: &'static str) -> FilterField {
+    FilterField { name, kind: FieldKind::Bool }
 }
 
-const fn texts(name: &'static str) -> ItemField {
-    ItemField { name, kind: FieldKind::Texts }
+const fn string_list(name: &'static str) -> FilterField {
+    FilterField { name, kind: FieldKind::StrList }
 }
 
-const fn text_map(name: &'static str) -> ItemField {
-    ItemField { name, kind: FieldKind::TextMap }
+const fn string_map(name: &'static str) -> FilterField {
+    FilterField { name, kind: FieldKind::StrMap }
 }
 
-const fn object(name: &'static str, fields: &'static [ItemField]) -> ItemField {
-    ItemField { name, kind: FieldKind::Object(fields) }
+const fn object(name: &'static str, fields: &'static [FilterField]) -> FilterField {
+    FilterField { name, kind: FieldKind::Object(fields) }
 }
 
-const fn objects(name: &'static str, fields: &'static [ItemField]) -> ItemField {
-    ItemField { name, kind: FieldKind::Objects(fields) }
+const fn object_list(name: &'static str, fields: &'static [FilterField]) -> FilterField {
+    FilterField { name, kind: FieldKind::ObjectList(fields) }
 }
 
-const fn object_map(name: &'static str, fields: &'static [ItemField]) -> ItemField {
-    ItemField { name, kind: FieldKind::ObjectMap(fields) }
+const fn object_map(name: &'static str, fields: &'static [FilterField]) -> FilterField {
+    FilterField { name, kind: FieldKind::ObjectMap(fields) }
 }
 
-const NODE: &[ItemField] = &[
-    text("ID"),
-    text("Node"),
-    text("Address"),
-    text("Datacenter"),
-    text_map("TaggedAddresses"),
-    text_map("Meta"),
+const NODE: &[FilterField] = &[
+    string("ID"),
+    string("Node"),
+    string("Address"),
+    string("Datacenter"),
+    string_map("TaggedAddresses"),
+    string_map("Meta"),
 ];
 
-const CHECK: &[ItemField] = &[
-    text("Node"),
-    text("CheckID"),
-    text("Name"),
-    text("Status"),
-    text("Notes"),
-    text("Output"),
-    text("ServiceID"),
-    text("ServiceName"),
-    texts("ServiceTags"),
-    text("Type"),
+const CHECK: &[FilterField] = &[
+    string("Node"),
+    string("CheckID"),
+    string("Name"),
+    string("Status"),
+    string("Notes"),
+    string("Output"),
+    string("ServiceID"),
+    string("ServiceName"),
+    string_list("ServiceTags"),
+    string("Type"),
 ];
 
-const SERVICE: &[ItemField] = &[
-    text("Kind"),
-    text("ID"),
-    text("Service"),
-    texts("Tags"),
-    text("Address"),
+const SERVICE: &[FilterField] = &[
+    string("Kind"),
+    string("ID"),
+    string("Service"),
+    string_list("Tags"),
+    string("Address"),
     object_map("TaggedAddresses", ADDRESS_AND_PORT),
-    text_map("Meta"),
+    string_map("Meta"),
     number("Port"),
     object("Weights", WEIGHTS),
-    truth("EnableTagOverride"),
+    boolean("EnableTagOverride"),
     object("Proxy", PROXY),
     object("Connect", CONNECT),
 ];
 
-const CATALOG_SERVICE: &[ItemField] = &[
-    text("ID"),
-    text("Node"),
-    text("Address"),
-    text("Datacenter"),
-    text_map("TaggedAddresses"),
-    text_map("NodeMeta"),
-    text("ServiceKind"),
-    text("ServiceID"),
-    text("ServiceName"),
-    texts("ServiceTags"),
-    text("ServiceAddress"),
+const CATALOG_SERVICE: &[FilterField] = &[
+    string("ID"),
+    string("Node"),
+    string("Address"),
+    string("Datacenter"),
+    string_map("TaggedAddresses"),
+    string_map("NodeMeta"),
+    string("ServiceKind"),
+    string("ServiceID"),
+    string("ServiceName"),
+    string_list("ServiceTags"),
+    string("ServiceAddress"),
     object_map("ServiceTaggedAddresses", ADDRESS_AND_PORT),
     object("ServiceWeights", WEIGHTS),
-    text_map("ServiceMeta"),
+    string_map("ServiceMeta"),
     number("ServicePort"),
-    truth("ServiceEnableTagOverride"),
+    boolean("ServiceEnableTagOverride"),
     object("ServiceProxy", PROXY),
     object("ServiceConnect", CONNECT),
 ];
 
-const INSTANCE: &[ItemField] =
-    &[object("Node", NODE), object("Service", SERVICE), objects("Checks", CHECK)];
+const INSTANCE: &[FilterField] =
+    &[object("Node", NODE), object("Service", SERVICE), object_list("Checks", CHECK)];
 
-const NODE_DUMP: &[ItemField] = &[
-    text("ID"),
-    text("Node"),
-    text("Address"),
-    text_map("TaggedAddresses"),
-    text_map("Meta"),
-    objects("Services", SERVICE),
-    objects("Checks", CHECK),
+const NODE_DUMP: &[FilterField] = &[
+    string("ID"),
+    string("Node"),
+    string("Address"),
+    string_map("TaggedAddresses"),
+    string_map("Meta"),
+    object_list("Services", SERVICE),
+    object_list("Checks", CHECK),
 ];
 
-const MEMBER: &[ItemField] = &[
-    text("Name"),
-    text("Addr"),
+const MEMBER: &[FilterField] = &[
+    string("Name"),
+    string("Addr"),
     number("Port"),
-    text_map("Tags"),
+    string_map("Tags"),
     number("Status"),
     number("ProtocolMin"),
     number("ProtocolMax"),
@@ -180,46 +180,46 @@ const MEMBER: &[ItemField] = &[
     number("DelegateCur"),
 ];
 
-const CLAIMS: &[ItemField] =
-    &[text_map("value"), ItemField { name: "list", kind: FieldKind::TextsMap }];
+const CLAIMS: &[FilterField] =
+    &[string_map("value"), FilterField { name: "list", kind: FieldKind::StrListMap }];
 
-const SERVICE_ACCOUNT: &[ItemField] =
-    &[object("serviceaccount", &[text("namespace"), text("name"), text("uid")])];
+const SERVICE_ACCOUNT: &[FilterField] =
+    &[object("serviceaccount", &[string("namespace"), string("name"), string("uid")])];
 
-const ADDRESS_AND_PORT: &[ItemField] = &[text("Address"), number("Port")];
+const ADDRESS_AND_PORT: &[FilterField] = &[string("Address"), number("Port")];
 
-const WEIGHTS: &[ItemField] = &[number("Passing"), number("Warning")];
+const WEIGHTS: &[FilterField] = &[number("Passing"), number("Warning")];
 
-const CONNECT: &[ItemField] = &[truth("Native")];
+const CONNECT: &[FilterField] = &[boolean("Native")];
 
-const PROXY: &[ItemField] = &[
-    text("DestinationServiceName"),
-    text("DestinationServiceID"),
-    text("LocalServiceAddress"),
+const PROXY: &[FilterField] = &[
+    string("DestinationServiceName"),
+    string("DestinationServiceID"),
+    string("LocalServiceAddress"),
     number("LocalServicePort"),
-    objects("Upstreams", UPSTREAM),
+    object_list("Upstreams", UPSTREAM),
     object("MeshGateway", MESH_GATEWAY),
     object("Expose", EXPOSE),
 ];
 
-const UPSTREAM: &[ItemField] = &[
-    text("DestinationType"),
-    text("DestinationNamespace"),
-    text("DestinationName"),
-    text("Datacenter"),
-    text("LocalBindAddress"),
+const UPSTREAM: &[FilterField] = &[
+    string("DestinationType"),
+    string("DestinationNamespace"),
+    string("DestinationName"),
+    string("Datacenter"),
+    string("LocalBindAddress"),
     number("LocalBindPort"),
     object("MeshGateway", MESH_GATEWAY),
 ];
 
-const MESH_GATEWAY: &[ItemField] = &[text("Mode")];
+const MESH_GATEWAY: &[FilterField] = &[string("Mode")];
 
-const EXPOSE: &[ItemField] = &[truth("Checks"), objects("Paths", EXPOSED_PATH)];
+const EXPOSE: &[FilterField] = &[boolean("Checks"), object_list("Paths", EXPOSED_PATH)];
 
-const EXPOSED_PATH: &[ItemField] = &[
-    text("Path"),
+const EXPOSED_PATH: &[FilterField] = &[
+    string("Path"),
     number("LocalPathPort"),
     number("ListenerPort"),
-    text("Protocol"),
-    truth("ParsedFromCheck"),
+    string("Protocol"),
+    boolean("ParsedFromCheck"),
 ];

@@ -1,13 +1,13 @@
 use expect_test::{Expect, expect};
 
-use super::Params;
+use super::QueryParams;
 
 fn check(query: &str, expect: &Expect) {
-    let shown = match Params::parse(query) {
-        Ok(params) => params.show(),
-        Err(fault) => format!("fault: {fault}"),
+    let output = match QueryParams::parse(query) {
+        Ok(params) => params.to_query_string(),
+        Err(error) => format!("fault: {error}"),
     };
-    expect.assert_eq(&shown);
+    expect.assert_eq(&output);
 }
 
 #[test]
@@ -16,7 +16,7 @@ fn bare_names_have_empty_values() {
 }
 
 #[test]
-fn repeated_names_stay_in_their_order() {
+fn repeated_names_keep_their_order() {
     check("tag=b&tag=a&&dc=x", &expect!["dc=x&tag=b&tag=a"]);
 }
 
@@ -26,7 +26,7 @@ fn escapes_and_plus_signs_are_decoded() {
 }
 
 #[test]
-fn a_broken_escape_is_refused() {
+fn invalid_escape_is_rejected() {
     let text = expect![
         "fault: Invalid query string: a `%` is not followed by two hexadecimal digits; write `%25` for a percent sign"
     ];
@@ -38,6 +38,6 @@ fn a_broken_escape_is_refused() {
 }
 
 #[test]
-fn bytes_that_are_no_utf8_are_refused() {
+fn invalid_utf8_is_rejected() {
     check("a=%ff", &expect!["fault: Invalid query string: the decoded bytes are no UTF-8"]);
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use lictor_api::relay::{Area, Datacenters, Relay};
+use lictor_api::relay::{DatacenterDirectory, DatacenterServers, Relay};
 use lictor_base::model::coordinate::Coordinate;
 use lictor_base::model::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
@@ -46,7 +46,7 @@ struct DatacentersInner {
 
 #[derive(Clone)]
 struct KnownDatacenter {
-    area: Area,
+    area: DatacenterServers,
     route: ServerRoute,
     relay: Arc<dyn Relay>,
 }
@@ -172,7 +172,11 @@ impl KnownDatacenters {
                 let at = coordinates.get(&server.name).copied();
                 (server.name, at)
             });
-            KnownDatacenter { area: Area { datacenter, servers: servers.collect() }, route, relay }
+            KnownDatacenter {
+                area: DatacenterServers { datacenter, servers: servers.collect() },
+                route,
+                relay,
+            }
         });
         let mut places: Vec<KnownDatacenter> = places.collect();
         places.sort_by_cached_key(|place| {
@@ -213,12 +217,13 @@ impl KnownDatacenter {
     }
 }
 
-impl Datacenters for KnownDatacenters {
-    fn list(&self) -> Vec<Area> {
+impl DatacenterDirectory for KnownDatacenters {
+    fn list(&self) -> Vec<DatacenterServers> {
         let places = self.0.places.load();
-        let mut areas: Vec<Area> = places.iter().map(|place| place.area.clone()).collect();
+        let mut areas: Vec<DatacenterServers> =
+            places.iter().map(|place| place.area.clone()).collect();
         if areas.is_empty() {
-            areas.push(Area { datacenter: self.0.own.clone(), servers: Vec::new() });
+            areas.push(DatacenterServers { datacenter: self.0.own.clone(), servers: Vec::new() });
         }
         areas
     }

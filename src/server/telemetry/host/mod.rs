@@ -1,6 +1,6 @@
 //! Files of `/proc` → what `/v1/agent/host` says of this machine, under Consul's names.
 //!
-//! What this system does not have is left out, or 0; what could not be read is listed under `Errors`.
+//! What this system does not have is left out, or 0; what could not be read is listed under `KeyringErrors`.
 
 use fs_err as fs;
 use lictor_base::model::time::Now;

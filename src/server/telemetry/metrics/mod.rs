@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use dashmap::DashMap;
 use foldhash::fast::RandomState;
-use lictor_api::{Metric, MetricsSnapshot, Sample};
+use lictor_api::{Metric, MetricSample, MetricsSnapshot};
 use lictor_base::model::lock::lock;
 use lictor_base::model::telemetry_config::TelemetryConfig;
 use lictor_base::model::time::Now;
@@ -243,12 +243,12 @@ impl Values {
         *self.buckets.entry(exponent).or_default() += count;
     }
 
-    fn sample(&self, key: &Key) -> Sample {
+    fn sample(&self, key: &Key) -> MetricSample {
         let count = number(self.count.max(1));
         let mean = self.sum / count;
         let quantiles = QUANTILES.map(|quantile| (quantile, self.quantile(quantile))).to_vec();
         let Metric { name, labels, .. } = metric(key, 0.0);
-        Sample {
+        MetricSample {
             name,
             labels,
             count: self.count,

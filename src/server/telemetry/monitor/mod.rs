@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use lictor_api::LogLines;
+use lictor_api::LogSubscription;
 use lictor_base::model::limits::{MONITOR_LINES_MAX, MONITORS_MAX};
 use lictor_base::model::lock::lock;
 use lictor_config::LogLevel;
@@ -60,7 +60,7 @@ impl Monitors {
         &self,
         level: LogLevel,
         is_json: bool,
-    ) -> Result<LogLines, String> {
+    ) -> Result<LogSubscription, String> {
         let (sender, lines) = mpsc::channel(MONITOR_LINES_MAX);
         let form = LineForm::new(is_json);
         let targets = filter(level);
@@ -77,7 +77,7 @@ impl Monitors {
             return Err(format!("{MONITORS_MAX} clients watch this log already, as many as may"));
         }
         let guard = Box::new(WatcherGuard { monitors: self.clone(), watcher });
-        Ok(LogLines { lines, guard })
+        Ok(LogSubscription { lines, guard })
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Vec<Arc<Watcher>>) -> T) -> T {

@@ -1,4 +1,4 @@
-use lictor_api::LogLines;
+use lictor_api::LogSubscription;
 use lictor_base::model::limits::{MONITOR_LINES_MAX, MONITORS_MAX};
 use lictor_config::LogLevel;
 use tracing::subscriber::with_default;
@@ -8,7 +8,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use crate::server::telemetry::monitor::Monitors;
 
 /// What came, without the time that each line begins with.
-fn drain(watched: &mut LogLines) -> Vec<String> {
+fn drain(watched: &mut LogSubscription) -> Vec<String> {
     let mut lines = Vec::new();
     while let Ok(line) = watched.lines.try_recv() {
         let line = String::from_utf8(line.to_vec()).unwrap();

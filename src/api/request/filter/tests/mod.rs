@@ -1,29 +1,32 @@
 //! The grammar, and what is refused. What filters keep is held to Consul in `tests/http/filter_*.http`.
 
-mod shapes;
+mod schemas;
 
 use expect_test::{Expect, expect};
 use lictor_base::model::limits::{FILTER_BYTES_MAX, FILTER_COMPARISONS_MAX, FILTER_DEPTH_MAX};
 
-use super::{Filter, Shape};
+use super::{Filter, FilterSchema};
 
 /// Shows how filters of instances are understood, a line each, or why they are none.
 #[track_caller]
 fn check(filters: &[&str], expect: &Expect) {
-    let show = |text: &&str| match Filter::parse(text, Shape::INSTANCE) {
+    let render = |text: &&str| match Filter::parse(text, FilterSchema::INSTANCE) {
         Ok(filter) => {
             // What is shown is read as the same.
-            let again = Filter::parse(&filter.to_string(), Shape::INSTANCE);
-            assert_eq!(again.map(|again| again.to_string()).as_ref(), Ok(&filter.to_string()));
+            let reparsed = Filter::parse(&filter.to_string(), FilterSchema::INSTANCE);
+            assert_eq!(
+                reparsed.map(|reparsed| reparsed.to_string()).as_ref(),
+                Ok(&filter.to_string())
+            );
             filter.to_string()
         }
-        Err(fault) => format!("fault: {fault}"),
+        Err(error) => format!("fault: {error}"),
     };
-    expect.assert_eq(&filters.iter().map(show).collect::<Vec<_>>().join("\n"));
+    expect.assert_eq(&filters.iter().map(render).collect::<Vec<_>>().join("\n"));
 }
 
 #[test]
-fn every_operator_is_read() {
+fn every_operator_parses() {
     check(
         &[
             "Service.Port == 80",
@@ -52,7 +55,7 @@ fn every_operator_is_read() {
 }
 
 #[test]
-fn and_binds_closer_than_or_and_not_closest() {
+fn precedence_is_not_then_and_then_or() {
     check(
         &[
             "Node.ID == a or Node.ID == b and Node.ID == c or Node.ID == d",
@@ -96,7 +99,7 @@ fn selectors_have_names_and_quoted_keys() {
 }
 
 #[test]
-fn values_are_words_numbers_and_quoted_texts() {
+fn values_are_identifiers_numbers_or_strings() {
     check(
         &[
             "Node.ID == a.b.c",
@@ -123,7 +126,7 @@ fn values_are_words_numbers_and_quoted_texts() {
 }
 
 #[test]
-fn what_is_no_filter_is_refused_with_its_place() {
+fn syntax_error_reports_its_position() {
     check(
         &[
             "   ",
@@ -190,7 +193,7 @@ fn what_is_no_filter_is_refused_with_its_place() {
 }
 
 #[test]
-fn selectors_operators_and_values_have_to_fit() {
+fn selectors_operators_and_values_are_type_checked() {
     check(
         &[
             "Bogus.a.b == c",
@@ -245,10 +248,10 @@ fn selectors_operators_and_values_have_to_fit() {
 }
 
 #[test]
-fn what_is_not_there_is_unlike_everything() {
+fn missing_key_equals_nothing() {
     let item = serde_json::json!({"Meta": {"a": "x"}, "Proxy": {}, "TaggedAddresses": null});
-    let is_kept =
-        |text: &&&str| Filter::parse(text, Shape::SERVICE).unwrap().admits(&item).unwrap();
+    let is_match =
+        |text: &&&str| Filter::parse(text, FilterSchema::SERVICE).unwrap().matches(&item).unwrap();
     let filters = [
         "Meta.a == x",
         "Meta.b == x",
@@ -266,7 +269,7 @@ fn what_is_not_there_is_unlike_everything() {
         "Proxy.LocalServicePort == 0 and Proxy.MeshGateway.Mode == ``",
         "Proxy.Upstreams.LocalBindPort != 1",
     ];
-    let kept: Vec<&str> = filters.iter().filter(is_kept).copied().collect();
+    let matching: Vec<&str> = filters.iter().filter(is_match).copied().collect();
     expect![[r#"
         Meta.a == x
         Meta.b != x
@@ -277,20 +280,20 @@ fn what_is_not_there_is_unlike_everything() {
         Port == 0 and Address == `` and EnableTagOverride == false
         Tags is empty and `` not in Tags
         Proxy.LocalServicePort == 0 and Proxy.MeshGateway.Mode == ``"#]]
-    .assert_eq(&kept.join("\n"));
+    .assert_eq(&matching.join("\n"));
 }
 
 #[test]
-fn limits_hold_and_are_reached_quickly() {
+fn limits_are_enforced_early() {
     let nested = |depth: usize| format!("{}Node.ID == a{}", "(".repeat(depth), ")".repeat(depth));
     let negated = |depth: usize| format!("{}Node.ID == a", "not ".repeat(depth));
     let joined = |count: usize| vec!["Node.ID == a"; count].join(" or ");
     let matched = |count: usize| vec!["Node.ID matches a"; count].join(" or ");
-    let is_read = |text: &str| Filter::parse(text, Shape::INSTANCE).is_ok();
+    let is_valid = |text: &str| Filter::parse(text, FilterSchema::INSTANCE).is_ok();
     for text in
         [&nested(FILTER_DEPTH_MAX), &negated(FILTER_DEPTH_MAX), &joined(FILTER_COMPARISONS_MAX)]
     {
-        assert!(is_read(text));
+        assert!(is_valid(text));
     }
     let long = format!("Node.ID == {}", "a".repeat(FILTER_BYTES_MAX));
     check(

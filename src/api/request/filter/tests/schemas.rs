@@ -23,49 +23,53 @@ use crate::json::check::CheckJson;
 use crate::json::node::NodeJson;
 use crate::json::service::{AgentServiceJson, CatalogServiceJson, InstanceJson, ServiceJson};
 use crate::json::ui::NodeDumpJson;
-use crate::request::filter::shape::{FieldKind, ItemField};
-use crate::request::filter::{Filter, Shape, Unfit};
+use crate::request::filter::shape::{FieldKind, FilterField};
+use crate::request::filter::{Filter, FilterSchema, SchemaMismatchError};
 
 /// Every filter of one comparison that a shape allows.
-fn filters(fields: &'static [ItemField], before: &str) -> Vec<String> {
-    let of = |field: &ItemField| {
-        let name = format!("{before}{}", field.name);
-        let below = format!("{name}.");
-        let one = |texts: &[&str]| texts.iter().map(|t| t.replace('S', &name)).collect::<Vec<_>>();
+fn all_filters(fields: &'static [FilterField], prefix: &str) -> Vec<String> {
+    let field_filters = |field: &FilterField| {
+        let name = format!("{prefix}{}", field.name);
+        let child_prefix = format!("{name}.");
+        let expand = |templates: &[&str]| {
+            templates.iter().map(|t| t.replace('S', &name)).collect::<Vec<_>>()
+        };
         match field.kind {
-            FieldKind::Text => one(&["S == a", "S != a", "a in S", "a not in S", "S matches a"]),
-            FieldKind::Number => one(&["S == 1", "S != 1"]),
-            FieldKind::Truth => one(&["S == true", "S != true"]),
-            FieldKind::Texts => one(&["a in S", "a not in S", "S is empty"]),
-            FieldKind::TextMap => one(&["a in S", "S is empty", "S.k == a", "S.none == a"]),
-            FieldKind::TextsMap => {
-                one(&["a in S", "S is empty", "a in S.k", "S.k is empty", "a in S.none"])
+            FieldKind::Str => expand(&["S == a", "S != a", "a in S", "a not in S", "S matches a"]),
+            FieldKind::Number => expand(&["S == 1", "S != 1"]),
+            FieldKind::Bool => expand(&["S == true", "S != true"]),
+            FieldKind::StrList => expand(&["a in S", "a not in S", "S is empty"]),
+            FieldKind::StrMap => expand(&["a in S", "S is empty", "S.k == a", "S.none == a"]),
+            FieldKind::StrListMap => {
+                expand(&["a in S", "S is empty", "a in S.k", "S.k is empty", "a in S.none"])
             }
-            FieldKind::Object(inner) => filters(inner, &below),
-            FieldKind::Objects(inner) => [one(&["S is empty"]), filters(inner, &below)].concat(),
+            FieldKind::Object(inner) => all_filters(inner, &child_prefix),
+            FieldKind::ObjectList(inner) => {
+                [expand(&["S is empty"]), all_filters(inner, &child_prefix)].concat()
+            }
             FieldKind::ObjectMap(inner) => {
-                let mut all = one(&["S is empty", "a in S"]);
-                all.extend(filters(inner, &format!("{below}k.")));
-                all.extend(filters(inner, &format!("{below}none.")));
+                let mut all = expand(&["S is empty", "a in S"]);
+                all.extend(all_filters(inner, &format!("{child_prefix}k.")));
+                all.extend(all_filters(inner, &format!("{child_prefix}none.")));
                 all
             }
         }
     };
-    fields.iter().flat_map(of).collect()
+    fields.iter().flat_map(field_filters).collect()
 }
 
 /// Has all filters of a shape look at an item.
 #[track_caller]
-fn check<T: Serialize>(shape: Shape, item: &T) {
-    let filters = filters(shape.fields(), "");
+fn check<T: Serialize>(schema: FilterSchema, item: &T) {
+    let filters = all_filters(schema.fields(), "");
     assert!(4 < filters.len());
     for text in filters {
-        let filter = Filter::parse(&text, shape).unwrap();
-        filter.admits(item).unwrap_or_else(|unfit| panic!("{text}: {unfit}"));
+        let filter = Filter::parse(&text, schema).unwrap();
+        filter.matches(item).unwrap_or_else(|error| panic!("{text}: {error}"));
     }
 }
 
-fn node(is_full: bool) -> Node {
+fn sample_node(is_full: bool) -> Node {
     let map = if is_full { vec![("k".to_owned(), "a".to_owned())] } else { Vec::new() };
     Node {
         name: NodeName::new("n1").unwrap(),
@@ -78,7 +82,7 @@ fn node(is_full: bool) -> Node {
     }
 }
 
-fn service(is_full: bool) -> Service {
+fn sample_service(is_full: bool) -> Service {
     let tagged = TaggedAddress { address: "a".to_owned(), port: 1 };
     Service {
         id: ServiceId::new("web1").unwrap(),
@@ -96,7 +100,7 @@ fn service(is_full: bool) -> Service {
     }
 }
 
-fn check_of(service: Option<CheckedService>) -> Check {
+fn sample_check(service: Option<CheckedService>) -> Check {
     Check {
         node: NodeName::new("n1").unwrap(),
         id: CheckId::new("c").unwrap(),
@@ -114,15 +118,15 @@ fn check_of(service: Option<CheckedService>) -> Check {
 }
 
 #[test]
-fn shapes_fit_what_is_shown() {
+fn schemas_match_the_json_types() {
     for is_full in [true, false] {
-        let (node, service) = (Arc::new(node(is_full)), Arc::new(service(is_full)));
-        let checks = if is_full { vec![Arc::new(check_of(None))] } else { Vec::new() };
-        check(Shape::NODE, &NodeJson::new(&node, "dc1"));
-        check(Shape::SERVICE, &ServiceJson::new(&service));
-        check(Shape::CHECK, &CheckJson::new(&check_of(None)));
+        let (node, service) = (Arc::new(sample_node(is_full)), Arc::new(sample_service(is_full)));
+        let checks = if is_full { vec![Arc::new(sample_check(None))] } else { Vec::new() };
+        check(FilterSchema::NODE, &NodeJson::new(&node, "dc1"));
+        check(FilterSchema::SERVICE, &ServiceJson::new(&service));
+        check(FilterSchema::CHECK, &CheckJson::new(&sample_check(None)));
         let dump = NodeDumpJson::new(&node, once(&*service), checks.iter().map(|check| &**check));
-        check(Shape::NODE_DUMP, &dump);
+        check(FilterSchema::NODE_DUMP, &dump);
         let definition = ServiceDefinition {
             id: service.id.clone(),
             name: service.name.clone(),
@@ -137,11 +141,11 @@ fn shapes_fit_what_is_shown() {
             checks: Vec::new(),
             token: String::new(),
         };
-        check(Shape::SERVICE, &AgentServiceJson::new(&definition, "dc1"));
+        check(FilterSchema::SERVICE, &AgentServiceJson::new(&definition, "dc1"));
         let node_checks = Arc::new(checks);
         let instance = Instance { node, service, node_checks, service_checks: Vec::new() };
-        check(Shape::CATALOG_SERVICE, &CatalogServiceJson::new(&instance, "dc1"));
-        check(Shape::INSTANCE, &InstanceJson::new(&instance, "dc1"));
+        check(FilterSchema::CATALOG_SERVICE, &CatalogServiceJson::new(&instance, "dc1"));
+        check(FilterSchema::INSTANCE, &InstanceJson::new(&instance, "dc1"));
     }
     let member = Member {
         name: NodeName::new("n1").unwrap(),
@@ -150,12 +154,12 @@ fn shapes_fit_what_is_shown() {
         tags: Arc::new(BTreeMap::from([("k".to_owned(), "a".to_owned())])),
         status: MemberStatus::Alive,
     };
-    check(Shape::MEMBER, &MemberJson::new(&member));
+    check(FilterSchema::MEMBER, &MemberJson::new(&member));
 }
 
 #[test]
-fn what_no_shape_has_is_a_fault() {
-    let filter = Filter::parse("Port == 1", Shape::SERVICE).unwrap();
+fn value_outside_the_schema_is_an_error() {
+    let filter = Filter::parse("Port == 1", FilterSchema::SERVICE).unwrap();
     let item = BTreeMap::from([("Port", 1.5)]);
-    assert!(matches!(filter.admits(&item), Err(Unfit { .. })));
+    assert!(matches!(filter.matches(&item), Err(SchemaMismatchError { .. })));
 }

@@ -3,37 +3,37 @@ use futures_util::stream;
 use super::*;
 
 /// What becomes of the connection when a handler reads so many pieces of a body.
-async fn check(body: Body, pieces_read: usize, is_kept: bool) {
-    let (body, leftover) = lend(&HeaderMap::new(), body);
+async fn check(body: Body, chunks_read: usize, is_kept_alive: bool) {
+    let (body, unread) = make_reclaimable(&HeaderMap::new(), body);
     let mut stream = body.into_data_stream();
-    for _ in 0..pieces_read {
+    for _ in 0..chunks_read {
         stream.next().await.unwrap().unwrap();
     }
     drop(stream);
     let mut response = Response::new(Body::empty());
-    if let Some(leftover) = leftover {
-        drain(leftover, &mut response).await;
+    if let Some(unread) = unread {
+        drain(unread, &mut response).await;
     }
-    assert_eq!(!response.headers().contains_key(header::CONNECTION), is_kept);
+    assert_eq!(!response.headers().contains_key(header::CONNECTION), is_kept_alive);
 }
 
-fn pieces(count: usize) -> Body {
-    let piece = || Ok::<_, std::io::Error>(Bytes::from(vec![b'x'; 64 * 1024]));
-    Body::from_stream(stream::iter((0..count).map(move |_| piece())))
+fn chunked_body(count: usize) -> Body {
+    let chunk = || Ok::<_, std::io::Error>(Bytes::from(vec![b'x'; 64 * 1024]));
+    Body::from_stream(stream::iter((0..count).map(move |_| chunk())))
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_short_rest_is_read() {
+async fn short_unread_body_is_drained() {
     check(Body::empty(), 0, true).await;
     check(Body::from("whole"), 0, true).await;
     check(Body::from("whole"), 1, true).await;
-    check(pieces(4), 0, true).await;
-    check(pieces(9), 5, true).await;
+    check(chunked_body(4), 0, true).await;
+    check(chunked_body(9), 5, true).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_or_late_rest_ends_the_connection_and_says_so() {
-    check(pieces(5), 0, false).await;
+async fn long_or_slow_unread_body_closes_the_connection() {
+    check(chunked_body(5), 0, false).await;
     check(Body::from(vec![b'x'; 300_000]), 0, false).await;
     check(Body::from_stream(stream::pending::<Result<Bytes, std::io::Error>>()), 0, false).await;
     let broken = Err::<Bytes, _>(std::io::Error::other("gone"));
@@ -44,14 +44,15 @@ async fn a_long_or_late_rest_ends_the_connection_and_says_so() {
 async fn refused_request_gets_no_100_continue_and_closes() {
     let headers =
         HeaderMap::from_iter([(header::EXPECT, HeaderValue::from_static("100-continue"))]);
-    let (body, leftover) = lend(&headers, Body::from_stream(stream::poll_fn(told)));
+    let (body, unread) =
+        make_reclaimable(&headers, Body::from_stream(stream::poll_fn(panic_on_poll)));
     drop(body);
     let mut response = Response::new(Body::empty());
-    drain(leftover.unwrap(), &mut response).await;
+    drain(unread.unwrap(), &mut response).await;
     assert_eq!(response.headers()[header::CONNECTION], "close");
 }
 
 /// A body that nobody may read.
-fn told(_: &mut Context<'_>) -> Poll<Option<Result<Bytes, std::io::Error>>> {
+fn panic_on_poll(_: &mut Context<'_>) -> Poll<Option<Result<Bytes, std::io::Error>>> {
     panic!("the client was told to go on")
 }

@@ -16,38 +16,38 @@ use hyper::body::{Frame, SizeHint};
 use tokio::sync::oneshot;
 
 /// Where a body comes back to when its handler is done with it.
-pub(crate) struct Leftover {
+pub(crate) struct UnreadBody {
     /// The body, as soon as it is back. A server that answers for this agent may be sent more of it for a moment.
     body: oneshot::Receiver<Body>,
     /// Whether the client waits to be told to send it. It has sent nothing yet, and reading would tell it.
-    is_held_back: bool,
+    expects_continue: bool,
 }
 
 /// A body that comes back.
-struct Lent {
+struct ReclaimableBody {
     body: Body,
     /// Where to, until it has.
-    owner: Option<oneshot::Sender<Body>>,
+    return_to: Option<oneshot::Sender<Body>>,
 }
 
 /// Lends a request's body to its handler; nothing comes back where there is none.
-pub(crate) fn lend(headers: &HeaderMap, body: Body) -> (Body, Option<Leftover>) {
+pub(crate) fn make_reclaimable(headers: &HeaderMap, body: Body) -> (Body, Option<UnreadBody>) {
     if body.is_end_stream() {
         return (body, None);
     }
-    let (owner, returned) = oneshot::channel();
-    let is_held_back = headers.contains_key(header::EXPECT);
-    let leftover = Leftover { body: returned, is_held_back };
-    (Body::new(Lent { body, owner: Some(owner) }), Some(leftover))
+    let (return_to, returned) = oneshot::channel();
+    let expects_continue = headers.contains_key(header::EXPECT);
+    let unread = UnreadBody { body: returned, expects_continue };
+    (Body::new(ReclaimableBody { body, return_to: Some(return_to) }), Some(unread))
 }
 
 /// Reads what a handler left, if it is little and there; else says in the answer that the connection ends.
-pub(crate) async fn drain(leftover: Leftover, response: &mut Response) {
-    let is_held_back = leftover.is_held_back;
+pub(crate) async fn drain(unread: UnreadBody, response: &mut Response) {
+    let expects_continue = unread.expects_continue;
     let drained = async {
-        let Ok(body) = leftover.body.await else { return false };
-        let is_short = !is_held_back && body.size_hint().lower() <= DRAINED_BYTES_MAX;
-        body.is_end_stream() || is_short && read(body).await
+        let Ok(body) = unread.body.await else { return false };
+        let is_short = !expects_continue && body.size_hint().lower() <= DRAINED_BYTES_MAX;
+        body.is_end_stream() || is_short && discard_if_short(body).await
     };
     if tokio::time::timeout(DRAIN_TIMEOUT, drained).await != Ok(true) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -55,12 +55,12 @@ pub(crate) async fn drain(leftover: Leftover, response: &mut Response) {
 }
 
 /// Whether a body ends before it is long.
-async fn read(body: Body) -> bool {
-    let mut pieces = body.into_data_stream();
+async fn discard_if_short(body: Body) -> bool {
+    let mut chunks = body.into_data_stream();
     let mut bytes: u64 = 0;
-    while let Some(piece) = pieces.next().await {
-        let Ok(piece) = piece else { return false };
-        bytes = bytes.saturating_add(u64::try_from(piece.len()).unwrap_or(u64::MAX));
+    while let Some(chunk) = chunks.next().await {
+        let Ok(chunk) = chunk else { return false };
+        bytes = bytes.saturating_add(u64::try_from(chunk.len()).unwrap_or(u64::MAX));
         if DRAINED_BYTES_MAX < bytes {
             return false;
         }
@@ -68,7 +68,7 @@ async fn read(body: Body) -> bool {
     true
 }
 
-impl HttpBody for Lent {
+impl HttpBody for ReclaimableBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -88,11 +88,11 @@ impl HttpBody for Lent {
     }
 }
 
-impl Drop for Lent {
+impl Drop for ReclaimableBody {
     fn drop(&mut self) {
-        if let Some(owner) = self.owner.take() {
+        if let Some(return_to) = self.return_to.take() {
             // Nobody wants it back whose client is gone.
-            let _ = owner.send(std::mem::take(&mut self.body));
+            let _ = return_to.send(std::mem::take(&mut self.body));
         }
     }
 }

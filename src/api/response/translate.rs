@@ -13,47 +13,47 @@ use lictor_base::model::service::{Service, TaggedAddress};
 use lictor_state::catalog::Instance;
 
 use crate::Api;
-use crate::request::call::Call;
+use crate::request::call::ApiCall;
 
 /// Says in an answer, whatever its status, that `translate_wan_addrs` is on.
-pub(crate) fn mark(api: &Api, response: &mut Response) {
+pub(crate) fn add_header(api: &Api, response: &mut Response) {
     if api.options.translate_wan_addrs {
-        response.headers_mut().insert(TRANSLATES, HeaderValue::from_static("true"));
+        response.headers_mut().insert(TRANSLATE_ADDRESSES, HeaderValue::from_static("true"));
     }
 }
 
 /// Instances as the client is told of them; `room` holds those that are other than in the catalog.
-pub(crate) fn instances<'a>(
-    call: &Call,
-    found: Vec<&'a Arc<Instance>>,
-    room: &'a mut Vec<Arc<Instance>>,
+pub(crate) fn translate_instances<'a>(
+    call: &ApiCall,
+    instances: Vec<&'a Arc<Instance>>,
+    storage: &'a mut Vec<Arc<Instance>>,
 ) -> Vec<&'a Arc<Instance>> {
-    if !call.wants_wan() {
-        return found;
+    if !call.wants_wan_addresses() {
+        return instances;
     }
-    room.extend(found.into_iter().map(|instance| {
-        let (node, service) = (wide_node(&instance.node), wide_service(&instance.service));
+    storage.extend(instances.into_iter().map(|instance| {
+        let (node, service) = (wan_node(&instance.node), wan_service(&instance.service));
         Arc::new(Instance { node, service, ..(**instance).clone() })
     }));
-    room.iter().collect()
+    storage.iter().collect()
 }
 
 /// A node as the client is told of it.
-pub(crate) fn node(call: &Call, node: &Arc<Node>) -> Arc<Node> {
-    if call.wants_wan() { wide_node(node) } else { Arc::clone(node) }
+pub(crate) fn translate_node(call: &ApiCall, node: &Arc<Node>) -> Arc<Node> {
+    if call.wants_wan_addresses() { wan_node(node) } else { Arc::clone(node) }
 }
 
-fn wide_node(node: &Arc<Node>) -> Arc<Node> {
+fn wan_node(node: &Arc<Node>) -> Arc<Node> {
     let tagged =
         |key: &&str| node.tagged_addresses.get(*key).and_then(|text| Address::new(text).ok());
-    match WIDE.iter().find_map(tagged) {
+    match WAN_TAGS.iter().find_map(tagged) {
         Some(address) => Arc::new(Node { address, ..(**node).clone() }),
         None => Arc::clone(node),
     }
 }
 
-fn wide_service(service: &Arc<Service>) -> Arc<Service> {
-    let tagged = WIDE.iter().find_map(|key| service.tagged_addresses.get(*key));
+fn wan_service(service: &Arc<Service>) -> Arc<Service> {
+    let tagged = WAN_TAGS.iter().find_map(|key| service.tagged_addresses.get(*key));
     match tagged.and_then(|tagged| Some((Address::new(&tagged.address).ok()?, tagged))) {
         Some((address, TaggedAddress { port, .. })) => {
             let port = if *port == 0 { service.port } else { *port };
@@ -64,6 +64,6 @@ fn wide_service(service: &Arc<Service>) -> Arc<Service> {
 }
 
 /// The tags of what other datacenters connect to.
-const WIDE: [&str; 3] = ["wan", "wan_ipv4", "wan_ipv6"];
+const WAN_TAGS: [&str; 3] = ["wan", "wan_ipv4", "wan_ipv6"];
 
-const TRANSLATES: HeaderName = HeaderName::from_static("x-consul-translate-addresses");
+const TRANSLATE_ADDRESSES: HeaderName = HeaderName::from_static("x-consul-translate-addresses");

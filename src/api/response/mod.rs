@@ -1,14 +1,14 @@
 //! Value → response: JSON in Consul's layout, index headers, and the few answers that are no JSON.
 
-pub(crate) mod piecewise;
+pub(crate) mod chunked;
 
 pub(crate) mod translate;
 
 pub(crate) mod gzip;
 
-pub mod holding;
+pub mod guarded_body;
 
-pub(crate) mod unread;
+pub(crate) mod budget;
 
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
@@ -18,13 +18,13 @@ use lictor_state::cluster::ReadConsistency;
 use serde::Serialize;
 use serde_json::ser::PrettyFormatter;
 
-use crate::fault::Fault;
-use crate::request::cache_control::CacheUse;
-use crate::request::call::Call;
+use crate::error::ApiError;
+use crate::request::cache_control::CacheStatus;
+use crate::request::call::ApiCall;
 
 /// What the index headers say of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Index {
+pub(crate) struct QueryMeta {
     /// What a blocking query hands back as `index`.
     pub revision: Revision,
     /// Whether there is a leader.
@@ -34,20 +34,20 @@ pub(crate) struct Index {
     /// How fresh the answer is.
     pub consistency: ReadConsistency,
     /// Whether the leader was asked, where the client said that it need not be (`?cached`).
-    pub cache: Option<CacheUse>,
+    pub cache: Option<CacheStatus>,
 }
 
-impl Index {
+impl QueryMeta {
     /// The headers of a read.
-    pub(crate) fn headers(&self, call: &Call) -> HeaderMap {
+    pub(crate) fn headers(&self, call: &ApiCall) -> HeaderMap {
         let mut headers = self.contact_headers(call);
         headers.insert(INDEX, HeaderValue::from(self.revision.0));
         headers
     }
 
     /// The headers of a read that cannot be waited for.
-    pub(crate) fn contact_headers(&self, call: &Call) -> HeaderMap {
-        let mut headers = filter_headers(call);
+    pub(crate) fn contact_headers(&self, call: &ApiCall) -> HeaderMap {
+        let mut headers = acl_filter_headers(call);
         let has_leader = if self.has_leader { "true" } else { "false" };
         headers.insert(KNOWN_LEADER, HeaderValue::from_static(has_leader));
         let last_contact_ms = u64::try_from(self.last_contact_ms).unwrap_or(u64::MAX);
@@ -56,16 +56,16 @@ impl Index {
     }
 
     /// The headers of a read that says how fresh it is; Consul's KV reads do not.
-    pub(crate) fn headers_with_consistency(&self, call: &Call) -> HeaderMap {
+    pub(crate) fn headers_with_consistency(&self, call: &ApiCall) -> HeaderMap {
         let mut headers = self.headers(call);
-        let word = HeaderValue::from_static(self.consistency_word());
-        headers.insert(EFFECTIVE_CONSISTENCY, word);
+        let consistency = HeaderValue::from_static(self.consistency_name());
+        headers.insert(EFFECTIVE_CONSISTENCY, consistency);
         match self.cache {
             None => {}
-            Some(CacheUse::Miss) => {
+            Some(CacheStatus::Miss) => {
                 headers.insert(CACHE, HeaderValue::from_static("MISS"));
             }
-            Some(CacheUse::Hit { age }) => {
+            Some(CacheStatus::Hit { age }) => {
                 headers.insert(CACHE, HeaderValue::from_static("HIT"));
                 headers.insert(header::AGE, HeaderValue::from(age.as_secs()));
             }
@@ -74,7 +74,7 @@ impl Index {
     }
 
     /// How fresh the answer is, in Consul's word.
-    pub(crate) fn consistency_word(&self) -> &'static str {
+    pub(crate) fn consistency_name(&self) -> &'static str {
         match self.consistency {
             ReadConsistency::Stale => "stale",
             ReadConsistency::Lease => "leader",
@@ -83,23 +83,27 @@ impl Index {
     }
 
     /// A value that was read, under the headers of a read that says how fresh it is.
-    pub(crate) fn answer<T: Serialize>(&self, call: &Call, value: &T) -> Result<Response, Fault> {
-        json_with(call.pretty, StatusCode::OK, self.headers_with_consistency(call), value)
+    pub(crate) fn json_response<T: Serialize>(
+        &self,
+        call: &ApiCall,
+        value: &T,
+    ) -> Result<Response, ApiError> {
+        json_with_headers(call.pretty, StatusCode::OK, self.headers_with_consistency(call), value)
     }
 }
 
 /// A value as JSON: on one line, or indented by four spaces with a newline at its end.
-pub(crate) fn json<T: Serialize>(pretty: bool, value: &T) -> Result<Response, Fault> {
-    json_with(pretty, StatusCode::OK, HeaderMap::new(), value)
+pub(crate) fn json<T: Serialize>(pretty: bool, value: &T) -> Result<Response, ApiError> {
+    json_with_headers(pretty, StatusCode::OK, HeaderMap::new(), value)
 }
 
 /// A list that is read from elsewhere than a View, as JSON: without index headers.
-pub(crate) fn list<T: Serialize>(call: &Call, value: &T) -> Result<Response, Fault> {
-    json_with(call.pretty, StatusCode::OK, filter_headers(call), value)
+pub(crate) fn json_list<T: Serialize>(call: &ApiCall, value: &T) -> Result<Response, ApiError> {
+    json_with_headers(call.pretty, StatusCode::OK, acl_filter_headers(call), value)
 }
 
 /// What says that something was left out of an answer, as newer versions of Consul do.
-pub(crate) fn filter_headers(call: &Call) -> HeaderMap {
+pub(crate) fn acl_filter_headers(call: &ApiCall) -> HeaderMap {
     let mut headers = HeaderMap::new();
     if call.is_filtered() {
         headers.insert(FILTERED, HeaderValue::from_static("true"));
@@ -108,13 +112,13 @@ pub(crate) fn filter_headers(call: &Call) -> HeaderMap {
 }
 
 /// A value as JSON, with a status and more headers.
-pub(crate) fn json_with<T: Serialize>(
+pub(crate) fn json_with_headers<T: Serialize>(
     pretty: bool,
     status: StatusCode,
     headers: HeaderMap,
     value: &T,
-) -> Result<Response, Fault> {
-    let bytes = to_bytes(pretty, value)?;
+) -> Result<Response, ApiError> {
+    let bytes = to_json_bytes(pretty, value)?;
     let mut response = json_bytes(headers, bytes);
     *response.status_mut() = status;
     Ok(response)
@@ -129,23 +133,24 @@ pub(crate) fn json_bytes(mut headers: HeaderMap, bytes: Vec<u8>) -> Response {
 }
 
 /// A value as the bytes of an answer.
-pub(crate) fn to_bytes<T: Serialize>(pretty: bool, value: &T) -> Result<Vec<u8>, Fault> {
-    let bug = |fault: serde_json::Error| Fault::Bug(format!("an answer is no JSON: {fault}"));
+pub(crate) fn to_json_bytes<T: Serialize>(pretty: bool, value: &T) -> Result<Vec<u8>, ApiError> {
+    let internal_error =
+        |error: serde_json::Error| ApiError::Internal(format!("an answer is no JSON: {error}"));
     if !pretty {
-        let mut bytes = Vec::with_capacity(BODY_BYTES_USUAL);
-        serde_json::to_writer(&mut bytes, value).map_err(bug)?;
+        let mut bytes = Vec::with_capacity(BODY_CAPACITY_BYTES);
+        serde_json::to_writer(&mut bytes, value).map_err(internal_error)?;
         return Ok(bytes);
     }
-    let mut bytes = Vec::with_capacity(BODY_BYTES_USUAL);
+    let mut bytes = Vec::with_capacity(BODY_CAPACITY_BYTES);
     let indented = PrettyFormatter::with_indent(b"    ");
     let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, indented);
-    value.serialize(&mut serializer).map_err(bug)?;
+    value.serialize(&mut serializer).map_err(internal_error)?;
     bytes.push(b'\n');
     Ok(bytes)
 }
 
 /// Plain text without a charset, as Consul's health words are.
-pub(crate) fn text(status: StatusCode, text: &str) -> Response {
+pub(crate) fn plain_text(status: StatusCode, text: &str) -> Response {
     let plain = [(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"))];
     (status, plain, text.to_owned()).into_response()
 }
@@ -161,7 +166,7 @@ pub(crate) fn not_found(headers: HeaderMap) -> Response {
 }
 
 /// Room that a body has at first: one key or a few instances fit, and an allocator has so much at hand.
-const BODY_BYTES_USUAL: usize = 1_000;
+const BODY_CAPACITY_BYTES: usize = 1_000;
 
 /// Why a health answer has its status.
 pub(crate) const REASON: HeaderName = HeaderName::from_static("x-consul-reason");

@@ -14,26 +14,30 @@ use lictor_state::catalog::operation::TxnOperation;
 use lictor_state::catalog::state::NodeEntry;
 use lictor_state::catalog::{Command, View};
 
-use crate::fault::Fault;
-use crate::request::guard::{Permission as _, permit};
+use crate::error::ApiError;
+use crate::request::guard::{PermissionExt as _, deny_unless};
 use lictor_agent::LocalView;
 
 /// Refuses a change of nodes, services and checks that the caller may not make.
 ///
 /// # Errors
-/// [`Fault::Denied`]; [`Fault::Refused`] where what is changed is not there.
-pub(crate) fn vet_catalog(acl: &Authorizer, view: &View, command: &Command) -> Result<(), Fault> {
+/// [`ApiError::Denied`]; [`ApiError::Refused`] where what is changed is not there.
+pub(crate) fn authorize_catalog_write(
+    acl: &Authorizer,
+    view: &View,
+    command: &Command,
+) -> Result<(), ApiError> {
     match command {
-        Command::Register(registration) => vet_registration(acl, view, registration, false),
-        Command::Welcome(registration) => vet_registration(acl, view, registration, true),
-        Command::Deregister(deregistration) => vet_deregistration(acl, view, deregistration),
+        Command::Register(registration) => authorize_registration(acl, view, registration, false),
+        Command::Welcome(registration) => authorize_registration(acl, view, registration, true),
+        Command::Deregister(deregistration) => authorize_deregistration(acl, view, deregistration),
         // Every other Command has a door of its own, which asks for itself.
-        _ => Err(Fault::Denied),
+        _ => Err(ApiError::Denied),
     }
 }
 
 /// Whether an agent that is no server may have a Command agreed on.
-pub fn may_order(acl: &Authorizer, view: &View, command: &Command) -> bool {
+pub fn is_command_allowed(acl: &Authorizer, view: &View, command: &Command) -> bool {
     acl.allows_all()
         || match command {
             Command::KvSet(set) => acl.can_write_key(set.key.as_bytes()),
@@ -49,164 +53,176 @@ pub fn may_order(acl: &Authorizer, view: &View, command: &Command) -> bool {
                 session.is_none_or(|session| acl.can_write_session(&session.node))
             }
             Command::Transact(transaction) => {
-                vet_operations(acl, view, &transaction.operations).is_empty()
+                denied_operations(acl, view, &transaction.operations).is_empty()
             }
             // All else is written by HTTP requests, which servers answer themselves.
-            _ => vet_catalog(acl, view, command).is_ok(),
+            _ => authorize_catalog_write(acl, view, command).is_ok(),
         }
 }
 
 /// Refuses a registration that the caller may not make.
 ///
 /// # Errors
-/// [`Fault::Denied`]; [`Fault::Refused`] for a check of a service that is not there.
-pub(crate) fn vet_registration(
+/// [`ApiError::Denied`]; [`ApiError::Refused`] for a check of a service that is not there.
+pub(crate) fn authorize_registration(
     acl: &Authorizer,
     view: &View,
     registration: &Registration,
-    is_kept: bool,
-) -> Result<(), Fault> {
+    skip_node_update: bool,
+) -> Result<(), ApiError> {
     if acl.allows_all() {
         return Ok(());
     }
     let node = &registration.node;
     let entry = view.node(node.folded());
-    if changes_node(entry.map(|entry| &**entry), registration, is_kept) {
-        acl.can_write_node(node).or_lack("node:write", node.as_str())?;
+    if modifies_node(entry.map(|entry| &**entry), registration, skip_node_update) {
+        acl.can_write_node(node).or_deny("node:write", node.as_str())?;
     }
     if let Some(service) = &registration.service {
-        acl.can_write_service(&service.name).or_lack("service:write", service.name.as_str())?;
+        acl.can_write_service(&service.name).or_deny("service:write", service.name.as_str())?;
         if let Some(before) = entry.and_then(|entry| entry.services.get(&service.id)) {
-            permit(acl.can_write_service(&before.name))?;
+            deny_unless(acl.can_write_service(&before.name))?;
         }
     }
     for check in &registration.checks {
         let Some(id) = &check.service_id else {
-            acl.can_write_node(node).or_lack("node:write", node.as_str())?;
+            acl.can_write_node(node).or_deny("node:write", node.as_str())?;
             continue;
         };
         if registration.service.as_ref().is_some_and(|service| service.id == *id) {
             continue;
         }
         let Some(service) = entry.and_then(|entry| entry.services.get(id)) else {
-            let text = format!("Unknown service '{id}' for check '{}'", check.id);
-            return Err(Fault::Refused(text));
+            let message = format!("Unknown service '{id}' for check '{}'", check.id);
+            return Err(ApiError::Refused(message));
         };
-        permit(acl.can_write_service(&service.name))?;
+        deny_unless(acl.can_write_service(&service.name))?;
     }
     Ok(())
 }
 
 /// Whether a registration makes a node, or makes another of it. `is_kept`: one that is there stays as it is.
-fn changes_node(entry: Option<&NodeEntry>, registration: &Registration, is_kept: bool) -> bool {
+fn modifies_node(
+    entry: Option<&NodeEntry>,
+    registration: &Registration,
+    skip_node_update: bool,
+) -> bool {
     let Some(entry) = entry else { return true };
-    let Some(machine) = &registration.node_info else { return false };
-    let NodeAttributes { id, address, tagged_addresses, meta } = machine;
+    let Some(attributes) = &registration.node_info else { return false };
+    let NodeAttributes { id, address, tagged_addresses, meta } = attributes;
     let node = &entry.node;
-    let is_repeated = node.id == *id
+    let is_unchanged = node.id == *id
         && node.address == *address
         && node.tagged_addresses == *tagged_addresses
         && node.meta == *meta;
-    !is_kept && !is_repeated
+    !skip_node_update && !is_unchanged
 }
 
 /// Refuses a deregistration that the caller may not make.
 ///
 /// # Errors
-/// [`Fault::Denied`]; [`Fault::Refused`] for what is not there.
-pub(crate) fn vet_deregistration(
+/// [`ApiError::Denied`]; [`ApiError::Refused`] for what is not there.
+pub(crate) fn authorize_deregistration(
     acl: &Authorizer,
     view: &View,
     deregistration: &Deregistration,
-) -> Result<(), Fault> {
+) -> Result<(), ApiError> {
     let node = &deregistration.node;
     if acl.can_write_node(node) {
         return Ok(());
     }
     let entry = view.node(node.folded());
     match &deregistration.target {
-        DeregistrationTarget::Node => Err(Fault::Denied),
+        DeregistrationTarget::Node => Err(ApiError::Denied),
         DeregistrationTarget::Service(id) => {
-            let unknown = || Fault::Refused(format!("Unknown service '{id}'"));
+            let unknown = || ApiError::Refused(format!("Unknown service '{id}'"));
             let service = entry.and_then(|entry| entry.services.get(id)).ok_or_else(unknown)?;
-            permit(acl.can_write_service(&service.name))
+            deny_unless(acl.can_write_service(&service.name))
         }
         DeregistrationTarget::Check(id) => {
-            let unknown = || Fault::Refused(format!("Unknown check '{id}'"));
+            let unknown = || ApiError::Refused(format!("Unknown check '{id}'"));
             let check = entry.and_then(|entry| entry.checks.get(id)).ok_or_else(unknown)?;
-            permit(check.service.as_ref().is_some_and(|of| acl.can_write_service(&of.name)))
+            deny_unless(
+                check.service.as_ref().is_some_and(|checked| acl.can_write_service(&checked.name)),
+            )
         }
     }
 }
 
 /// The operations of a transaction that the caller may not do: their places, and why.
-pub(crate) fn vet_operations(
+pub(crate) fn denied_operations(
     acl: &Authorizer,
     view: &View,
     operations: &[TxnOperation],
-) -> Vec<(usize, Fault)> {
+) -> Vec<(usize, ApiError)> {
     if acl.allows_all() {
         return Vec::new();
     }
-    let vet = |(place, operation)| {
-        let before = operations.get(..place).unwrap_or_default();
-        vet_operation(acl, view, before, operation).err().map(|fault| (place, fault))
+    let authorize = |(index, operation)| {
+        let before = operations.get(..index).unwrap_or_default();
+        authorize_operation(acl, view, before, operation).err().map(|error| (index, error))
     };
-    operations.iter().enumerate().filter_map(vet).collect()
+    operations.iter().enumerate().filter_map(authorize).collect()
 }
 
 /// Refuses an operation that the caller may not do after those `before` it. What one only finds is left out of
 /// the answer.
-fn vet_operation(
+fn authorize_operation(
     acl: &Authorizer,
     view: &View,
     before: &[TxnOperation],
     operation: &TxnOperation,
-) -> Result<(), Fault> {
+) -> Result<(), ApiError> {
     match operation {
         TxnOperation::KvGet { .. }
         | TxnOperation::KvGetOrEmpty { .. }
         | TxnOperation::Get { .. }
         | TxnOperation::GetNodeById { .. }
         | TxnOperation::Impossible { .. } => Ok(()),
-        TxnOperation::KvGetTree { prefix } => acl.can_list_keys(prefix).or_lack("key:list", prefix),
+        TxnOperation::KvGetTree { prefix } => acl.can_list_keys(prefix).or_deny("key:list", prefix),
         TxnOperation::KvCheckIndex { key, .. }
         | TxnOperation::KvCheckSession { key, .. }
-        | TxnOperation::KvCheckNotExists { key } => acl.can_read_key(key).or_lack("key:read", key),
+        | TxnOperation::KvCheckNotExists { key } => acl.can_read_key(key).or_deny("key:read", key),
         TxnOperation::KvSet(set) => {
-            acl.can_write_key(set.key.as_bytes()).or_lack("key:write", set.key.as_bytes())
+            acl.can_write_key(set.key.as_bytes()).or_deny("key:write", set.key.as_bytes())
         }
         TxnOperation::KvAcquire(lock) | TxnOperation::KvRelease(lock) => {
-            acl.can_write_key(lock.key.as_bytes()).or_lack("key:write", lock.key.as_bytes())
+            acl.can_write_key(lock.key.as_bytes()).or_deny("key:write", lock.key.as_bytes())
         }
         TxnOperation::KvDelete(delete) => {
-            acl.can_write_key(delete.key.as_bytes()).or_lack("key:write", delete.key.as_bytes())
+            acl.can_write_key(delete.key.as_bytes()).or_deny("key:write", delete.key.as_bytes())
         }
         TxnOperation::KvDeleteTree(tree) => {
-            acl.can_write_key_prefix(&tree.prefix).or_lack("key:write", &tree.prefix)
+            acl.can_write_key_prefix(&tree.prefix).or_deny("key:write", &tree.prefix)
         }
         TxnOperation::Register { registration, .. } => {
             let mut registration = (**registration).clone();
             // A check may be about a service that this transaction brings.
             let id = registration.checks.first().and_then(|check| check.service_id.as_ref());
-            if let Some(service) = id.and_then(|id| brought(before, &registration.node, id)) {
+            if let Some(service) =
+                id.and_then(|id| find_registered_service(before, &registration.node, id))
+            {
                 registration.service = Some(service.clone());
             }
-            vet_registration(acl, view, &registration, false)
+            authorize_registration(acl, view, &registration, false)
         }
         TxnOperation::Deregister { subject, .. } => {
-            vet_deregistration(acl, view, &subject.to_deregistration())
+            authorize_deregistration(acl, view, &subject.to_deregistration())
         }
         TxnOperation::SessionDestroy(destroy) => {
             let session = view.session(destroy.id);
-            permit(session.is_none_or(|session| acl.can_write_session(&session.node)))
+            deny_unless(session.is_none_or(|session| acl.can_write_session(&session.node)))
         }
-        TxnOperation::Unknown => Err(Fault::Denied),
+        TxnOperation::Unknown => Err(ApiError::Denied),
     }
 }
 
 /// The service of a node that operations bring.
-fn brought<'a>(before: &'a [TxnOperation], node: &NodeName, id: &ServiceId) -> Option<&'a Service> {
+fn find_registered_service<'a>(
+    before: &'a [TxnOperation],
+    node: &NodeName,
+    id: &ServiceId,
+) -> Option<&'a Service> {
     let services = before.iter().rev().filter_map(|operation| match operation {
         TxnOperation::Register { registration, .. } if registration.node == *node => {
             registration.service.as_ref()
@@ -219,85 +235,88 @@ fn brought<'a>(before: &'a [TxnOperation], node: &NodeName, id: &ServiceId) -> O
 /// Refuses a service that the caller may not state on this agent.
 ///
 /// # Errors
-/// [`Fault::Denied`].
-pub(crate) fn vet_service(
+/// [`ApiError::Denied`].
+pub(crate) fn authorize_service_registration(
     acl: &Authorizer,
     local: &LocalView,
     definition: &ServiceDefinition,
-) -> Result<(), Fault> {
-    acl.can_write_service(&definition.name).or_lack("service:write", definition.name.as_str())?;
+) -> Result<(), ApiError> {
+    acl.can_write_service(&definition.name).or_deny("service:write", definition.name.as_str())?;
     let before = local.services.get(&definition.id);
-    permit(before.is_none_or(|before| acl.can_write_service(&before.definition.name)))
+    deny_unless(before.is_none_or(|before| acl.can_write_service(&before.definition.name)))
 }
 
 /// Refuses a change to a service of this agent.
 ///
 /// # Errors
-/// [`Fault::Denied`]; [`Fault::Refused`] for one that is not there.
-pub(crate) fn vet_service_change(
+/// [`ApiError::Denied`]; [`ApiError::Refused`] for one that is not there.
+pub(crate) fn authorize_service_change(
     acl: &Authorizer,
     local: &LocalView,
     id: &ServiceId,
-) -> Result<(), Fault> {
+) -> Result<(), ApiError> {
     if acl.allows_all() {
         return Ok(());
     }
-    let unknown = || Fault::Refused(format!("Unknown service {:?}", id.as_str()));
+    let unknown = || ApiError::Refused(format!("Unknown service {:?}", id.as_str()));
     let service = local.services.get(id).ok_or_else(unknown)?;
-    permit(acl.can_write_service(&service.definition.name))
+    deny_unless(acl.can_write_service(&service.definition.name))
 }
 
 /// Refuses a check that the caller may not state on this agent, whose node is `node`.
 ///
 /// # Errors
-/// [`Fault::Denied`].
-pub(crate) fn vet_check(
+/// [`ApiError::Denied`].
+pub(crate) fn authorize_check_registration(
     acl: &Authorizer,
     local: &LocalView,
     node: &NodeName,
     definition: &CheckDefinition,
-) -> Result<(), Fault> {
-    match service_of(local, definition) {
+) -> Result<(), ApiError> {
+    match checked_service_name(local, definition) {
         Some(service) => {
-            acl.can_write_service(service).or_lack("service:write", service.as_str())?
+            acl.can_write_service(service).or_deny("service:write", service.as_str())?
         }
-        None => acl.can_write_node(node).or_lack("node:write", node.as_str())?,
+        None => acl.can_write_node(node).or_deny("node:write", node.as_str())?,
     }
     let before = local.checks.get(&definition.id);
-    permit(before.is_none_or(|before| may_write_check(acl, local, node, &before.definition)))
+    deny_unless(before.is_none_or(|before| can_write_check(acl, local, node, &before.definition)))
 }
 
 /// Refuses a change to a check of this agent, whose node is `node`.
 ///
 /// # Errors
-/// [`Fault::Denied`]; [`Fault::Refused`] for one that is not there.
-pub(crate) fn vet_check_change(
+/// [`ApiError::Denied`]; [`ApiError::Refused`] for one that is not there.
+pub(crate) fn authorize_check_change(
     acl: &Authorizer,
     local: &LocalView,
     node: &NodeName,
     id: &CheckId,
-) -> Result<(), Fault> {
+) -> Result<(), ApiError> {
     if acl.allows_all() {
         return Ok(());
     }
-    let unknown = || Fault::Refused(format!("Unknown check {:?}", id.as_str()));
+    let unknown = || ApiError::Refused(format!("Unknown check {:?}", id.as_str()));
     let check = local.checks.get(id).ok_or_else(unknown)?;
-    permit(may_write_check(acl, local, node, &check.definition))
+    deny_unless(can_write_check(acl, local, node, &check.definition))
 }
 
 /// A check of a service is the service's affair, any other the node's.
-fn may_write_check(
+fn can_write_check(
     acl: &Authorizer,
     local: &LocalView,
     node: &NodeName,
     definition: &CheckDefinition,
 ) -> bool {
-    service_of(local, definition)
+    checked_service_name(local, definition)
         .map_or_else(|| acl.can_write_node(node), |service| acl.can_write_service(service))
 }
 
 /// The name of the service that a check is of, if it is of one.
-fn service_of<'a>(local: &'a LocalView, check: &CheckDefinition) -> Option<&'a ServiceName> {
+fn checked_service_name<'a>(
+    local: &'a LocalView,
+    check: &CheckDefinition,
+) -> Option<&'a ServiceName> {
     let id = check.service_id.as_ref()?;
     local.services.get(id).map(|service| &service.definition.name)
 }

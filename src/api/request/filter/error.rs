@@ -8,7 +8,7 @@ use lictor_base::model::limits::{
 
 /// Why a text is no filter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum FilterFault {
+pub enum FilterError {
     /// Something else should stand here.
     #[error("{at}: no match found, expected: {expected}")]
     Unexpected {
@@ -17,12 +17,12 @@ pub enum FilterFault {
         expected: &'static str,
     },
     /// What stands here is begun and not well formed.
-    #[error("{at}: rule \"{rule}\": {what}")]
+    #[error("{at}: rule \"{rule}\": {message}")]
     Malformed {
         at: FilterPosition,
         /// The rule of the grammar.
         rule: &'static str,
-        what: &'static str,
+        message: &'static str,
     },
     /// It is longer than is allowed.
     #[error("the filter has {0} bytes, {FILTER_BYTES_MAX} are allowed")]
@@ -32,30 +32,30 @@ pub enum FilterFault {
     TooDeep(FilterPosition),
     /// It compares more often than is allowed.
     #[error("{0}: the filter has more than {FILTER_COMPARISONS_MAX} comparisons")]
-    TooMany(FilterPosition),
+    TooManyComparisons(FilterPosition),
     /// It has more regular expressions than are allowed.
     #[error("the filter has more than {FILTER_PATTERNS_MAX} regular expressions")]
     TooManyPatterns,
     /// Items of this endpoint have nothing of this name.
     #[error("Selector {0:?} is not valid")]
-    Selector(String),
+    InvalidSelector(String),
     /// What the selector names is of a type that the operator does not know.
     #[error("Invalid match operator \"{operator}\" for selector {selector:?}")]
-    Operator { operator: String, selector: String },
+    InvalidOperator { operator: String, selector: String },
     /// The value is none of the type that the selector names.
-    #[error("Failed to coerce value {value:?} for selector {selector:?}: {why}")]
-    Value {
+    #[error("Failed to coerce value {value:?} for selector {selector:?}: {reason}")]
+    InvalidValue {
         value: String,
         selector: String,
         /// What is wrong with it, in the words of Go's parsers.
-        why: String,
+        reason: String,
     },
     /// The value is no regular expression, or one that needs too much memory.
-    #[error("Failed to compile regular expression {pattern:?}: error parsing regexp: {why}")]
-    Pattern {
+    #[error("Failed to compile regular expression {pattern:?}: error parsing regexp: {reason}")]
+    InvalidPattern {
         pattern: String,
         /// What is wrong with it.
-        why: String,
+        reason: String,
     },
 }
 
@@ -71,7 +71,7 @@ pub struct FilterPosition {
 
 impl FilterPosition {
     /// The place behind so many bytes of a text.
-    pub(in crate::request::filter) fn of(text: &str, offset: usize) -> Self {
+    pub(in crate::request::filter) fn from_offset(text: &str, offset: usize) -> Self {
         let before = text.get(..offset).unwrap_or(text);
         let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
         let in_line = before.get(line_start..).unwrap_or_default();

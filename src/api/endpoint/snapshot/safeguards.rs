@@ -8,16 +8,16 @@ use lictor_state::acl::replication::replicated_revision;
 use lictor_state::catalog::archive::Archive;
 use lictor_state::catalog::{Catalog, View};
 
-use crate::fault::Fault;
+use crate::error::ApiError;
 
-pub(super) fn vet(
+pub(super) fn validate_consul_restore(
     Archive { provenance: snapshot, catalog, .. }: &Archive,
     datacenter: &Datacenter,
     view: &View,
-) -> Result<(), Fault> {
+) -> Result<(), ApiError> {
     let other =
         snapshot.datacenter.as_ref().filter(|name| name.to_lowercase() != datacenter.folded());
-    let text = if snapshot.is_enterprise {
+    let message = if snapshot.is_enterprise {
         "this snapshot is of Consul Enterprise, and lictor has neither namespaces nor partitions: `lictor snapshot \
          inspect` shows what would be left out"
             .to_owned()
@@ -26,39 +26,40 @@ pub(super) fn vet(
             "this snapshot is of the datacenter {other:?}, and this cluster is {:?}: set `datacenter` of the servers",
             datacenter.as_str()
         )
-    } else if let Some(written) = would_be_lost(view, catalog) {
+    } else if let Some(written) = find_data_at_risk(view, catalog) {
         format!(
             "this cluster is in use: {written} was written here, and would be lost. Keep it with `lictor snapshot save`"
         )
     } else {
         return Ok(());
     };
-    Err(Fault::Refused(format!(
-        "{text}. Nothing was changed; `-force` (`?force`) restores it all the same"
+    Err(ApiError::Refused(format!(
+        "{message}. Nothing was changed; `-force` (`?force`) restores it all the same"
     )))
 }
 
 /// Something that a client has written since the last restore, or ever. Agents register their services again.
-fn would_be_lost(view: &View, incoming: &Catalog) -> Option<String> {
+fn find_data_at_risk(view: &View, incoming: &Catalog) -> Option<String> {
     let restored = view.tables().restored;
     let mut pairs = view.pairs_with_prefix(b"").filter(|pair| restored < pair.modify_revision);
     let key = pairs.find(|pair| {
         // Nobody renews the sessions of a rehearsal, and their end touches the keys that they locked.
-        let is_kept = incoming
+        let is_preserved = incoming
             .kv_pair(pair.key.as_bytes())
             .is_some_and(|it| it.value == pair.value && it.flags == pair.flags);
-        pair.key.as_bytes() != IMPORT_LOCK_KEY.as_bytes() && (!is_kept || pair.session.is_some())
+        pair.key.as_bytes() != IMPORT_LOCK_KEY.as_bytes()
+            && (!is_preserved || pair.session.is_some())
     });
     let query = view.prepared_queries().find(|it| restored < it.modify_revision);
     // Before the first restore, rights were only given to get the new cluster going.
     let is_new = |revision| 0 < restored.0 && restored < revision;
     // Replicas come back from the primary datacenter.
-    let is_own = |description: &str| replicated_revision(description).is_none();
+    let is_local = |description: &str| replicated_revision(description).is_none();
     let policy = view
         .acl_policies()
         .into_iter()
-        .find(|it| is_new(it.modify_revision) && is_own(&it.description));
-    let role = view.acl_roles().find(|it| is_new(it.modify_revision) && is_own(&it.description));
+        .find(|it| is_new(it.modify_revision) && is_local(&it.description));
+    let role = view.acl_roles().find(|it| is_new(it.modify_revision) && is_local(&it.description));
     let token = view
         .acl_tokens()
         .into_iter()

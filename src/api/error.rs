@@ -8,13 +8,13 @@ use lictor_state::acl::TokenError;
 use lictor_state::catalog::Rejection;
 use lictor_state::cluster::ProposeError;
 
-use crate::relay::RelayFault;
-use crate::request::filter::{FilterFault, Unfit};
+use crate::relay::RelayError;
+use crate::request::filter::{FilterError, SchemaMismatchError};
 use lictor_agent::AgentError;
 
 /// Why a request is not answered as it wished.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Fault {
+pub(crate) enum ApiError {
     /// The request is not well formed: 400.
     #[error("{0}")]
     Invalid(String),
@@ -26,7 +26,7 @@ pub(crate) enum Fault {
     Denied,
     /// The same, where the caller may know what it is about: 403.
     #[error("Permission denied: token lacks permission '{permission}'{on}")]
-    Lacks {
+    MissingPermission {
         /// As `lictor acl why` takes it: `key:write`.
         permission: &'static str,
         /// ` on "NAME"`, if it has one.
@@ -46,7 +46,7 @@ pub(crate) enum Fault {
     Forbidden(&'static str),
     /// The answer is not to be had in the form that was asked for: 415.
     #[error("{0}")]
-    Format(&'static str),
+    UnsupportedFormat(&'static str),
     /// The body is larger than is allowed: 413.
     #[error("{0}")]
     TooLarge(String),
@@ -55,42 +55,42 @@ pub(crate) enum Fault {
     Busy(String),
     /// The body did not arrive in time: 408.
     #[error("{0}")]
-    TooSlow(String),
+    BodyTimeout(String),
     /// Consul answers most rules with 500, and clients rely on it.
     #[error("{0}")]
     Refused(String),
     /// The filter is none, or none for what it shall filter: 500.
     #[error("Failed to create boolean expression evaluator: {0}")]
-    Filter(#[from] FilterFault),
+    Filter(#[from] FilterError),
     /// Another datacenter was asked for: 500.
     #[error("No path to datacenter")]
-    Datacenter,
+    NoPathToDatacenter,
     /// The write or the barrier came to nothing: 500.
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// This agent is no server, and has no answer of one.
     #[error(transparent)]
-    Relay(#[from] RelayFault),
+    Relay(#[from] RelayError),
     /// A rule of the catalog forbids it: 500.
     #[error("{0}")]
-    Reject(Rejection),
+    Rejected(Rejection),
     /// The agent could not do it.
     #[error(transparent)]
     Agent(#[from] AgentError),
     /// A bug of ours: 500.
     #[error("internal error: {0}")]
-    Bug(String),
+    Internal(String),
     /// The handler of this path panicked, of which the log has been told: 500.
     #[error("internal error: the handler of `{0}` panicked")]
     Panic(&'static str),
 }
 
-impl Fault {
+impl ApiError {
     /// A check-and-set or flag number that is none, in the words that clients see from Consul.
-    pub(crate) fn number(text: &str) -> Self {
+    pub(crate) fn invalid_number(text: &str) -> Self {
         let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-        let why = if is_number { "value out of range" } else { "invalid syntax" };
-        Self::Refused(format!("strconv.ParseUint: parsing {text:?}: {why}"))
+        let reason = if is_number { "value out of range" } else { "invalid syntax" };
+        Self::Refused(format!("strconv.ParseUint: parsing {text:?}: {reason}"))
     }
 
     fn status(&self) -> StatusCode {
@@ -98,22 +98,22 @@ impl Fault {
             Self::Invalid(_) | Self::Decode(_) => StatusCode::BAD_REQUEST,
             Self::AclsDisabled => StatusCode::UNAUTHORIZED,
             Self::Denied
-            | Self::Lacks { .. }
+            | Self::MissingPermission { .. }
             | Self::Token(_)
             | Self::Forbidden(_)
-            | Self::Reject(Rejection::AclBootstrapped(_)) => StatusCode::FORBIDDEN,
+            | Self::Rejected(Rejection::AclBootstrapped(_)) => StatusCode::FORBIDDEN,
             Self::NotFound(_) => StatusCode::NOT_FOUND,
-            Self::Format(_) => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            Self::UnsupportedFormat(_) => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
             Self::Busy(_) => StatusCode::SERVICE_UNAVAILABLE,
-            Self::TooSlow(_) => StatusCode::REQUEST_TIMEOUT,
+            Self::BodyTimeout(_) => StatusCode::REQUEST_TIMEOUT,
             Self::Refused(_)
             | Self::Filter(_)
-            | Self::Datacenter
-            | Self::Reject(_)
-            | Self::Bug(_)
+            | Self::NoPathToDatacenter
+            | Self::Rejected(_)
+            | Self::Internal(_)
             | Self::Panic(_) => StatusCode::INTERNAL_SERVER_ERROR,
-            Self::Propose(fault) => match fault {
+            Self::Propose(error) => match error {
                 ProposeError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
                 ProposeError::Denied => StatusCode::FORBIDDEN,
                 ProposeError::NoLeader
@@ -123,11 +123,13 @@ impl Fault {
                 | ProposeError::Peers(_)
                 | ProposeError::Stopping => StatusCode::INTERNAL_SERVER_ERROR,
             },
-            Self::Relay(fault) => match fault {
-                RelayFault::Busy => StatusCode::SERVICE_UNAVAILABLE,
-                RelayFault::NoServers | RelayFault::Unanswered => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::Relay(error) => match error {
+                RelayError::Busy => StatusCode::SERVICE_UNAVAILABLE,
+                RelayError::NoServers | RelayError::ConnectionLost => {
+                    StatusCode::INTERNAL_SERVER_ERROR
+                }
             },
-            Self::Agent(fault) => match fault {
+            Self::Agent(error) => match error {
                 AgentError::UnknownService(_) => StatusCode::NOT_FOUND,
                 AgentError::ScriptsDisabled
                 | AgentError::RemoteScriptsDisabled
@@ -140,16 +142,16 @@ impl Fault {
     }
 }
 
-impl From<Unfit> for Fault {
-    fn from(unfit: Unfit) -> Self {
-        Self::Bug(unfit.to_string())
+impl From<SchemaMismatchError> for ApiError {
+    fn from(error: SchemaMismatchError) -> Self {
+        Self::Internal(error.to_string())
     }
 }
 
-impl IntoResponse for Fault {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let status = self.status();
-        if let Self::Bug(text) = &self {
+        if let Self::Internal(text) = &self {
             tracing::error!(error = text.as_str(), "a request met a bug");
         }
         let plain = HeaderValue::from_static("text/plain; charset=utf-8");

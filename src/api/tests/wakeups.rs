@@ -5,43 +5,43 @@ use std::time::Duration;
 
 use futures_util::poll;
 
-use crate::fixture::{server, show};
+use crate::fixture::{render_response, test_api};
 
 /// Waits for a query's answer to change: through what leaves it as it was, until something changes it.
-async fn check(query: &str, quiet: &[&str], loud: &str) {
-    let server = server(false, Some(1));
+async fn check(query: &str, ignored_writes: &[&str], waking_write: &str) {
+    let server = test_api(false, Some(1));
     for line in SETUP {
-        assert_eq!(server.ask(line).await.status(), 200, "{line}");
+        assert_eq!(server.request(line).await.status(), 200, "{line}");
     }
-    let before = server.ask(&format!("GET {query}")).await;
+    let before = server.request(&format!("GET {query}")).await;
     let index = before.headers()["x-consul-index"].to_str().unwrap().to_owned();
-    let before = show(before).await;
+    let before = render_response(before).await;
     let separator = if query.contains('?') { '&' } else { '?' };
     let blocking = format!("GET {query}{separator}index={index}&wait=10m");
-    let mut waiting = Box::pin(server.ask(&blocking));
-    for line in quiet {
+    let mut waiting = Box::pin(server.request(&blocking));
+    for line in ignored_writes {
         assert!(poll!(&mut waiting).is_pending(), "{query} does not wait for {line}");
-        assert_eq!(server.ask(line).await.status(), 200, "{line}");
+        assert_eq!(server.request(line).await.status(), 200, "{line}");
         assert!(poll!(&mut waiting).is_pending(), "{query} is woken by {line}");
     }
     assert_eq!(server.reader.waiter_count(), 1);
-    assert_eq!(server.ask(loud).await.status(), 200, "{loud}");
-    let begin = tokio::time::Instant::now();
+    assert_eq!(server.request(waking_write).await.status(), 200, "{waking_write}");
+    let started = tokio::time::Instant::now();
     let after = waiting.await;
-    assert!(begin.elapsed() < Duration::from_secs(1), "{query} is not woken by {loud}");
+    assert!(started.elapsed() < Duration::from_secs(1), "{query} is not woken by {waking_write}");
     let later = after.headers()["x-consul-index"].to_str().unwrap().parse::<u64>().unwrap();
     assert!(index.parse::<u64>().unwrap() < later);
     let body = |text: &str| text.lines().last().unwrap().to_owned();
-    assert_ne!(body(&show(after).await), body(&before), "{query} answers the same");
+    assert_ne!(body(&render_response(after).await), body(&before), "{query} answers the same");
 }
 
 #[tokio::test(start_paused = true)]
-async fn passing_is_not_woken_by_outputs_of_what_fails() {
+async fn passing_query_ignores_critical_output_changes() {
     check("/v1/health/service/web?passing", &[CRITICAL_AGAIN, WEB_4], PASSING).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn tags_and_metadata_are_not_woken_by_others() {
+async fn tag_and_meta_queries_ignore_other_instances() {
     check("/v1/health/service/web?tag=v1", &[CRITICAL_AGAIN], WEB_1_PORT).await;
     check("/v1/catalog/service/web?tag=v1", &[PASSING, WEB_4], WEB_1_PORT).await;
     check("/v1/health/service/web?node-meta=rack:r1", &[PASSING], WEB_1_PORT).await;
@@ -51,7 +51,7 @@ async fn tags_and_metadata_are_not_woken_by_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn filters_are_not_woken_by_what_they_drop() {
+async fn filtered_query_ignores_excluded_items() {
     check("/v1/health/service/web?filter=Service.Port==81", &[PASSING, WEB_4], WEB_1_PORT).await;
     check("/v1/catalog/nodes?filter=Node==n1", &[NODE_2], NODE_1).await;
     check("/v1/catalog/node/n2?filter=Port==83", &[PASSING, NODE_CHECK], WEB_4).await;
@@ -61,7 +61,7 @@ async fn filters_are_not_woken_by_what_they_drop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_an_answer_does_not_show_wakes_nobody() {
+async fn change_outside_the_response_does_not_wake() {
     check("/v1/catalog/service/web", &[PASSING, NODE_CHECK], WEB_4).await;
     check("/v1/catalog/services", &[WEB_4, WEB_1_PORT, PASSING], DATABASE).await;
     check("/v1/catalog/node/n2", &[PASSING, NODE_CHECK], WEB_4).await;
@@ -73,16 +73,16 @@ async fn what_an_answer_does_not_show_wakes_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_client_has_not_seen_is_told_at_once() {
-    let server = server(false, Some(1));
+async fn outdated_index_returns_immediately() {
+    let server = test_api(false, Some(1));
     for line in SETUP {
-        server.ask(line).await;
+        server.request(line).await;
     }
-    server.ask(CRITICAL_AGAIN).await;
-    let begin = tokio::time::Instant::now();
+    server.request(CRITICAL_AGAIN).await;
+    let started = tokio::time::Instant::now();
     // Nobody remembers what the answer was at that index, so that it may be another one.
-    server.ask("GET /v1/health/service/web?passing&index=1&wait=10m").await;
-    assert_eq!(begin.elapsed(), Duration::ZERO);
+    server.request("GET /v1/health/service/web?passing&index=1&wait=10m").await;
+    assert_eq!(started.elapsed(), Duration::ZERO);
 }
 
 const SETUP: &[&str] = &[
@@ -112,10 +112,10 @@ const NODE_2: &str =
     r#"PUT /v1/catalog/register {"Node":"n2","Address":"10.0.0.12","NodeMeta":{"rack":"r2"}}"#;
 
 #[tokio::test]
-async fn another_clusters_services_are_not_ours() {
-    let server = server(false, Some(1));
+async fn peer_param_returns_empty_results() {
+    let server = test_api(false, Some(1));
     for line in SETUP {
-        server.ask(line).await;
+        server.request(line).await;
     }
     let mut bodies = Vec::new();
     for path in [
@@ -128,8 +128,8 @@ async fn another_clusters_services_are_not_ours() {
         "/v1/health/checks/web",
         "/v1/health/state/any",
     ] {
-        let shown = show(server.ask(&format!("GET {path}?peer=other")).await).await;
-        bodies.push(shown.lines().last().unwrap().to_owned());
+        let output = render_response(server.request(&format!("GET {path}?peer=other")).await).await;
+        bodies.push(output.lines().last().unwrap().to_owned());
     }
     assert_eq!(bodies.join(" "), "[] {} [] null [] [] [] []");
 }

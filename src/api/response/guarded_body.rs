@@ -11,30 +11,30 @@ use axum::body::{Body, Bytes, HttpBody};
 use hyper::body::{Frame, SizeHint};
 
 /// Has a body hold something until it is written, or given up.
-pub fn hold<T: Send + Sync + 'static>(body: Body, held: T) -> Body {
-    Body::new(Holding { body, held: Arc::new(held) })
+pub fn attach_guard<T: Send + Sync + 'static>(body: Body, guard: T) -> Body {
+    Body::new(GuardedBody { body, guard: Arc::new(guard) })
 }
 
 /// A body, and what goes when it and its bytes go.
-struct Holding<T> {
+struct GuardedBody<T> {
     body: Body,
-    held: Arc<T>,
+    guard: Arc<T>,
 }
 
 /// Some bytes of such a body.
-struct HeldBytes<T> {
+struct GuardedBytes<T> {
     /// The bytes.
     bytes: Bytes,
-    _held: Arc<T>,
+    _guard: Arc<T>,
 }
 
-impl<T> AsRef<[u8]> for HeldBytes<T> {
+impl<T> AsRef<[u8]> for GuardedBytes<T> {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
 }
 
-impl<T: Send + Sync + 'static> HttpBody for Holding<T> {
+impl<T: Send + Sync + 'static> HttpBody for GuardedBody<T> {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -43,8 +43,9 @@ impl<T: Send + Sync + 'static> HttpBody for Holding<T> {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let polled = Pin::new(&mut self.body).poll_frame(context);
-        let hold = |bytes| Bytes::from_owner(HeldBytes { bytes, _held: Arc::clone(&self.held) });
-        polled.map(|frame| frame.map(|frame| frame.map(|frame| frame.map_data(hold))))
+        let wrap =
+            |bytes| Bytes::from_owner(GuardedBytes { bytes, _guard: Arc::clone(&self.guard) });
+        polled.map(|frame| frame.map(|frame| frame.map(|frame| frame.map_data(wrap))))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -1,0 +1,263 @@
+//! Bodies → what clients state of tokens, policies and roles, with Consul's words for what is wrong.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use lictor_state::acl::PolicyTemplate;
+use lictor_state::acl::stored::{AclIdentities, NodeIdentity, ServiceIdentity, TemplatedPolicy};
+use serde_json::Value;
+
+use crate::error::ApiError;
+use crate::json::object::{JsonObject, parse_json};
+use crate::request::body::read_json;
+
+/// A policy or role, by its id or its name.
+pub(crate) struct AclLinkInput {
+    pub(crate) id: String,
+    pub(crate) name: String,
+}
+
+pub(crate) struct TokenInput {
+    pub(crate) accessor: String,
+    pub(crate) secret: String,
+    pub(crate) description: String,
+    pub(crate) policies: Vec<AclLinkInput>,
+    pub(crate) roles: Vec<AclLinkInput>,
+    pub(crate) identities: AclIdentities,
+    pub(crate) is_local: bool,
+    /// The auth method by which its owner logged in, as clients send it back.
+    pub(crate) method: String,
+    /// How long it is to live; for ever, if zero.
+    pub(crate) ttl: Duration,
+    /// The same as a moment (RFC 3339); empty where it is not stated.
+    pub(crate) expires: String,
+}
+
+pub(crate) struct PolicyInput {
+    pub(crate) id: String,
+    pub(crate) name: String,
+    pub(crate) description: String,
+    pub(crate) rules: String,
+    pub(crate) datacenters: Vec<String>,
+}
+
+pub(crate) struct RoleInput {
+    pub(crate) id: String,
+    pub(crate) name: String,
+    pub(crate) description: String,
+    pub(crate) policies: Vec<AclLinkInput>,
+    pub(crate) identities: AclIdentities,
+}
+
+/// A token of before Consul 1.4.
+pub(crate) struct LegacyTokenInput {
+    pub(crate) id: String,
+    pub(crate) name: String,
+    pub(crate) kind: String,
+    pub(crate) rules: String,
+}
+
+/// Reads the body of a token.
+pub(crate) async fn read_token(body: Body) -> Result<TokenInput, ApiError> {
+    let value = read_acl_body(body, "Token").await?;
+    with_decode_context("Token", || {
+        let object = JsonObject::from_value(&value, "structs.ACLToken")?.allow_only(TOKEN_KEYS)?;
+        if !object.get_str("Rules")?.is_empty() {
+            return Err(ApiError::Refused("Rules cannot be specified for this token".to_owned()));
+        }
+        Ok(TokenInput {
+            accessor: object.get_str("AccessorID")?.to_owned(),
+            secret: object.get_str("SecretID")?.to_owned(),
+            description: object.get_str("Description")?.to_owned(),
+            policies: parse_links(&object, "Policies")?,
+            roles: parse_links(&object, "Roles")?,
+            identities: parse_identities(&object)?,
+            is_local: object.get_bool("Local")?,
+            method: object.get_str("AuthMethod")?.to_owned(),
+            ttl: object.get_duration("ExpirationTTL")?,
+            expires: object.get_str("ExpirationTime")?.to_owned(),
+        })
+    })
+}
+
+/// Reads the secret that a client chooses for the first token; empty where it states none.
+pub(crate) async fn read_bootstrap_secret(body: Body) -> Result<String, ApiError> {
+    let value = read_body_or_null(body).await?;
+    let object = JsonObject::from_value(&value, "structs.ACLInitialTokenBootstrapRequest")?;
+    Ok(object.get_str("BootstrapSecret")?.to_owned())
+}
+
+/// Reads the body of a policy.
+pub(crate) async fn read_policy(body: Body) -> Result<PolicyInput, ApiError> {
+    let value = read_acl_body(body, "Policy").await?;
+    with_decode_context("Policy", || {
+        let object =
+            JsonObject::from_value(&value, "structs.ACLPolicy")?.allow_only(POLICY_KEYS)?;
+        Ok(PolicyInput {
+            id: object.get_str("ID")?.to_owned(),
+            name: object.get_str("Name")?.to_owned(),
+            description: object.get_str("Description")?.to_owned(),
+            rules: object.get_str("Rules")?.to_owned(),
+            datacenters: owned_strings(&object, "Datacenters")?,
+        })
+    })
+}
+
+/// Reads the body of a role.
+pub(crate) async fn read_role(body: Body) -> Result<RoleInput, ApiError> {
+    let value = read_acl_body(body, "Role").await?;
+    with_decode_context("Role", || {
+        let object = JsonObject::from_value(&value, "structs.ACLRole")?.allow_only(ROLE_KEYS)?;
+        Ok(RoleInput {
+            id: object.get_str("ID")?.to_owned(),
+            name: object.get_str("Name")?.to_owned(),
+            description: object.get_str("Description")?.to_owned(),
+            policies: parse_links(&object, "Policies")?,
+            identities: parse_identities(&object)?,
+        })
+    })
+}
+
+/// Reads the name for which a templated policy is to be shown; empty where none is stated.
+pub(crate) async fn read_name_variable(body: Body) -> Result<String, ApiError> {
+    let value = read_body_or_null(body).await?;
+    let object = JsonObject::from_value(&value, "structs.ACLTemplatedPolicyVariables")?;
+    Ok(object.get_str("Name")?.to_owned())
+}
+
+/// Reads the body of a token of before Consul 1.4, which may be empty.
+pub(crate) async fn read_legacy_token(body: Body) -> Result<LegacyTokenInput, ApiError> {
+    let value = read_body_or_null(body).await?;
+    let object = JsonObject::from_value(&value, "structs.ACLRequest")?;
+    Ok(LegacyTokenInput {
+        id: object.get_str("ID")?.to_owned(),
+        name: object.get_str("Name")?.to_owned(),
+        kind: object.get_str("Type")?.to_owned(),
+        rules: object.get_str("Rules")?.to_owned(),
+    })
+}
+
+/// Reads a body that may be empty.
+pub(super) async fn read_body_or_null(body: Body) -> Result<Value, ApiError> {
+    let bytes = read_json(body).await?;
+    if bytes.is_empty() { Ok(Value::Null) } else { parse_json(&bytes) }
+}
+
+pub(super) async fn read_acl_body(body: Body, kind: &str) -> Result<Value, ApiError> {
+    let bytes = read_json(body).await?;
+    with_decode_context(kind, || parse_json(&bytes))
+}
+
+/// Says whose body it is that cannot be decoded.
+pub(super) fn with_decode_context<T>(
+    kind: &str,
+    read: impl FnOnce() -> Result<T, ApiError>,
+) -> Result<T, ApiError> {
+    read().map_err(|error| match error {
+        ApiError::Decode(message) => {
+            ApiError::Invalid(format!("Bad request: {kind} decoding failed: {message}"))
+        }
+        other => other,
+    })
+}
+
+fn parse_links(object: &JsonObject<'_>, key: &str) -> Result<Vec<AclLinkInput>, ApiError> {
+    let link = |object: JsonObject<'_>| {
+        let (id, name) = (object.get_str("ID")?.to_owned(), object.get_str("Name")?.to_owned());
+        Ok(AclLinkInput { id, name })
+    };
+    object.get_objects(key, "structs.ACLTokenLink")?.into_iter().map(link).collect()
+}
+
+fn parse_identities(object: &JsonObject<'_>) -> Result<AclIdentities, ApiError> {
+    let service = |object: JsonObject<'_>| {
+        let service = object.get_str("ServiceName")?.to_owned();
+        Ok(ServiceIdentity { service, datacenters: owned_strings(&object, "Datacenters")? })
+    };
+    let node = |object: JsonObject<'_>| {
+        let node = object.get_str("NodeName")?.to_owned();
+        Ok(NodeIdentity { node, datacenter: object.get_str("Datacenter")?.to_owned() })
+    };
+    let templated = |object: JsonObject<'_>| {
+        let [id, name] = [object.get_str("TemplateID")?, object.get_str("TemplateName")?];
+        let name_or_id = if name.is_empty() { id } else { name };
+        let unknown =
+            || ApiError::Refused(format!("No such ACL templated policy with Name {name_or_id:?}"));
+        let variables =
+            object.get_object("TemplateVariables", "structs.ACLTemplatedPolicyVariables")?;
+        Ok(TemplatedPolicy {
+            template: PolicyTemplate::from_name_or_id(name_or_id)
+                .ok_or_else(unknown)?
+                .name()
+                .to_owned(),
+            name: variables.map_or(Ok(""), |variables| variables.get_str("Name"))?.to_owned(),
+            datacenters: owned_strings(&object, "Datacenters")?,
+        })
+    };
+    let services = object.get_objects("ServiceIdentities", "structs.ACLServiceIdentity")?;
+    let nodes = object.get_objects("NodeIdentities", "structs.ACLNodeIdentity")?;
+    let policies = object.get_objects("TemplatedPolicies", "structs.ACLTemplatedPolicy")?;
+    Ok(AclIdentities {
+        services: services.into_iter().map(service).collect::<Result<_, ApiError>>()?,
+        nodes: nodes.into_iter().map(node).collect::<Result<_, ApiError>>()?,
+        templated: policies.into_iter().map(templated).collect::<Result<_, ApiError>>()?,
+    })
+}
+
+fn owned_strings(object: &JsonObject<'_>, key: &str) -> Result<Vec<String>, ApiError> {
+    Ok(object.get_str_list(key)?.into_iter().map(str::to_owned).collect())
+}
+
+/// What a token may have. Clients send back what they read.
+const TOKEN_KEYS: &[&str] = &[
+    "ID",
+    "AccessorID",
+    "SecretID",
+    "Description",
+    "Policies",
+    "Roles",
+    "ServiceIdentities",
+    "NodeIdentities",
+    "TemplatedPolicies",
+    "Rules",
+    "Local",
+    "AuthMethod",
+    "ExpirationTime",
+    "ExpirationTTL",
+    "CreateTime",
+    "Hash",
+    "CreateIndex",
+    "ModifyIndex",
+    "Legacy",
+    "Namespace",
+    "Partition",
+];
+
+const POLICY_KEYS: &[&str] = &[
+    "ID",
+    "Name",
+    "Description",
+    "Rules",
+    "Syntax",
+    "Datacenters",
+    "Hash",
+    "CreateIndex",
+    "ModifyIndex",
+    "Namespace",
+    "Partition",
+];
+
+const ROLE_KEYS: &[&str] = &[
+    "ID",
+    "Name",
+    "Description",
+    "Policies",
+    "ServiceIdentities",
+    "NodeIdentities",
+    "TemplatedPolicies",
+    "Hash",
+    "CreateIndex",
+    "ModifyIndex",
+    "Namespace",
+    "Partition",
+];

@@ -1,0 +1,97 @@
+//! Answer → the same, counted until the client has read it: answers that nobody reads must not take all memory, nor one
+//! client all the room for them.
+//!
+//! An answer that comes in pieces is not made before it is read, and does not count.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{LazyLock, Mutex};
+
+use axum::body::HttpBody as _;
+use axum::response::{IntoResponse as _, Response};
+use lictor_base::model::limits::{
+    HTTP_CLIENT_UNREAD_BYTES_MAX, HTTP_UNREAD_BYTES_MAX, HTTP_UNREAD_EXEMPT_BYTES,
+};
+use lictor_base::model::lock::lock;
+
+use crate::error::ApiError;
+use crate::response::guarded_body::attach_guard;
+
+/// Counts an answer, or refuses it where those that were not read left no room.
+pub(crate) fn charge_response(client: IpAddr, response: Response) -> Response {
+    charge_to(&RESPONSE_BUDGET, client, response)
+}
+
+fn charge_to(budget: &'static ResponseBudget, client: IpAddr, response: Response) -> Response {
+    let bytes = response.body().size_hint().exact().unwrap_or(0);
+    if bytes <= HTTP_UNREAD_EXEMPT_BYTES {
+        return response;
+    }
+    match budget.reserve(client, bytes) {
+        Ok(reservation) => response.map(|body| attach_guard(body, reservation)),
+        Err(error) => error.into_response(),
+    }
+}
+
+/// What was answered and not read yet.
+#[derive(Default)]
+struct ResponseBudget(Mutex<UnreadBytes>);
+
+/// Its bytes.
+#[derive(Default)]
+struct UnreadBytes {
+    /// Of all clients together.
+    total: u64,
+    /// Of each that has some.
+    by_client: HashMap<IpAddr, u64>,
+}
+
+/// The part of one answer; it counts until it is dropped.
+struct BudgetReservation {
+    budget: &'static ResponseBudget,
+    /// Whose answer it is.
+    client: IpAddr,
+    bytes: u64,
+}
+
+impl ResponseBudget {
+    fn reserve(&'static self, client: IpAddr, bytes: u64) -> Result<BudgetReservation, ApiError> {
+        // One that is larger than all that a client may have has that for itself.
+        let bytes = bytes.min(HTTP_CLIENT_UNREAD_BYTES_MAX);
+        let mut unread_bytes = self.lock();
+        let client_bytes = unread_bytes.by_client.get(&client).copied().unwrap_or(0);
+        if HTTP_CLIENT_UNREAD_BYTES_MAX < client_bytes + bytes {
+            return Err(ApiError::Busy(
+                "Read the answers before this one first: they left no room".to_owned(),
+            ));
+        }
+        if HTTP_UNREAD_BYTES_MAX < unread_bytes.total + bytes {
+            let message = "Answers that other clients have not read yet left no room for this one";
+            return Err(ApiError::Busy(message.to_owned()));
+        }
+        unread_bytes.total += bytes;
+        unread_bytes.by_client.insert(client, client_bytes + bytes);
+        Ok(BudgetReservation { budget: self, client, bytes })
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, UnreadBytes> {
+        lock(&self.0)
+    }
+}
+
+impl Drop for BudgetReservation {
+    fn drop(&mut self) {
+        let mut unread_bytes = self.budget.lock();
+        unread_bytes.total = unread_bytes.total.saturating_sub(self.bytes);
+        let client_bytes = unread_bytes.by_client.get(&self.client).copied().unwrap_or(0);
+        match client_bytes.saturating_sub(self.bytes) {
+            0 => unread_bytes.by_client.remove(&self.client),
+            rest => unread_bytes.by_client.insert(self.client, rest),
+        };
+    }
+}
+
+static RESPONSE_BUDGET: LazyLock<ResponseBudget> = LazyLock::new(ResponseBudget::default);
+
+#[cfg(test)]
+mod tests;
