@@ -27,7 +27,7 @@
 //! | the program starts and stops | `server/start.rs`, `server/running` |
 //! | a DNS question finds instances in the catalog | `dns/responder/resolve` looks the name up, `dns/responder/instances` picks the instances that the answer names, by the rule of `dns/responder/eligibility.rs` |
 //! | a zone is transferred, or changed by an update | `dns/responder/primary` checks and writes messages, `server/dns/primary.rs` waits and bounds, `state/catalog/apply/zones.rs` judges updates, `server/dns/secondaries.rs` sends NOTIFY |
-//! | DNS travels over TLS, HTTPS or QUIC | `server/dns/stream`, `server/http/secure.rs` |
+//! | DNS travels over TLS, HTTPS or QUIC | `server/dns/stream`, `server/http/https.rs` |
 //! | a key is written | `api/endpoint/kv.rs` takes the request, `state/catalog/apply/kv.rs` changes the catalog |
 //! | a blocking query waits for a change | `api/read/blocking.rs`, `state/publish/wait` |
 //! | a health check runs | `agent/schedule`, `agent/probe` |
@@ -103,7 +103,7 @@
 //! | `Relay` | has a server answer the HTTP requests of an agent that is none | `forward`: DNS queries for recursors |
 //! | `Recursor` | a DNS server that answers for all other names | a server of the cluster |
 //! | `UserEvent` | an event that `consul event` fires for all agents | an event of `tracing`, which is a line of the log |
-//! | `ChangeLog`, `CatalogLog` | what the program's log says of this agent's definitions, and of the rest of the catalog | `SharedLogState`: Raft's log |
+//! | `ChangeLog`, `CatalogChangeLogger` | what the program's log says of this agent's definitions, and of the rest of the catalog | `SharedLogState`: Raft's log |
 //! | `RemoteJob` | a program that `exec` has agents run | `Probe`: may run a program too, for a check |
 //! | `Mesh` | what a service states for Consul's service mesh: stored and shown, without effect | |
 

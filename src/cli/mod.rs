@@ -116,7 +116,7 @@ mod resolver;
 /// Runs the command line; the only caller is main.
 #[must_use]
 pub fn run(arguments: Vec<OsString>) -> ExitCode {
-    server::log_panics();
+    server::install_panic_hook();
     let mut output = Output::of_process();
     match dispatch(arguments, &mut output) {
         Ok(code) => code,

@@ -33,7 +33,8 @@ pub(in crate::server) fn print_banner(banner: &Banner<'_>) {
     let mut text = String::from("==> Starting lictor agent...\n");
     let version = concat!("v", env!("CARGO_PKG_VERSION"));
     let server = format!("{} (Bootstrap: {})", banner.is_server, banner.is_bootstrap);
-    let client = format!("HTTP: {}, DNS: {}", list(banner.http), list(banner.dns));
+    let client =
+        format!("HTTP: {}, DNS: {}", format_addresses(banner.http), format_addresses(banner.dns));
     for (name, value) in [
         ("Version", version),
         ("Node ID", banner.node_id),
@@ -42,27 +43,31 @@ pub(in crate::server) fn print_banner(banner: &Banner<'_>) {
         ("Server", &server),
         ("Client Addr", &client),
         ("Cluster Addr", &banner.advertised.to_string()),
-        ("Cluster Bind", &list(banner.cluster)),
+        ("Cluster Bind", &format_addresses(banner.cluster)),
     ] {
         // Writing to a String cannot fail.
         let _ = writeln!(text, "{name:>14}: {value}");
     }
     text.push_str("\n==> Log data will now stream in as it occurs:\n\n");
-    print(&text);
+    print_flushed(&text);
 }
 
 /// Says that everything listens, and where: `==> ready: http=127.0.0.1:8500 dns=127.0.0.1:8600`.
-pub(in crate::server) fn print_ready(http: &[String], dns: &[SocketAddr], page: &UiSettings) {
-    tell_listeners(http, dns);
-    print(&format!("==> ready:{}{}\n", words("http", http), words("dns", dns)));
-    if let Some(origin) = http.iter().find_map(|it| origin(it)).filter(|_| page.is_enabled) {
-        print(&format!("==> web page: {origin}{}\n", page.content_path));
+pub(in crate::server) fn print_ready(http: &[String], dns: &[SocketAddr], ui: &UiSettings) {
+    log_listeners(http, dns);
+    print_flushed(&format!(
+        "==> ready:{}{}\n",
+        format_key_values("http", http),
+        format_key_values("dns", dns)
+    ));
+    if let Some(origin) = http.iter().find_map(|it| browser_origin(it)).filter(|_| ui.is_enabled) {
+        print_flushed(&format!("==> web page: {origin}{}\n", ui.content_path));
     }
-    notify::ready();
+    notify::send_ready();
 }
 
 /// Where a browser on this machine finds a listener; nowhere for a socket of the file system.
-fn origin(listener: &str) -> Option<String> {
+fn browser_origin(listener: &str) -> Option<String> {
     let (scheme, address) = listener.split_once("://").unwrap_or(("http", listener));
     let address: SocketAddr = address.parse().ok()?;
     Some(if address.ip().is_unspecified() {
@@ -73,7 +78,7 @@ fn origin(listener: &str) -> Option<String> {
 }
 
 /// Says in the log where it listens.
-fn tell_listeners(http: &[String], dns: &[SocketAddr]) {
+fn log_listeners(http: &[String], dns: &[SocketAddr]) {
     for address in http {
         let network = if address.starts_with("unix:") { "unix" } else { "tcp" };
         tracing::info!(address = address.as_str(), network, "Started HTTP server");
@@ -85,11 +90,11 @@ fn tell_listeners(http: &[String], dns: &[SocketAddr]) {
     }
 }
 
-fn words(name: &str, addresses: &[impl Display]) -> String {
-    addresses.iter().fold(String::new(), |words, address| format!("{words} {name}={address}"))
+fn format_key_values(name: &str, addresses: &[impl Display]) -> String {
+    addresses.iter().fold(String::new(), |pairs, address| format!("{pairs} {name}={address}"))
 }
 
-fn list(addresses: &[impl Display]) -> String {
+fn format_addresses(addresses: &[impl Display]) -> String {
     if addresses.is_empty() {
         return "off".to_owned();
     }
@@ -97,7 +102,7 @@ fn list(addresses: &[impl Display]) -> String {
 }
 
 /// Prints at once. Who closed our output does not want to read it; that is no reason to stop serving.
-fn print(text: &str) {
+fn print_flushed(text: &str) {
     let mut out = std::io::stdout().lock();
     let text = if out.is_terminal() {
         escape_for_terminal(text.as_bytes(), &['\n'])

@@ -9,15 +9,15 @@ use tokio_util::sync::CancellationToken;
 use crate::server::clock;
 
 /// Looks at the certificates until the stop.
-pub(in crate::server) async fn watch(tls: AgentTls, stop: CancellationToken) {
-    let mut ticks = interval(LOOK_EVERY);
-    let mut told: Option<Instant> = None;
-    let looking = async {
+pub(in crate::server) async fn watch_expiry(tls: AgentTls, stop: CancellationToken) {
+    let mut ticks = interval(POLL_INTERVAL);
+    let mut warned_at: Option<Instant> = None;
+    let polling = async {
         loop {
             ticks.tick().await;
-            if told.is_none_or(|told| TELL_EVERY <= told.elapsed()) {
-                told = Some(Instant::now());
-                warn(&tls);
+            if warned_at.is_none_or(|warned_at| WARN_INTERVAL <= warned_at.elapsed()) {
+                warned_at = Some(Instant::now());
+                warn_if_expiring(&tls);
             }
             #[expect(clippy::cast_precision_loss, reason = "seconds of a century are exact")]
             if let Some(seconds) = tls.seconds_until_expiry(clock::now()) {
@@ -26,16 +26,16 @@ pub(in crate::server) async fn watch(tls: AgentTls, stop: CancellationToken) {
             }
         }
     };
-    stop.run_until_cancelled(looking).await;
+    stop.run_until_cancelled(polling).await;
 }
 
 /// Says in the log which certificates have ended, or end soon.
-pub(in crate::server) fn warn(tls: &AgentTls) {
+pub(in crate::server) fn warn_if_expiring(tls: &AgentTls) {
     for warning in tls.expiry_warnings(clock::now()) {
         tracing::warn!("{warning}");
     }
 }
 
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-const TELL_EVERY: Duration = Duration::from_secs(24 * 3_600);
+const WARN_INTERVAL: Duration = Duration::from_secs(24 * 3_600);

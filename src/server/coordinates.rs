@@ -18,48 +18,51 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::server::clock;
-use crate::server::cluster::members::Members;
+use crate::server::cluster::pool::PoolHandle;
 
 /// This node's place in the network, and who is told of it.
 #[derive(Clone)]
-pub(in crate::server) struct NetworkPosition {
+pub(in crate::server) struct CoordinateReporter {
     pub(in crate::server) node: NodeName,
-    pub(in crate::server) members: Members,
+    pub(in crate::server) members: PoolHandle,
     pub(in crate::server) reader: ViewReader,
-    pub(in crate::server) propose: Arc<dyn Proposer>,
+    pub(in crate::server) proposer: Arc<dyn Proposer>,
     /// Whether the reader has coordinates: an agent that is no server holds none.
-    pub(in crate::server) shows_coordinates: bool,
+    pub(in crate::server) view_has_coordinates: bool,
 }
 
-impl NetworkPosition {
+impl CoordinateReporter {
     /// Tells the catalog at once where it has the node and no coordinate, and later whenever the node has moved. The first
     /// measurements change most, so that the first updates follow each other quickly.
-    pub(in crate::server) async fn tell(self, stop: CancellationToken) {
+    pub(in crate::server) async fn run(self, stop: CancellationToken) {
         let mut rng =
             fastrand::Rng::with_seed(crc32fast::hash(self.node.folded().as_bytes()).into());
         let topics =
             vec![Topic::Node(self.node.clone()), Topic::NodeCoordinates(self.node.clone())];
         let mut changed = self.reader.register_waiter(topics);
         // What an earlier run of this agent measured is better than what this one knows at first.
-        let mut pause = if self.told().is_some() { PERIOD_MIN } else { PAUSE_FIRST };
-        let mut next = Instant::now() + pause;
+        let mut delay = if self.stored_coordinate().is_some() { PERIOD_MIN } else { INITIAL_DELAY };
+        let mut next = Instant::now() + delay;
         // What was told last, where that cannot be read.
         let mut last = None;
         loop {
-            let here = self.members.coordinate();
-            let is_time = next <= Instant::now();
+            let current = self.members.coordinate();
+            let is_due = next <= Instant::now();
             let has_node = self.reader.load().node(self.node.folded()).is_some();
             last = last.filter(|_| has_node);
-            let told = self.told().or(last);
-            let is_news = told.is_none_or(|told| is_time && has_moved(&told, &here));
-            if is_time {
-                pause = (pause * 2).min(period(self.members.load().len()));
-                next = Instant::now() + shared_moment(clock::now(), pause.mul_f32(1.0 + rng.f32()));
+            let reported = self.stored_coordinate().or(last);
+            let should_report =
+                reported.is_none_or(|reported| is_due && has_moved(&reported, &current));
+            if is_due {
+                delay = (delay * 2).min(update_period(self.members.members().len()));
+                next =
+                    Instant::now() + align_to_batch(clock::now(), delay.mul_f32(1.0 + rng.f32()));
             }
-            if is_news && has_node {
+            if should_report && has_node {
                 // One that waits for a leader must not hold up a stop.
-                let is_told = stop.run_until_cancelled(self.update(here)).await == Some(true);
-                last = (is_told && !self.shows_coordinates).then_some(here);
+                let is_reported =
+                    stop.run_until_cancelled(self.send_update(current)).await == Some(true);
+                last = (is_reported && !self.view_has_coordinates).then_some(current);
             }
             tokio::select! {
                 // A stop goes first. A leader that was missing is tried again in time.
@@ -72,28 +75,28 @@ impl NetworkPosition {
     }
 
     /// The coordinate that the catalog has of the node.
-    fn told(&self) -> Option<Coordinate> {
+    fn stored_coordinate(&self) -> Option<Coordinate> {
         self.reader.load().node_coordinates(self.node.folded())?.segments.get("").copied()
     }
 
     /// Tells the catalog; whether that worked.
-    async fn update(&self, coordinate: Coordinate) -> bool {
+    async fn send_update(&self, coordinate: Coordinate) -> bool {
         let update =
             CoordinateUpdate { node: self.node.clone(), segment: String::new(), coordinate };
         let command = Command::UpdateCoordinate(Box::new(update));
-        let told = self.propose.propose(&Principal::Agent, command).await;
-        if let Err(fault) = &told {
-            tracing::debug!(error = %fault, "the catalog was not told where this node is");
+        let reported = self.proposer.propose(&Principal::Agent, command).await;
+        if let Err(error) = &reported {
+            tracing::debug!(error = %error, "the catalog was not told where this node is");
         }
-        told.is_ok()
+        reported.is_ok()
     }
 }
 
 /// Whether estimates with one coordinate differ from those with the other so much that somebody may notice.
 fn has_moved(before: &Coordinate, after: &Coordinate) -> bool {
     let (before, after) = (before.values(), after.values());
-    let parts = before.vec.iter().zip(&after.vec).map(|(before, after)| before - after);
-    let shift = parts.map(|part| part * part).sum::<f64>().sqrt()
+    let deltas = before.vec.iter().zip(&after.vec).map(|(before, after)| before - after);
+    let shift = deltas.map(|delta| delta * delta).sum::<f64>().sqrt()
         + (before.height - after.height).abs()
         + (before.adjustment - after.adjustment).abs();
     SHIFT_MIN < shift
@@ -101,23 +104,23 @@ fn has_moved(before: &Coordinate, after: &Coordinate) -> bool {
 
 /// The time until the first moment after a pause that all agents share, as far as their clocks agree. Short pauses stay as
 /// they are: few agents start at one time.
-fn shared_moment(now: Now, pause: Duration) -> Duration {
-    if pause < PERIOD_MIN {
-        return pause;
+fn align_to_batch(now: Now, delay: Duration) -> Duration {
+    if delay < PERIOD_MIN {
+        return delay;
     }
-    let moment = now.after(pause);
+    let deadline = now.after(delay);
     let period = Now::default().after(BATCH_PERIOD).0;
-    pause + Now(moment.0.next_multiple_of(period)).since(moment)
+    delay + Now(deadline.0.next_multiple_of(period)).since(deadline)
 }
 
 /// Time between two updates of a node, at least: all agents together send 64 a second at most, as those of Consul.
-fn period(agents: usize) -> Duration {
+fn update_period(agents: usize) -> Duration {
     PERIOD_MIN.max(Duration::from_millis(1_000 / 64) * u32::try_from(agents).unwrap_or(u32::MAX))
 }
 
 /// Time from the start to the first update of a node that has told where it is; each pause is twice as long as the one
 /// before.
-const PAUSE_FIRST: Duration = Duration::from_secs(1);
+const INITIAL_DELAY: Duration = Duration::from_secs(1);
 
 /// The shortest time between two updates of a node that has run for a while.
 const PERIOD_MIN: Duration = Duration::from_secs(15);
@@ -135,35 +138,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_has_moved_that_others_reach_sooner_or_later() {
+    fn move_is_detected_when_rtt_estimates_change() {
         let origin = Coordinate::origin();
         let check = |change: fn(&mut CoordinateValues), expected| {
-            let mut numbers = origin.values();
-            change(&mut numbers);
-            assert_eq!(has_moved(&origin, &Coordinate::new(&numbers).unwrap()), expected);
+            let mut values = origin.values();
+            change(&mut values);
+            assert_eq!(has_moved(&origin, &Coordinate::new(&values).unwrap()), expected);
         };
-        check(|numbers| numbers.error = 0.1, false);
-        check(|numbers| numbers.height += 5e-6, false);
-        check(|numbers| numbers.height += 2e-5, true);
-        check(|numbers| numbers.adjustment -= 2e-5, true);
-        check(|numbers| numbers.vec[7] = 2e-5, true);
+        check(|values| values.error = 0.1, false);
+        check(|values| values.height += 5e-6, false);
+        check(|values| values.height += 2e-5, true);
+        check(|values| values.adjustment -= 2e-5, true);
+        check(|values| values.vec[7] = 2e-5, true);
     }
 
     #[test]
-    fn updates_of_all_agents_come_at_one_time() {
-        for (now, pause) in [(0, 15_000), (1, 15_000), (4_999, 29_999), (1_234_567_890, 17_001)] {
-            let wait = shared_moment(Now(now), Duration::from_millis(pause));
-            let moment = Now(now).after(wait);
-            assert_eq!(moment.0 % 5_000, 0);
-            assert!((pause..=pause + 5_000).contains(&(moment.0 - now)), "{moment:?}");
+    fn updates_align_to_the_batch_period() {
+        for (now, delay) in [(0, 15_000), (1, 15_000), (4_999, 29_999), (1_234_567_890, 17_001)] {
+            let wait = align_to_batch(Now(now), Duration::from_millis(delay));
+            let deadline = Now(now).after(wait);
+            assert_eq!(deadline.0 % 5_000, 0);
+            assert!((delay..=delay + 5_000).contains(&(deadline.0 - now)), "{deadline:?}");
         }
         let short = Duration::from_secs(2);
-        assert_eq!(shared_moment(Now(1), short), short);
+        assert_eq!(align_to_batch(Now(1), short), short);
     }
 
     #[test]
-    fn many_agents_send_seldom() {
-        assert_eq!([1, 960].map(period), [PERIOD_MIN; 2]);
-        assert_eq!(period(64_000), Duration::from_secs(960));
+    fn update_period_grows_with_pool_size() {
+        assert_eq!([1, 960].map(update_period), [PERIOD_MIN; 2]);
+        assert_eq!(update_period(64_000), Duration::from_secs(960));
     }
 }

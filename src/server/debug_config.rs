@@ -13,35 +13,37 @@ use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_config::Config;
 use serde_json::{Value, json};
 
-use crate::server::settings::{Identity, advertised_wan, founds_alone, machine};
+use crate::server::settings::{AgentIdentity, advertised_wan, is_bootstrap_mode, node_info};
 
 /// The configuration in effect, for the API: what was stated, and what this machine found out by itself.
-pub(in crate::server) fn shown(config: &Config, identity: &Identity) -> Value {
+pub(in crate::server) fn to_json(config: &Config, identity: &AgentIdentity) -> Value {
     let mut all = serde_json::from_str(DEFAULTS).unwrap_or_default();
-    for part in [config.debug_json(), found(config, identity), stated(config)] {
-        lay_over(&mut all, part);
+    for part in [config.debug_json(), derived_settings(config, identity), definitions_json(config)]
+    {
+        merge_json(&mut all, part);
     }
     all.sort_all_objects();
     all
 }
 
 /// What follows from who and where this machine is.
-fn found(config: &Config, identity: &Identity) -> Value {
-    let at = |ip: IpAddr, port: Option<u16>| {
+fn derived_settings(config: &Config, identity: &AgentIdentity) -> Value {
+    let tcp_url = |ip: IpAddr, port: Option<u16>| {
         port.map(|port| format!("tcp://{}", SocketAddr::new(ip, port))).unwrap_or_default()
     };
     let (advertised, bound) = (identity.advertised, config.bind_addr);
     let advertised_wan = advertised_wan(config, identity);
     let ports = &config.ports;
     let dns = identity.dns.iter();
-    let dns = dns.flat_map(|socket| ["tcp", "udp"].map(|over| format!("{over}://{socket}")));
+    let dns =
+        dns.flat_map(|socket| ["tcp", "udp"].map(|protocol| format!("{protocol}://{socket}")));
     json!({
         "ACLDatacenter": config.datacenter.as_str(),
         "AdvertiseAddrLAN": advertised,
         "AdvertiseAddrWAN": advertised_wan,
-        "Bootstrap": founds_alone(config),
+        "Bootstrap": is_bootstrap_mode(config),
         // One server that is expected is as good as `bootstrap`.
-        "BootstrapExpect": if founds_alone(config) { 0 } else { config.bootstrap_expect },
+        "BootstrapExpect": if is_bootstrap_mode(config) { 0 } else { config.bootstrap_expect },
         // With the port that was free, where the configuration asks for any.
         "DNSAddrs": dns.collect::<Vec<_>>(),
         "DNSAllowStale": STALE_AGE_MIN < config.dns.stale_age_max,
@@ -49,32 +51,32 @@ fn found(config: &Config, identity: &Identity) -> Value {
         "NodeID": identity.id,
         "NodeName": identity.node.as_str(),
         "PrimaryDatacenter": config.datacenter.as_str(),
-        "RPCAdvertiseAddr": at(advertised, ports.server),
-        "RPCBindAddr": at(bound, ports.server),
+        "RPCAdvertiseAddr": tcp_url(advertised, ports.server),
+        "RPCBindAddr": tcp_url(bound, ports.server),
         "Revision": BUILD_REVISION,
-        "SerfAdvertiseAddrLAN": at(advertised, ports.serf_lan),
-        "SerfAdvertiseAddrWAN": at(advertised_wan, ports.serf_wan),
-        "SerfBindAddrLAN": at(bound, ports.serf_lan),
-        "SerfBindAddrWAN": at(config.bind_addr_wan.unwrap_or(bound), ports.serf_wan),
-        "TaggedAddresses": machine(config, identity).tagged_addresses,
+        "SerfAdvertiseAddrLAN": tcp_url(advertised, ports.serf_lan),
+        "SerfAdvertiseAddrWAN": tcp_url(advertised_wan, ports.serf_wan),
+        "SerfBindAddrLAN": tcp_url(bound, ports.serf_lan),
+        "SerfBindAddrWAN": tcp_url(config.bind_addr_wan.unwrap_or(bound), ports.serf_wan),
+        "TaggedAddresses": node_info(config, identity).tagged_addresses,
         "Version": CONSUL_VERSION,
     })
 }
 
 /// The definitions of files. Their tokens are hidden, as Consul hides all secrets here.
-fn stated(config: &Config) -> Value {
+fn definitions_json(config: &Config) -> Value {
     json!({
-        "Checks": config.checks.iter().map(check).collect::<Vec<_>>(),
-        "Services": config.services.iter().map(service).collect::<Vec<_>>(),
+        "Checks": config.checks.iter().map(check_json).collect::<Vec<_>>(),
+        "Services": config.services.iter().map(service_json).collect::<Vec<_>>(),
     })
 }
 
-fn service(service: &ServiceDefinition) -> Value {
+fn service_json(service: &ServiceDefinition) -> Value {
     let tags: Vec<&str> = service.tags.iter().map(Tag::as_str).collect();
     let address = service.address.as_ref().map(ToString::to_string).unwrap_or_default();
     json!({
         "Address": address,
-        "Checks": service.checks.iter().map(check).collect::<Vec<_>>(),
+        "Checks": service.checks.iter().map(check_json).collect::<Vec<_>>(),
         "EnableTagOverride": service.enable_tag_override,
         "ID": service.id.as_str(),
         "Kind": service.mesh.as_ref().map_or("", |mesh| &mesh.kind),
@@ -87,35 +89,35 @@ fn service(service: &ServiceDefinition) -> Value {
     })
 }
 
-fn check(check: &CheckDefinition) -> Value {
-    let shown = |time: Duration| GoDuration(time).to_string();
+fn check_json(check: &CheckDefinition) -> Value {
+    let format_duration = |time: Duration| GoDuration(time).to_string();
     let timing = check.probe.timing();
     let ttl = check.probe.ttl().unwrap_or_default();
     json!({
         "ID": check.id.as_str(),
-        "Interval": shown(timing.map(|timing| timing.interval).unwrap_or_default()),
+        "Interval": format_duration(timing.map(|timing| timing.interval).unwrap_or_default()),
         "Name": check.name,
         "Notes": check.notes,
         "ServiceID": check.service_id.as_ref().map_or("", ServiceId::as_str),
         "Status": check.initial_status.map_or("", |status| status.as_str()),
-        "TTL": shown(ttl),
-        "Timeout": shown(timing.map(|timing| timing.timeout).unwrap_or_default()),
+        "TTL": format_duration(ttl),
+        "Timeout": format_duration(timing.map(|timing| timing.timeout).unwrap_or_default()),
         "Token": HIDDEN,
         "Type": check.probe.kind(),
     })
 }
 
 /// Lays what is known over what is there; objects keep what it does not say.
-fn lay_over(below: &mut Value, above: Value) {
-    match (below, above) {
-        (Value::Object(below), Value::Object(above)) => {
-            for (key, value) in above {
-                lay_over(below.entry(key).or_insert(Value::Null), value);
+fn merge_json(base: &mut Value, overlay: Value) {
+    match (base, overlay) {
+        (Value::Object(base), Value::Object(overlay)) => {
+            for (key, value) in overlay {
+                merge_json(base.entry(key).or_insert(Value::Null), value);
             }
         }
         // A text that is not known.
         (Value::String(_), Value::Null) => {}
-        (below, above) => *below = above,
+        (base, overlay) => *base = overlay,
     }
 }
 

@@ -22,20 +22,20 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::catalog_access::{CatalogAccess, CatalogKeeper, RemoteCatalog};
-use crate::server::cluster::members::Members;
+use crate::server::api_backend::MainLoopRequest;
+use crate::server::catalog_access::{CatalogAccess, CatalogBackend, RemoteCatalog};
+use crate::server::cluster::pool::PoolHandle;
 use crate::server::cluster::sockets::ClusterSockets;
-use crate::server::cluster::{ClusterRole, ClusterService, Own, ServerCalls};
-use crate::server::dns::{Dns, DnsSockets};
-use crate::server::open_files::OpenFiles;
-use crate::server::program::ProgramRequest;
-use crate::server::settings::{self, Identity};
+use crate::server::cluster::{ClusterContext, ClusterRole, ClusterService, RpcEndpoint};
+use crate::server::dns::{DnsServer, DnsSockets};
+use crate::server::open_files::OpenFileBudget;
+use crate::server::settings::{self, AgentIdentity};
 use crate::server::start::spawn_catalog_tasks;
-use crate::server::{ServerFault, identity};
+use crate::server::{ServerError, identity};
 use crate::sim::Host;
 
 /// What an agent runs on.
-pub(crate) struct FixtureMachine {
+pub(crate) struct FixtureOptions {
     pub(crate) config: Config,
     pub(crate) host: Host,
     /// The disk of a server; an agent that is none has no need of it.
@@ -45,67 +45,70 @@ pub(crate) struct FixtureMachine {
 
 /// An agent that runs; clones are the same one.
 #[derive(Clone)]
-pub(crate) struct RunningAgent {
-    shared: Arc<AgentParts>,
+pub(crate) struct FixtureAgent {
+    shared: Arc<FixtureAgentInner>,
 }
 
-struct AgentParts {
+struct FixtureAgentInner {
     catalog: CatalogAccess,
-    dns: Dns,
-    members: Members,
+    dns: DnsServer,
+    members: PoolHandle,
     role: ClusterRole,
     cluster: Mutex<Option<ClusterService>>,
     /// What the program would do at the request of one of its parts.
-    _requests: Mutex<mpsc::Receiver<ProgramRequest>>,
+    _requests: Mutex<mpsc::Receiver<MainLoopRequest>>,
     tasks: Mutex<JoinSet<()>>,
     stop: CancellationToken,
 }
 
 /// Starts an agent, as `start_parts` does.
-pub(crate) async fn start(machine: FixtureMachine) -> Result<RunningAgent, ServerFault> {
-    let FixtureMachine { config, host, disk, seed } = machine;
+pub(crate) async fn start(fixture_options: FixtureOptions) -> Result<FixtureAgent, ServerError> {
+    let FixtureOptions { config, host, disk, seed } = fixture_options;
     let mut rng = fastrand::Rng::with_seed(seed);
-    let identity = Identity {
-        node: identity::node_name(config.node_name.as_ref())?,
+    let identity = AgentIdentity {
+        node: identity::resolve_node_name(config.node_name.as_ref())?,
         id: config.node_id.clone().unwrap_or_default(),
-        is_new: false,
+        is_id_new: false,
         advertised: host.ip,
         dns: Vec::new(),
     };
-    let files = OpenFiles::divide(OPEN_FILES);
+    let files = OpenFileBudget::from_limit(OPEN_FILES);
     let pool = config.ports.serf_lan.map(|port| host.pool_sockets(port));
-    let sockets = ClusterSockets { pool, ..ClusterSockets::default() };
+    let sockets = ClusterSockets { lan: pool, ..ClusterSockets::default() };
     let rpc_port = config.ports.server.filter(|_| config.server);
     let listener = rpc_port.map(|port| host.listen(port));
-    let ports = (rpc_port, sockets.pool_port());
-    let calls = ServerCalls::over(host.clone(), host.ip, ports, AgentTls::default());
+    let ports = (rpc_port, sockets.lan_port());
+    let rpc = RpcEndpoint::with_dialer(host.clone(), host.ip, ports, AgentTls::default());
     let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
     let catalog = match &disk {
         Some(disk) => {
             let (publisher, reader) = publish::view_channel();
-            let options = settings::raft_options(&config, &identity, None, &calls);
+            let options = settings::raft_options(&config, &identity, None, &rpc);
             let raft = start_on_sim_disk(disk, options, publisher).await?;
-            CatalogAccess::of_server(&config, &calls, (raft, reader), &stop)
+            CatalogAccess::for_server(&config, &rpc, (raft, reader), &stop)
         }
         None => {
-            let held = config.data_dir.as_ref().map(|folder| folder.join("held"));
-            CatalogAccess::of_agent(&config, &identity, (held, None), &calls, rng.u64(..))
+            let cache = config.data_dir.as_ref().map(|dir| dir.join("held"));
+            CatalogAccess::for_client_agent(&config, &identity, (cache, None), &rpc, rng.u64(..))
         }
     };
-    let tokens = catalog.known_tokens(&config, &identity.node);
-    let nothing = DnsSockets::default();
-    let (node, answered) = (&identity.node, catalog.for_dns());
-    let dns = Dns::start(nothing, &config, node, answered, &tokens, &files, &mut rng).await?;
-    let own = Own { config: &config, identity: &identity, catalog: &catalog, dns: &dns };
-    if let (Some(listener), Some(raft)) = (listener, catalog.keeper.raft()) {
-        let (answers, options) = calls.answering(own, raft, &files, &stop);
-        tasks.spawn(in_current_process(serve_streams(listener, answers, options, stop.clone())));
+    let tokens = catalog.token_resolver(&config, &identity.node);
+    let no_sockets = DnsSockets::default();
+    let (node, dns_catalog) = (&identity.node, catalog.dns_catalog());
+    let dns =
+        DnsServer::start(no_sockets, &config, node, dns_catalog, &tokens, &files, &mut rng).await?;
+    let context =
+        ClusterContext { config: &config, identity: &identity, catalog: &catalog, dns: &dns };
+    if let (Some(listener), Some(raft)) = (listener, catalog.backend.raft()) {
+        let (handler, options) = rpc.build_handler(context, raft, &files, &stop);
+        tasks.spawn(in_current_process(serve_streams(listener, handler, options, stop.clone())));
     }
     let (sender, requests) = mpsc::channel(1);
-    let cluster = ClusterService::start(own, sockets, calls, &files, &sender, rng.u64(..)).await?;
-    let members = cluster.members.clone();
-    spawn_catalog_tasks(&config, node, &catalog, &members, &dns.front, &stop, &mut tasks);
-    let shared = AgentParts {
+    let cluster =
+        ClusterService::start(context, sockets, rpc, &files, &sender, rng.u64(..)).await?;
+    let members = cluster.lan_pool.clone();
+    spawn_catalog_tasks(&config, node, &catalog, &members, &dns.responder, &stop, &mut tasks);
+    let shared = FixtureAgentInner {
         catalog,
         dns,
         members,
@@ -115,21 +118,21 @@ pub(crate) async fn start(machine: FixtureMachine) -> Result<RunningAgent, Serve
         tasks: Mutex::new(tasks),
         stop,
     };
-    Ok(RunningAgent { shared: Arc::new(shared) })
+    Ok(FixtureAgent { shared: Arc::new(shared) })
 }
 
-impl RunningAgent {
+impl FixtureAgent {
     pub(crate) fn reader(&self) -> ViewReader {
         self.shared.catalog.reader.clone()
     }
 
-    pub(crate) fn propose(&self) -> Arc<dyn Proposer> {
-        Arc::clone(&self.shared.catalog.propose)
+    pub(crate) fn proposer(&self) -> Arc<dyn Proposer> {
+        Arc::clone(&self.shared.catalog.proposer)
     }
 
     /// The members of its pool, itself first.
     pub(crate) fn members(&self) -> Arc<Vec<Member>> {
-        self.shared.members.load()
+        self.shared.members.members()
     }
 
     pub(crate) fn role(&self) -> &ClusterRole {
@@ -138,38 +141,40 @@ impl RunningAgent {
 
     /// The consensus, if it is a server.
     pub(crate) fn raft(&self) -> Option<&RaftNode> {
-        self.shared.catalog.keeper.raft()
+        self.shared.catalog.backend.raft()
     }
 
     /// What it holds of the catalog, and the server that its calls go to; nothing at a server.
-    pub(crate) fn remote(&self) -> Option<(&CatalogCache, &ServerRoute)> {
-        match &self.shared.catalog.keeper {
-            CatalogKeeper::Consensus(_) => None,
-            CatalogKeeper::Servers(RemoteCatalog { held, route, .. }) => Some((held, route)),
+    pub(crate) fn remote_catalog(&self) -> Option<(&CatalogCache, &ServerRoute)> {
+        match &self.shared.catalog.backend {
+            CatalogBackend::Raft(_) => None,
+            CatalogBackend::Remote(RemoteCatalog { cache, route, .. }) => Some((cache, route)),
         }
     }
 
     /// Asks its DNS, and returns the message that a client would get.
-    pub(crate) async fn ask(&self, name: &str, kind: &str) -> Option<Vec<u8>> {
-        self.exchange(responder::build_query(name, kind, &QueryOptions::default(), 1).unwrap())
+    pub(crate) async fn query_dns(&self, name: &str, qtype: &str) -> Option<Vec<u8>> {
+        self.exchange_dns(responder::build_query(name, qtype, &QueryOptions::default(), 1).unwrap())
             .await
     }
 
     /// Sends its DNS a message, and returns the first one that a client would get.
-    pub(crate) async fn exchange(&self, bytes: Vec<u8>) -> Option<Vec<u8>> {
+    pub(crate) async fn exchange_dns(&self, bytes: Vec<u8>) -> Option<Vec<u8>> {
         let (source, transport) = (SocketAddr::from(([127, 0, 0, 1], 5_353)), DnsTransport::Tcp);
-        let front = &self.shared.dns.front;
+        let responder = &self.shared.dns.responder;
         let incoming = IncomingQuery { bytes: &bytes, transport, source };
-        let (outgoing, reply) = {
-            let (mut worker, mut reply) = (front.worker(), Vec::new());
-            (front.respond(&front.moment(), &incoming, &mut worker, &mut reply), reply)
+        let (disposition, reply) = {
+            let (mut worker, mut reply) = (responder.new_worker(), Vec::new());
+            (responder.respond(&responder.snapshot(), &incoming, &mut worker, &mut reply), reply)
         };
-        match outgoing {
+        match disposition {
             QueryDisposition::Reply(_) => Some(reply),
-            QueryDisposition::Fetch(lacks) => {
-                Arc::clone(front).complete(lacks, bytes, transport, source).await
+            QueryDisposition::Fetch(pending) => {
+                Arc::clone(responder).resolve_pending(pending, bytes, transport, source).await
             }
-            QueryDisposition::ForPrimary => front.begin_as_primary(&incoming)?.await.next(),
+            QueryDisposition::ForPrimary => {
+                responder.start_primary_request(&incoming)?.await.next()
+            }
             QueryDisposition::Ignore => None,
         }
     }
@@ -179,10 +184,10 @@ impl RunningAgent {
         let cluster = lock(&self.shared.cluster).take();
         let Some(mut cluster) = cluster else { return };
         self.shared.stop.cancel();
-        cluster.stop_calls().await;
+        cluster.stop_rpc().await;
         let mut tasks = std::mem::take(&mut *lock(&self.shared.tasks));
         while tasks.join_next().await.is_some() {}
-        self.shared.catalog.keeper.shut_down().await;
+        self.shared.catalog.backend.shutdown().await;
         cluster.stop_pools().await;
     }
 }

@@ -10,17 +10,19 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::text;
 use uuid::Uuid;
 
-use crate::server::ServerFault;
+use crate::server::ServerError;
 
 /// The configured name, else the host's.
-pub(in crate::server) fn node_name(configured: Option<&NodeName>) -> Result<NodeName, ServerFault> {
+pub(in crate::server) fn resolve_node_name(
+    configured: Option<&NodeName>,
+) -> Result<NodeName, ServerError> {
     if let Some(name) = configured {
         return Ok(name.clone());
     }
     let host =
-        nix::unistd::gethostname().map_err(|errno| ServerFault::HostName(errno.to_string()))?;
+        nix::unistd::gethostname().map_err(|errno| ServerError::HostName(errno.to_string()))?;
     let host = host.to_string_lossy();
-    NodeName::new(&host).map_err(|fault| ServerFault::HostName(fault.to_string()))
+    NodeName::new(&host).map_err(|error| ServerError::HostName(error.to_string()))
 }
 
 /// A node's UUID, and whether it was made up a moment ago.
@@ -31,43 +33,43 @@ pub(in crate::server) struct NodeId {
 }
 
 /// The configured UUID, else the one that was kept, else a new one that is kept from now on.
-pub(in crate::server) fn node_id(
+pub(in crate::server) fn load_or_create_node_id(
     configured: Option<&str>,
     data_dir: Option<&Path>,
-) -> Result<NodeId, ServerFault> {
+) -> Result<NodeId, ServerError> {
     let is_new = configured.is_none();
-    let make = || NodeId { text: configured.map_or_else(new_id, str::to_owned), is_new };
+    let make = || NodeId { text: configured.map_or_else(generate_id, str::to_owned), is_new };
     let Some(data_dir) = data_dir else { return Ok(make()) };
     let path = data_dir.join("node-id");
-    let kept = match fs::read(&path) {
+    let stored = match fs::read(&path) {
         Ok(bytes) => Some(text::decode_lossy(&bytes).trim().to_owned()),
-        Err(fault) if fault.kind() == io::ErrorKind::NotFound => None,
-        Err(fault) => return Err(ServerFault::File(fault)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => return Err(ServerError::File(error)),
     };
-    if let Some(id) = kept.filter(|id| Uuid::parse_str(id).is_ok())
+    if let Some(id) = stored.filter(|id| Uuid::parse_str(id).is_ok())
         && configured.is_none_or(|configured| configured == id)
     {
         return Ok(NodeId { text: id, is_new: false });
     }
     let id = make();
-    keep_node_id(&id.text, data_dir)?;
+    persist_node_id(&id.text, data_dir)?;
     Ok(id)
 }
 
 /// Keeps a UUID for later starts: all of it or nothing, since half of one would be another node.
-pub(in crate::server) fn keep_node_id(id: &str, data_dir: &Path) -> Result<(), ServerFault> {
-    durable::write_atomically(&data_dir.join("node-id"), id.as_bytes()).map_err(ServerFault::File)
+pub(in crate::server) fn persist_node_id(id: &str, data_dir: &Path) -> Result<(), ServerError> {
+    durable::write_atomically(&data_dir.join("node-id"), id.as_bytes()).map_err(ServerError::File)
 }
 
-fn new_id() -> String {
+fn generate_id() -> String {
     Uuid::new_v4().to_string()
 }
 
 /// The configured address, else the one that is bound, else this machine's first private one.
-pub(in crate::server) fn advertised(
+pub(in crate::server) fn resolve_advertise_addr(
     configured: Option<IpAddr>,
     bound: IpAddr,
-) -> Result<IpAddr, ServerFault> {
+) -> Result<IpAddr, ServerError> {
     if let Some(address) = configured {
         return Ok(address);
     }
@@ -78,9 +80,9 @@ pub(in crate::server) fn advertised(
         lictor_config::private_ips().into_iter().filter(IpAddr::is_ipv4).collect();
     match private.as_slice() {
         [only] => Ok(*only),
-        [] => Err(ServerFault::NoPrivateAddress),
+        [] => Err(ServerError::NoPrivateAddress),
         // Taking one of several in silence would be a guess that others pay for.
-        several => Err(ServerFault::SeveralPrivateAddresses(
+        several => Err(ServerError::MultiplePrivateAddresses(
             several.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
         )),
     }

@@ -23,13 +23,13 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::server::clock;
-use crate::server::cluster::members::Members;
+use crate::server::cluster::pool::PoolHandle;
 
 /// What a server needs for its work as the leader.
-pub(in crate::server) struct Leading {
+pub(in crate::server) struct LeaderLoop {
     pub(in crate::server) reader: ViewReader,
-    pub(in crate::server) propose: Arc<dyn Proposer>,
-    pub(in crate::server) members: Members,
+    pub(in crate::server) proposer: Arc<dyn Proposer>,
+    pub(in crate::server) members: PoolHandle,
     /// Settings of a new cluster's autopilot.
     pub(in crate::server) autopilot: AutopilotConfig,
     pub(in crate::server) datacenter: Datacenter,
@@ -45,10 +45,10 @@ struct LeaderTimers {
     /// The term in which they were started.
     term: Option<u64>,
     /// The moment that they count from.
-    begun: std::time::Instant,
+    started: std::time::Instant,
 }
 
-impl Leading {
+impl LeaderLoop {
     /// Works until `stop`, whenever this server is the leader.
     pub(in crate::server) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut members = self.members.clone();
@@ -56,28 +56,28 @@ impl Leading {
         let mut clock = tokio::time::interval(leader::SAMPLE_INTERVAL);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut tombstones = TombstoneReaper::default();
-        let mut ended = self.reader.register_waiter(vec![Topic::Sessions]);
+        let mut sessions_changed = self.reader.register_waiter(vec![Topic::Sessions]);
         let mut timers = LeaderTimers::default();
         let mut staging = StagedRestoreReaper::default();
         loop {
             self.reconcile().await;
-            self.end_sessions(&mut timers).await;
+            self.expire_sessions(&mut timers).await;
             tokio::select! {
                 // Stop first; then repair the catalog, then remove old tombstones and staged parts.
                 biased;
                 () = stop.cancelled() => return,
                 () = changed.changed() => {}
                 () = members.changed() => changed = self.watch_nodes(),
-                () = ended.changed() => {}
+                () = sessions_changed.changed() => {}
                 () = self.renewals.wait_for_renewal() => {}
-                () = timers.due() => {}
+                () = timers.wait_for_expiry() => {}
                 _ = clock.tick() => {
                     let now = clock::now();
-                    let old = tombstones.poll(now, &self.reader.load());
-                    let left = staging.poll(now, &self.reader.load());
-                    let is_leader = self.propose.cluster_status().is_leader;
-                    for command in [old, left].into_iter().flatten().filter(|_| is_leader) {
-                        self.send(command).await;
+                    let reap_tombstones = tombstones.poll(now, &self.reader.load());
+                    let abort_staged = staging.poll(now, &self.reader.load());
+                    let is_leader = self.proposer.cluster_status().is_leader;
+                    for command in [reap_tombstones, abort_staged].into_iter().flatten().filter(|_| is_leader) {
+                        self.propose(command).await;
                     }
                 }
             }
@@ -86,7 +86,7 @@ impl Leading {
 
     /// Waits for changes of the members' nodes.
     fn watch_nodes(&self) -> TopicWaiter {
-        let members = self.members.load();
+        let members = self.members.members();
         self.reader.register_waiter(
             members.iter().map(|member| Topic::Node(member.name.clone())).collect(),
         )
@@ -94,36 +94,36 @@ impl Leading {
 
     /// Registers members that the catalog lacks, and corrects the health of the others.
     async fn reconcile(&self) {
-        if !self.propose.cluster_status().is_leader {
+        if !self.proposer.cluster_status().is_leader {
             return;
         }
-        let begun = clock::monotonic();
+        let started = clock::monotonic();
         let view = self.reader.load_full();
         let autopilot = leader::found_autopilot(&view, &self.autopilot);
-        let members = self.members.load();
+        let members = self.members.members();
         let commands = leader::reconcile(&view, &members, &self.datacenter);
-        let known_for = self.members.known_for();
+        let known_for = self.members.uptime();
         let forgotten = leader::reap_orphaned_nodes(&view, &members, known_for, clock::now());
-        let tokens = self.tokens(&view);
-        let copies = date_copies(&view);
+        let tokens = self.token_commands(&view);
+        let stale_imports = mark_stale_imports(&view);
         drop(view);
         for command in autopilot.into_iter().chain(commands) {
-            let member = member_of(&command);
-            if self.send(command).await
+            let member = member_health_change(&command);
+            if self.propose(command).await
                 && let Some((member, status)) = member
             {
                 log_member_change(&member, status);
             }
         }
-        for command in forgotten.into_iter().chain(tokens).chain(copies) {
-            self.send(command).await;
+        for command in forgotten.into_iter().chain(tokens).chain(stale_imports) {
+            self.propose(command).await;
         }
-        let took_ms = (clock::monotonic() - begun).as_secs_f64() * 1_000.0;
-        metrics::histogram!("consul.leader.reconcile").record(took_ms);
+        let elapsed_ms = (clock::monotonic() - started).as_secs_f64() * 1_000.0;
+        metrics::histogram!("consul.leader.reconcile").record(elapsed_ms);
     }
 
     /// What the tokens of the cluster need.
-    fn tokens(&self, view: &View) -> Vec<Command> {
+    fn token_commands(&self, view: &View) -> Vec<Command> {
         let now = clock::now();
         let accessor = UuidText::new(&Uuid::new_v4().to_string()).ok();
         let initial = self.initial_management.as_ref().zip(accessor);
@@ -134,8 +134,8 @@ impl Leading {
     }
 
     /// Ends the sessions whose TTL is over.
-    async fn end_sessions(&self, timers: &mut LeaderTimers) {
-        let cluster = self.propose.cluster_status();
+    async fn expire_sessions(&self, timers: &mut LeaderTimers) {
+        let cluster = self.proposer.cluster_status();
         let term = cluster.is_leader.then_some(cluster.term);
         // Always taken: renewals of a time when another server was the leader must not count later.
         let renewed = self.renewals.take();
@@ -146,17 +146,19 @@ impl Leading {
             return;
         }
         let commands = timers.sessions.poll(timers.now(), &self.reader.load(), renewed);
-        let ends = futures_util::stream::iter(commands);
-        ends.for_each_concurrent(ENDS_MAX, |command| self.send(command).map(drop)).await;
-        timers.show();
+        let expiries = futures_util::stream::iter(commands);
+        expiries
+            .for_each_concurrent(CONCURRENT_EXPIRIES_MAX, |command| self.propose(command).map(drop))
+            .await;
+        timers.update_gauge();
     }
 
     /// Proposes a command; whether it was accepted.
-    async fn send(&self, command: Command) -> bool {
-        match self.propose.propose(&Principal::Agent, command).await {
+    async fn propose(&self, command: Command) -> bool {
+        match self.proposer.propose(&Principal::Agent, command).await {
             Ok(_) => true,
-            Err(fault) => {
-                tracing::warn!(error = %fault, "the leader's own change was not accepted");
+            Err(error) => {
+                tracing::warn!(error = %error, "the leader's own change was not accepted");
                 false
             }
         }
@@ -164,7 +166,7 @@ impl Leading {
 }
 
 /// Has copies that nobody updates any more say so, and says it in the log.
-fn date_copies(view: &View) -> Vec<Command> {
+fn mark_stale_imports(view: &View) -> Vec<Command> {
     let now = clock::now();
     let Some((updated, commands)) = leader::mark_stale_copies(view, now) else { return Vec::new() };
     let (nodes, age) = (commands.len(), GoDuration(now.since(updated)));
@@ -173,7 +175,7 @@ fn date_copies(view: &View) -> Vec<Command> {
 }
 
 /// The member whose health a command changes, with its new status.
-fn member_of(command: &Command) -> Option<(NodeName, HealthStatus)> {
+fn member_health_change(command: &Command) -> Option<(NodeName, HealthStatus)> {
     let (Command::Register(registration) | Command::Welcome(registration)) = command else {
         return None;
     };
@@ -194,18 +196,18 @@ fn log_member_change(member: &NodeName, status: HealthStatus) {
 
 impl Default for LeaderTimers {
     fn default() -> Self {
-        Self { sessions: SessionTimers::default(), term: None, begun: clock::monotonic() }
+        Self { sessions: SessionTimers::default(), term: None, started: clock::monotonic() }
     }
 }
 
 impl LeaderTimers {
     /// The time on a monotonic clock: a session must not end because the time of day was corrected.
     fn now(&self) -> Now {
-        Now::default().after(clock::monotonic() - self.begun)
+        Now::default().after(clock::monotonic() - self.started)
     }
 
     /// Waits until the next session expires; forever where there is none.
-    async fn due(&self) {
+    async fn wait_for_expiry(&self) {
         match self.sessions.next_deadline() {
             Some(next) => tokio::time::sleep(next.since(self.now()) + TICK).await,
             None => std::future::pending().await,
@@ -213,7 +215,7 @@ impl LeaderTimers {
     }
 
     /// Counts the sessions with a TTL in the metrics.
-    fn show(&self) {
+    fn update_gauge(&self) {
         let count = u32::try_from(self.sessions.count()).unwrap_or(u32::MAX);
         metrics::gauge!("consul.session_ttl.active").set(f64::from(count));
     }
@@ -223,4 +225,4 @@ impl LeaderTimers {
 const TICK: Duration = Duration::from_millis(1);
 
 /// Sessions that are ended at the same time.
-const ENDS_MAX: usize = 64;
+const CONCURRENT_EXPIRIES_MAX: usize = 64;

@@ -9,16 +9,16 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Has the allocator look for what it can give back, until the stop.
-pub(in crate::server) async fn give_back(stop: CancellationToken) {
+pub(in crate::server) async fn release_periodically(stop: CancellationToken) {
     let mut clock = tokio::time::interval(INTERVAL);
-    let looking = async {
+    let polling = async {
         loop {
             clock.tick().await;
             // Nothing is written to it, so that it takes no memory.
             drop(black_box(Vec::<u8>::with_capacity(BLOCK_BYTES)));
         }
     };
-    stop.run_until_cancelled(looking).await;
+    stop.run_until_cancelled(polling).await;
 }
 
 const INTERVAL: Duration = Duration::from_secs(1);

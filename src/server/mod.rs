@@ -10,7 +10,7 @@
 //! | [`mod@relay`] | has a server answer HTTP requests, for agents that are none |
 //! | [`mod@catalog_access`] | opens the catalog: that of this server, or what an agent holds of the servers' |
 //! | [`mod@telemetry`] | log, metrics, statistics, and what the host says of itself |
-//! | [`mod@recall`] | remembers what happened, and gathers what the servers remember |
+//! | [`mod@diagnostics`] | remembers what happened, and gathers what the servers remember |
 //! | [`mod@watches`] | runs the watches of the configuration |
 //! | [`mod@cluster`] | this server among others: pool, calls, which servers form the cluster |
 //! | [`mod@tokens`] | knows what the token of a client may do |
@@ -24,7 +24,7 @@
 
 mod start;
 
-mod settle;
+mod readiness;
 
 mod settings;
 
@@ -32,7 +32,7 @@ mod identity;
 
 mod running;
 
-mod program;
+mod api_backend;
 
 mod dns;
 
@@ -48,7 +48,7 @@ mod sockets;
 
 mod telemetry;
 
-mod recall;
+mod diagnostics;
 
 mod watches;
 
@@ -70,7 +70,7 @@ mod notify;
 
 mod pid_file;
 
-mod file_watch;
+mod config_watcher;
 
 mod memory;
 
@@ -95,13 +95,13 @@ pub(crate) use lictor_cluster::raft::{LostEntry, StoppedServer};
 use lictor_config::{ConfigLoadError, ConfigSources};
 use lictor_dns::forward;
 
+use crate::server::config_watcher::ConfigWatcher;
 #[doc(hidden)]
-pub use crate::server::dns::serve_alone;
-use crate::server::file_watch::FileWatch;
+pub use crate::server::dns::serve_single_connection;
 #[cfg(test)]
-pub(crate) use crate::server::open_files::OpenFiles;
+pub(crate) use crate::server::open_files::OpenFileBudget;
 use crate::server::running::AgentSignals;
-pub use crate::server::telemetry::panics::log_panics;
+pub use crate::server::telemetry::panics::install_panic_hook;
 
 /// Runs an agent until it is told to stop.
 ///
@@ -110,47 +110,47 @@ pub use crate::server::telemetry::panics::log_panics;
 /// mends, the agent logs an error and stops with an exit code other than zero.
 ///
 /// # Errors
-/// [`ServerFault`], where it cannot start. Nothing was printed about it yet.
-pub fn run(sources: &ConfigSources) -> Result<ExitCode, ServerFault> {
-    let inherited = sockets::Inherited::take();
+/// [`ServerError`], where it cannot start. Nothing was printed about it yet.
+pub fn run(sources: &ConfigSources) -> Result<ExitCode, ServerError> {
+    let inherited = sockets::InheritedSockets::from_env();
     let loaded = lictor_config::load(sources)?.reject_disabled_checks()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("lictor")
         .build()
-        .map_err(ServerFault::Runtime)?;
+        .map_err(ServerError::Runtime)?;
     let run = || {
         runtime.block_on(async {
-            let mut signals = AgentSignals::take().map_err(ServerFault::Runtime)?;
+            let mut signals = AgentSignals::install().map_err(ServerError::Runtime)?;
             // Before anybody hears that the agent is ready, and changes a file.
-            let file_watch =
-                loaded.config.settings.auto_reload.then(|| FileWatch::new(sources.clone()));
+            let config_watcher =
+                loaded.config.settings.auto_reload.then(|| ConfigWatcher::new(sources.clone()));
             let running = tokio::select! {
                 // Whoever signals while a long log is read back does not want to wait. Nothing is lost by it:
                 // a start changes nothing that a kill at the same moment would not leave behind as well.
                 biased;
-                () = signals.stop() => return Ok(ExitCode::FAILURE),
+                () = signals.wait_for_stop() => return Ok(ExitCode::FAILURE),
                 running = start::start(loaded, sources.clone(), inherited) => running?,
             };
-            Ok::<_, ServerFault>(Box::pin(running.until_stopped(signals, file_watch)).await)
+            Ok::<_, ServerError>(Box::pin(running.run_until_stopped(signals, config_watcher)).await)
         })
     };
-    let ended = catch_unwind(AssertUnwindSafe(run));
+    let result = catch_unwind(AssertUnwindSafe(run));
     // Nothing that is still running is worth waiting for: all that counts was stopped in order, or a bug ended the main
     // thread, of which the panic hook has told.
     runtime.shutdown_background();
-    ended.unwrap_or_else(|_| Ok(ExitCode::from(PANICKED)))
+    result.unwrap_or_else(|_| Ok(ExitCode::from(PANIC_EXIT_CODE)))
 }
 
 /// What Rust ends a program with whose main thread panicked.
-const PANICKED: u8 = 101;
+const PANIC_EXIT_CODE: u8 = 101;
 
 /// Why an agent does not start.
 #[derive(Debug, thiserror::Error)]
-pub enum ServerFault {
+pub enum ServerError {
     /// The configuration is wrong.
     #[error(transparent)]
-    Load(#[from] ConfigLoadError),
+    Config(#[from] ConfigLoadError),
     /// The data dir of Consul's agent cannot be read.
     #[error(
         "cannot take over from `import_dir`: {0}. Name the data dir of Consul's agent and let this user read it, or leave the \
@@ -170,7 +170,7 @@ pub enum ServerFault {
     },
     /// A socket of the file system that cannot be had.
     #[error("cannot listen on unix://{} for HTTP", path.display())]
-    Socket { path: PathBuf, source: io::Error },
+    UnixSocket { path: PathBuf, source: io::Error },
     /// A file that cannot be read or written.
     #[error(transparent)]
     File(io::Error),
@@ -182,7 +182,7 @@ pub enum ServerFault {
     NoPrivateAddress,
     /// A wildcard address is bound, and there are several to choose from.
     #[error("multiple private IPv4 addresses found ({0}); choose one with -bind or -advertise")]
-    SeveralPrivateAddresses(String),
+    MultiplePrivateAddresses(String),
     /// None of the agents in `start_join` answers.
     #[error("cannot join the other agents: {0}")]
     Join(String),
@@ -203,11 +203,11 @@ pub enum ServerFault {
     Agent(#[from] AgentError),
 }
 
-impl ServerFault {
+impl ServerError {
     /// What the user can do about it, where it is not in the text.
     #[must_use]
     pub fn hint(&self) -> Option<&'static str> {
-        if let Self::Socket { source, .. } = self {
+        if let Self::UnixSocket { source, .. } = self {
             return (source.kind() == io::ErrorKind::AddrInUse)
                 .then_some("another process listens there: stop it, or choose another path");
         }

@@ -14,22 +14,22 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// What each part of the program may have at one time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct OpenFiles {
+pub(crate) struct OpenFileBudget {
     pub(crate) http_connections: usize,
     /// Connections of DNS over TCP.
     pub(crate) dns_connections: usize,
     /// Connections of other agents to the RPC port.
     pub(crate) rpc_connections: usize,
     /// Questions under way to recursors.
-    pub(crate) forwarded_questions: usize,
+    pub(crate) forwarded_queries: usize,
     pub(crate) checks: CheckConcurrency,
 }
 
-impl OpenFiles {
+impl OpenFileBudget {
     /// Raises the process's limit as far as the system allows, and divides it.
-    pub(in crate::server) fn claim() -> Self {
+    pub(in crate::server) fn raise_limit_and_divide() -> Self {
         let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else {
-            return Self::divide(OPEN_FILES_MIN);
+            return Self::from_limit(OPEN_FILES_MIN);
         };
         let is_raised = soft < hard && setrlimit(Resource::RLIMIT_NOFILE, hard, hard).is_ok();
         let limit = if is_raised { hard } else { soft };
@@ -39,25 +39,25 @@ impl OpenFiles {
                  many connections (`ulimit -n`, or `LimitNOFILE=` of the systemd unit)"
             );
         }
-        Self::divide(limit)
+        Self::from_limit(limit)
     }
 
-    pub(crate) fn divide(limit: u64) -> Self {
+    pub(crate) fn from_limit(limit: u64) -> Self {
         let limit = usize::try_from(limit.max(OPEN_FILES_MIN)).unwrap_or(usize::MAX);
-        let program = PROGRAM_FILES + (limit / 16).min(PROGRAM_FILES_MORE_MAX);
-        let rest = limit - DATABASES_FILES - program;
-        let forwarded_questions = (rest / 16).min(FORWARDS_MAX);
-        let programs = (rest / 16 / FILES_A_PROGRAM).min(SCRIPTS_RUNNING_MAX);
-        let others = (rest / 16 * 3 / FILES_A_CHECK).min(NETWORK_PROBES_RUNNING_MAX);
+        let process_files = PROCESS_FILES + (limit / 16).min(PROCESS_EXTRA_FILES_MAX);
+        let rest = limit - DATABASE_FILES - process_files;
+        let forwarded_queries = (rest / 16).min(FORWARDS_MAX);
+        let programs = (rest / 16 / FILES_PER_SCRIPT).min(SCRIPTS_RUNNING_MAX);
+        let others = (rest / 16 * 3 / FILES_PER_CHECK).min(NETWORK_PROBES_RUNNING_MAX);
         let dns_files = (rest / 8).min(DNS_TCP_CONNECTIONS_MAX + DNS_TCP_EVICTING_MAX);
         let rpc_files = (rest / 8).min(RPC_CONNECTIONS_MAX + CONNECTIONS_REFUSED_MAX);
-        let checks_files = programs * FILES_A_PROGRAM + others * FILES_A_CHECK;
-        let others_files = forwarded_questions + checks_files + dns_files + rpc_files;
+        let checks_files = programs * FILES_PER_SCRIPT + others * FILES_PER_CHECK;
+        let non_http_files = forwarded_queries + checks_files + dns_files + rpc_files;
         Self {
-            http_connections: without(CONNECTIONS_REFUSED_MAX, rest - others_files),
-            dns_connections: without(DNS_TCP_EVICTING_MAX, dns_files),
-            rpc_connections: without(CONNECTIONS_REFUSED_MAX, rpc_files),
-            forwarded_questions,
+            http_connections: connections_within(CONNECTIONS_REFUSED_MAX, rest - non_http_files),
+            dns_connections: connections_within(DNS_TCP_EVICTING_MAX, dns_files),
+            rpc_connections: connections_within(CONNECTIONS_REFUSED_MAX, rpc_files),
+            forwarded_queries,
             checks: CheckConcurrency { scripts_max: programs, sockets_max: others },
         }
     }
@@ -65,31 +65,31 @@ impl OpenFiles {
 
 /// How many connections there may be where up to `ending` more, and never more than there are others, still hold a
 /// file while they end.
-fn without(ending: usize, files: usize) -> usize {
-    files.saturating_sub(ending).max(files / 2)
+fn connections_within(closing: usize, files: usize) -> usize {
+    files.saturating_sub(closing).max(files / 2)
 }
 
 /// Files of the two databases: their tables, and for each its journals, its lock and what it writes anew.
-const DATABASES_FILES: usize = 2 * (STORE_TABLES_OPEN_MAX + 24);
+const DATABASE_FILES: usize = 2 * (STORE_TABLES_OPEN_MAX + 24);
 
 /// Files of the program itself: listeners, logs, timers, and what it reads and writes for a moment.
-const PROGRAM_FILES: usize = 32;
+const PROCESS_FILES: usize = 32;
 
 /// More of them, where there are many: a machine with many processors has as many sockets for DNS.
-const PROGRAM_FILES_MORE_MAX: usize = 512;
+const PROCESS_EXTRA_FILES_MAX: usize = 512;
 
 /// Files that a check's program holds open: its output, and the process itself.
-const FILES_A_PROGRAM: usize = 2;
+const FILES_PER_SCRIPT: usize = 2;
 
 /// Files that any other check may hold open: one for each family of addresses that it tries, and a look-up.
-const FILES_A_CHECK: usize = 3;
+const FILES_PER_CHECK: usize = 3;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn shares_stay_below_the_limit_and_leave_the_databases_theirs() {
+    fn shares_fit_the_limit_and_reserve_database_files() {
         // Limit; then HTTP, DNS over TCP, RPC, questions, programs, other checks.
         let cases = [
             (256, [25, 7, 7, 7, 3, 7]),
@@ -99,26 +99,27 @@ mod tests {
             (1_048_576, [1_011_136, 16_384, 16_384, 512, 128, 1_024]),
         ];
         for (limit, expected) in cases {
-            let files = OpenFiles::divide(limit);
-            let OpenFiles { http_connections: http, dns_connections: dns, .. } = files;
-            let (rpc, questions, checks) =
-                (files.rpc_connections, files.forwarded_questions, files.checks);
-            let shares = [http, dns, rpc, questions, checks.scripts_max, checks.sockets_max];
+            let files = OpenFileBudget::from_limit(limit);
+            let OpenFileBudget { http_connections: http, dns_connections: dns, .. } = files;
+            let (rpc, queries, checks) =
+                (files.rpc_connections, files.forwarded_queries, files.checks);
+            let shares = [http, dns, rpc, queries, checks.scripts_max, checks.sockets_max];
             assert_eq!(shares, expected, "{limit}");
             assert!(shares.iter().all(|share| 0 < *share), "{limit}: {shares:?}");
-            let ending = http.min(CONNECTIONS_REFUSED_MAX)
+            let closing = http.min(CONNECTIONS_REFUSED_MAX)
                 + dns.min(DNS_TCP_EVICTING_MAX)
                 + rpc.min(CONNECTIONS_REFUSED_MAX);
-            let checks = checks.scripts_max * FILES_A_PROGRAM + checks.sockets_max * FILES_A_CHECK;
+            let checks =
+                checks.scripts_max * FILES_PER_SCRIPT + checks.sockets_max * FILES_PER_CHECK;
             let all =
-                DATABASES_FILES + PROGRAM_FILES + http + dns + rpc + ending + questions + checks;
+                DATABASE_FILES + PROCESS_FILES + http + dns + rpc + closing + queries + checks;
             assert!(u64::try_from(all).unwrap() <= limit, "{limit}: {all}");
         }
     }
 
     #[test]
-    fn a_limit_that_is_too_small_or_none_is_divided_all_the_same() {
-        assert_eq!(OpenFiles::divide(0), OpenFiles::divide(OPEN_FILES_MIN));
-        assert_eq!(OpenFiles::divide(u64::MAX).dns_connections, DNS_TCP_CONNECTIONS_MAX);
+    fn tiny_and_unlimited_limits_are_clamped() {
+        assert_eq!(OpenFileBudget::from_limit(0), OpenFileBudget::from_limit(OPEN_FILES_MIN));
+        assert_eq!(OpenFileBudget::from_limit(u64::MAX).dns_connections, DNS_TCP_CONNECTIONS_MAX);
     }
 }

@@ -19,16 +19,16 @@ use lictor_config::Config;
 use lictor_state::catalog::command::NodeAttributes;
 
 use crate::server::clock;
-use crate::server::cluster::ServerCalls;
+use crate::server::cluster::RpcEndpoint;
 use crate::server::cluster::sockets::ClusterSockets;
 
 /// Who this machine is.
-pub(in crate::server) struct Identity {
+pub(in crate::server) struct AgentIdentity {
     pub(in crate::server) node: NodeName,
     /// Its node's UUID.
     pub(in crate::server) id: String,
     /// Whether the UUID was made up at this start.
-    pub(in crate::server) is_new: bool,
+    pub(in crate::server) is_id_new: bool,
     /// Where others reach it.
     pub(in crate::server) advertised: IpAddr,
     /// Where its DNS listens.
@@ -45,22 +45,25 @@ pub(in crate::server) struct ServerIdentity {
 }
 
 /// For who asks the API.
-pub(in crate::server) fn own(config: &Config, identity: &Identity) -> ServerIdentity {
-    let is_bootstrap = founds_alone(config);
+pub(in crate::server) fn server_identity(
+    config: &Config,
+    identity: &AgentIdentity,
+) -> ServerIdentity {
+    let is_bootstrap = is_bootstrap_mode(config);
     ServerIdentity { node: identity.node.clone(), id: identity.id.clone(), is_bootstrap }
 }
 
 pub(in crate::server) fn raft_options(
     config: &Config,
-    identity: &Identity,
+    identity: &AgentIdentity,
     data_dir: Option<DataDir>,
-    calls: &ServerCalls,
+    rpc: &RpcEndpoint,
 ) -> RaftOptions {
     RaftOptions {
         data_dir,
         node: identity.node.clone(),
-        transport: Arc::clone(&calls.transport),
-        address: calls.own,
+        transport: Arc::clone(&rpc.transport),
+        address: rpc.local_addr,
         bootstrap: config.bootstrap || config.bootstrap_expect == 1,
         leader_timeout: config.settings.leader_hold,
         multiplier_min: config.raft_multiplier,
@@ -71,7 +74,7 @@ pub(in crate::server) fn raft_options(
 /// For services and checks.
 pub(in crate::server) fn agent_options(
     config: &Config,
-    identity: &Identity,
+    identity: &AgentIdentity,
     checks_running: CheckConcurrency,
     tls: &AgentTls,
     seed: u64,
@@ -84,7 +87,7 @@ pub(in crate::server) fn agent_options(
         };
     AgentOptions {
         node: identity.node.clone(),
-        node_info: machine(config, identity),
+        node_info: node_info(config, identity),
         datacenter: config.datacenter.clone(),
         data_dir: config.data_dir.clone(),
         script_policy: scripts,
@@ -112,7 +115,7 @@ pub(in crate::server) fn file_definitions(config: &Config) -> FileDefinitions {
 }
 
 /// What the catalog is told of this machine.
-pub(in crate::server) fn machine(config: &Config, identity: &Identity) -> NodeAttributes {
+pub(in crate::server) fn node_info(config: &Config, identity: &AgentIdentity) -> NodeAttributes {
     let mut tagged_addresses = BTreeMap::new();
     let networks = [("lan", identity.advertised), ("wan", advertised_wan(config, identity))];
     for (network, address) in networks {
@@ -133,19 +136,19 @@ pub(in crate::server) fn machine(config: &Config, identity: &Identity) -> NodeAt
 }
 
 /// Whether it was told to be a cluster by itself; one for development is so without a word.
-pub(in crate::server) fn founds_alone(config: &Config) -> bool {
+pub(in crate::server) fn is_bootstrap_mode(config: &Config) -> bool {
     !config.dev && (config.bootstrap || config.bootstrap_expect == 1)
 }
 
 /// What agents of other datacenters are told to connect to.
-pub(in crate::server) fn advertised_wan(config: &Config, identity: &Identity) -> IpAddr {
+pub(in crate::server) fn advertised_wan(config: &Config, identity: &AgentIdentity) -> IpAddr {
     config.advertise_addr_wan.unwrap_or(identity.advertised)
 }
 
 /// This agent as a member, with the tags that Consul's tools read; a server has a number in Raft.
-pub(in crate::server) fn member(
+pub(in crate::server) fn lan_member(
     config: &Config,
-    identity: &Identity,
+    identity: &AgentIdentity,
     sockets: &ClusterSockets,
     raft_id: Option<u64>,
 ) -> Member {
@@ -163,30 +166,30 @@ pub(in crate::server) fn member(
     let tags = tags.into_iter().chain(raft_id.into_iter().flat_map(|id| {
         let text = |port: Option<u16>| port.unwrap_or(0).to_string();
         let expects = 1 < config.bootstrap_expect;
-        let of_server = [
+        let server_tags = [
             Some(("port", text(sockets.rpc_port().or(config.ports.server)))),
             Some(("wan_join_port", text(sockets.wan_port()))),
             Some(("raft_vsn", "3".to_owned())),
             Some((RAFT_ID_TAG, id.to_string())),
-            founds_alone(config).then(|| ("bootstrap", "1".to_owned())),
+            is_bootstrap_mode(config).then(|| ("bootstrap", "1".to_owned())),
             expects.then(|| ("expect", config.bootstrap_expect.to_string())),
             config.read_replica.then(|| ("nonvoter", "1".to_owned())),
         ];
-        of_server.into_iter().flatten()
+        server_tags.into_iter().flatten()
     }));
     Member {
         name: identity.node.clone(),
         address: identity.advertised,
-        port: sockets.pool_port().or(config.ports.serf_lan).unwrap_or(0),
+        port: sockets.lan_port().or(config.ports.serf_lan).unwrap_or(0),
         tags: Arc::new(tags.map(|(key, value)| (key.to_owned(), value)).collect()),
         status: MemberStatus::Alive,
     }
 }
 
 /// This server as those of other datacenters see it; nothing where it is none.
-pub(in crate::server) fn server_member(
+pub(in crate::server) fn wan_member(
     config: &Config,
-    identity: &Identity,
+    identity: &AgentIdentity,
     sockets: &ClusterSockets,
     member: &Member,
 ) -> Option<Member> {
@@ -196,11 +199,11 @@ pub(in crate::server) fn server_member(
 }
 
 /// What servers are called in their certificates.
-pub(in crate::server) fn server_names(config: &Config) -> ServerCertNames {
+pub(in crate::server) fn server_cert_names(config: &Config) -> ServerCertNames {
     ServerCertNames { datacenter: config.datacenter.clone(), domain: config.domain.clone() }
 }
 
-pub(in crate::server) fn api_options(config: &Config, identity: &Identity) -> ApiOptions {
+pub(in crate::server) fn api_options(config: &Config, identity: &AgentIdentity) -> ApiOptions {
     ApiOptions {
         node: identity.node.clone(),
         node_id: identity.id.clone(),

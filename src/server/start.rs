@@ -20,176 +20,187 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::server::api_backend::{MainLoopRequest, RunningAgentHandle};
 use crate::server::banner::{self, Banner};
 use crate::server::catalog_access::CatalogAccess;
-use crate::server::cluster::members::Members;
-use crate::server::cluster::{ClusterService, Own, ServerCalls};
-use crate::server::coordinates::NetworkPosition;
-use crate::server::dns::Dns;
-use crate::server::dns::front::Front;
-use crate::server::http::{CLIENT_METRICS, Hall, HttpListener};
-use crate::server::leading::Leading;
-use crate::server::open_files::OpenFiles;
+use crate::server::cluster::pool::PoolHandle;
+use crate::server::cluster::{ClusterContext, ClusterService, RpcEndpoint};
+use crate::server::coordinates::CoordinateReporter;
+use crate::server::dns::DnsServer;
+use crate::server::dns::responder::DnsResponder;
+use crate::server::http::{CONNECTION_METRICS, HttpListener, HttpServerContext};
+use crate::server::leading::LeaderLoop;
+use crate::server::open_files::OpenFileBudget;
 use crate::server::pid_file::PidFile;
-use crate::server::program::{ProgramHandle, ProgramRequest};
-use crate::server::relay::RelayedRequests;
-use crate::server::running::{Running, Stops};
-use crate::server::settings::{self, Identity};
-use crate::server::settle::settle;
-use crate::server::sockets::{Inherited, Sockets};
-use crate::server::takeover::Takeover;
-use crate::server::telemetry::catalog_log::CatalogLog;
+use crate::server::readiness::wait_until_ready;
+use crate::server::relay::RelayHandler;
+use crate::server::running::{RunningAgent, ShutdownTokens};
+use crate::server::settings::{self, AgentIdentity};
+use crate::server::sockets::{InheritedSockets, ServerSockets};
+use crate::server::takeover::ConsulTakeover;
+use crate::server::telemetry::catalog_log::CatalogChangeLogger;
 use crate::server::telemetry::log::{self, LogHandle};
-use crate::server::telemetry::metrics::Metrics;
+use crate::server::telemetry::metrics::MetricsRecorder;
 use crate::server::telemetry::statsd;
-use crate::server::watches::Watches;
-use crate::server::{ServerFault, certificates, debug_config, identity, memory};
+use crate::server::watches::WatchSet;
+use crate::server::{ServerError, certificates, debug_config, identity, memory};
 
 /// Starts an agent and says that it is ready.
 pub(in crate::server) async fn start(
     LoadedConfig { config, outline, warnings, .. }: LoadedConfig,
     sources: ConfigSources,
-    inherited: Inherited,
-) -> Result<Running, ServerFault> {
-    let (data_dir, identity) = identify(&config)?;
-    let tls = AgentTls::new(&config.tls, settings::server_names(&config))?;
-    let sockets = Sockets::bind(&config, &tls, inherited)?;
+    inherited: InheritedSockets,
+) -> Result<RunningAgent, ServerError> {
+    let (data_dir, identity) = lock_and_load_identity(&config)?;
+    let tls = AgentTls::new(&config.tls, settings::server_cert_names(&config))?;
+    let sockets = ServerSockets::bind(&config, &tls, inherited)?;
     let http_addresses = sockets.http_addresses();
-    let identity = Identity { dns: sockets.dns_addresses(), ..identity };
-    announce(&config, &identity, &http_addresses, &sockets);
+    let identity = AgentIdentity { dns: sockets.dns_addresses(), ..identity };
+    print_startup_banner(&config, &identity, &http_addresses, &sockets);
     let warnings = [warnings, sockets.warnings.clone()].concat();
-    let log_level = start_log(&config, &warnings, sockets.without_cluster.as_ref())?;
-    let page = config.ui.clone();
+    let log_level = start_log(&config, &warnings, sockets.cluster_bind_error.as_ref())?;
+    let ui = config.ui.clone();
     let starting =
-        start_parts(config, (sources, outline), identity, data_dir, (sockets, tls), log_level);
+        start_components(config, (sources, outline), identity, data_dir, (sockets, tls), log_level);
     let running = Box::pin(starting).await?;
-    banner::print_ready(&http_addresses, &running.identity.dns, &page);
+    banner::print_ready(&http_addresses, &running.identity.dns, &ui);
     Ok(running)
 }
 
 /// Starts all parts of the agent on their sockets, and waits until the catalog knows this agent.
-async fn start_parts(
+async fn start_components(
     config: Config,
     (sources, outline): (ConfigSources, ConfigOutline),
-    identity: Identity,
+    identity: AgentIdentity,
     data_dir: Option<DataDir>,
-    (sockets, tls): (Sockets, AgentTls),
+    (sockets, tls): (ServerSockets, AgentTls),
     log_level: LogHandle,
-) -> Result<Running, ServerFault> {
-    let files = OpenFiles::claim();
-    let metrics = Metrics::install(config.metric_names.clone());
+) -> Result<RunningAgent, ServerError> {
+    let files = OpenFileBudget::raise_limit_and_divide();
+    let metrics = MetricsRecorder::install(config.metric_names.clone());
     let pid_file = config.settings.pid_file.as_deref().map(PidFile::write).transpose()?;
-    let mut rng = generator();
-    let calls = ServerCalls::new(&config, identity.advertised, &sockets.cluster, tls.clone());
-    let (stops, seed) = (Stops::default(), rng.u64(..));
+    let mut rng = root_rng();
+    let rpc = RpcEndpoint::new(&config, identity.advertised, &sockets.cluster, tls.clone());
+    let (shutdown, seed) = (ShutdownTokens::default(), rng.u64(..));
     let catalog =
-        CatalogAccess::open(&config, &identity, data_dir, &calls, seed, &stops.http).await?;
-    let CatalogAccess { reader, propose, keeper, .. } = catalog.clone();
+        CatalogAccess::open(&config, &identity, data_dir, &rpc, seed, &shutdown.http).await?;
+    let CatalogAccess { reader, proposer, backend, .. } = catalog.clone();
     let identity = recover_node_id(identity, &config, &reader)?;
-    let tokens = catalog.known_tokens(&config, &identity.node);
-    let dns = Dns::start(
+    let tokens = catalog.token_resolver(&config, &identity.node);
+    let dns = DnsServer::start(
         sockets.dns,
         &config,
         &identity.node,
-        catalog.for_dns(),
+        catalog.dns_catalog(),
         &tokens,
         &files,
         &mut rng,
     )
     .await?;
     let options = settings::agent_options(&config, &identity, files.checks, &tls, rng.u64(..));
-    let agent = start_agent(options, &config, &reader, &propose, &stops.agent).await?;
+    let agent = start_agent(options, &config, &reader, &proposer, &shutdown.agent).await?;
     let (request_sender, requests) = mpsc::channel(REQUESTS_MAX);
-    let own = Own { config: &config, identity: &identity, catalog: &catalog, dns: &dns };
+    let context =
+        ClusterContext { config: &config, identity: &identity, catalog: &catalog, dns: &dns };
     let cluster =
-        ClusterService::start(own, sockets.cluster, calls, &files, &request_sender, rng.u64(..))
+        ClusterService::start(context, sockets.cluster, rpc, &files, &request_sender, rng.u64(..))
             .await?;
-    let program = program(own, &agent, &cluster, metrics, tokens, &log_level, request_sender);
-    let shown = Arc::clone(&program.config);
+    let handle =
+        build_agent_handle(context, &agent, &cluster, metrics, tokens, &log_level, request_sender);
+    let debug_json = Arc::clone(&handle.config);
     let rules = Arc::new(ArcSwap::from_pointee(settings::api_rules(&config)));
-    let mut tasks = spawn_maintenance(&program, &tls, &stops.http);
-    statsd::spawn(&config.statsd, &program, &stops.http, &mut tasks);
-    let services = program.services(&rules, catalog.relay(&config, &stops.http), &stops.http);
-    let api = open_api(&config, &identity, services, &cluster.relayed);
-    let clients =
-        start_http(sockets.http, &config, &files, (api.clone(), &dns), &stops.http, &mut tasks);
-    let (members, stop) = (&cluster.members, &stops.leading);
-    spawn_catalog_tasks(&config, &identity.node, &catalog, members, &dns.front, stop, &mut tasks);
-    settle(&config, &agent, &catalog, &identity.node, members).await;
-    Ok(Running {
-        watches: Watches::start(api, &config.watches),
+    let mut tasks = spawn_maintenance(&handle, &tls, &shutdown.http);
+    statsd::spawn_sinks(&config.statsd, &handle, &shutdown.http, &mut tasks);
+    let services =
+        handle.api_services(&rules, catalog.relay(&config, &shutdown.http), &shutdown.http);
+    let api = open_api(&config, &identity, services, &cluster.relay_handler);
+    let http_limiter =
+        start_http(sockets.http, &config, &files, (api.clone(), &dns), &shutdown.http, &mut tasks);
+    let (members, stop) = (&cluster.lan_pool, &shutdown.leader);
+    spawn_catalog_tasks(
+        &config,
+        &identity.node,
+        &catalog,
+        members,
+        &dns.responder,
+        stop,
+        &mut tasks,
+    );
+    wait_until_ready(&config, &agent, &catalog, &identity.node, members).await;
+    Ok(RunningAgent {
+        watches: WatchSet::start(api, &config.watches),
         sources,
         outline,
         config,
-        shown,
+        debug_config: debug_json,
         identity,
         requests,
         log_level,
         rules,
-        clients,
+        http_limiter,
         dns,
         tls,
         agent,
-        keeper,
+        backend,
         cluster,
         tasks,
-        stops,
+        shutdown,
         pid_file,
     })
 }
 
 /// What the API learns from this program.
-fn program(
-    Own { config, identity, catalog, dns }: Own<'_>,
+fn build_agent_handle(
+    ClusterContext { config, identity, catalog, dns }: ClusterContext<'_>,
     agent: &Agent,
     cluster: &ClusterService,
-    metrics: Metrics,
+    metrics: MetricsRecorder,
     tokens: Arc<dyn TokenResolver>,
     log: &LogHandle,
-    requests: mpsc::Sender<ProgramRequest>,
-) -> Arc<ProgramHandle> {
-    Arc::new(ProgramHandle {
+    requests: mpsc::Sender<MainLoopRequest>,
+) -> Arc<RunningAgentHandle> {
+    Arc::new(RunningAgentHandle {
         requests,
-        own: settings::own(config, identity),
-        members: cluster.members.clone(),
+        identity: settings::server_identity(config, identity),
+        members: cluster.lan_pool.clone(),
         role: cluster.role.clone(),
-        servers: cluster.servers.clone(),
+        wan_members: cluster.wan_pool.clone(),
         is_encrypted: config.encryption.is_some(),
         datacenters: catalog.datacenters.clone(),
-        config: Arc::new(ArcSwap::from_pointee(debug_config::shown(config, identity))),
+        config: Arc::new(ArcSwap::from_pointee(debug_config::to_json(config, identity))),
         metrics,
         reader: catalog.reader.clone(),
-        propose: Arc::clone(&catalog.propose),
+        proposer: Arc::clone(&catalog.proposer),
         agent: agent.clone(),
-        recall: Arc::clone(&catalog.recall),
+        diagnostics: Arc::clone(&catalog.diagnostics),
         monitors: log.monitors.clone(),
         tokens,
-        front: Arc::clone(&dns.front),
-        log_lines_dropped: log.dropped(),
+        responder: Arc::clone(&dns.responder),
+        log_lines_dropped: log.dropped_counters(),
     })
 }
 
 /// Starts the tasks that close metric intervals and print them, give freed memory back, deliver user events and watch certificates.
 fn spawn_maintenance(
-    program: &ProgramHandle,
+    handle: &RunningAgentHandle,
     tls: &AgentTls,
     stop: &CancellationToken,
 ) -> JoinSet<()> {
-    let (mut tasks, metrics, tls) = (JoinSet::new(), program.metrics.clone(), tls.clone());
+    let (mut tasks, metrics, tls) = (JoinSet::new(), handle.metrics.clone(), tls.clone());
     let dumped = metrics.clone();
     spawn_restarting("dump of metrics", stop, &mut tasks, move |stop| {
         dumped.clone().dump_on_signal(stop)
     });
-    program.members.spawn_event_delivery(&program.agent, stop, &mut tasks);
-    spawn_restarting("metrics", stop, &mut tasks, move |stop| metrics.clone().keep_intervals(stop));
-    let (recall, node, members) =
-        (Arc::clone(&program.recall), program.own.node.clone(), program.members.clone());
+    handle.members.spawn_event_delivery(&handle.agent, stop, &mut tasks);
+    spawn_restarting("metrics", stop, &mut tasks, move |stop| metrics.clone().run_intervals(stop));
+    let (diagnostics, node, members) =
+        (Arc::clone(&handle.diagnostics), handle.identity.node.clone(), handle.members.clone());
     spawn_restarting("history of members", stop, &mut tasks, move |stop| {
-        Arc::clone(&recall).watch_members(node.clone(), members.clone(), stop)
+        Arc::clone(&diagnostics).watch_members(node.clone(), members.clone(), stop)
     });
-    spawn_restarting("memory", stop, &mut tasks, memory::give_back);
+    spawn_restarting("memory", stop, &mut tasks, memory::release_periodically);
     spawn_restarting("certificates", stop, &mut tasks, move |stop| {
-        certificates::watch(tls.clone(), stop)
+        certificates::watch_expiry(tls.clone(), stop)
     });
     tasks
 }
@@ -199,38 +210,38 @@ pub(in crate::server) fn spawn_catalog_tasks(
     config: &Config,
     node: &NodeName,
     catalog: &CatalogAccess,
-    members: &Members,
-    front: &Arc<Front>,
+    members: &PoolHandle,
+    responder: &Arc<DnsResponder>,
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) {
-    let CatalogAccess { reader, propose, keeper, .. } = catalog.clone();
+    let CatalogAccess { reader, proposer, backend, .. } = catalog.clone();
     if !config.settings.disable_coordinates {
-        let place = NetworkPosition {
+        let reporter = CoordinateReporter {
             node: node.clone(),
             members: members.clone(),
             reader: reader.clone(),
-            propose: Arc::clone(&propose),
-            shows_coordinates: keeper.raft().is_some(),
+            proposer: Arc::clone(&proposer),
+            view_has_coordinates: backend.raft().is_some(),
         };
-        spawn_restarting("coordinates", stop, tasks, move |stop| place.clone().tell(stop));
+        spawn_restarting("coordinates", stop, tasks, move |stop| reporter.clone().run(stop));
     }
     if config.settings.log_missing_rules {
-        let recall = Arc::clone(&catalog.recall);
+        let diagnostics = Arc::clone(&catalog.diagnostics);
         spawn_restarting("missing rules", stop, tasks, move |stop| {
-            Arc::clone(&recall).watch_missing(stop)
+            Arc::clone(&diagnostics).watch_missing_rules(stop)
         });
     }
-    let Some(raft) = keeper.raft() else {
-        let (front, members) = (Arc::clone(front), members.clone());
+    let Some(raft) = backend.raft() else {
+        let (responder, members) = (Arc::clone(responder), members.clone());
         spawn_restarting("prefetch", stop, tasks, move |stop| {
-            Arc::clone(&front).prefetch(members.clone(), stop)
+            Arc::clone(&responder).run_prefetch(members.clone(), stop)
         });
         return;
     };
-    let (served, notifying) = (Arc::clone(front), Arc::clone(front));
+    let (zone_responder, notify_responder) = (Arc::clone(responder), Arc::clone(responder));
     spawn_restarting("dynamic zones", stop, tasks, move |stop| {
-        Arc::clone(&served).follow_zones(stop)
+        Arc::clone(&zone_responder).watch_zones(stop)
     });
     let sources: Vec<_> = config
         .dns_addrs()
@@ -238,17 +249,17 @@ pub(in crate::server) fn spawn_catalog_tasks(
         .map(|ip| if ip.is_unspecified() { config.bind_addr } else { *ip })
         .collect();
     spawn_restarting("secondaries", stop, tasks, move |stop| {
-        Arc::clone(&notifying).inform_secondaries(sources.clone(), stop)
+        Arc::clone(&notify_responder).run_notify_loop(sources.clone(), stop)
     });
-    let (front, asked) = (Arc::clone(front), Arc::clone(&propose));
+    let (responder, age_proposer) = (Arc::clone(responder), Arc::clone(&proposer));
     spawn_restarting("age of the catalog", stop, tasks, move |stop| {
-        Arc::clone(&front).watch_age(Arc::clone(&asked), stop)
+        Arc::clone(&responder).sample_catalog_age(Arc::clone(&age_proposer), stop)
     });
-    let leading = Arc::new(leading(config, members.clone(), &reader, raft));
-    spawn_restarting("leader", stop, tasks, move |stop| Arc::clone(&leading).run(stop));
+    let leader_loop = Arc::new(build_leader_loop(config, members.clone(), &reader, raft));
+    spawn_restarting("leader", stop, tasks, move |stop| Arc::clone(&leader_loop).run(stop));
     let node = node.clone();
     spawn_restarting("log of the catalog", stop, tasks, move |stop| {
-        CatalogLog::new(&node, &reader, &propose).run(stop)
+        CatalogChangeLogger::new(&node, &reader, &proposer).run(stop)
     });
 }
 
@@ -261,16 +272,21 @@ pub(in crate::server) fn spawn_restarting<F: Future<Output = ()> + Send + 'stati
 ) {
     let stop = stop.clone();
     tasks.spawn(in_current_process(async move {
-        let mut part = TaskSupervisor::new(name, &stop);
-        while part.should_restart_after(run(stop.clone())).await {}
+        let mut supervisor = TaskSupervisor::new(name, &stop);
+        while supervisor.should_restart_after(run(stop.clone())).await {}
     }));
 }
 
 /// What this server needs for its work as the leader.
-fn leading(config: &Config, members: Members, reader: &ViewReader, raft: &RaftNode) -> Leading {
-    Leading {
+fn build_leader_loop(
+    config: &Config,
+    members: PoolHandle,
+    reader: &ViewReader,
+    raft: &RaftNode,
+) -> LeaderLoop {
+    LeaderLoop {
         reader: reader.clone(),
-        propose: Arc::new(raft.clone()),
+        proposer: Arc::new(raft.clone()),
         members,
         autopilot: config.autopilot.clone(),
         datacenter: config.datacenter.clone(),
@@ -281,11 +297,16 @@ fn leading(config: &Config, members: Members, reader: &ViewReader, raft: &RaftNo
 
 /// The random generator that all others of the program are seeded from.
 #[expect(clippy::disallowed_methods, reason = "chance has to begin somewhere")]
-fn generator() -> fastrand::Rng {
+fn root_rng() -> fastrand::Rng {
     fastrand::Rng::new()
 }
 
-fn announce(config: &Config, identity: &Identity, http: &[String], sockets: &Sockets) {
+fn print_startup_banner(
+    config: &Config,
+    identity: &AgentIdentity,
+    http: &[String],
+    sockets: &ServerSockets,
+) {
     banner::print_banner(&Banner {
         node: &identity.node,
         node_id: &identity.id,
@@ -302,9 +323,9 @@ fn announce(config: &Config, identity: &Identity, http: &[String], sockets: &Soc
 /// The API, which from now on answers the requests that other agents pass on.
 fn open_api(
     config: &Config,
-    identity: &Identity,
+    identity: &AgentIdentity,
     services: ApiServices,
-    relayed: &RelayedRequests,
+    relayed: &RelayHandler,
 ) -> Arc<dyn HttpService> {
     let stop = services.stop.clone();
     let api = Arc::new(lictor_api::router(settings::api_options(config, identity), services));
@@ -316,49 +337,55 @@ fn open_api(
 fn start_http(
     listeners: Vec<HttpListener>,
     config: &Config,
-    files: &OpenFiles,
-    (api, dns): (Arc<dyn HttpService>, &Dns),
+    files: &OpenFileBudget,
+    (api, dns): (Arc<dyn HttpService>, &DnsServer),
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) -> Arc<ConnectionLimiter> {
     let per_client_max = config.limits.http_max_conns_per_client;
-    let clients =
-        Arc::new(ConnectionLimiter::new(CLIENT_METRICS, files.http_connections, per_client_max));
-    let hall = Hall::new(api, &clients, config.http.header_bytes_max, stop);
+    let http_limiter = Arc::new(ConnectionLimiter::new(
+        CONNECTION_METRICS,
+        files.http_connections,
+        per_client_max,
+    ));
+    let context = HttpServerContext::new(api, &http_limiter, config.http.header_bytes_max, stop);
     for listener in listeners {
-        tasks.spawn(listener.serve(hall.clone(), dns.for_https()));
+        tasks.spawn(listener.serve(context.clone(), dns.https_service()));
     }
-    clients
+    http_limiter
 }
 
 /// Starts the log, and writes to it what the configuration warns of, and why this server cannot be reached by others.
 fn start_log(
     config: &Config,
     warnings: &[String],
-    without_cluster: Option<&ServerFault>,
-) -> Result<LogHandle, ServerFault> {
-    let handle = log::start(&config.log).map_err(ServerFault::File)?;
+    cluster_error: Option<&ServerError>,
+) -> Result<LogHandle, ServerError> {
+    let handle = log::start(&config.log).map_err(ServerError::File)?;
     for warning in warnings {
         tracing::warn!("{warning}");
     }
-    if let Some(fault) = without_cluster {
-        let reason = fault.source().map(ToString::to_string);
-        tracing::warn!(reason, "{fault}: this server works alone, and no other agent can join it");
+    if let Some(error) = cluster_error {
+        let reason = error.source().map(ToString::to_string);
+        tracing::warn!(reason, "{error}: this server works alone, and no other agent can join it");
     }
     Ok(handle)
 }
 
 /// Locks the data dir, then finds this node's name, id and address. The lock comes first, because another agent may be
 /// using the id that is stored there.
-fn identify(config: &Config) -> Result<(Option<DataDir>, Identity), ServerFault> {
+fn lock_and_load_identity(
+    config: &Config,
+) -> Result<(Option<DataDir>, AgentIdentity), ServerError> {
     let data_dir = config.data_dir.as_deref().map(DataDir::open).transpose()?;
-    Takeover::due(config).map(|takeover| takeover.copy_identity()).transpose()?;
-    let id = identity::node_id(config.node_id.as_deref(), config.data_dir.as_deref())?;
-    let identity = Identity {
-        node: identity::node_name(config.node_name.as_ref())?,
+    ConsulTakeover::if_pending(config).map(|takeover| takeover.copy_identity()).transpose()?;
+    let id =
+        identity::load_or_create_node_id(config.node_id.as_deref(), config.data_dir.as_deref())?;
+    let identity = AgentIdentity {
+        node: identity::resolve_node_name(config.node_name.as_ref())?,
         id: id.text,
-        is_new: id.is_new,
-        advertised: identity::advertised(config.advertise_addr, config.bind_addr)?,
+        is_id_new: id.is_new,
+        advertised: identity::resolve_advertise_addr(config.advertise_addr, config.bind_addr)?,
         dns: Vec::new(),
     };
     Ok((data_dir, identity))
@@ -367,37 +394,37 @@ fn identify(config: &Config) -> Result<(Option<DataDir>, Identity), ServerFault>
 /// Takes the node's id from the catalog where its file was lost: the catalog refuses registrations of a node under a new
 /// id as long as it counts as alive under the old one.
 fn recover_node_id(
-    identity: Identity,
+    identity: AgentIdentity,
     config: &Config,
     reader: &ViewReader,
-) -> Result<Identity, ServerFault> {
+) -> Result<AgentIdentity, ServerError> {
     let view = reader.load();
-    let (Some(data_dir), Some(known)) = (&config.data_dir, view.node(identity.node.folded()))
+    let (Some(data_dir), Some(entry)) = (&config.data_dir, view.node(identity.node.folded()))
     else {
         return Ok(identity);
     };
-    let is_here = known.node.address.ip() == Some(identity.advertised);
-    if !identity.is_new || !is_here || known.node.id.is_empty() {
+    let has_same_address = entry.node.address.ip() == Some(identity.advertised);
+    if !identity.is_id_new || !has_same_address || entry.node.id.is_empty() {
         return Ok(identity);
     }
-    let id = known.node.id.clone();
+    let id = entry.node.id.clone();
     tracing::warn!("the file `node-id` was lost; the catalog knows this node as {id}");
-    identity::keep_node_id(&id, data_dir)?;
-    Ok(Identity { id, is_new: false, ..identity })
+    identity::persist_node_id(&id, data_dir)?;
+    Ok(AgentIdentity { id, is_id_new: false, ..identity })
 }
 
 async fn start_agent(
     options: AgentOptions,
     config: &Config,
     reader: &ViewReader,
-    propose: &Arc<dyn Proposer>,
+    proposer: &Arc<dyn Proposer>,
     stop: &CancellationToken,
-) -> Result<Agent, ServerFault> {
+) -> Result<Agent, ServerError> {
     let files = settings::file_definitions(config);
-    if let Some(takeover) = Takeover::due(config) {
-        takeover.inherit(&options, &files).await?;
+    if let Some(takeover) = ConsulTakeover::if_pending(config) {
+        takeover.import_definitions(&options, &files).await?;
     }
-    let agent = Agent::start(options, files, reader.clone(), Arc::clone(propose), stop.clone())?;
+    let agent = Agent::start(options, files, reader.clone(), Arc::clone(proposer), stop.clone())?;
     Ok(agent)
 }
 

@@ -10,17 +10,17 @@ use lictor_agent::{AgentOptions, FileDefinitions};
 use lictor_base::durable;
 use lictor_config::Config;
 
-use crate::server::ServerFault;
+use crate::server::ServerError;
 
 /// A takeover that has not happened yet.
-pub(in crate::server) struct Takeover<'a> {
+pub(in crate::server) struct ConsulTakeover<'a> {
     source: &'a Path,
     target: &'a Path,
 }
 
-impl<'a> Takeover<'a> {
+impl<'a> ConsulTakeover<'a> {
     /// Nothing where none is asked for, or this agent has run before.
-    pub(in crate::server) fn due(config: &'a Config) -> Option<Self> {
+    pub(in crate::server) fn if_pending(config: &'a Config) -> Option<Self> {
         let (source, target) =
             (config.settings.import_dir.as_deref()?, config.data_dir.as_deref()?);
         lictor_agent::is_first_start(target).then_some(Self { source, target })
@@ -28,10 +28,10 @@ impl<'a> Takeover<'a> {
 
     /// Copies the node's id, its tokens and its keys, whose files have the same form here. With its old id the node keeps
     /// its sessions.
-    pub(in crate::server) fn copy_identity(&self) -> Result<(), ServerFault> {
+    pub(in crate::server) fn copy_identity(&self) -> Result<(), ServerError> {
         let copy = || {
             let mut names = fs::read_dir(self.source)?.flatten().map(|entry| entry.file_name());
-            if !names.any(|name| CONSULS_ENTRIES.iter().any(|known| name == *known)) {
+            if !names.any(|name| CONSUL_DIR_ENTRIES.iter().any(|known| name == *known)) {
                 let source = self.source.display();
                 return Err(io::Error::other(format!(
                     "no Consul agent has kept anything in `{source}`"
@@ -40,7 +40,7 @@ impl<'a> Takeover<'a> {
             for name in ["node-id", "acl-tokens.json", "serf/local.keyring", "serf/remote.keyring"]
             {
                 let bytes = match fs::read(self.source.join(name)) {
-                    Err(fault) if fault.kind() == ErrorKind::NotFound => continue,
+                    Err(error) if error.kind() == ErrorKind::NotFound => continue,
                     read => read?,
                 };
                 let target = self.target.join(name);
@@ -49,27 +49,27 @@ impl<'a> Takeover<'a> {
             }
             Ok(())
         };
-        copy().map_err(|fault| ServerFault::Takeover(fault.to_string()))
+        copy().map_err(|error| ServerError::Takeover(error.to_string()))
     }
 
     /// Takes the services and checks over, which completes the takeover.
-    pub(in crate::server) async fn inherit(
+    pub(in crate::server) async fn import_definitions(
         &self,
         options: &AgentOptions,
         files: &FileDefinitions,
-    ) -> Result<(), ServerFault> {
+    ) -> Result<(), ServerError> {
         let mut warnings = Vec::new();
         let read = lictor_config::read_consul_dir(self.source, &mut warnings);
-        let inheritance = read.map_err(|fault| ServerFault::Takeover(fault.to_string()))?;
+        let inherited = read.map_err(|error| ServerError::Takeover(error.to_string()))?;
         for warning in warnings {
             tracing::warn!("{warning}");
         }
-        let (services, checks) = (inheritance.services.len(), inheritance.checks.len());
-        lictor_agent::import_state(self.target, options, files, inheritance).await?;
+        let (services, checks) = (inherited.services.len(), inherited.checks.len());
+        lictor_agent::import_state(self.target, options, files, inherited).await?;
         tracing::info!(from = %self.source.display(), services, checks, "took over from Consul's agent");
         Ok(())
     }
 }
 
 /// A data dir of Consul's has at least one of these.
-const CONSULS_ENTRIES: [&str; 4] = ["node-id", "serf", "services", "checks"];
+const CONSUL_DIR_ENTRIES: [&str; 4] = ["node-id", "serf", "services", "checks"];

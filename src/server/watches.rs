@@ -22,7 +22,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::server::start::spawn_restarting;
 
-pub(in crate::server) struct Watches {
+pub(in crate::server) struct WatchSet {
     runner: Arc<WatchRunner>,
     /// Each ends when its guard is dropped.
     running: Vec<(WatchDefinition, DropGuard)>,
@@ -34,7 +34,7 @@ struct WatchRunner {
     handlers: WatchHandlerRunner,
 }
 
-impl Watches {
+impl WatchSet {
     pub(in crate::server) fn start(
         api: Arc<dyn HttpService>,
         definitions: &[WatchDefinition],
@@ -49,8 +49,8 @@ impl Watches {
     pub(in crate::server) fn configure(&mut self, definitions: &[WatchDefinition]) {
         let mut before = std::mem::take(&mut self.running);
         for watch in definitions {
-            let kept = before.extract_if(.., |(old, _)| old == watch).next();
-            let entry = kept.unwrap_or_else(|| (watch.clone(), self.spawn(watch.clone())));
+            let existing = before.extract_if(.., |(old, _)| old == watch).next();
+            let entry = existing.unwrap_or_else(|| (watch.clone(), self.spawn(watch.clone())));
             self.running.push(entry);
         }
         while self.tasks.try_join_next().is_some() {}
@@ -64,7 +64,7 @@ impl Watches {
     fn spawn(&mut self, watch: WatchDefinition) -> DropGuard {
         let (runner, stop) = (Arc::clone(&self.runner), CancellationToken::new());
         spawn_restarting("watch", &stop, &mut self.tasks, move |stop| {
-            Arc::clone(&runner).follow(watch.clone(), stop)
+            Arc::clone(&runner).run(watch.clone(), stop)
         });
         stop.drop_guard()
     }
@@ -72,14 +72,16 @@ impl Watches {
 
 impl WatchRunner {
     /// A handler that runs at the `stop` may finish: it may be the one that asked for the reload.
-    async fn follow(self: Arc<Self>, watch: WatchDefinition, stop: CancellationToken) {
+    async fn run(self: Arc<Self>, watch: WatchDefinition, stop: CancellationToken) {
         let (mut progress, mut is_failing) = (WatchProgress::default(), false);
-        while let Some(answer) = stop.run_until_cancelled(self.ask(&watch, progress.index)).await {
+        while let Some(answer) =
+            stop.run_until_cancelled(self.blocking_query(&watch, progress.index)).await
+        {
             let was_failing = std::mem::replace(&mut is_failing, answer.is_err());
             match answer {
                 Ok((index, value)) => {
-                    if let Some(news) = progress.advance(&watch.query, index, value) {
-                        self.hand_over(&watch, index, &format!("{news}\n")).await;
+                    if let Some(update) = progress.advance(&watch.query, index, value) {
+                        self.run_handler(&watch, index, &format!("{update}\n")).await;
                     }
                 }
                 Err(error) => {
@@ -91,13 +93,17 @@ impl WatchRunner {
                         );
                     }
                     progress.index = 0;
-                    sleep(RETRY_PAUSE).await;
+                    sleep(RETRY_DELAY).await;
                 }
             }
         }
     }
 
-    async fn ask(&self, watch: &WatchDefinition, index: u64) -> Result<(u64, Value), String> {
+    async fn blocking_query(
+        &self,
+        watch: &WatchDefinition,
+        index: u64,
+    ) -> Result<(u64, Value), String> {
         let (query, encode) = (&watch.query, |text| utf8_percent_encode(text, NON_ALPHANUMERIC));
         let mut uri = format!("{}{}?index={index}", query.route, encode(&query.subject));
         for (name, value) in &query.params {
@@ -108,34 +114,34 @@ impl WatchRunner {
         let caller = HttpCaller { client: Ipv4Addr::LOCALHOST.into(), agent: None };
         let (head, body) = self
             .api
-            .respond(request.map_err(|fault| fault.to_string())?, caller)
+            .respond(request.map_err(|error| error.to_string())?, caller)
             .await
             .into_parts();
         let body =
-            to_bytes(body, CLIENT_BODY_BYTES_MAX).await.map_err(|fault| fault.to_string())?;
+            to_bytes(body, CLIENT_BODY_BYTES_MAX).await.map_err(|error| error.to_string())?;
         let index =
             head.headers.get("x-consul-index").and_then(|it| it.to_str().ok()?.parse().ok());
         match (head.status, index) {
             (StatusCode::OK, Some(index)) => {
-                Ok((index, serde_json::from_slice(&body).map_err(|fault| fault.to_string())?))
+                Ok((index, serde_json::from_slice(&body).map_err(|error| error.to_string())?))
             }
             (StatusCode::NOT_FOUND, Some(index)) => Ok((index, Value::Null)),
             (status, _) => Err(format!("{status}: {}", String::from_utf8_lossy(&body))),
         }
     }
 
-    async fn hand_over(&self, definition: &WatchDefinition, index: u64, body: &str) {
+    async fn run_handler(&self, definition: &WatchDefinition, index: u64, body: &str) {
         let (mut running, watch) =
             (pin!(self.handlers.run(definition, index, body)), &definition.name);
-        let ended = match timeout(SLOW_HANDLER, &mut running).await {
-            Ok(ended) => ended,
+        let result = match timeout(SLOW_HANDLER_THRESHOLD, &mut running).await {
+            Ok(result) => result,
             Err(_) => {
                 let timeout = GoDuration(definition.timeout);
                 tracing::warn!(watch, %timeout, "A watch handler still runs, and further changes wait for it");
                 running.await
             }
         };
-        match ended {
+        match result {
             // Handlers often print the values that they get, and `lictor debug` records `debug`.
             Ok(output) => tracing::trace!(watch, output, "watch handler output"),
             Err(error) => tracing::error!(watch, error, "Failed to run watch handler"),
@@ -143,7 +149,7 @@ impl WatchRunner {
     }
 }
 
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// After this time the log names a handler that has not ended.
-const SLOW_HANDLER: Duration = Duration::from_secs(15);
+const SLOW_HANDLER_THRESHOLD: Duration = Duration::from_secs(15);

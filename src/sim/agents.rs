@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::fixture::{self, FixtureMachine, RunningAgent};
+use crate::server::fixture::{self, FixtureAgent, FixtureOptions};
 use crate::sim::network::Host;
 use crate::sim::servers::{Servers, agent_config, make_folder};
 
@@ -48,7 +48,7 @@ struct StartedAgent {
 /// An agent that runs.
 #[derive(Clone)]
 pub(super) struct Agent {
-    pub(super) running: RunningAgent,
+    pub(super) running: FixtureAgent,
     pub(super) held: CatalogCache,
     /// The server that its calls go to.
     pub(super) route: ServerRoute,
@@ -109,7 +109,7 @@ impl Agents {
         config.dns_primary.zones = self.servers.primary().zones;
         config.join.retry_join = self.servers.seeds();
         let seed = state.rng.u64(..);
-        let machine = FixtureMachine { config, host: host.clone(), disk: None, seed };
+        let machine = FixtureOptions { config, host: host.clone(), disk: None, seed };
         let starting = process.run(fixture::start(machine));
         let (agents, until) = (self.clone(), ended.clone());
         state.started.insert(number, StartedAgent { process, host, ended, agent: None });
@@ -120,15 +120,15 @@ impl Agents {
         });
     }
 
-    fn add(&self, number: u8, running: RunningAgent) {
+    fn add(&self, number: u8, running: FixtureAgent) {
         let mut state = lock(&self.state);
         let Some(started) = state.started.get_mut(&number) else { return };
         let (held, route) =
-            running.remote().map(|(held, route)| (held.clone(), route.clone())).unwrap();
+            running.remote_catalog().map(|(held, route)| (held.clone(), route.clone())).unwrap();
         started.agent = Some(Agent {
             held,
             route,
-            servers: running.propose(),
+            servers: running.proposer(),
             running,
             process: started.process.clone(),
             stopping: CancellationToken::new(),

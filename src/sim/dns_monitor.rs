@@ -214,8 +214,8 @@ impl MonitoredProcess {
     async fn query(&self, service: &str) -> Option<Result<(), String>> {
         let name = format!("{service}.service.consul");
         let reply = match self {
-            Self::Server(server) => server.call(server.agent.ask(&name, "A")).await?,
-            Self::Client(agent) => agent.call(agent.running.ask(&name, "A")).await?,
+            Self::Server(server) => server.call(server.agent.query_dns(&name, "A")).await?,
+            Self::Client(agent) => agent.call(agent.running.query_dns(&name, "A")).await?,
         };
         let Some(reply) = reply else { return Some(Err("nothing".to_owned())) };
         let message = Message::from_vec(&reply).unwrap();

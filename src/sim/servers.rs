@@ -25,7 +25,7 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::fixture::{self, FixtureMachine, RunningAgent};
+use crate::server::fixture::{self, FixtureAgent, FixtureOptions};
 use crate::sim::network::{Host, Network};
 
 /// Servers `n1`, `n2`, … and the network between them; clones are the same ones.
@@ -69,7 +69,7 @@ struct StartedServer {
 
 #[derive(Clone)]
 pub(crate) struct Server {
-    pub(crate) agent: RunningAgent,
+    pub(crate) agent: FixtureAgent,
     pub(crate) node: RaftNode,
     pub(crate) reader: ViewReader,
     pub(crate) process: SimProcess,
@@ -172,7 +172,7 @@ impl Servers {
             let (process, ended) = (process.clone(), ended.clone());
             let started = StartedServer { process, host: host.clone(), ended, server: None };
             state.started.insert(number, started);
-            FixtureMachine { config, host, disk: Some(disk), seed: state.rng.u64(..) }
+            FixtureOptions { config, host, disk: Some(disk), seed: state.rng.u64(..) }
         };
         let starting = process.run(fixture::start(machine));
         let Some(agent) = ended.run_until_cancelled(starting).await else { return };

@@ -19,7 +19,7 @@ use lictor_base::supervise::process::SIM_START_TIME;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::fixture::{RunningAgent, sign_request};
+use crate::server::fixture::{FixtureAgent, sign_request};
 use crate::sim::agents::Agents;
 use crate::sim::servers::Servers;
 
@@ -72,19 +72,19 @@ impl Updater {
             && self.rng.bool()
         {
             let agent = self.agents.agent(number)?;
-            return agent.call(agent.running.exchange(message)).await?;
+            return agent.call(agent.running.exchange_dns(message)).await?;
         }
         let server = self.servers.server(self.rng.choice(self.servers.running())?)?;
-        server.call(server.agent.exchange(message)).await?
+        server.call(server.agent.exchange_dns(message)).await?
     }
 }
 
 impl Claims {
     /// The first name of which an agent says something else than the clients were told.
-    pub(super) async fn find_difference(&self, agent: &RunningAgent) -> Option<String> {
+    pub(super) async fn find_difference(&self, agent: &FixtureAgent) -> Option<String> {
         for (number, claims) in &self.0 {
             let name = name_of(*number).to_string();
-            let reply = Message::from_vec(&agent.ask(&name, "A").await.unwrap()).unwrap();
+            let reply = Message::from_vec(&agent.query_dns(&name, "A").await.unwrap()).unwrap();
             let owners: Vec<_> = reply.answers.iter().filter_map(|it| it.data.ip_addr()).collect();
             let is_right = |(client, has_won): (&Ipv4Addr, &bool)| matches!(*owners, [owner] if (owner == *client) == *has_won);
             if !claims.iter().all(is_right) {

@@ -16,7 +16,7 @@ use lictor_state::catalog::command::KvSet;
 use lictor_state::catalog::{Command, View};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::server::fixture::RunningAgent;
+use crate::server::fixture::FixtureAgent;
 use crate::sim::agent_history::find_differences;
 use crate::sim::client::{CHECKER, RequestKind};
 use crate::sim::updater::Claims;
@@ -39,7 +39,7 @@ impl World {
             }
         }
         for (name, agent, process) in self.everybody() {
-            let (servers, key) = (agent.propose(), KvKey::new("whole").unwrap());
+            let (servers, key) = (agent.proposer(), KvKey::new("whole").unwrap());
             let set = KvSet { key, value: name.clone().into(), flags: 0, cas: None };
             let write = || servers.propose(&Principal::Agent, Command::KvSet(set.clone()));
             while !matches!(timeout_at(give_up, process.run(write())).await, Ok(Ok(_))) {
@@ -142,7 +142,7 @@ impl World {
     }
 
     /// All agents that run, with their names and processes.
-    fn everybody(&self) -> Vec<(String, RunningAgent, SimProcess)> {
+    fn everybody(&self) -> Vec<(String, FixtureAgent, SimProcess)> {
         let servers = self.known.iter().filter_map(|number| {
             let server = self.servers.server(*number)?;
             Some((format!("n{number}"), server.agent, server.process))
@@ -182,8 +182,8 @@ fn healthy(view: &View, service: &str) -> BTreeSet<String> {
 }
 
 /// The nodes that an agent's DNS says have the service.
-async fn targets(agent: &RunningAgent, service: &str) -> BTreeSet<String> {
-    let Some(reply) = agent.ask(&format!("{service}.service.consul"), "SRV").await else {
+async fn targets(agent: &FixtureAgent, service: &str) -> BTreeSet<String> {
+    let Some(reply) = agent.query_dns(&format!("{service}.service.consul"), "SRV").await else {
         return BTreeSet::new();
     };
     let message = Message::from_vec(&reply).unwrap();

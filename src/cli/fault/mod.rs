@@ -10,7 +10,7 @@ use lictor_config::ConfigLoadError;
 
 use crate::cli::arguments::ArgumentFault;
 use crate::cli::output::Output;
-use crate::server::ServerFault;
+use crate::server::ServerError;
 
 /// Why a command did not do what was asked.
 #[derive(Debug, thiserror::Error)]
@@ -58,7 +58,7 @@ pub(super) enum Fault {
     Load(#[from] ConfigLoadError),
     /// The agent could not start or broke.
     #[error("==> {0}")]
-    Agent(#[source] ServerFault),
+    Agent(#[source] ServerError),
     /// Nothing is to be said beyond the exit code.
     #[error("")]
     Silent(u8),

@@ -7,7 +7,7 @@ use clap::Args;
 use crate::cli::fault::Fault;
 use crate::cli::output::Output;
 use crate::cli::table::{row, show_under};
-use crate::server::{LostEntry, ServerFault, StoppedServer};
+use crate::server::{LostEntry, ServerError, StoppedServer};
 
 /// `lictor operator recover`
 #[derive(Args)]
@@ -28,7 +28,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     for data_dir in flags.data_dirs.iter().chain(&flags.keep) {
         if servers.iter().all(|server: &StoppedServer| server.data_dir() != data_dir) {
             let read = StoppedServer::open(data_dir);
-            servers.push(read.map_err(|fault| Fault::Agent(ServerFault::Raft(fault)))?);
+            servers.push(read.map_err(|fault| Fault::Agent(ServerError::Raft(fault)))?);
         }
     }
     let kept = choose(&servers, flags.keep.as_deref())?;

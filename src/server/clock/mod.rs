@@ -23,7 +23,7 @@ pub(in crate::server) fn monotonic() -> Instant {
 }
 
 /// A moment as `2026-11-23 16:12:50 +0000 UTC`, which is how Go prints it and Consul's metrics state it.
-pub(in crate::server) fn show(now: Now) -> String {
+pub(in crate::server) fn format_go_time(now: Now) -> String {
     let (date, time) = now.date_and_time();
     format!("{date} {time} +0000 UTC")
 }

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn moments_are_shown_as_go_shows_them() {
+fn timestamps_use_go_format() {
     for (seconds, expected) in [
         (0, "1970-01-01 00:00:00 +0000 UTC"),
         (951_782_399, "2000-02-28 23:59:59 +0000 UTC"),
@@ -10,6 +10,6 @@ fn moments_are_shown_as_go_shows_them() {
         (4_107_542_400, "2100-03-01 00:00:00 +0000 UTC"),
         (1_735_689_599, "2024-12-31 23:59:59 +0000 UTC"),
     ] {
-        assert_eq!(show(Now(seconds * 1_000)), expected);
+        assert_eq!(format_go_time(Now(seconds * 1_000)), expected);
     }
 }

@@ -18,7 +18,7 @@ use crate::server::catalog_access::CatalogAccess;
 #[derive(Clone)]
 pub(super) struct AclReplicator {
     reader: ViewReader,
-    propose: Arc<dyn Proposer>,
+    proposer: Arc<dyn Proposer>,
     transport: Arc<dyn RpcTransport>,
     route: ServerRoute,
     initial_management: Option<TokenSecret>,
@@ -30,7 +30,7 @@ impl AclReplicator {
         let datacenters = catalog.datacenters.as_ref()?;
         Some(Self {
             reader: catalog.reader.clone(),
-            propose: Arc::clone(&catalog.propose),
+            proposer: Arc::clone(&catalog.proposer),
             transport: datacenters.transport(),
             route: datacenters.route_to_primary()?,
             initial_management: config.acl.tokens.initial_management.clone(),
@@ -45,44 +45,48 @@ impl AclReplicator {
         let mut client = ReplicationClient::new(Arc::clone(&self.transport), self.route.clone());
         let (mut wait, mut failures) = (Duration::ZERO, 0_u32);
         loop {
-            if !self.propose.cluster_status().is_leader {
-                sleep(RETRY_PAUSE).await;
+            if !self.proposer.cluster_status().is_leader {
+                sleep(RETRY_DELAY).await;
                 continue;
             }
-            match self.round(&mut client, wait).await {
+            match self.replicate_once(&mut client, wait).await {
                 Ok(has_changed) => {
                     if FAILURES_BEFORE_WARNING <= std::mem::take(&mut failures) {
                         tracing::info!("ACL replication from the primary datacenter has resumed");
                     }
                     // A change can free a name that another replica needs.
                     wait = if has_changed { Duration::ZERO } else { POLL_WAIT };
-                    sleep(ROUND_PAUSE).await;
+                    sleep(BATCH_DELAY).await;
                 }
                 Err(reason) => {
                     (wait, failures) = (Duration::ZERO, failures.saturating_add(1));
                     if failures == FAILURES_BEFORE_WARNING {
                         tracing::warn!(reason, "cannot replicate ACLs from the primary datacenter");
                     }
-                    sleep(RETRY_PAUSE).await;
+                    sleep(RETRY_DELAY).await;
                 }
             }
         }
     }
 
     /// Fetches the primary's policies and roles and applies the differences. Returns whether there were any.
-    async fn round(&self, client: &mut ReplicationClient, wait: Duration) -> Result<bool, String> {
-        let primary = client.fetch(wait).await.map_err(|fault| fault.to_string())?;
-        self.propose
+    async fn replicate_once(
+        &self,
+        client: &mut ReplicationClient,
+        wait: Duration,
+    ) -> Result<bool, String> {
+        let primary = client.fetch(wait).await.map_err(|error| error.to_string())?;
+        self.proposer
             .read_barrier(ReadConsistency::Lease)
             .await
-            .map_err(|fault| fault.to_string())?;
+            .map_err(|error| error.to_string())?;
         let planned = self.reader.load_full();
         let mut commands =
             primary.map(|it| leader::replicate_acls(&planned, it)).unwrap_or_default();
         commands.extend(leader::release_global_tokens(&planned, self.initial_management.as_ref()));
         let has_changed = !commands.is_empty();
         for command in commands {
-            if !self.propose.cluster_status().is_leader
+            if !self.proposer.cluster_status().is_leader
                 || is_outdated(&command, &planned, &self.reader.load())
             {
                 return Ok(true);
@@ -91,9 +95,9 @@ impl AclReplicator {
                 Command::AclTokenDelete(delete) => planned.acl_token(&delete.id),
                 _ => None,
             };
-            let reply = self.propose.propose(&Principal::Agent, command).await;
+            let reply = self.proposer.propose(&Principal::Agent, command).await;
             reply
-                .map_err(|fault| fault.to_string())?
+                .map_err(|error| error.to_string())?
                 .into_result()
                 .map_err(|reject| reject.to_string())?;
             if let Some(token) = deleted {
@@ -119,9 +123,9 @@ fn is_outdated(command: &Command, planned: &View, current: &View) -> bool {
 const POLL_WAIT: Duration = Duration::from_secs(2);
 
 /// Batches changes that follow each other closely.
-const ROUND_PAUSE: Duration = Duration::from_millis(20);
+const BATCH_DELAY: Duration = Duration::from_millis(20);
 
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Failures are normal until the WAN pool is joined, and during elections.
 const FAILURES_BEFORE_WARNING: u32 = 20;

@@ -17,10 +17,10 @@ use lictor_state::cluster::RaftPeer;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::cluster::members::Members;
+use crate::server::cluster::pool::PoolHandle;
 
 /// A server's part in starting a cluster.
-pub(crate) struct Bootstrap {
+pub(crate) struct BootstrapCoordinator {
     datacenter: Datacenter,
     /// How many servers bootstrap together; 0 if this one does not start a bootstrap.
     expect: u32,
@@ -28,7 +28,7 @@ pub(crate) struct Bootstrap {
     wait: Duration,
     /// `retry_join`.
     seeds: Vec<SeedAddress>,
-    members: Members,
+    pool: PoolHandle,
     raft: RaftNode,
     state: Mutex<BootstrapState>,
 }
@@ -38,17 +38,17 @@ struct BootstrapState {
     /// Why this server waits for another cluster, and since when.
     waiting: Option<(String, Instant)>,
     /// Whether this empty server asks all others to bootstrap regardless.
-    starts_over: bool,
+    is_starting_over: bool,
 }
 
-impl Bootstrap {
-    pub(super) fn new(config: &Config, members: &Members, raft: &RaftNode) -> Self {
+impl BootstrapCoordinator {
+    pub(super) fn new(config: &Config, members: &PoolHandle, raft: &RaftNode) -> Self {
         Self {
             datacenter: config.datacenter.clone(),
             expect: if config.bootstrap { 0 } else { config.bootstrap_expect },
             wait: config.settings.bootstrap_wait,
             seeds: config.join.retry_join.clone(),
-            members: members.clone(),
+            pool: members.clone(),
             raft: raft.clone(),
             state: Mutex::default(),
         }
@@ -56,7 +56,7 @@ impl Bootstrap {
 
     /// A message for the operator while this server waits for another cluster, or has stopped applying the log.
     pub(in crate::server) fn notice(&self) -> Option<String> {
-        self.raft.storage_error().map(|fault| fault.to_string()).or_else(|| self.describe_wait())
+        self.raft.storage_error().map(|error| error.to_string()).or_else(|| self.describe_wait())
     }
 
     fn describe_wait(&self) -> Option<String> {
@@ -78,45 +78,50 @@ impl Bootstrap {
     /// # Errors
     /// A message for the operator, if it waits for none.
     pub(in crate::server) async fn start_over(&self) -> Result<(), String> {
-        let own = self.raft.cluster_id();
+        let cluster_id = self.raft.cluster_id();
         let waiting = lock(&self.state).waiting.take();
         let (reason, _) = waiting.ok_or("this server is not waiting for an earlier cluster")?;
         tracing::warn!(reason, "starting over without the data of the earlier cluster");
-        lock(&self.state).starts_over = own.is_none();
-        let missing = MissingCluster::find(own, &self.members.load()).unwrap_or_default();
+        lock(&self.state).is_starting_over = cluster_id.is_none();
+        let missing = MissingCluster::find(cluster_id, &self.pool.members()).unwrap_or_default();
         for server in &missing.failed_servers {
-            self.members.force_leave(server, false).await?;
+            self.pool.force_leave(server, false).await?;
         }
         Ok(())
     }
 
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        stop.run_until_cancelled(async { tokio::join!(self.advertise(), self.watch()) }).await;
+        stop.run_until_cancelled(async { tokio::join!(self.advertise_tags(), self.run_checks()) })
+            .await;
     }
 
     /// Keeps this server's tags current until it belongs to a cluster, which is permanent.
-    async fn advertise(&self) {
+    async fn advertise_tags(&self) {
         loop {
-            let own = self.raft.cluster_id();
-            let starts_over = own.is_none() && lock(&self.state).starts_over;
-            let cluster = own.map_or(ClusterTag::Empty, ClusterTag::Id).value();
-            let tags =
-                [(ClusterTag::KEY, cluster), (START_OVER_TAG, starts_over.then(|| "1".to_owned()))];
-            self.members.set_tags(tags).await;
-            if own.is_some() {
+            let cluster_id = self.raft.cluster_id();
+            let is_starting_over = cluster_id.is_none() && lock(&self.state).is_starting_over;
+            let cluster = cluster_id.map_or(ClusterTag::Empty, ClusterTag::Id).value();
+            let tags = [
+                (ClusterTag::KEY, cluster),
+                (START_OVER_TAG, is_starting_over.then(|| "1".to_owned())),
+            ];
+            self.pool.set_tags(tags).await;
+            if cluster_id.is_some() {
                 return;
             }
             sleep(ADVERTISE_INTERVAL).await;
         }
     }
 
-    async fn watch(&self) {
-        let mut members = self.members.clone();
+    async fn run_checks(&self) {
+        let mut members = self.pool.clone();
         let mut logged = None;
         loop {
             let reason = match self.raft.cluster_id() {
                 None => self.try_bootstrap(&mut logged).await,
-                own => MissingCluster::find(own, &members.load()).as_ref().map(describe),
+                cluster_id => MissingCluster::find(cluster_id, &members.members())
+                    .as_ref()
+                    .map(describe_missing_cluster),
             };
             if self.record_wait(reason).is_some_and(|waited| self.wait <= waited)
                 && let Err(reason) = self.start_over().await
@@ -152,9 +157,9 @@ impl Bootstrap {
         if expect == 0 {
             return None;
         }
-        let found = bootstrap_readiness(expect, &self.members.load(), &self.datacenter);
-        let is_new = logged.replace(found.clone()).as_ref() != Some(&found);
-        match &found {
+        let readiness = bootstrap_readiness(expect, &self.pool.members(), &self.datacenter);
+        let is_new = logged.replace(readiness.clone()).as_ref() != Some(&readiness);
+        match &readiness {
             BootstrapReadiness::Waiting(there) if is_new => {
                 tracing::info!(
                     there,
@@ -174,11 +179,11 @@ impl Bootstrap {
                     return Some(reason);
                 }
                 // Contacting the seeds may have brought new members.
-                let members = self.members.load();
-                if bootstrap_readiness(expect, &members, &self.datacenter) == found {
+                let members = self.pool.members();
+                if bootstrap_readiness(expect, &members, &self.datacenter) == readiness {
                     match self.raft.bootstrap_cluster(servers.clone()).await {
                         Ok(()) => tracing::debug!("asked to found a cluster"),
-                        Err(fault) => tracing::info!(reason = %fault, "no cluster was founded yet"),
+                        Err(error) => tracing::info!(reason = %error, "no cluster was founded yet"),
                     }
                 }
             }
@@ -190,28 +195,28 @@ impl Bootstrap {
     }
 
     async fn find_earlier_cluster(&self, servers: &[RaftPeer]) -> Option<String> {
-        let members = self.members.load();
-        let asks =
+        let members = self.pool.members();
+        let requests_start_over =
             |it: &Member| it.status == MemberStatus::Alive && it.tags.contains_key(START_OVER_TAG);
-        if lock(&self.state).starts_over || members.iter().any(asks) {
+        if lock(&self.state).is_starting_over || members.iter().any(requests_start_over) {
             return None;
         }
         if let Some(missing) = MissingCluster::find(None, &members) {
-            return Some(describe(&missing));
+            return Some(describe_missing_cluster(&missing));
         }
         // If no running agent knows the earlier cluster, only the configuration does.
-        let founders =
+        let initial_servers =
             members.iter().filter(|it| servers.iter().any(|server| server.node == it.name));
-        let silent = self.members.find_replaced_seeds(&self.seeds, founders).await;
-        if let Some(missing) = MissingCluster::find(None, &self.members.load()) {
-            return Some(describe(&missing));
+        let unreachable = self.pool.find_replaced_seeds(&self.seeds, initial_servers).await;
+        if let Some(missing) = MissingCluster::find(None, &self.pool.members()) {
+            return Some(describe_missing_cluster(&missing));
         }
-        let is_majority = servers.len() / 2 < silent.len();
-        is_majority.then(|| format!("{} in `retry_join` do not answer", silent.join(", ")))
+        let is_majority = servers.len() / 2 < unreachable.len();
+        is_majority.then(|| format!("{} in `retry_join` do not answer", unreachable.join(", ")))
     }
 }
 
-fn describe(missing: &MissingCluster) -> String {
+fn describe_missing_cluster(missing: &MissingCluster) -> String {
     let names: Vec<&str> = missing.failed_servers.iter().map(NodeName::as_str).collect();
     match missing.client_count {
         _ if !names.is_empty() => format!("its servers have failed ({})", names.join(", ")),

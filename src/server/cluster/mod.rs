@@ -8,7 +8,7 @@
 //! A server that forms a cluster alone works without a pool, too: where another program has its port, it says so and
 //! goes on.
 
-pub(in crate::server) mod members;
+pub(in crate::server) mod pool;
 
 pub(in crate::server) mod datacenters;
 
@@ -18,11 +18,11 @@ pub(in crate::server) mod bootstrap;
 
 mod join;
 
-mod servers;
+mod autopilot;
 
-mod connections;
+mod disconnects;
 
-mod answers;
+mod rpc_handler;
 
 mod acl_replication;
 
@@ -44,37 +44,37 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::ServerFault;
-use crate::server::catalog_access::{CatalogAccess, CatalogKeeper, RemoteCatalog};
+use crate::server::ServerError;
+use crate::server::api_backend::MainLoopRequest;
+use crate::server::catalog_access::{CatalogAccess, CatalogBackend, RemoteCatalog};
 use crate::server::cluster::acl_replication::AclReplicator;
-use crate::server::cluster::answers::Answers;
-use crate::server::cluster::bootstrap::Bootstrap;
-use crate::server::cluster::connections::{BrokenConnections, DisconnectCallback};
-use crate::server::cluster::datacenters::KnownDatacenters;
-use crate::server::cluster::join::Joining;
-use crate::server::cluster::members::{Members, PoolKind};
-use crate::server::cluster::servers::ClusterFormation;
+use crate::server::cluster::autopilot::AutopilotRunner;
+use crate::server::cluster::bootstrap::BootstrapCoordinator;
+use crate::server::cluster::datacenters::DatacenterRouter;
+use crate::server::cluster::disconnects::{DisconnectCallback, DisconnectReceiver};
+use crate::server::cluster::join::PoolJoiner;
+use crate::server::cluster::pool::{PoolHandle, PoolKind};
+use crate::server::cluster::rpc_handler::ServerRpcHandler;
 use crate::server::cluster::sockets::ClusterSockets;
-use crate::server::dns::Dns;
-use crate::server::open_files::OpenFiles;
-use crate::server::program::ProgramRequest;
-use crate::server::relay::RelayedRequests;
-use crate::server::settings::{self, Identity};
+use crate::server::dns::DnsServer;
+use crate::server::open_files::OpenFileBudget;
+use crate::server::relay::RelayHandler;
+use crate::server::settings::{self, AgentIdentity};
 use crate::server::start::spawn_restarting;
 
 /// The way to other servers, before there is a consensus that uses it.
-pub(in crate::server) struct ServerCalls {
+pub(in crate::server) struct RpcEndpoint {
     /// Where other servers reach this one; port 0 where nothing listens.
-    pub(in crate::server) own: SocketAddr,
+    pub(in crate::server) local_addr: SocketAddr,
     pub(in crate::server) transport: Arc<dyn RpcTransport>,
-    relayed: Arc<RelayedRequests>,
+    relay_handler: Arc<RelayHandler>,
     /// What its connections are encrypted with.
     pub(in crate::server) tls: AgentTls,
-    lost: DisconnectCallback,
-    broken: BrokenConnections,
+    on_disconnect: DisconnectCallback,
+    disconnects: DisconnectReceiver,
 }
 
-impl ServerCalls {
+impl RpcEndpoint {
     /// Calls of the server that others reach on these sockets at this address.
     pub(in crate::server) fn new(
         config: &Config,
@@ -82,8 +82,8 @@ impl ServerCalls {
         sockets: &ClusterSockets,
         tls: AgentTls,
     ) -> Self {
-        let ports = (sockets.rpc_port(), sockets.pool_port());
-        Self::over(
+        let ports = (sockets.rpc_port(), sockets.lan_port());
+        Self::with_dialer(
             TcpDialer { tls: tls.clone(), bind_addr: Some(config.bind_addr) },
             address,
             ports,
@@ -92,76 +92,77 @@ impl ServerCalls {
     }
 
     /// The same over any streams, for an agent that listens on these ports for RPC and gossip.
-    pub(in crate::server) fn over(
-        dial: impl Dialer,
+    pub(in crate::server) fn with_dialer(
+        dialer: impl Dialer,
         address: IpAddr,
         (port, pool_port): (Option<u16>, Option<u16>),
         tls: AgentTls,
     ) -> Self {
-        let (lost, broken) = connections::broken();
+        let (on_disconnect, disconnects) = disconnects::disconnect_channel();
         // Whoever loses the connection looks for this agent by this address: at a client agent, that of the pool.
-        let known_by = port.or(pool_port).map(|port| SocketAddr::new(address, port));
-        let options = RpcClientOptions { local_addr: known_by, on_disconnect: lost.clone() };
-        let own = SocketAddr::new(address, port.unwrap_or(0));
+        let advertised_addr = port.or(pool_port).map(|port| SocketAddr::new(address, port));
+        let options =
+            RpcClientOptions { local_addr: advertised_addr, on_disconnect: on_disconnect.clone() };
+        let context = SocketAddr::new(address, port.unwrap_or(0));
         Self {
-            own,
-            transport: Arc::new(RpcClient::with_dialer(dial, options)),
+            local_addr: context,
+            transport: Arc::new(RpcClient::with_dialer(dialer, options)),
             tls,
-            relayed: Arc::default(),
-            lost,
-            broken,
+            relay_handler: Arc::default(),
+            on_disconnect,
+            disconnects,
         }
     }
 
     /// What answers the calls of other agents, and what bounds their connections.
-    pub(in crate::server) fn answering(
+    pub(in crate::server) fn build_handler(
         &self,
-        Own { config, catalog, dns, .. }: Own<'_>,
+        ClusterContext { config, catalog, dns, .. }: ClusterContext<'_>,
         raft: &RaftNode,
-        files: &OpenFiles,
+        files: &OpenFileBudget,
         stop: &CancellationToken,
     ) -> (Arc<dyn RpcHandler>, RpcServerOptions) {
         let per_client_max = config.limits.rpc_max_conns_per_client;
-        let clients =
+        let limiter =
             ConnectionLimiter::new(RPC_CONNECTION_METRICS, files.rpc_connections, per_client_max);
-        self.relayed.close_while(raft.subscribe_shedding());
+        self.relay_handler.set_shedding_signal(raft.subscribe_shedding());
         let options = RpcServerOptions {
-            limiter: Arc::new(clients),
-            on_disconnect: self.lost.clone(),
-            http: Some(self.relayed.clone()),
+            limiter: Arc::new(limiter),
+            on_disconnect: self.on_disconnect.clone(),
+            http: Some(self.relay_handler.clone()),
         };
-        (Arc::new(Answers::new(raft, catalog, dns, stop)), options)
+        (Arc::new(ServerRpcHandler::new(raft, catalog, dns, stop)), options)
     }
 }
 
 /// What others are told of this agent, and what it works with.
 #[derive(Clone, Copy)]
-pub(in crate::server) struct Own<'a> {
+pub(in crate::server) struct ClusterContext<'a> {
     pub(in crate::server) config: &'a Config,
-    pub(in crate::server) identity: &'a Identity,
+    pub(in crate::server) identity: &'a AgentIdentity,
     pub(in crate::server) catalog: &'a CatalogAccess,
-    pub(in crate::server) dns: &'a Dns,
+    pub(in crate::server) dns: &'a DnsServer,
 }
 
 /// What runs for this agent's place among others, until it stops.
 pub(in crate::server) struct ClusterService {
-    pub(in crate::server) members: Members,
+    pub(in crate::server) lan_pool: PoolHandle,
     /// The servers of all datacenters; nothing at an agent that is none.
-    pub(in crate::server) servers: Option<Members>,
+    pub(in crate::server) wan_pool: Option<PoolHandle>,
     /// Answers what agents that are no servers pass on, once the API is open.
-    pub(in crate::server) relayed: Arc<RelayedRequests>,
+    pub(in crate::server) relay_handler: Arc<RelayHandler>,
     pub(in crate::server) role: ClusterRole,
-    keeper: CatalogKeeper,
+    backend: CatalogBackend,
     tasks: JoinSet<()>,
     stop: CancellationToken,
     /// Ends the pools, after all else.
-    pools: CancellationToken,
+    stop_gossip: CancellationToken,
 }
 
 /// What keeps this agent with one cluster. Clones share their state.
 #[derive(Clone)]
 pub(crate) enum ClusterRole {
-    Server(Arc<Bootstrap>),
+    Server(Arc<BootstrapCoordinator>),
     Client(RemoteCatalog),
 }
 
@@ -174,7 +175,7 @@ impl ClusterRole {
         }
     }
 
-    /// See [`Bootstrap::start_over`].
+    /// See [`BootstrapCoordinator::start_over`].
     pub(crate) async fn start_over(&self) -> Result<(), String> {
         match self {
             Self::Server(bootstrap) => bootstrap.start_over().await,
@@ -188,119 +189,135 @@ impl ClusterRole {
 impl ClusterService {
     /// Starts the pool, answers other agents, and joins them.
     pub(in crate::server) async fn start(
-        own: Own<'_>,
+        context: ClusterContext<'_>,
         sockets: ClusterSockets,
-        calls: ServerCalls,
-        files: &OpenFiles,
-        requests: &mpsc::Sender<ProgramRequest>,
+        endpoint: RpcEndpoint,
+        files: &OpenFileBudget,
+        requests: &mpsc::Sender<MainLoopRequest>,
         seed: u64,
-    ) -> Result<Self, ServerFault> {
-        let Own { config, identity, catalog, .. } = own;
-        let keeper = &catalog.keeper;
-        let (stop, pools) = (CancellationToken::new(), CancellationToken::new());
+    ) -> Result<Self, ServerError> {
+        let ClusterContext { config, identity, catalog, .. } = context;
+        let backend = &catalog.backend;
+        let (stop, stop_gossip) = (CancellationToken::new(), CancellationToken::new());
         let mut tasks = JoinSet::new();
         let mut member =
-            settings::member(config, identity, &sockets, keeper.raft().map(RaftNode::id));
-        let server = settings::server_member(config, identity, &sockets, &member);
-        let tag = keeper.cluster_tag().value().filter(|_| sockets.pool.is_some());
+            settings::lan_member(config, identity, &sockets, backend.raft().map(RaftNode::id));
+        let server = settings::wan_member(config, identity, &sockets, &member);
+        let tag = backend.cluster_tag().value().filter(|_| sockets.lan.is_some());
         Arc::make_mut(&mut member.tags).extend(tag.map(|tag| (ClusterTag::KEY.to_owned(), tag)));
-        if let (Some(listener), Some(raft)) = (sockets.rpc, keeper.raft()) {
-            let (answers, options) = calls.answering(own, raft, files, &stop);
-            tasks.spawn(rpc::serve(listener, calls.tls, answers, options, stop.clone()));
+        if let (Some(listener), Some(raft)) = (sockets.rpc, backend.raft()) {
+            let (handler, options) = endpoint.build_handler(context, raft, files, &stop);
+            tasks.spawn(rpc::serve(listener, endpoint.tls, handler, options, stop.clone()));
         }
-        let members = Members::start(PoolKind::Lan, config, member, sockets.pool, seed, &pools)?;
-        let joining = Joining::new(&config.join, &members, requests, config.bootstrap);
-        joining.first().await.map_err(ServerFault::Join)?;
-        spawn_restarting("joining", &stop, &mut tasks, move |stop| joining.clone().run(stop));
-        let role = spawn_role(own, &members, &stop, &mut tasks);
-        spawn_primary_acls(config, catalog, &stop, &mut tasks);
-        if let Some(fault) = &sockets.without_wan {
-            let reason = fault.source().map(ToString::to_string);
-            tracing::warn!(reason, "{fault}: this server cannot be joined to them");
+        let lan_pool =
+            PoolHandle::start(PoolKind::Lan, config, member, sockets.lan, seed, &stop_gossip)?;
+        let joiner = PoolJoiner::new(&config.join, &lan_pool, requests, config.bootstrap);
+        joiner.start_join().await.map_err(ServerError::Join)?;
+        spawn_restarting("joining", &stop, &mut tasks, move |stop| joiner.clone().run(stop));
+        let role = spawn_role_tasks(context, &lan_pool, &stop, &mut tasks);
+        spawn_acl_replication(config, catalog, &stop, &mut tasks);
+        if let Some(error) = &sockets.wan_error {
+            let reason = error.source().map(ToString::to_string);
+            tracing::warn!(reason, "{error}: this server cannot be joined to them");
         }
         let servers = match (server, &catalog.datacenters) {
             (Some(server), Some(datacenters)) => {
                 let pool = sockets.wan;
-                let servers = Members::start(PoolKind::Wan, config, server, pool, !seed, &pools)?;
-                spawn_datacenters(config, &members, &servers, datacenters, &stop, &mut tasks);
+                let servers =
+                    PoolHandle::start(PoolKind::Wan, config, server, pool, !seed, &stop_gossip)?;
+                spawn_wan_tasks(config, &lan_pool, &servers, datacenters, &stop, &mut tasks);
                 Some(servers)
             }
             _ => None,
         };
-        let broken = Arc::new(calls.broken);
-        let (known, watched) = (members.clone(), keeper.clone());
+        let disconnects = Arc::new(endpoint.disconnects);
+        let (pool_handle, watched) = (lan_pool.clone(), backend.clone());
         spawn_restarting("broken connections", &stop, &mut tasks, move |stop| {
-            connections::watch(Arc::clone(&broken), known.clone(), watched.clone(), stop)
+            disconnects::probe_on_disconnect(
+                Arc::clone(&disconnects),
+                pool_handle.clone(),
+                watched.clone(),
+                stop,
+            )
         });
-        let (relayed, keeper) = (calls.relayed, keeper.clone());
-        Ok(Self { members, servers, relayed, role, keeper, tasks, stop, pools })
+        let (relay_handler, backend) = (endpoint.relay_handler, backend.clone());
+        Ok(Self {
+            lan_pool,
+            wan_pool: servers,
+            relay_handler,
+            role,
+            backend,
+            tasks,
+            stop,
+            stop_gossip,
+        })
     }
 
     /// Hands the leadership to another server, so that nobody has to notice that this one is gone. One that leaves is also
     /// removed from the cluster. Any agent that leaves says so in the pool.
-    pub(in crate::server) async fn withdraw(&self, is_leave: bool) {
-        if let Some(raft) = self.keeper.raft() {
-            withdraw_server(raft, is_leave).await;
+    pub(in crate::server) async fn step_down(&self, is_leave: bool) {
+        if let Some(raft) = self.backend.raft() {
+            step_down_from_raft(raft, is_leave).await;
         }
         if is_leave {
             let servers = async {
-                if let Some(servers) = &self.servers {
+                if let Some(servers) = &self.wan_pool {
                     servers.leave().await;
                 }
             };
-            tokio::join!(self.members.leave(), servers);
+            tokio::join!(self.lan_pool.leave(), servers);
         }
     }
 
     /// Ends the calls of other agents, which still count on this one.
-    pub(in crate::server) async fn stop_calls(&mut self) {
+    pub(in crate::server) async fn stop_rpc(&mut self) {
         self.stop.cancel();
         while self.tasks.join_next().await.is_some() {}
     }
 
     pub(in crate::server) async fn stop_pools(self) {
-        self.pools.cancel();
-        self.members.stopped().await;
-        if let Some(servers) = &self.servers {
+        self.stop_gossip.cancel();
+        self.lan_pool.stopped().await;
+        if let Some(servers) = &self.wan_pool {
             servers.stopped().await;
         }
     }
 }
 
 /// Starts the tasks with which a server forms its cluster, or a client agent follows it.
-fn spawn_role(
-    Own { config, identity, catalog, .. }: Own<'_>,
-    members: &Members,
+fn spawn_role_tasks(
+    ClusterContext { config, identity, catalog, .. }: ClusterContext<'_>,
+    lan_pool: &PoolHandle,
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) -> ClusterRole {
-    let raft = match &catalog.keeper {
-        CatalogKeeper::Consensus(raft) => raft,
-        CatalogKeeper::Servers(remote) => {
-            remote.follow_servers(members, stop, tasks);
+    let raft = match &catalog.backend {
+        CatalogBackend::Raft(raft) => raft,
+        CatalogBackend::Remote(remote) => {
+            remote.spawn_tasks(lan_pool, stop, tasks);
             return ClusterRole::Client(remote.clone());
         }
     };
-    let bootstrap = Arc::new(Bootstrap::new(config, members, raft));
+    let bootstrap = Arc::new(BootstrapCoordinator::new(config, lan_pool, raft));
     let role = ClusterRole::Server(Arc::clone(&bootstrap));
     spawn_restarting("bootstrap", stop, tasks, move |stop| Arc::clone(&bootstrap).run(stop));
-    let servers = Arc::new(ClusterFormation::new(config, identity, members, raft, &catalog.reader));
+    let servers = Arc::new(AutopilotRunner::new(config, identity, lan_pool, raft, &catalog.reader));
     spawn_restarting("servers", stop, tasks, move |stop| Arc::clone(&servers).run(stop));
-    let (raft, known) = (raft.clone(), members.clone());
+    let (raft, pool_handle) = (raft.clone(), lan_pool.clone());
     spawn_restarting("addresses of servers", stop, tasks, move |stop| {
-        servers::locate(raft.clone(), known.clone(), stop)
+        autopilot::sync_peer_addresses(raft.clone(), pool_handle.clone(), stop)
     });
     role
 }
 
 /// In a secondary datacenter, starts following the primary's tokens, policies and roles.
-fn spawn_primary_acls(
+fn spawn_acl_replication(
     config: &Config,
     catalog: &CatalogAccess,
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) {
-    if let Some(primary) = catalog.primary.clone() {
+    if let Some(primary) = catalog.primary_cache.clone() {
         let run = move |stop| primary.clone().run(stop);
         spawn_restarting("tokens of the primary datacenter", stop, tasks, run);
     }
@@ -310,27 +327,27 @@ fn spawn_primary_acls(
 }
 
 /// Starts what finds other datacenters, and keeps up with their servers.
-fn spawn_datacenters(
+fn spawn_wan_tasks(
     config: &Config,
-    members: &Members,
-    servers: &Members,
-    datacenters: &KnownDatacenters,
+    lan_pool: &PoolHandle,
+    servers: &PoolHandle,
+    datacenters: &DatacenterRouter,
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) {
-    let joining = Joining::wan(&config.join_wan, servers);
-    spawn_restarting("joining datacenters", stop, tasks, move |stop| joining.clone().run(stop));
-    let (agents, known) = (members.clone(), servers.clone());
+    let joiner = PoolJoiner::new_wan(&config.join_wan, servers);
+    spawn_restarting("joining datacenters", stop, tasks, move |stop| joiner.clone().run(stop));
+    let (agents, pool_handle) = (lan_pool.clone(), servers.clone());
     spawn_restarting("servers of this datacenter", stop, tasks, move |stop| {
-        join::join_own(agents.clone(), known.clone(), stop)
+        join::join_local_servers_to_wan(agents.clone(), pool_handle.clone(), stop)
     });
-    let (datacenters, known) = (datacenters.clone(), servers.clone());
+    let (datacenters, pool_handle) = (datacenters.clone(), servers.clone());
     spawn_restarting("datacenters", stop, tasks, move |stop| {
-        datacenters.clone().follow(known.clone(), stop)
+        datacenters.clone().watch_wan_pool(pool_handle.clone(), stop)
     });
 }
 
-async fn withdraw_server(raft: &RaftNode, is_leave: bool) {
+async fn step_down_from_raft(raft: &RaftNode, is_leave: bool) {
     let cluster = raft.cluster_status();
     let is_voter = |id: u64| cluster.peers.iter().any(|peer| peer.id == id && peer.is_voter);
     let others = cluster.peers.iter().filter(|peer| peer.id != raft.id() && peer.is_voter);
@@ -338,15 +355,15 @@ async fn withdraw_server(raft: &RaftNode, is_leave: bool) {
         return;
     }
     if cluster.is_leader && is_voter(raft.id()) {
-        let handed = raft.change_peers(&Principal::Agent, PeerChange::Lead(None)).await;
-        if let Err(fault) = handed {
-            tracing::warn!(error = %fault, "no other server took over the leadership yet");
+        let transferred = raft.change_peers(&Principal::Agent, PeerChange::Lead(None)).await;
+        if let Err(error) = transferred {
+            tracing::warn!(error = %error, "no other server took over the leadership yet");
         }
     }
     if is_leave {
         let remove = PeerChange::Remove(raft.id());
-        if let Err(fault) = raft.change_peers(&Principal::Agent, remove).await {
-            tracing::warn!(error = %fault, "the cluster still counts this server");
+        if let Err(error) = raft.change_peers(&Principal::Agent, remove).await {
+            tracing::warn!(error = %error, "the cluster still counts this server");
         }
     }
 }

@@ -7,18 +7,20 @@ use lictor_cluster::gossip::PoolSockets;
 use lictor_config::Config;
 use tokio::net::{TcpListener, UdpSocket};
 
-use crate::server::ServerFault;
-use crate::server::sockets::{Binder, Bound, bind_alone, bind_tcp, open_tcp};
+use crate::server::ServerError;
+use crate::server::sockets::{
+    BindResult, DualStackBinder, bind_exclusive_udp, bind_tcp, bind_tcp_with_port,
+};
 
 /// What other agents connect to; nothing where its port is switched off.
 #[derive(Default)]
 pub(in crate::server) struct ClusterSockets {
     pub(in crate::server) rpc: Option<TcpListeners>,
-    pub(in crate::server) pool: Option<PoolSockets>,
+    pub(in crate::server) lan: Option<PoolSockets>,
     /// For servers of other datacenters.
     pub(in crate::server) wan: Option<PoolSockets>,
     /// Why those cannot reach this server, although they should.
-    pub(in crate::server) without_wan: Option<ServerFault>,
+    pub(in crate::server) wan_error: Option<ServerError>,
     /// The bound addresses of RPC and both pools.
     pub(in crate::server) addresses: Vec<SocketAddr>,
 }
@@ -27,31 +29,33 @@ impl ClusterSockets {
     /// Binds what the configuration names.
     ///
     /// # Errors
-    /// [`ServerFault::Bind`], for the first one that cannot be bound.
+    /// [`ServerError::Bind`], for the first one that cannot be bound.
     pub(in crate::server) fn bind(
         config: &Config,
-        binder: &mut Binder,
-    ) -> Result<Self, ServerFault> {
+        binder: &mut DualStackBinder,
+    ) -> Result<Self, ServerError> {
         let rpc_port = config.ports.server.filter(|_| config.server);
-        let rpc = binder.bind_all(&[config.bind_addr], rpc_port, |at| open_tcp(at, "servers"))?;
+        let rpc = binder
+            .bind_all(&[config.bind_addr], rpc_port, |at| bind_tcp_with_port(at, "servers"))?;
         let rpc = rpc_port.map(|_| TcpListeners::new(rpc));
         let mut addresses: Vec<_> = rpc.iter().flat_map(TcpListeners::addresses).collect();
         let mut bind_pool = |ip, port: Option<u16>, purpose| {
-            let bound = binder.bind_all(&[ip], port, |address| open_pool(address, purpose))?;
+            let bound =
+                binder.bind_all(&[ip], port, |address| bind_gossip_sockets(address, purpose))?;
             let (udp, tcp) = bound.into_iter().unzip();
             let tcp = TcpListeners::new(tcp);
             addresses.extend(tcp.addresses());
-            Ok::<_, ServerFault>(port.map(|_| PoolSockets::per_family(udp, tcp)))
+            Ok::<_, ServerError>(port.map(|_| PoolSockets::per_family(udp, tcp)))
         };
-        let pool = bind_pool(config.bind_addr, config.ports.serf_lan, POOL)?;
+        let lan = bind_pool(config.bind_addr, config.ports.serf_lan, LAN_PURPOSE)?;
         let wan_address = config.bind_addr_wan.unwrap_or(config.bind_addr);
         let wan_port = config.ports.serf_wan.filter(|_| config.server);
         // A second server on one machine needs no other datacenter.
-        let (wan, without_wan) = match bind_pool(wan_address, wan_port, WAN_POOL) {
+        let (wan, wan_error) = match bind_pool(wan_address, wan_port, WAN_PURPOSE) {
             Ok(sockets) => (sockets, None),
-            Err(fault) => (None, Some(fault)),
+            Err(error) => (None, Some(error)),
         };
-        Ok(Self { rpc, pool, wan, without_wan, addresses })
+        Ok(Self { rpc, lan, wan, wan_error, addresses })
     }
 
     /// The port of the RPC, if it listens.
@@ -60,8 +64,8 @@ impl ClusterSockets {
     }
 
     /// The port of the pool, if it listens.
-    pub(in crate::server) fn pool_port(&self) -> Option<u16> {
-        self.pool.as_ref()?.port()
+    pub(in crate::server) fn lan_port(&self) -> Option<u16> {
+        self.lan.as_ref()?.port()
     }
 
     /// The port for servers of other datacenters, if it listens.
@@ -71,25 +75,28 @@ impl ClusterSockets {
 }
 
 /// Binds UDP and TCP to one port. With port 0 the one that TCP gets may be taken for UDP: then it tries another one.
-fn open_pool(address: SocketAddr, purpose: &'static str) -> Bound<(UdpSocket, TcpListener)> {
-    let fault = |source| ServerFault::Bind { purpose, address, source };
+fn bind_gossip_sockets(
+    address: SocketAddr,
+    purpose: &'static str,
+) -> BindResult<(UdpSocket, TcpListener)> {
+    let error = |source| ServerError::Bind { purpose, address, source };
     let mut tries = 0;
     loop {
-        let tcp = bind_tcp(address).map_err(fault)?;
-        let bound = tcp.local_addr().map_err(fault)?;
-        match bind_alone(bound).and_then(|socket| UdpSocket::from_std(socket.into())) {
+        let tcp = bind_tcp(address).map_err(error)?;
+        let bound = tcp.local_addr().map_err(error)?;
+        match bind_exclusive_udp(bound).and_then(|socket| UdpSocket::from_std(socket.into())) {
             Ok(udp) => return Ok(((udp, tcp), bound.port())),
             Err(_) if address.port() == 0 && tries < BIND_TRIES_MAX => tries += 1,
-            Err(source) => return Err(fault(source)),
+            Err(source) => return Err(error(source)),
         }
     }
 }
 
 /// What a pool's sockets are for, in messages.
-const POOL: &str = "the pool of agents";
+const LAN_PURPOSE: &str = "the pool of agents";
 
 /// The same for the pool of all datacenters.
-const WAN_POOL: &str = "servers of other datacenters";
+const WAN_PURPOSE: &str = "servers of other datacenters";
 
 /// Ports that are tried where the configuration names port 0.
 const BIND_TRIES_MAX: u32 = 16;

@@ -8,56 +8,60 @@ use lictor_dns::responder::query::{EdnsOptions, QueryOptions};
 use lictor_dns::responder::{self, IncomingQuery, QueryContext};
 use lictor_state::acl::{Authorizer, DnsPermissions};
 
-use crate::server::dns::caller::Caller;
-use crate::server::dns::front::{Front, UNKNOWN_PORT};
+use crate::server::dns::caller::DnsCaller;
+use crate::server::dns::responder::{DnsResponder, UNKNOWN_PORT};
 
-impl Front {
+impl DnsResponder {
     /// Says why a query is answered as it is, of what is known now, as far as the viewer may see it; the error is a
     /// text for who asks. An agent that is no server first fetches what it takes of the catalog; nothing where a server
     /// makes the answer. `rights` are those of the client agent that this server explains for.
     pub(in crate::server) async fn explain(
         &self,
-        enquiry: &ExplainRequest,
+        request: &ExplainRequest,
         viewer: &Authorizer,
-        rights: Option<DnsPermissions>,
+        permissions: Option<DnsPermissions>,
     ) -> Result<Option<DnsExplanation>, String> {
-        let dnssec_ok = enquiry.dnssec_ok;
-        let edns = enquiry.udp_size;
+        let dnssec_ok = request.dnssec_ok;
+        let edns = request.udp_size;
         let edns =
             edns.map(|udp_size| EdnsOptions { udp_size, dnssec_ok, ..EdnsOptions::default() });
         let options = QueryOptions { edns, ..QueryOptions::default() };
-        let bytes = responder::build_query(&enquiry.name, &enquiry.qtype, &options, 0)
-            .map_err(|fault| fault.to_string())?;
-        let source = SocketAddr::new(enquiry.client, UNKNOWN_PORT);
-        let incoming = IncomingQuery { bytes: &bytes, transport: enquiry.transport, source };
-        let caller = Caller::new(enquiry.client, self.config.load().translate_wan_addrs, rights);
-        let findings = self.fetcher.hold(self, &incoming, &caller).await;
-        if findings.is_any_served() {
+        let bytes = responder::build_query(&request.name, &request.qtype, &options, 0)
+            .map_err(|error| error.to_string())?;
+        let source = SocketAddr::new(request.client, UNKNOWN_PORT);
+        let incoming = IncomingQuery { bytes: &bytes, transport: request.transport, source };
+        let caller =
+            DnsCaller::new(request.client, self.config.load().translate_wan_addrs, permissions);
+        let results = self.fetcher.fetch_from_servers(self, &incoming, &caller).await;
+        if results.has_server_answer() {
             return Ok(None);
         }
-        let moment = self.moment_for(Some(&caller));
-        let outside = self.fetcher.heard(&findings, Some(&caller));
-        let known = self.known(&moment, &outside);
+        let snapshot = self.snapshot_for(Some(&caller));
+        let upstream = self.fetcher.upstream_source(&results, Some(&caller));
+        let context = self.query_context(&snapshot, &upstream);
         let explained =
-            responder::explain::explain(&known, &incoming, &mut self.worker().rng, viewer);
+            responder::explain::explain(&context, &incoming, &mut self.new_worker().rng, viewer);
         explained.map(Some).ok_or_else(|| "such a query is not answered".to_owned())
     }
 }
 
 /// Says in the log why a question found nothing. It is answered once more for that, station by station.
-pub(in crate::server::dns) fn tell_reason(known: &QueryContext<'_>, incoming: &IncomingQuery<'_>) {
+pub(in crate::server::dns) fn log_empty_answer_reason(
+    context: &QueryContext<'_>,
+    incoming: &IncomingQuery<'_>,
+) {
     let mut rng = fastrand::Rng::with_seed(0);
-    let explain = || responder::explain::explain(known, incoming, &mut rng, known.acl);
+    let explain = || responder::explain::explain(context, incoming, &mut rng, context.acl);
     // As for the answer itself: no bug may take the thread.
     let Ok(Some(explanation)) = catch_panic(explain) else { return };
-    let QuestionReport { name, kind, transport, client, .. } = &explanation.question;
+    let QuestionReport { name, kind: qtype, transport, client, .. } = &explanation.question;
     let outcome = explanation.names.last().map(|name| name.outcome.as_str());
     let answer = explanation.answer.as_ref();
     let error = answer.and_then(|answer| answer.errors.first()).map(|error| error.text.as_str());
-    let (name, kind, reason) = (name.as_str(), kind.as_str(), outcome.or(error));
+    let (name, qtype, reason) = (name.as_str(), qtype.as_str(), outcome.or(error));
     let rcode = answer.map(|answer| answer.rcode.as_str());
     tracing::debug!(
-        name, r#type = kind, rcode, reason, %client, client_network = transport.as_str(),
+        name, r#type = qtype, rcode, reason, %client, client_network = transport.as_str(),
         "question found nothing"
     );
 }

@@ -23,63 +23,63 @@ use lictor_state::catalog::view::ExcerptSet;
 use lictor_state::catalog::{Catalog, ExcerptKey, View};
 use tokio::sync::Semaphore;
 
-use crate::server::cluster::datacenters::KnownDatacenters;
-use crate::server::dns::caller::Caller;
+use crate::server::cluster::datacenters::DatacenterRouter;
+use crate::server::dns::caller::DnsCaller;
 use crate::server::dns::datacenters;
-use crate::server::dns::front::Front;
-use crate::server::dns::meter::Meter;
-use crate::server::dns::servers::DnsServers;
+use crate::server::dns::query_metrics::QueryMetrics;
+use crate::server::dns::responder::DnsResponder;
+use crate::server::dns::servers::ServerResolver;
 
 /// A query that waits.
-pub(in crate::server) struct WaitingQuery {
-    pub(in crate::server) lacks: Vec<PendingLookup>,
+pub(in crate::server) struct PendingQuery {
+    pub(in crate::server) lookups: Vec<PendingLookup>,
     pub(in crate::server) bytes: Vec<u8>,
     pub(in crate::server) transport: DnsTransport,
     pub(in crate::server) source: SocketAddr,
-    pub(in crate::server) caller: Caller,
+    pub(in crate::server) caller: DnsCaller,
 }
 
 /// What answers queries that wait.
-pub(in crate::server) struct Fetcher {
+pub(in crate::server) struct UpstreamFetcher {
     forwarder: Arc<Forwarder>,
     /// Who asks servers, at an agent that is none.
-    servers: Option<DnsServers>,
+    servers: Option<ServerResolver>,
     /// Who asks other datacenters, at a server.
-    datacenters: Option<KnownDatacenters>,
+    datacenters: Option<DatacenterRouter>,
     /// Places for queries that wait.
-    places: Semaphore,
+    permits: Semaphore,
     /// Makes and counts their answers, which nobody asks for twice: the forwarder remembers what they are
     /// made of.
-    desk: Mutex<(DnsWorker, Meter)>,
+    state: Mutex<(DnsWorker, QueryMetrics)>,
 }
 
 /// What came of what a query lacks.
 #[derive(Default)]
-pub(in crate::server) struct FetchedFacts {
-    asked: Vec<(UpstreamQuery, UpstreamResult)>,
+pub(in crate::server) struct FetchResults {
+    from_recursors: Vec<(UpstreamQuery, UpstreamResult)>,
     missing: Vec<(ExcerptKey, ExcerptMiss)>,
-    served: Vec<(UpstreamQuery, UpstreamResult)>,
+    from_servers: Vec<(UpstreamQuery, UpstreamResult)>,
 }
 
 enum FetchOutcome {
-    Asked(UpstreamQuery, UpstreamResult),
+    FromRecursor(UpstreamQuery, UpstreamResult),
     /// The View has it now.
-    Held,
+    Cached,
     Missing(ExcerptKey, ExcerptMiss),
-    Served(UpstreamQuery, UpstreamResult),
+    FromServer(UpstreamQuery, UpstreamResult),
 }
 
-impl Fetcher {
+impl UpstreamFetcher {
     pub(in crate::server) fn new(
         forwarder: Arc<Forwarder>,
-        servers: Option<DnsServers>,
-        datacenters: Option<KnownDatacenters>,
+        servers: Option<ServerResolver>,
+        datacenters: Option<DatacenterRouter>,
         node: &NodeName,
         rng: fastrand::Rng,
     ) -> Self {
-        let desk = (DnsWorker::without_cache(rng), Meter::waiting(node));
-        let places = Semaphore::new(DNS_QUERIES_WAITING_MAX);
-        Self { forwarder, servers, datacenters, places, desk: Mutex::new(desk) }
+        let state = (DnsWorker::without_cache(rng), QueryMetrics::for_forwarded(node));
+        let slots = Semaphore::new(DNS_QUERIES_WAITING_MAX);
+        Self { forwarder, servers, datacenters, permits: slots, state: Mutex::new(state) }
     }
 
     pub(in crate::server) fn forwarder(&self) -> &Forwarder {
@@ -87,84 +87,98 @@ impl Fetcher {
     }
 
     /// Who asks servers, at an agent that is none.
-    pub(in crate::server) fn servers(&self) -> Option<&DnsServers> {
+    pub(in crate::server) fn servers(&self) -> Option<&ServerResolver> {
         self.servers.as_ref()
     }
 
     /// Fetches what a query lacks, and what that leads to, and answers it. Nothing where nothing is due.
-    pub(in crate::server) async fn complete(
+    pub(in crate::server) async fn resolve_pending(
         &self,
-        front: &Front,
-        waiting: WaitingQuery,
+        responder: &DnsResponder,
+        pending: PendingQuery,
     ) -> Option<Vec<u8>> {
-        front.token.look_up().await;
-        let mut findings = FetchedFacts::default();
-        let mut lacks = waiting.lacks;
-        let caller = &waiting.caller;
-        let place = self.places.try_acquire();
-        if place.is_ok() && lacks.is_empty() {
-            front.await_stored_catalog().await;
+        responder.token.ensure_resolved().await;
+        let mut results = FetchResults::default();
+        let mut lookups = pending.lookups;
+        let caller = &pending.caller;
+        let permit = self.permits.try_acquire();
+        if permit.is_ok() && lookups.is_empty() {
+            responder.await_stored_catalog().await;
         }
-        for lack in &lacks {
-            if let PendingLookup::Recursor(ask) = lack {
-                self.forwarder.observe_client_query(caller.client, ask);
+        for lookup in &lookups {
+            if let PendingLookup::Recursor(upstream_query) = lookup {
+                self.forwarder.observe_client_query(caller.client, upstream_query);
             }
         }
         // Each round follows an alias further; chains are bounded, and so are rounds. A service that is too large to be
         // held takes one more.
         for round in 0..=DNS_CNAME_CHAIN_MAX + 1 {
-            let may_fetch = place.is_ok() && round <= DNS_CNAME_CHAIN_MAX;
-            let found = lacks.into_iter().map(|lack| self.fetch(front, lack, caller, may_fetch));
-            findings.extend(join_all(found).await);
-            let outside = self.heard(&findings, Some(caller));
-            let (bytes, transport) = (&*waiting.bytes, waiting.transport);
-            let incoming = IncomingQuery { bytes, transport, source: waiting.source };
-            match self.answer(front, &outside, &incoming) {
+            let may_fetch = permit.is_ok() && round <= DNS_CNAME_CHAIN_MAX;
+            let fetches =
+                lookups.into_iter().map(|lookup| self.fetch(responder, lookup, caller, may_fetch));
+            results.extend(join_all(fetches).await);
+            let upstream = self.upstream_source(&results, Some(caller));
+            let (bytes, transport) = (&*pending.bytes, pending.transport);
+            let incoming = IncomingQuery { bytes, transport, source: pending.source };
+            match self.try_answer(responder, &upstream, &incoming) {
                 Ok(reply) => return reply,
-                Err(more) => lacks = more,
+                Err(more) => lookups = more,
             }
         }
         None
     }
 
     /// Fetches what servers have to say for a query to be answered, and what that leads to. Recursors are not asked.
-    pub(in crate::server) async fn hold(
+    pub(in crate::server) async fn fetch_from_servers(
         &self,
-        front: &Front,
+        responder: &DnsResponder,
         incoming: &IncomingQuery<'_>,
-        caller: &Caller,
-    ) -> FetchedFacts {
-        let mut findings = FetchedFacts::default();
-        let Some(servers) = &self.servers else { return findings };
-        front.token.look_up().await;
+        caller: &DnsCaller,
+    ) -> FetchResults {
+        let mut results = FetchResults::default();
+        let Some(servers) = &self.servers else { return results };
+        responder.token.ensure_resolved().await;
         // What is held may lag behind a change of this moment.
-        join_all(self.needs(front, incoming).iter().map(|key| servers.renew(key))).await;
+        join_all(
+            self.required_excerpts(responder, incoming)
+                .iter()
+                .map(|key| servers.refresh_excerpt(key)),
+        )
+        .await;
         for _ in 0..=DNS_CNAME_CHAIN_MAX {
-            let QueryDisposition::Fetch(mut lacks) = ({
-                let outside = self.heard(&findings, None);
-                let (moment, mut worker) = (front.moment(), front.worker());
-                front.respond_with(&moment, &outside, incoming, &mut worker, &mut Vec::new())
+            let QueryDisposition::Fetch(mut lookups) = ({
+                let upstream = self.upstream_source(&results, None);
+                let (snapshot, mut worker) = (responder.snapshot(), responder.new_worker());
+                responder.respond_with(&snapshot, &upstream, incoming, &mut worker, &mut Vec::new())
             }) else {
                 break;
             };
-            lacks.retain(|lack| !matches!(lack, PendingLookup::Recursor(_)));
-            if lacks.is_empty() {
+            lookups.retain(|lookup| !matches!(lookup, PendingLookup::Recursor(_)));
+            if lookups.is_empty() {
                 break;
             }
-            let found = lacks.into_iter().map(|lack| self.fetch(front, lack, caller, true));
-            findings.extend(join_all(found).await);
+            let fetches =
+                lookups.into_iter().map(|lookup| self.fetch(responder, lookup, caller, true));
+            results.extend(join_all(fetches).await);
         }
-        findings
+        results
     }
 
     /// What an answer takes of the catalog, be it held or not.
-    fn needs(&self, front: &Front, incoming: &IncomingQuery<'_>) -> Vec<ExcerptKey> {
-        let (moment, outside) = (front.moment(), self.heard(FetchedFacts::NONE, None));
-        let nothing = View::from_excerpts(Catalog::default(), ExcerptSet::default());
-        let known = QueryContext { view: &nothing, ..front.known(&moment, &outside) };
-        let answer = || responder::respond(&known, incoming, &mut front.worker(), &mut Vec::new());
-        let Ok(QueryDisposition::Fetch(lacks)) = catch_panic(answer) else { return Vec::new() };
-        let needs = lacks.into_iter().filter_map(|lack| match lack {
+    fn required_excerpts(
+        &self,
+        responder: &DnsResponder,
+        incoming: &IncomingQuery<'_>,
+    ) -> Vec<ExcerptKey> {
+        let (snapshot, upstream) =
+            (responder.snapshot(), self.upstream_source(FetchResults::NONE, None));
+        let empty_view = View::from_excerpts(Catalog::default(), ExcerptSet::default());
+        let context =
+            QueryContext { view: &empty_view, ..responder.query_context(&snapshot, &upstream) };
+        let answer =
+            || responder::respond(&context, incoming, &mut responder.new_worker(), &mut Vec::new());
+        let Ok(QueryDisposition::Fetch(lookups)) = catch_panic(answer) else { return Vec::new() };
+        let needs = lookups.into_iter().filter_map(|lookup| match lookup {
             PendingLookup::Excerpt(key) => Some(key),
             PendingLookup::Recursor(_)
             | PendingLookup::Server(_)
@@ -175,171 +189,191 @@ impl Fetcher {
     }
 
     /// What others said, for a caller; without one, for a client of this agent.
-    pub(in crate::server) fn heard<'a>(
+    pub(in crate::server) fn upstream_source<'a>(
         &'a self,
-        findings: &'a FetchedFacts,
-        caller: Option<&'a Caller>,
-    ) -> Heard<'a> {
-        Heard { fetcher: self, findings, caller }
+        results: &'a FetchResults,
+        caller: Option<&'a DnsCaller>,
+    ) -> FetchedUpstream<'a> {
+        FetchedUpstream { fetcher: self, results, caller }
     }
 
     /// Answers a query of what is known and was found.
     ///
     /// # Errors
     /// What is still missing.
-    pub(in crate::server) fn answer(
+    pub(in crate::server) fn try_answer(
         &self,
-        front: &Front,
-        outside: &Heard<'_>,
+        responder: &DnsResponder,
+        upstream: &FetchedUpstream<'_>,
         incoming: &IncomingQuery<'_>,
     ) -> Result<Option<Vec<u8>>, Vec<PendingLookup>> {
-        let mut desk = lock(&self.desk);
-        let (worker, meter) = &mut *desk;
+        let mut state = lock(&self.state);
+        let (worker, metrics) = &mut *state;
         let mut reply = Vec::new();
-        let moment = front.moment_for(outside.caller);
-        match front.respond_with(&moment, outside, incoming, worker, &mut reply) {
-            QueryDisposition::Reply(said) => {
-                meter.count(&said);
+        let snapshot = responder.snapshot_for(upstream.caller);
+        match responder.respond_with(&snapshot, upstream, incoming, worker, &mut reply) {
+            QueryDisposition::Reply(stats) => {
+                metrics.record_answer(&stats);
                 Ok(Some(reply))
             }
-            QueryDisposition::Fetch(lacks) => Err(lacks),
+            QueryDisposition::Fetch(lookups) => Err(lookups),
             QueryDisposition::Ignore | QueryDisposition::ForPrimary => Ok(None),
         }
     }
 
     async fn fetch(
         &self,
-        front: &Front,
-        lack: PendingLookup,
-        caller: &Caller,
+        responder: &DnsResponder,
+        lookup: PendingLookup,
+        caller: &DnsCaller,
         may_fetch: bool,
     ) -> FetchOutcome {
-        let forwarded = || caller.forwarded(front.token.tokens());
+        let forwarded = || caller.to_forwarded(responder.token.tokens());
         let datacenters = self.datacenters.as_ref().filter(|_| may_fetch);
         let servers = self.servers.as_ref().filter(|_| may_fetch);
-        match (lack, servers) {
-            (PendingLookup::Recursor(ask), _) if may_fetch => {
-                let fetched = self.forwarder.fetch(ask.clone()).await;
-                FetchOutcome::Asked(ask, fetched)
+        match (lookup, servers) {
+            (PendingLookup::Recursor(upstream_query), _) if may_fetch => {
+                let result = self.forwarder.fetch(upstream_query.clone()).await;
+                FetchOutcome::FromRecursor(upstream_query, result)
             }
-            (PendingLookup::Recursor(ask), _) => {
-                FetchOutcome::Asked(ask, UpstreamResult::Failed(UpstreamError::Overloaded))
-            }
-            (PendingLookup::Excerpt(key), Some(servers)) => match servers.follow(&key).await {
-                None => FetchOutcome::Held,
-                Some(why) => FetchOutcome::Missing(key, why),
+            (PendingLookup::Recursor(upstream_query), _) => FetchOutcome::FromRecursor(
+                upstream_query,
+                UpstreamResult::Failed(UpstreamError::Overloaded),
+            ),
+            (PendingLookup::Excerpt(key), Some(servers)) => match servers.subscribe(&key).await {
+                None => FetchOutcome::Cached,
+                Some(reason) => FetchOutcome::Missing(key, reason),
             },
             (PendingLookup::Excerpt(key), None) => FetchOutcome::Missing(key, ExcerptMiss::Failed),
             // A server knows the way to other datacenters.
             (
-                PendingLookup::Server(ask)
-                | PendingLookup::Datacenter(_, ask)
-                | PendingLookup::Failover(.., ask),
+                PendingLookup::Server(upstream_query)
+                | PendingLookup::Datacenter(_, upstream_query)
+                | PendingLookup::Failover(.., upstream_query),
                 Some(servers),
             ) => {
-                let fetched = servers.ask(&ask, &forwarded()).await;
-                FetchOutcome::Served(ask, fetched)
+                let result = servers.resolve(&upstream_query, &forwarded()).await;
+                FetchOutcome::FromServer(upstream_query, result)
             }
-            (PendingLookup::Server(ask), None) => {
-                FetchOutcome::Served(ask, UpstreamResult::Failed(UpstreamError::Overloaded))
-            }
-            (PendingLookup::Datacenter(name, ask), None) => {
-                let fetched = match datacenters {
-                    Some(known) => datacenters::ask(known, &name, &ask, &forwarded()).await,
-                    None => UpstreamResult::Failed(UpstreamError::Overloaded),
-                };
-                FetchOutcome::Served(ask, fetched)
-            }
-            (PendingLookup::Failover(query, candidates, ask), None) => {
-                let fetched = match datacenters {
-                    Some(known) => {
-                        datacenters::fail_over(known, &query, &candidates, &ask, &forwarded()).await
+            (PendingLookup::Server(upstream_query), None) => FetchOutcome::FromServer(
+                upstream_query,
+                UpstreamResult::Failed(UpstreamError::Overloaded),
+            ),
+            (PendingLookup::Datacenter(name, upstream_query), None) => {
+                let result = match datacenters {
+                    Some(context) => {
+                        datacenters::query_datacenter(context, &name, &upstream_query, &forwarded())
+                            .await
                     }
                     None => UpstreamResult::Failed(UpstreamError::Overloaded),
                 };
-                FetchOutcome::Served(ask, fetched)
+                FetchOutcome::FromServer(upstream_query, result)
+            }
+            (PendingLookup::Failover(query, candidates, upstream_query), None) => {
+                let result = match datacenters {
+                    Some(context) => {
+                        datacenters::query_with_failover(
+                            context,
+                            &query,
+                            &candidates,
+                            &upstream_query,
+                            &forwarded(),
+                        )
+                        .await
+                    }
+                    None => UpstreamResult::Failed(UpstreamError::Overloaded),
+                };
+                FetchOutcome::FromServer(upstream_query, result)
             }
         }
     }
 }
 
-impl FetchedFacts {
+impl FetchResults {
     pub(in crate::server) const NONE: &'static Self =
-        &Self { asked: Vec::new(), missing: Vec::new(), served: Vec::new() };
+        &Self { from_recursors: Vec::new(), missing: Vec::new(), from_servers: Vec::new() };
 
     /// Whether a server made an answer.
-    pub(in crate::server) fn is_any_served(&self) -> bool {
-        !self.served.is_empty()
+    pub(in crate::server) fn has_server_answer(&self) -> bool {
+        !self.from_servers.is_empty()
     }
 
-    fn extend(&mut self, findings: Vec<FetchOutcome>) {
-        for finding in findings {
-            match finding {
-                FetchOutcome::Asked(ask, fetched) => self.asked.push((ask, fetched)),
-                FetchOutcome::Held => {}
-                FetchOutcome::Missing(key, why) => self.missing.push((key, why)),
-                FetchOutcome::Served(ask, fetched) => self.served.push((ask, fetched)),
+    fn extend(&mut self, results: Vec<FetchOutcome>) {
+        for outcome in results {
+            match outcome {
+                FetchOutcome::FromRecursor(upstream_query, result) => {
+                    self.from_recursors.push((upstream_query, result))
+                }
+                FetchOutcome::Cached => {}
+                FetchOutcome::Missing(key, reason) => self.missing.push((key, reason)),
+                FetchOutcome::FromServer(upstream_query, result) => {
+                    self.from_servers.push((upstream_query, result))
+                }
             }
         }
     }
 }
 
 /// What others said: what was fetched for one query, and else what is remembered.
-pub(in crate::server) struct Heard<'a> {
+pub(in crate::server) struct FetchedUpstream<'a> {
     /// What remembers, and knows whom to ask.
-    fetcher: &'a Fetcher,
-    findings: &'a FetchedFacts,
+    fetcher: &'a UpstreamFetcher,
+    results: &'a FetchResults,
     /// `None` for a client of this agent.
-    caller: Option<&'a Caller>,
+    caller: Option<&'a DnsCaller>,
 }
 
-impl UpstreamSource for Heard<'_> {
-    fn recursor_result(&self, ask: &UpstreamQuery) -> Option<UpstreamResult> {
-        if let Some((_, fetched)) = self.findings.asked.iter().find(|(asked, _)| asked == ask) {
-            return Some(fetched.clone());
+impl UpstreamSource for FetchedUpstream<'_> {
+    fn recursor_result(&self, upstream_query: &UpstreamQuery) -> Option<UpstreamResult> {
+        if let Some((_, result)) =
+            self.results.from_recursors.iter().find(|(query, _)| query == upstream_query)
+        {
+            return Some(result.clone());
         }
         // A probe that comes back proves a loop, and would go round in it.
         let forwarder = &self.fetcher.forwarder;
-        if forwarder.intercept_loop_probe(&ask.name) {
+        if forwarder.intercept_loop_probe(&upstream_query.name) {
             return Some(UpstreamResult::Failed(UpstreamError::Loop));
         }
-        forwarder.lookup_cached(ask)
+        forwarder.lookup_cached(upstream_query)
     }
 
     fn excerpt_miss(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
-        self.findings.missing.iter().find(|(missing, _)| missing == key).map(|(_, why)| *why)
+        self.results.missing.iter().find(|(missing, _)| missing == key).map(|(_, reason)| *reason)
     }
 
-    fn server_result(&self, ask: &UpstreamQuery) -> Option<UpstreamResult> {
-        let served = self.findings.served.iter().find(|(asked, _)| asked == ask);
-        served.map(|(_, fetched)| fetched.clone())
+    fn server_result(&self, upstream_query: &UpstreamQuery) -> Option<UpstreamResult> {
+        let served = self.results.from_servers.iter().find(|(query, _)| query == upstream_query);
+        served.map(|(_, result)| result.clone())
     }
 
     fn can_reach_datacenter(&self, folded_datacenter: &str) -> bool {
         // Nobody asks on for somebody else: two datacenters may each take a name for the other's.
         self.remote_caller().is_none()
             && match &self.fetcher.datacenters {
-                Some(known) => known.has_other(folded_datacenter),
+                Some(context) => context.is_remote_datacenter(folded_datacenter),
                 None => self.fetcher.servers.is_some(),
             }
     }
 
     fn failover_datacenters(&self, failover: &QueryFailover) -> Vec<Datacenter> {
         // A query that another datacenter sent along is asked here only; its own servers go on.
-        let is_lent = self.remote_caller().is_some_and(|visitor| visitor.query.is_some());
-        let known = self.fetcher.datacenters.as_ref().filter(|_| !is_lent);
-        known.map(|known| failover.candidates(&known.others())).unwrap_or_default()
+        let is_lent = self.remote_caller().is_some_and(|remote| remote.query.is_some());
+        let context = self.fetcher.datacenters.as_ref().filter(|_| !is_lent);
+        context
+            .map(|context| failover.candidates(&context.remote_datacenters()))
+            .unwrap_or_default()
     }
 
     fn remote_caller(&self) -> Option<&RemoteCaller> {
-        self.caller?.visitor.as_ref()
+        self.caller?.remote.as_ref()
     }
 
     fn has_lost_all_servers(&self) -> bool {
-        self.fetcher.servers.as_ref().is_some_and(|servers| servers.held.has_lost_all_servers())
+        self.fetcher.servers.as_ref().is_some_and(|servers| servers.cache.has_lost_all_servers())
     }
 
     fn is_client_admitted(&self) -> bool {
-        self.caller.is_some_and(Caller::is_admitted)
+        self.caller.is_some_and(DnsCaller::is_admitted)
     }
 }

@@ -1,6 +1,6 @@
 //! All of DNS that runs: listeners, what they answer from, and who is asked for the rest.
 
-pub(in crate::server) mod front;
+pub(in crate::server) mod responder;
 
 mod token;
 
@@ -16,7 +16,7 @@ mod servers;
 
 mod prefetch;
 
-mod meter;
+mod query_metrics;
 
 pub(in crate::server) mod udp;
 
@@ -24,7 +24,7 @@ mod stream;
 
 mod zone_files;
 
-mod all_zones;
+mod zone_state;
 
 mod zone_import;
 
@@ -32,7 +32,7 @@ mod notify_schedule;
 
 mod primary;
 
-mod transfer_places;
+mod transfer_limiter;
 
 mod secondaries;
 
@@ -48,51 +48,51 @@ use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::net::TcpListener;
 
-use crate::server::ServerFault;
-use crate::server::cluster::datacenters::KnownDatacenters;
-use crate::server::dns::front::Front;
+use crate::server::ServerError;
+use crate::server::cluster::datacenters::DatacenterRouter;
+use crate::server::dns::responder::DnsResponder;
 use crate::server::dns::stream::StreamServer;
 #[doc(hidden)]
-pub use crate::server::dns::stream::serve_alone;
+pub use crate::server::dns::stream::serve_single_connection;
 pub(in crate::server) use crate::server::dns::stream::{
-    EncryptedListener, QuicListener, StreamService,
+    DnsStreamService, EncryptedListener, QuicListener,
 };
 use crate::server::dns::udp::{UdpSockets, UdpThreads};
 use crate::server::dns::zone_files::ZoneFiles;
-use crate::server::open_files::OpenFiles;
-use crate::server::sockets::Handover;
+use crate::server::open_files::OpenFileBudget;
+use crate::server::sockets::SocketHandover;
 
 /// DNS, as it runs.
 #[must_use = "listeners answer until `stop`"]
-pub(in crate::server) struct Dns {
+pub(in crate::server) struct DnsServer {
     /// What answers are made of.
-    pub(in crate::server) front: Arc<Front>,
+    pub(in crate::server) responder: Arc<DnsResponder>,
     forwarder: Arc<Forwarder>,
     /// Zones, and the files that they are from.
     pub(in crate::server) zone_files: ZoneFiles,
     udp: Vec<UdpThreads>,
     stream: StreamServer,
-    handover: Option<Handover>,
+    handover: Option<SocketHandover>,
 }
 
 /// The catalog that DNS answers from.
 #[derive(Clone)]
 pub(in crate::server) enum DnsCatalog {
     /// The whole one, at a server, which may know other datacenters, and may take updates.
-    Own(ViewReader, Option<KnownDatacenters>, Option<Arc<dyn Proposer>>),
+    Local(ViewReader, Option<DatacenterRouter>, Option<Arc<dyn Proposer>>),
     /// What an agent that is no server holds of it; servers are asked for the rest.
-    Held(CatalogCache),
+    Cached(CatalogCache),
 }
 
 impl From<&ViewReader> for DnsCatalog {
     fn from(reader: &ViewReader) -> Self {
-        Self::Own(reader.clone(), None, None)
+        Self::Local(reader.clone(), None, None)
     }
 }
 
 impl From<&CatalogCache> for DnsCatalog {
-    fn from(held: &CatalogCache) -> Self {
-        Self::Held(held.clone())
+    fn from(cache: &CatalogCache) -> Self {
+        Self::Cached(cache.clone())
     }
 }
 
@@ -104,7 +104,7 @@ pub(in crate::server) struct DnsSockets {
     pub(in crate::server) encrypted: Vec<EncryptedListener>,
 }
 
-impl Dns {
+impl DnsServer {
     /// Starts to answer.
     ///
     /// # Errors
@@ -115,36 +115,47 @@ impl Dns {
         node: &NodeName,
         catalog: impl Into<DnsCatalog>,
         tokens: &Arc<dyn TokenResolver>,
-        files: &OpenFiles,
+        files: &OpenFileBudget,
         rng: &mut fastrand::Rng,
-    ) -> Result<Self, ServerFault> {
+    ) -> Result<Self, ServerError> {
         let primary = &config.dns_primary;
         if !config.server && (!primary.keys.is_empty() || !primary.secondaries.is_empty()) {
             tracing::warn!("`dns_keys` and `dns_secondaries` count only at servers");
         }
-        let handover = Handover::of(&sockets);
+        let handover = SocketHandover::from_sockets(&sockets);
         let listeners = sockets.udp.iter().map(|sockets| sockets.address).collect();
-        let (questions_max, seed) = (files.forwarded_questions, rng.u64(..));
+        let (questions_max, seed) = (files.forwarded_queries, rng.u64(..));
         let forwarder = Forwarder::new(&config.forward, listeners, questions_max, seed).await?;
         let forwarder = Arc::new(forwarder);
-        let zone_files = ZoneFiles::default().read(config.settings.zones_dir.clone()).await;
+        let zone_files = ZoneFiles::default().reload(config.settings.zones_dir.clone()).await;
         let (dns, zones) = (config.to_dns_config(node), zone_files.zones());
         let tokens = Arc::clone(tokens);
-        let front =
-            Arc::new(Front::new(catalog.into(), tokens, dns, zones, Arc::clone(&forwarder), rng));
-        let stream = stream::start(sockets.tcp, sockets.encrypted, &front, files.dns_connections);
+        let responder = Arc::new(DnsResponder::new(
+            catalog.into(),
+            tokens,
+            dns,
+            zones,
+            Arc::clone(&forwarder),
+            rng,
+        ));
+        let stream = stream::start_listeners(
+            sockets.tcp,
+            sockets.encrypted,
+            &responder,
+            files.dns_connections,
+        );
         let mut udp = Vec::new();
         for sockets in sockets.udp {
             let address: SocketAddr = sockets.address;
-            let threads = sockets.start(&front);
-            let fault = |source| ServerFault::Bind { purpose: "DNS over UDP", address, source };
-            udp.push(threads.map_err(fault)?);
+            let threads = sockets.start(&responder);
+            let error = |source| ServerError::Bind { purpose: "DNS over UDP", address, source };
+            udp.push(threads.map_err(error)?);
         }
-        Ok(Self { front, forwarder, zone_files, udp, stream, handover })
+        Ok(Self { responder, forwarder, zone_files, udp, stream, handover })
     }
 
     /// What answers the queries that come to the HTTPS port.
-    pub(in crate::server) fn for_https(&self) -> Arc<StreamService> {
+    pub(in crate::server) fn https_service(&self) -> Arc<DnsStreamService> {
         Arc::clone(&self.stream.service)
     }
 
@@ -162,14 +173,14 @@ impl Dns {
     /// Answers by a new configuration, and from zone files as they are now.
     pub(in crate::server) async fn reload(&mut self, config: &Config, node: &NodeName) {
         let zone_files = std::mem::take(&mut self.zone_files);
-        self.zone_files = zone_files.read(config.settings.zones_dir.clone()).await;
-        self.front.configure(config.to_dns_config(node), self.zone_files.zones());
+        self.zone_files = zone_files.reload(config.settings.zones_dir.clone()).await;
+        self.responder.configure(config.to_dns_config(node), self.zone_files.zones());
     }
 
     /// Takes no more queries, and waits for answers that are under way.
     pub(in crate::server) async fn stop(self) {
         if let Some(handover) = self.handover {
-            handover.give();
+            handover.store_in_systemd();
         }
         self.stream.stop().await;
         for threads in self.udp {

@@ -48,7 +48,7 @@ impl NotifySchedule {
     }
 
     /// Returns zone, serial and secondary for each NOTIFY that is due. `serial_of` is `None` for a zone that is not served.
-    pub(super) fn due(
+    pub(super) fn due_notifications(
         &mut self,
         mut serial_of: impl FnMut(&str) -> Option<u32>,
     ) -> Vec<(String, u32, NotifyTarget)> {
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_round_visits_only_the_domain_and_unconfirmed_zones() {
+    fn round_visits_only_domain_and_unconfirmed_zones() {
         let secondary = SocketAddr::from(([192, 0, 2, 53], 53));
         let mut config =
             DnsConfig::new(Datacenter::new("dc1").unwrap(), NodeName::new("n1").unwrap());
@@ -95,7 +95,7 @@ mod tests {
         // Returns the number of zones that were visited, and of messages that were due.
         let round = |schedule: &mut NotifySchedule, serial, is_confirmed| {
             let mut visited = 0;
-            let due = schedule.due(|_| {
+            let due = schedule.due_notifications(|_| {
                 visited += 1;
                 Some(serial)
             });

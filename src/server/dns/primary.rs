@@ -22,16 +22,16 @@ use lictor_state::cluster::{ProposeError, Proposer};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::server::clock;
-use crate::server::dns::front::{Front, servfail};
-use crate::server::dns::transfer_places::{TransferPlace, TransferPlaces};
+use crate::server::dns::responder::{DnsResponder, write_servfail};
+use crate::server::dns::transfer_limiter::{TransferLimiter, TransferPermit};
 
-pub(super) struct Primary {
+pub(super) struct PrimaryState {
     /// Nothing at an agent that is no server.
-    pub(super) propose: Option<Arc<dyn Proposer>>,
+    pub(super) proposer: Option<Arc<dyn Proposer>>,
     /// Wakes the task for secondaries, which sleeps while there are none.
     pub(super) reconfigured: Notify,
     requests: Arc<Semaphore>,
-    transfers: TransferPlaces,
+    transfers: TransferLimiter,
     /// The present second, and the updates of each key in it.
     rates: Mutex<(u64, HashMap<String, u32>)>,
     /// Anybody can send what is refused, so the log says it only a few times.
@@ -42,28 +42,28 @@ pub(super) struct Primary {
 
 /// The messages that one request gets: none, one, or those of a transfer.
 #[derive(Default)]
-pub(in crate::server) struct Replies {
+pub(in crate::server) struct DnsReplies {
     first: Option<Vec<u8>>,
     /// With their place among the transfers that are held.
-    rest: Option<(std::vec::IntoIter<Vec<u8>>, TransferPlace)>,
+    rest: Option<(std::vec::IntoIter<Vec<u8>>, TransferPermit)>,
 }
 
-impl Replies {
+impl DnsReplies {
     /// SERVFAIL, without a signature.
-    pub(super) fn failure(request: &[u8]) -> Self {
+    pub(super) fn servfail(request: &[u8]) -> Self {
         let mut reply = Vec::new();
-        servfail(request, &mut reply);
+        write_servfail(request, &mut reply);
         Some(reply).into()
     }
 }
 
-impl From<Option<Vec<u8>>> for Replies {
+impl From<Option<Vec<u8>>> for DnsReplies {
     fn from(first: Option<Vec<u8>>) -> Self {
         Self { first, rest: None }
     }
 }
 
-impl Iterator for Replies {
+impl Iterator for DnsReplies {
     type Item = Vec<u8>;
 
     fn next(&mut self) -> Option<Vec<u8>> {
@@ -71,13 +71,13 @@ impl Iterator for Replies {
     }
 }
 
-impl Primary {
-    pub(super) fn new(propose: Option<Arc<dyn Proposer>>, seed: u64) -> Self {
+impl PrimaryState {
+    pub(super) fn new(proposer: Option<Arc<dyn Proposer>>, seed: u64) -> Self {
         Self {
-            propose,
+            proposer,
             reconfigured: Notify::new(),
             requests: Arc::new(Semaphore::new(PRIMARY_REQUESTS_MAX)),
-            transfers: TransferPlaces::new(),
+            transfers: TransferLimiter::new(),
             rates: Mutex::default(),
             logged: Mutex::default(),
             next_nonce: AtomicU64::new(seed),
@@ -85,7 +85,7 @@ impl Primary {
     }
 
     /// Logs what is wrong with a client or secondary, unless that was said often enough.
-    pub(super) fn warn(&self, client: IpAddr, message: &str, cause: &str) {
+    pub(super) fn warn_rate_limited(&self, client: IpAddr, message: &str, cause: &str) {
         let (mut logged, now) = (lock(&self.logged), clock::now());
         if logged.next_deadline().is_some_and(|due| due <= now) {
             let count: u32 =
@@ -102,7 +102,7 @@ impl Primary {
         }
     }
 
-    fn count_update(&self, key: &str) -> Result<(), PrimaryError> {
+    fn check_update_rate(&self, key: &str) -> Result<(), PrimaryError> {
         let ((second, counts), now) = (&mut *lock(&self.rates), clock::now().0 / 1_000);
         if std::mem::replace(second, now) != now {
             counts.clear();
@@ -118,82 +118,88 @@ impl Primary {
         }
     }
 
-    pub(super) async fn commit(&self, update: &ZoneUpdate) -> Result<UpdateOutcome, PrimaryError> {
+    pub(super) async fn commit_update(
+        &self,
+        update: &ZoneUpdate,
+    ) -> Result<UpdateOutcome, PrimaryError> {
         let failed = |cause: &str| PrimaryError::new(ResponseCode::ServFail, cause);
-        let propose = self.propose.as_ref().ok_or_else(|| failed("this agent is no server"))?;
-        let once =
-            || propose.propose(&Principal::Agent, Command::ZoneUpdate(Box::new(update.clone())));
-        let reply = match once().await {
+        let proposer = self.proposer.as_ref().ok_or_else(|| failed("this agent is no server"))?;
+        let try_propose =
+            || proposer.propose(&Principal::Agent, Command::ZoneUpdate(Box::new(update.clone())));
+        let reply = match try_propose().await {
             // The next leader has the receipt, if the lost one made the update.
-            Err(ProposeError::Unknown) => once().await,
+            Err(ProposeError::Unknown) => try_propose().await,
             reply => reply,
         };
-        let refusal = |fault: ProposeError| {
+        let rejection = |error: ProposeError| {
             // A retry cannot help, so the client must not see a temporary error.
-            let is_final = matches!(fault, ProposeError::TooLarge { .. });
+            let is_final = matches!(error, ProposeError::TooLarge { .. });
             let rcode = if is_final { ResponseCode::Refused } else { ResponseCode::ServFail };
-            PrimaryError::new(rcode, fault.to_string())
+            PrimaryError::new(rcode, error.to_string())
         };
-        let Reply::Updated(outcome) = reply.map_err(refusal)? else {
+        let Reply::Updated(outcome) = reply.map_err(rejection)? else {
             return Err(failed("the leader has an older version, which takes no updates"));
         };
         Ok(outcome)
     }
 }
 
-impl Front {
+impl DnsResponder {
     /// Begins to answer a message of [`QueryDisposition::ForPrimary`](lictor_dns::responder::QueryDisposition::ForPrimary); nothing where too
     /// many are under way.
-    pub(in crate::server) fn begin_as_primary(
+    pub(in crate::server) fn start_primary_request(
         self: &Arc<Self>,
         incoming: &IncomingQuery<'_>,
-    ) -> Option<BoxFuture<'static, Replies>> {
-        let draw = || self.primary.next_nonce.fetch_add(1, Ordering::Relaxed);
-        self.begin_with_nonce(incoming, primary::needs_nonce(incoming).then(draw))
+    ) -> Option<BoxFuture<'static, DnsReplies>> {
+        let next_nonce = || self.primary.next_nonce.fetch_add(1, Ordering::Relaxed);
+        self.start_with_nonce(incoming, primary::needs_nonce(incoming).then(next_nonce))
     }
 
     /// The same with the nonce of the agent that received the message.
-    pub(super) fn begin_with_nonce(
+    pub(super) fn start_with_nonce(
         self: &Arc<Self>,
         incoming: &IncomingQuery<'_>,
         nonce: Option<u64>,
-    ) -> Option<BoxFuture<'static, Replies>> {
-        let place = Arc::clone(&self.primary.requests).try_acquire_owned().ok()?;
-        let (front, message) = (Arc::clone(self), HeldMessage::of(incoming));
+    ) -> Option<BoxFuture<'static, DnsReplies>> {
+        let permit = Arc::clone(&self.primary.requests).try_acquire_owned().ok()?;
+        let (responder, message) = (Arc::clone(self), OwnedQuery::from_incoming(incoming));
         Some(Box::pin(async move {
-            let _place = place;
-            front.answer_as_primary(message, nonce).await.unwrap_or_default()
+            let _permit = permit;
+            responder.answer_as_primary(message, nonce).await.unwrap_or_default()
         }))
     }
 
     async fn answer_as_primary(
         self: Arc<Self>,
-        message: HeldMessage,
+        message: OwnedQuery,
         nonce: Option<u64>,
-    ) -> Option<Replies> {
-        let (incoming, client) = (message.incoming(), message.source.ip());
+    ) -> Option<DnsReplies> {
+        let (incoming, client) = (message.as_incoming(), message.source.ip());
         if let Some(servers) = self.fetcher.servers() {
-            let refused =
-                primary::forwarding_refusal(&self.known(&self.moment(), &NoUpstream), &incoming);
-            if let Some((replier, refusal)) = refused {
-                return Some(self.conclude(replier, Err(refusal), client));
+            let refused = primary::forwarding_refusal(
+                &self.query_context(&self.snapshot(), &NoUpstream),
+                &incoming,
+            );
+            if let Some((builder, rejection)) = refused {
+                return Some(self.build_final_reply(builder, Err(rejection), client));
             }
-            return Some(match servers.pass_on(incoming.bytes, client, nonce).await {
+            return Some(match servers.forward_update(incoming.bytes, client, nonce).await {
                 Some(reply) => Some(reply.into()).into(),
-                None => Replies::failure(incoming.bytes),
+                None => DnsReplies::servfail(incoming.bytes),
             });
         }
-        let (mut replier, task) =
-            primary::admit_request(&self.known(&self.moment(), &NoUpstream), &incoming)?;
-        let done = match task {
+        let (mut builder, task) =
+            primary::admit_request(&self.query_context(&self.snapshot(), &NoUpstream), &incoming)?;
+        let result = match task {
             Ok(PrimaryTask::Query(query)) => {
-                let answer =
-                    self.complete(Vec::new(), query, message.transport, message.source).await;
-                return Some(answer.map(|answer| replier.sign_answer(answer, clock::now())).into());
+                let answer = self
+                    .resolve_pending(Vec::new(), query, message.transport, message.source)
+                    .await;
+                return Some(answer.map(|answer| builder.sign_answer(answer, clock::now())).into());
             }
-            Ok(PrimaryTask::Transfer) => match self.primary.transfers.take(client).await {
-                Some(place) => {
-                    return spawn_blocking(move || self.transfer(&message, replier, place))
+            Ok(PrimaryTask::Transfer) => match self.primary.transfers.acquire(client).await {
+                Some(permit) => {
+                    return spawn_blocking(move || self.handle_transfer(&message, builder, permit))
                         .await
                         .ok();
                 }
@@ -207,52 +213,52 @@ impl Front {
                 if self.reader.load().update_outcome(update.receipt).is_none() {
                     update.receipt.mac ^= nonce.unwrap_or(0);
                 }
-                self.update(&key, &update, client).await
+                self.handle_update(&key, &update, client).await
             }
-            Err(refusal) => Err(refusal),
+            Err(rejection) => Err(rejection),
         };
-        Some(self.conclude(replier, done, client))
+        Some(self.build_final_reply(builder, result, client))
     }
 
-    fn transfer(
+    fn handle_transfer(
         &self,
-        message: &HeldMessage,
-        mut replier: ReplyBuilder,
-        place: TransferPlace,
-    ) -> Replies {
+        message: &OwnedQuery,
+        mut builder: ReplyBuilder,
+        permit: TransferPermit,
+    ) -> DnsReplies {
         let client = message.source.ip();
         match primary::build_transfer(
-            &self.known(&self.moment(), &NoUpstream),
-            &message.incoming(),
-            &mut replier,
+            &self.query_context(&self.snapshot(), &NoUpstream),
+            &message.as_incoming(),
+            &mut builder,
         ) {
             Ok(ZoneTransfer { zone, messages, record_count: records, warning }) => {
                 metrics::counter!("lictor.dns.primary.transfers").increment(1);
                 tracing::debug!(zone, %client, records, "Transferring zone");
                 if let Some(cause) = warning {
-                    self.primary.warn(client, "A zone has a large set", &cause);
+                    self.primary.warn_rate_limited(client, "A zone has a large set", &cause);
                 }
-                Replies { first: None, rest: Some((messages.into_iter(), place)) }
+                DnsReplies { first: None, rest: Some((messages.into_iter(), permit)) }
             }
-            Err(refusal) => self.conclude(replier, Err(refusal), client),
+            Err(rejection) => self.build_final_reply(builder, Err(rejection), client),
         }
     }
 
-    async fn update(
+    async fn handle_update(
         self: &Arc<Self>,
         key: &str,
         update: &ZoneUpdate,
         client: IpAddr,
     ) -> Result<ResponseCode, PrimaryError> {
         // Whoever repeats a message that they overheard must not use up the key's rate.
-        let known = self.reader.load().update_outcome(update.receipt);
-        let outcome = match known {
+        let recorded = self.reader.load().update_outcome(update.receipt);
+        let outcome = match recorded {
             Some(outcome) => outcome,
             None => {
-                self.primary.count_update(key)?;
+                self.primary.check_update_rate(key)?;
                 // Otherwise the update would create the zone without the records of its file.
                 self.import_zone_file(&update.zone).await?;
-                let outcome = self.primary.commit(update).await?;
+                let outcome = self.primary.commit_update(update).await?;
                 metrics::counter!("lictor.dns.primary.updates").increment(1);
                 let (first, changes) =
                     (update.changes.first().map(|(name, _)| name), update.changes.len());
@@ -261,38 +267,38 @@ impl Front {
             }
         };
         // The client's next question finds what it wrote.
-        self.catch_up_zones().await;
+        self.refresh_zones().await;
         primary::outcome_to_rcode(update, outcome)
     }
 
-    fn conclude(
+    fn build_final_reply(
         &self,
-        mut replier: ReplyBuilder,
-        done: Result<ResponseCode, PrimaryError>,
+        mut builder: ReplyBuilder,
+        result: Result<ResponseCode, PrimaryError>,
         client: IpAddr,
-    ) -> Replies {
-        let rcode = done.unwrap_or_else(|PrimaryError { rcode, cause }| {
+    ) -> DnsReplies {
+        let rcode = result.unwrap_or_else(|PrimaryError { rcode, cause }| {
             metrics::counter!("lictor.dns.primary.refusals").increment(1);
-            self.primary.warn(client, "A DNS request was not carried out", &cause);
+            self.primary.warn_rate_limited(client, "A DNS request was not carried out", &cause);
             rcode
         });
-        Some(replier.rcode_reply(rcode, clock::now())).into()
+        Some(builder.rcode_reply(rcode, clock::now())).into()
     }
 }
 
 /// An [`IncomingQuery`] that owns its bytes.
-struct HeldMessage {
+struct OwnedQuery {
     bytes: Vec<u8>,
     transport: DnsTransport,
     source: SocketAddr,
 }
 
-impl HeldMessage {
-    fn of(&IncomingQuery { bytes, transport, source }: &IncomingQuery<'_>) -> Self {
+impl OwnedQuery {
+    fn from_incoming(&IncomingQuery { bytes, transport, source }: &IncomingQuery<'_>) -> Self {
         Self { bytes: bytes.to_vec(), transport, source }
     }
 
-    fn incoming(&self) -> IncomingQuery<'_> {
+    fn as_incoming(&self) -> IncomingQuery<'_> {
         IncomingQuery { bytes: &self.bytes, transport: self.transport, source: self.source }
     }
 }
@@ -305,13 +311,15 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn each_key_has_its_own_rate() {
-        let primary = Primary::new(None, 0);
+    async fn update_rate_is_limited_per_key() {
+        let primary = PrimaryState::new(None, 0);
         let work = async {
-            assert!((0..UPDATES_PER_SECOND_MAX).all(|_| primary.count_update("a").is_ok()));
-            assert!(primary.count_update("a").is_err() && primary.count_update("b").is_ok());
+            assert!((0..UPDATES_PER_SECOND_MAX).all(|_| primary.check_update_rate("a").is_ok()));
+            assert!(
+                primary.check_update_rate("a").is_err() && primary.check_update_rate("b").is_ok()
+            );
             sleep(Duration::from_secs(1)).await;
-            assert!(primary.count_update("a").is_ok());
+            assert!(primary.check_update_rate("a").is_ok());
         };
         SimProcess::new("n1", 0, Instant::now()).run(work).await;
     }

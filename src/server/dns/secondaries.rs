@@ -25,25 +25,25 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::server::clock;
-use crate::server::dns::front::Front;
 use crate::server::dns::notify_schedule::{NotifySchedule, NotifyTarget};
+use crate::server::dns::responder::DnsResponder;
 
 /// A NOTIFY that is due.
-struct Notice {
+struct PendingNotify {
     zone: String,
     secondary: SocketAddr,
     serial: u32,
     message: Vec<u8>,
 }
 
-impl Front {
+impl DnsResponder {
     /// Works until `stop`. A NOTIFY leaves from one of the `sources`, since secondaries listen only to their primaries.
-    pub(in crate::server) async fn inform_secondaries(
+    pub(in crate::server) async fn run_notify_loop(
         self: Arc<Self>,
         sources: Vec<IpAddr>,
         stop: CancellationToken,
     ) {
-        let Some(propose) = &self.primary.propose else { return };
+        let Some(proposer) = &self.primary.proposer else { return };
         let (mut schedule, mut settings) = (NotifySchedule::default(), None);
         let (mut digests, mut imports) = ([0; 2], BTreeSet::new());
         // The task may be restarting after a panic.
@@ -65,17 +65,17 @@ impl Front {
                 );
                 schedule.pending.extend(changes.updated);
                 self.import_zone_files(&mut imports).await;
-                self.note_settings(&**propose, digests, &mut settings).await;
-                let due = if propose.cluster_status().is_leader {
-                    self.due(&mut schedule)
+                self.commit_settings_digest(&**proposer, digests, &mut settings).await;
+                let due = if proposer.cluster_status().is_leader {
+                    self.build_due_notifications(&mut schedule)
                 } else {
                     Vec::new()
                 };
                 // The other servers have the change by then, and a secondary may ask any of them.
-                sleep(LOOK_INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
                 if !due.is_empty() {
-                    let next = Instant::now() + NOTIFY_INTERVAL.saturating_sub(LOOK_INTERVAL);
-                    self.notify(due, &sources, &mut schedule).await;
+                    let next = Instant::now() + NOTIFY_INTERVAL.saturating_sub(POLL_INTERVAL);
+                    self.send_notifications(due, &sources, &mut schedule).await;
                     sleep_until(next).await;
                 }
             }
@@ -89,7 +89,7 @@ impl Front {
         let DnsSettings { node_ttl, service_ttl, only_passing, soa, .. } = &config.settings;
         // A zone below the domain takes names from it.
         let zones: BTreeSet<_> =
-            self.zones.shown.load().iter().map(|it| it.apex().clone()).collect();
+            self.zones.published.load().iter().map(|it| it.apex().clone()).collect();
         [false, true].map(|allows_all| {
             let settings = (node_ttl, service_ttl, only_passing, soa, &zones, allows_all);
             crc32fast::hash(format!("{settings:?}").as_bytes()).into()
@@ -97,71 +97,82 @@ impl Front {
     }
 
     /// `before` has the digest and the rights for which the serial last grew, as far as this process knows.
-    async fn note_settings(
+    async fn commit_settings_digest(
         &self,
-        propose: &dyn Proposer,
+        proposer: &dyn Proposer,
         [restricted, unrestricted]: [u64; 2],
-        before: &mut Option<(u64, Authorizer)>,
+        previous: &mut Option<(u64, Authorizer)>,
     ) {
-        let (acl, _) = self.token.judge(clock::now());
+        let (acl, _) = self.token.current_authorizer(clock::now());
         let digest = if acl.allows_all() { unrestricted } else { restricted };
-        let is_same = match before {
-            Some((old, rights)) => *old == digest && rights.is_same(&acl),
+        let is_same = match previous {
+            Some((old, permissions)) => *old == digest && permissions.is_same(&acl),
             // Rights come from files and tokens, and have no digest.
             None => self.reader.load().tables().dns_settings == Some(digest) && acl.allows_all(),
         };
         let command = Command::DnsSettingsChanged(DnsSettingsChanged { digest });
-        if is_same || propose.propose(&Principal::Agent, command).await.is_ok() {
-            *before = Some((digest, acl));
+        if is_same || proposer.propose(&Principal::Agent, command).await.is_ok() {
+            *previous = Some((digest, acl));
         }
     }
 
-    fn due(&self, schedule: &mut NotifySchedule) -> Vec<Notice> {
-        let moment = self.moment();
-        let known = self.known(&moment, &NoUpstream);
-        let notice =
+    fn build_due_notifications(&self, schedule: &mut NotifySchedule) -> Vec<PendingNotify> {
+        let snapshot = self.snapshot();
+        let context = self.query_context(&snapshot, &NoUpstream);
+        let pending =
             |(zone, serial, NotifyTarget { secondary, key }): (String, u32, NotifyTarget)| {
-                let message = build_notify(&known, &zone, key.as_deref(), rand::random())?;
-                Some(Notice { zone, secondary, serial, message })
+                let message = build_notify(&context, &zone, key.as_deref(), rand::random())?;
+                Some(PendingNotify { zone, secondary, serial, message })
             };
-        schedule.due(|zone| zone_serial(&known, zone)).into_iter().filter_map(notice).collect()
+        schedule
+            .due_notifications(|zone| zone_serial(&context, zone))
+            .into_iter()
+            .filter_map(pending)
+            .collect()
     }
 
     /// A secondary that does not take it gets it again in each round, so that it is current soon after it works again.
-    async fn notify(&self, due: Vec<Notice>, sources: &[IpAddr], schedule: &mut NotifySchedule) {
+    async fn send_notifications(
+        &self,
+        due: Vec<PendingNotify>,
+        sources: &[IpAddr],
+        schedule: &mut NotifySchedule,
+    ) {
         let sending =
-            due.into_iter().map(async |notice| (exchange(&notice, sources).await, notice));
+            due.into_iter().map(async |pending| (send_notify(&pending, sources).await, pending));
         let mut results =
-            stream::iter(sending.collect::<Vec<_>>()).buffer_unordered(NOTICES_AT_ONCE);
-        while let Some((result, Notice { zone, secondary, serial, .. })) = results.next().await {
+            stream::iter(sending.collect::<Vec<_>>()).buffer_unordered(CONCURRENT_NOTIFIES_MAX);
+        while let Some((result, PendingNotify { zone, secondary, serial, .. })) =
+            results.next().await
+        {
             match result {
                 Ok(()) => schedule.confirm(zone, secondary, serial),
-                Err(fault) => self.primary.warn(
+                Err(error) => self.primary.warn_rate_limited(
                     secondary.ip(),
                     "A secondary does not take NOTIFY",
-                    &format!("`{zone}`: {fault}"),
+                    &format!("`{zone}`: {error}"),
                 ),
             }
         }
     }
 }
 
-async fn exchange(
-    Notice { secondary, message, .. }: &Notice,
+async fn send_notify(
+    PendingNotify { secondary, message, .. }: &PendingNotify,
     sources: &[IpAddr],
 ) -> io::Result<()> {
-    let kind = |ip: &IpAddr| (ip.is_ipv4(), ip.is_loopback());
-    let source = sources.iter().copied().find(|ip| kind(ip) == kind(&secondary.ip()));
+    let class = |ip: &IpAddr| (ip.is_ipv4(), ip.is_loopback());
+    let source = sources.iter().copied().find(|ip| class(ip) == class(&secondary.ip()));
     let socket =
         UdpSocket::bind(source.map_or(wildcard_bind_address(*secondary), |ip| (ip, 0).into()))
             .await?;
     socket.connect(secondary).await?;
     socket.send(message).await?;
-    let mut head = [0; 4];
-    timeout(ANSWER_TIMEOUT, socket.recv(&mut head))
+    let mut header = [0; 4];
+    timeout(ANSWER_TIMEOUT, socket.recv(&mut header))
         .await
         .map_err(|_| io::Error::other("no answer"))??;
-    let [id @ .., _, flags] = head;
+    let [id @ .., _, flags] = header;
     match ResponseCode::from_low(flags) {
         // §3.12: one that does not know NOTIFY need not hear it again.
         ResponseCode::NoError | ResponseCode::NotImp if message.starts_with(&id) => Ok(()),
@@ -171,8 +182,8 @@ async fn exchange(
     }
 }
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-const NOTICES_AT_ONCE: usize = 32;
+const CONCURRENT_NOTIFIES_MAX: usize = 32;

@@ -16,16 +16,16 @@ pub(in crate::server) struct ZoneFiles {
 impl ZoneFiles {
     /// Reads the folder again. A file that is broken keeps its last good zone, and the log says what is wrong;
     /// at the start it has none, and costs the others nothing.
-    pub(in crate::server) async fn read(self, folder: Option<PathBuf>) -> Self {
-        let Some(folder) = folder else { return Self::default() };
+    pub(in crate::server) async fn reload(self, dir: Option<PathBuf>) -> Self {
+        let Some(dir) = dir else { return Self::default() };
         // Large zones take seconds, which no task here may stand still for.
         let loaded = tokio::task::spawn_blocking(move || {
-            report(&folder, lictor_config::load_zones(&folder))
+            log_load_results(&dir, lictor_config::load_zones(&dir))
         });
         match loaded.await {
             Ok(loaded) => Self { zones: loaded.merge_with_previous(&self.zones) },
-            Err(fault) => {
-                tracing::error!(error = %fault, "the zone files could not be read; this is a bug");
+            Err(error) => {
+                tracing::error!(error = %error, "the zone files could not be read; this is a bug");
                 self
             }
         }
@@ -37,19 +37,19 @@ impl ZoneFiles {
     }
 }
 
-fn report(folder: &Path, loaded: LoadedZones) -> LoadedZones {
+fn log_load_results(dir: &Path, loaded: LoadedZones) -> LoadedZones {
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }
     for refused in &loaded.rejected {
-        for fault in &refused.errors {
-            tracing::error!("{fault}");
+        for error in &refused.errors {
+            tracing::error!("{error}");
         }
         let file = refused.path.display();
         tracing::error!("{file} is not taken; what it held before stays, if there was anything");
     }
     let names: usize = loaded.zones.iter().map(|(_, zone)| zone.name_count()).sum();
-    let (folder, zones) = (folder.display(), loaded.zones.len());
-    tracing::info!("{zones} zones with {names} names read from {folder}");
+    let (dir, zones) = (dir.display(), loaded.zones.len());
+    tracing::info!("{zones} zones with {names} names read from {dir}");
     loaded
 }

@@ -9,9 +9,9 @@ use lictor_base::supervise::spawn_blocking;
 use lictor_dns::responder::primary::{PrimaryError, ZoneImport};
 
 use crate::server::clock;
-use crate::server::dns::front::Front;
+use crate::server::dns::responder::DnsResponder;
 
-impl Front {
+impl DnsResponder {
     /// Whether a dynamic zone has a file, and was emptied by a snapshot restore.
     pub(super) fn needs_reimport(&self, zone: &str) -> bool {
         self.zones.seed_files.load().contains_key(zone)
@@ -72,7 +72,7 @@ impl Front {
         let receipt =
             UpdateReceipt::new(clock::now().0 / 1_000, TSIG_FUDGE_SECONDS.into(), rand::random());
         let update = import.into_update(stored.as_ref(), receipt);
-        let is_imported = self.primary.commit(&update).await? == UpdateOutcome::Done;
+        let is_imported = self.primary.commit_update(&update).await? == UpdateOutcome::Done;
         if is_imported {
             tracing::info!(zone, names, "Imported a zone file into a dynamic zone");
         }

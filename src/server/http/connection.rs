@@ -26,62 +26,62 @@ use lictor_base::accept::{ConnectionPermit, PeerAddress, lingering_close};
 use lictor_base::model::limits::HTTP_LINGER_TIMEOUT;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::http::blocking::may_wait;
-use crate::server::http::patience::{Idleness, Patient, Phase, Unfinished};
-use crate::server::http::{Hall, HttpArrival, HttpStream};
+use crate::server::http::blocking::may_block;
+use crate::server::http::timeouts::{IdleTimer, RequestPhase, StreamingGuard, TimeoutStream};
+use crate::server::http::{HttpServerContext, HttpStream, IncomingConnection};
 
 /// Serves one connection until it closes, and then releases its admission.
 pub(super) async fn serve_connection(
-    arrival: impl HttpArrival,
-    whose: PeerAddress,
-    _admission: ConnectionPermit,
-    hall: Hall,
+    incoming: impl IncomingConnection,
+    peer_address: PeerAddress,
+    _permit: ConnectionPermit,
+    server: HttpServerContext,
 ) {
     // Boxed, so that the state of the TLS handshake is freed once the connection is open.
-    let opening = Box::pin(hall.stop.run_until_cancelled(arrival.admit()));
+    let opening = Box::pin(server.stop.run_until_cancelled(incoming.handshake_for_api()));
     let stream = match opening.await {
         Some(Ok(Some(stream))) => stream,
-        Some(Err(fault)) => {
-            return tracing::debug!(error = %fault, ?whose, "a connection was not opened");
+        Some(Err(error)) => {
+            return tracing::debug!(error = %error, whose = ?peer_address, "a connection was not opened");
         }
         Some(Ok(None)) | None => return,
     };
-    let service = ApiService::new(whose, &hall);
+    let service = ApiService::new(peer_address, &server);
     let phase = Arc::clone(&service.phase);
     let mut connection = http1::Builder::new()
         .title_case_headers(true)
-        // `Idleness` limits the wait for a request, and `Patient` the wait for the rest of its head.
+        // `IdleTimer` limits the wait for a request, and `TimeoutStream` the wait for the rest of its head.
         .header_read_timeout(None)
-        .max_buf_size(hall.head_bytes_max)
-        .serve_connection(TokioIo::new(Patient::new(stream, Arc::clone(&phase))), service);
+        .max_buf_size(server.head_bytes_max)
+        .serve_connection(TokioIo::new(TimeoutStream::new(stream, Arc::clone(&phase))), service);
     let result = tokio::select! {
         // The connection is polled first, so that a response does not wait for the token's lock.
         biased;
         result = drive(&mut connection, &phase) => result,
-        () = hall.stop.cancelled() => {
+        () = server.stop.cancelled() => {
             Pin::new(&mut connection).graceful_shutdown();
             drive(&mut connection, &phase).await
         }
     };
     // This also drops the handler of a request that is still in progress.
     let stream = connection.into_parts().io.into_inner();
-    lingering_close(stream, HTTP_LINGER_TIMEOUT, &hall.stop).await;
-    if let Err(fault) = result {
-        tracing::debug!(error = %fault, ?whose, "a connection ended badly");
+    lingering_close(stream, HTTP_LINGER_TIMEOUT, &server.stop).await;
+    if let Err(error) = result {
+        tracing::debug!(error = %error, whose = ?peer_address, "a connection ended badly");
     }
 }
 
 /// Polls a connection until hyper is done with it, its client abandons it, or it is idle for too long.
 async fn drive<S: HttpStream>(
-    connection: &mut Connection<TokioIo<Patient<S>>, ApiService>,
-    phase: &Phase,
+    connection: &mut Connection<TokioIo<TimeoutStream<S>>, ApiService>,
+    phase: &RequestPhase,
 ) -> hyper::Result<()> {
-    let mut idleness = Idleness::default();
+    let mut idle_timer = IdleTimer::default();
     poll_fn(|context| match Pin::new(&mut *connection).poll(context) {
         Poll::Ready(result) => Poll::Ready(result),
-        Poll::Pending if phase.is_answering() => Poll::Pending,
+        Poll::Pending if phase.is_responding() => Poll::Pending,
         Poll::Pending if phase.is_abandoned() => Poll::Ready(Ok(())),
-        Poll::Pending if phase.is_waiting() => idleness.poll_end(phase, context).map(Ok),
+        Poll::Pending if phase.is_idle() => idle_timer.poll_expired(phase, context).map(Ok),
         Poll::Pending => Poll::Pending,
     })
     .await
@@ -91,52 +91,57 @@ async fn drive<S: HttpStream>(
 struct ApiService {
     api: Arc<dyn HttpService>,
     client: IpAddr,
-    phase: Arc<Phase>,
+    phase: Arc<RequestPhase>,
     stop: CancellationToken,
 }
 
 impl ApiService {
-    fn new(whose: PeerAddress, hall: &Hall) -> Self {
-        let client = match whose {
+    fn new(peer_address: PeerAddress, server: &HttpServerContext) -> Self {
+        let client = match peer_address {
             PeerAddress::Ip(address) => address,
             PeerAddress::UnixSocket => IpAddr::V4(Ipv4Addr::LOCALHOST),
         };
-        Self { api: Arc::clone(&hall.api), client, phase: Arc::default(), stop: hall.stop.clone() }
+        Self {
+            api: Arc::clone(&server.api),
+            client,
+            phase: Arc::default(),
+            stop: server.stop.clone(),
+        }
     }
 }
 
 impl Service<Request<Incoming>> for ApiService {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = Either<Ready<Result<Response<Body>, Infallible>>, Served>;
+    type Future = Either<Ready<Result<Response<Body>, Infallible>>, PendingResponse>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        let may_block = may_wait(&request);
-        self.phase.serve(may_block);
-        if let Some(refusal) = check_host(&request) {
-            return Either::Left(ready(Ok(begin(refusal, &self.phase))));
+        let is_blocking = may_block(&request);
+        self.phase.start_request(is_blocking);
+        if let Some(rejection) = check_host(&request) {
+            return Either::Left(ready(Ok(start_response(rejection, &self.phase))));
         }
-        self.phase.settle(true);
-        let arriving = |body| Body::new(IncomingBody { body, phase: Arc::clone(&self.phase) });
+        self.phase.set_must_complete(true);
+        let wrap_body = |body| Body::new(IncomingBody { body, phase: Arc::clone(&self.phase) });
         let caller = HttpCaller { client: self.client, agent: None };
-        Either::Right(Served {
-            responding: self.api.respond(request.map(arriving), caller),
+        Either::Right(PendingResponse {
+            responding: self.api.respond(request.map(wrap_body), caller),
             phase: Arc::clone(&self.phase),
-            stop: may_block.then(|| self.stop.clone()),
+            stop: is_blocking.then(|| self.stop.clone()),
         })
     }
 }
 
 /// A response that is being made.
-struct Served {
+struct PendingResponse {
     responding: ResponseFuture,
     /// Where its connection is.
-    phase: Arc<Phase>,
+    phase: Arc<RequestPhase>,
     /// Set for a blocking query, which a shutdown completes before hyper has disabled keep-alive.
     stop: Option<CancellationToken>,
 }
 
-impl Future for Served {
+impl Future for PendingResponse {
     type Output = Result<Response<Body>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -144,7 +149,7 @@ impl Future for Served {
         if self.stop.as_ref().is_some_and(CancellationToken::is_cancelled) {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        Poll::Ready(Ok(begin(response, &self.phase)))
+        Poll::Ready(Ok(start_response(response, &self.phase)))
     }
 }
 
@@ -152,7 +157,7 @@ impl Future for Served {
 struct IncomingBody {
     body: Incoming,
     /// Where its connection is.
-    phase: Arc<Phase>,
+    phase: Arc<RequestPhase>,
 }
 
 impl HttpBody for IncomingBody {
@@ -164,7 +169,7 @@ impl HttpBody for IncomingBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         match Pin::new(&mut self.body).poll_frame(context) {
-            Poll::Pending if self.phase.is_over() => {
+            Poll::Pending if self.phase.is_eof() => {
                 let cut_short = io::Error::from(io::ErrorKind::UnexpectedEof);
                 Poll::Ready(Some(Err(axum::Error::new(cut_short))))
             }
@@ -182,27 +187,27 @@ impl HttpBody for IncomingBody {
 }
 
 /// Notes that an answer begins: what arrives now is another request.
-fn begin(response: Response<Body>, phase: &Arc<Phase>) -> Response<Body> {
-    phase.wait();
+fn start_response(response: Response<Body>, phase: &Arc<RequestPhase>) -> Response<Body> {
+    phase.finish_request();
     if response.body().size_hint().exact().is_some() {
         return response;
     }
     if response.extensions().get::<EndlessStream>().is_some() {
-        if phase.is_over() {
+        if phase.is_eof() {
             return response.map(|_| Body::empty());
         }
-        phase.settle(false);
+        phase.set_must_complete(false);
     }
-    response.map(|body| attach_guard(body, Unfinished::new(phase)))
+    response.map(|body| attach_guard(body, StreamingGuard::new(phase)))
 }
 
 /// RFC 9112 §3.2: a request of HTTP/1.1 names its host, and once.
 fn check_host<B>(request: &Request<B>) -> Option<Response<Body>> {
     let hosts = request.headers().get_all(header::HOST).iter().count();
-    let fault = match (request.version(), hosts) {
+    let error = match (request.version(), hosts) {
         (Version::HTTP_11, 0) => "missing required Host header",
         (_, 0 | 1) => return None,
         (_, 2..) => "too many Host headers",
     };
-    Some((StatusCode::BAD_REQUEST, format!("400 Bad Request: {fault}")).into_response())
+    Some((StatusCode::BAD_REQUEST, format!("400 Bad Request: {error}")).into_response())
 }

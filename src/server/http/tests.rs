@@ -14,23 +14,27 @@ use tower::ServiceExt as _;
 use super::*;
 
 /// A client's end of a connection that answers `yes` to everything, for as long as `tasks` is there.
-fn open(tasks: &mut JoinSet<()>) -> DuplexStream {
-    open_in(&hall(), tasks)
+fn connect(tasks: &mut JoinSet<()>) -> DuplexStream {
+    connect_to(&test_server(), tasks)
 }
 
-fn open_in(hall: &Hall, tasks: &mut JoinSet<()>) -> DuplexStream {
-    open_wide(hall, tasks, 256)
+fn connect_to(context: &HttpServerContext, tasks: &mut JoinSet<()>) -> DuplexStream {
+    connect_with_buffer(context, tasks, 256)
 }
 
 /// The same, with so many bytes on their way at one time.
-fn open_wide(hall: &Hall, tasks: &mut JoinSet<()>, bytes: usize) -> DuplexStream {
+fn connect_with_buffer(
+    context: &HttpServerContext,
+    tasks: &mut JoinSet<()>,
+    bytes: usize,
+) -> DuplexStream {
     let (client, server) = tokio::io::duplex(bytes);
-    let admission = hall.clients.try_acquire(PeerAddress::UnixSocket).unwrap();
-    tasks.spawn(serve_connection(server, PeerAddress::UnixSocket, admission, hall.clone()));
+    let permit = context.limiter.try_acquire(PeerAddress::UnixSocket).unwrap();
+    tasks.spawn(serve_connection(server, PeerAddress::UnixSocket, permit, context.clone()));
     client
 }
 
-fn hall() -> Hall {
+fn test_server() -> HttpServerContext {
     let large = || async { "no".repeat(1_000_000) };
     let wait = || async {
         tokio::time::sleep(WAIT).await;
@@ -59,8 +63,13 @@ fn hall() -> Hall {
     };
     let router = router.route("/refuse", put(refuse)).route("/take", put(take));
     let router = router.route("/endless", get(endless));
-    let clients = Arc::new(ConnectionLimiter::new(CLIENT_METRICS, 10, 10));
-    Hall::new(Arc::new(TestApi(router)), &clients, HTTP_HEAD_BYTES_MAX, &CancellationToken::new())
+    let clients = Arc::new(ConnectionLimiter::new(CONNECTION_METRICS, 10, 10));
+    HttpServerContext::new(
+        Arc::new(TestApi(router)),
+        &clients,
+        HTTP_HEAD_BYTES_MAX,
+        &CancellationToken::new(),
+    )
 }
 
 /// Handlers of a test in the place of the API.
@@ -77,15 +86,15 @@ impl HttpService for TestApi {
 const WAIT: Duration = Duration::from_secs(300);
 
 /// How long it takes until a connection is closed to which nothing more is sent.
-async fn closes_after(client: &mut DuplexStream) -> Duration {
-    let begun = tokio::time::Instant::now();
+async fn time_until_close(client: &mut DuplexStream) -> Duration {
+    let started = tokio::time::Instant::now();
     // Ends when the connection does; the clock runs by itself as long as nothing else happens.
     let _ = client.read_to_end(&mut Vec::new()).await;
-    begun.elapsed()
+    started.elapsed()
 }
 
 /// Asks, and reads until the answer is whole: whether there was one.
-async fn ask(client: &mut DuplexStream) -> bool {
+async fn round_trip(client: &mut DuplexStream) -> bool {
     if client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.is_err() {
         return false;
     }
@@ -99,53 +108,53 @@ async fn ask(client: &mut DuplexStream) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_connection_is_kept_longer_than_clients_keep_it() {
+async fn idle_timeout_exceeds_that_of_go_clients() {
     let mut tasks = JoinSet::new();
-    let mut client = open(&mut tasks);
-    assert!(ask(&mut client).await);
+    let mut client = connect(&mut tasks);
+    assert!(round_trip(&mut client).await);
     // Go's `DefaultTransport.IdleConnTimeout`.
     tokio::time::sleep(Duration::from_secs(90)).await;
-    assert!(ask(&mut client).await);
+    assert!(round_trip(&mut client).await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_without_a_request_is_closed_in_the_end() {
+async fn idle_connection_times_out() {
     let mut tasks = JoinSet::new();
-    let mut client = open(&mut tasks);
-    assert!(ask(&mut client).await);
-    let time = closes_after(&mut client).await;
+    let mut client = connect(&mut tasks);
+    assert!(round_trip(&mut client).await);
+    let time = time_until_close(&mut client).await;
     assert!(HTTP_IDLE_TIMEOUT <= time && time < HTTP_IDLE_TIMEOUT * 2, "{time:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_head_that_never_ends_is_not_waited_for() {
+async fn incomplete_head_times_out() {
     let mut tasks = JoinSet::new();
     for requests_before in [0, 1] {
-        let mut client = open(&mut tasks);
+        let mut client = connect(&mut tasks);
         for _ in 0..requests_before {
-            assert!(ask(&mut client).await);
+            assert!(round_trip(&mut client).await);
         }
         client.write_all(b"GET / HTTP/1.1\r\nHost:").await.unwrap();
-        let time = closes_after(&mut client).await;
+        let time = time_until_close(&mut client).await;
         assert!(HTTP_HEAD_READ_TIMEOUT <= time && time < HTTP_IDLE_TIMEOUT, "{time:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_head_that_comes_a_byte_at_a_time_gets_no_longer() {
+async fn trickled_head_does_not_extend_timeout() {
     let mut tasks = JoinSet::new();
-    let mut client = open(&mut tasks);
-    let begun = tokio::time::Instant::now();
+    let mut client = connect(&mut tasks);
+    let started = tokio::time::Instant::now();
     while client.write_all(b"G").await.is_ok() {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    assert!(begun.elapsed() < HTTP_HEAD_READ_TIMEOUT * 2, "{:?}", begun.elapsed());
+    assert!(started.elapsed() < HTTP_HEAD_READ_TIMEOUT * 2, "{:?}", started.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_nobody_takes_is_not_held_for_ever() {
+async fn unread_response_times_out() {
     let mut tasks = JoinSet::new();
-    let mut client = open(&mut tasks);
+    let mut client = connect(&mut tasks);
     client.write_all(b"GET /large HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
     tokio::time::sleep(HTTP_WRITE_TIMEOUT * 2).await;
     let mut answer = Vec::new();
@@ -154,9 +163,9 @@ async fn an_answer_that_nobody_takes_is_not_held_for_ever() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_that_are_sent_ahead_are_answered_in_order() {
+async fn pipelined_requests_are_answered_in_order() {
     let mut tasks = JoinSet::new();
-    let mut client = open(&mut tasks);
+    let mut client = connect(&mut tasks);
     let two = "GET / HTTP/1.1\r\nHost: x\r\n\r\nGET /none HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
     client.write_all(two.as_bytes()).await.unwrap();
     let mut answer = String::new();
@@ -167,9 +176,9 @@ async fn requests_that_are_sent_ahead_are_answered_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_of_http_1_0_is_hung_up_on_unless_it_asks_otherwise() {
+async fn http_1_0_closes_unless_keep_alive() {
     let mut tasks = JoinSet::new();
-    let mut client = open(&mut tasks);
+    let mut client = connect(&mut tasks);
     client.write_all(b"GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n").await.unwrap();
     let mut answer = Vec::new();
     while !answer.ends_with(b"yes") {
@@ -182,9 +191,9 @@ async fn a_client_of_http_1_0_is_hung_up_on_unless_it_asks_otherwise() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_head_that_is_too_large_is_refused() {
+async fn oversized_head_is_rejected() {
     let mut tasks = JoinSet::new();
-    let mut client = open(&mut tasks);
+    let mut client = connect(&mut tasks);
     let head = format!("GET / HTTP/1.1\r\nHost: x\r\nX: {}\r\n", "x".repeat(HTTP_HEAD_BYTES_MAX));
     // It is not read to its end.
     let _ = client.write_all(head.as_bytes()).await;
@@ -195,10 +204,10 @@ async fn a_head_that_is_too_large_is_refused() {
 }
 
 /// Sends requests, and reads answers until the connection ends: their statuses, and the end of it all.
-async fn check_all(requests: &str, expected: &[&str]) -> Duration {
+async fn check_pipeline(requests: &str, expected: &[&str]) -> Duration {
     let mut tasks = JoinSet::new();
-    let mut client = open_wide(&hall(), &mut tasks, 1_000_000);
-    let begun = tokio::time::Instant::now();
+    let mut client = connect_with_buffer(&test_server(), &mut tasks, 1_000_000);
+    let started = tokio::time::Instant::now();
     client.write_all(requests.as_bytes()).await.unwrap();
     let mut answers = String::new();
     client.read_to_string(&mut answers).await.unwrap();
@@ -206,11 +215,11 @@ async fn check_all(requests: &str, expected: &[&str]) -> Duration {
         answers.split("HTTP/1.").skip(1).map(|answer| answer.split_at(5).0).collect();
     assert_eq!(found, expected, "{answers}");
     assert!(answers.ends_with("yes"), "{answers}");
-    begun.elapsed()
+    started.elapsed()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_waits_leaves_its_connection_as_others_do() {
+async fn blocking_query_honors_connection_header() {
     let last = "GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
     for (waiting, expected) in [
         ("GET /wait?index=1 HTTP/1.1\r\nHost: x\r\n\r\n", &["1 200", "1 200"][..]),
@@ -218,16 +227,16 @@ async fn a_request_that_waits_leaves_its_connection_as_others_do() {
         ("GET /wait?index=1 HTTP/1.0\r\n\r\n", &["0 200"]),
         ("GET /wait?hash=1 HTTP/1.0\r\nConnection: keep-alive\r\n\r\n", &["0 200", "1 200"]),
     ] {
-        let time = check_all(&format!("{waiting}{last}"), expected).await;
+        let time = check_pipeline(&format!("{waiting}{last}"), expected).await;
         assert!(WAIT <= time && time < WAIT * 2, "{time:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_that_wait_are_answered_one_after_another() {
+async fn pipelined_blocking_queries_run_sequentially() {
     let one = "GET /wait?wait=5m&index=1 HTTP/1.1\r\nHost: x\r\n\r\n";
     let last = "GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-    let time = check_all(&format!("{one}{one}{one}{last}"), &["1 200"; 4]).await;
+    let time = check_pipeline(&format!("{one}{one}{one}{last}"), &["1 200"; 4]).await;
     assert!(WAIT * 3 <= time && time < WAIT * 4, "{time:?}");
 }
 
@@ -242,7 +251,7 @@ async fn half_closed_connection_is_answered() {
         "GET /?index=0 HTTP/1.1\r\nHost: x\r\n\r\n",
         "GET / HTTP/1.1\r\nHost: x\r\n\r\nGET /wait HTTP/1.1\r\nHost: x\r\n\r\n",
     ] {
-        let mut client = open(&mut tasks);
+        let mut client = connect(&mut tasks);
         client.write_all(request.as_bytes()).await.unwrap();
         client.shutdown().await.unwrap();
         let mut answer = String::new();
@@ -254,60 +263,60 @@ async fn half_closed_connection_is_answered() {
 }
 
 /// For how long a request is served whose client is gone.
-async fn served_for(request: &str) -> Duration {
+async fn handler_lifetime(request: &str) -> Duration {
     let mut tasks = JoinSet::new();
-    let mut client = open(&mut tasks);
+    let mut client = connect(&mut tasks);
     client.write_all(request.as_bytes()).await.unwrap();
-    let begun = tokio::time::Instant::now();
+    let started = tokio::time::Instant::now();
     drop(client);
     tasks.join_next().await.unwrap().unwrap();
-    begun.elapsed()
+    started.elapsed()
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_sent_whole_is_done_although_its_client_is_gone() {
-    let whole = "PUT /take HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\nno";
-    assert_eq!(served_for(whole).await, WAIT);
-    for none_the_longer in [
-        whole.trim_end_matches('o'),
+async fn complete_request_runs_after_client_disconnects() {
+    let complete = "PUT /take HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\nno";
+    assert_eq!(handler_lifetime(complete).await, WAIT);
+    for cancelled in [
+        complete.trim_end_matches('o'),
         "GET /wait?index=1 HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\nno",
         "GET /wait?%69ndex=1 HTTP/1.1\r\nHost: x\r\n\r\n",
         "GET /endless HTTP/1.1\r\nHost: x\r\n\r\n",
     ] {
-        assert_eq!(served_for(none_the_longer).await, Duration::ZERO, "{none_the_longer}");
+        assert_eq!(handler_lifetime(cancelled).await, Duration::ZERO, "{cancelled}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn half_a_request_keeps_no_place_when_its_client_is_gone() {
+async fn disconnect_mid_request_releases_the_permit() {
     for rest in ["", "\r\n", "G", "GET / HTTP/1.1\r\nHost:"] {
         let mut tasks = JoinSet::new();
-        let mut client = open(&mut tasks);
-        assert!(ask(&mut client).await);
+        let mut client = connect(&mut tasks);
+        assert!(round_trip(&mut client).await);
         client.write_all(rest.as_bytes()).await.unwrap();
-        let begun = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         drop(client);
         tasks.join_next().await.unwrap().unwrap();
-        assert_eq!(begun.elapsed(), Duration::ZERO, "{rest:?}");
+        assert_eq!(started.elapsed(), Duration::ZERO, "{rest:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn closed_connection_is_not_waited_for() {
+async fn disconnect_cancels_blocking_query() {
     let mut tasks = JoinSet::new();
-    let mut client = open(&mut tasks);
+    let mut client = connect(&mut tasks);
     client.write_all(b"GET /wait?index=1 HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
     tokio::time::sleep(WAIT / 2).await;
-    let begun = tokio::time::Instant::now();
+    let started = tokio::time::Instant::now();
     drop(client);
     tasks.join_next().await.unwrap().unwrap();
-    assert_eq!(begun.elapsed(), Duration::ZERO);
+    assert_eq!(started.elapsed(), Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_is_not_taken_yet_is_not_lost_to_a_request_that_waits() {
+async fn unread_response_survives_next_blocking_query() {
     let mut tasks = JoinSet::new();
-    let mut client = open(&mut tasks);
+    let mut client = connect(&mut tasks);
     let two = "GET /large HTTP/1.1\r\nHost: x\r\n\r\nGET /wait?index=1 HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
     client.write_all(two.as_bytes()).await.unwrap();
     tokio::time::sleep(HTTP_WRITE_TIMEOUT / 2).await;
@@ -318,13 +327,13 @@ async fn an_answer_that_is_not_taken_yet_is_not_lost_to_a_request_that_waits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_lets_who_waits_have_an_answer() {
+async fn shutdown_answers_blocking_queries() {
     let mut tasks = JoinSet::new();
-    let hall = hall();
-    let mut client = open_in(&hall, &mut tasks);
+    let context = test_server();
+    let mut client = connect_to(&context, &mut tasks);
     client.write_all(b"GET /wait?index=1 HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
     tokio::time::sleep(WAIT / 2).await;
-    hall.stop.cancel();
+    context.stop.cancel();
     let mut answer = String::new();
     client.read_to_string(&mut answer).await.unwrap();
     assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("yes"), "{answer}");
@@ -332,28 +341,28 @@ async fn a_stop_lets_who_waits_have_an_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn however_much_is_sent_ahead_is_answered() {
-    let waits = "GET /wait?index=1 HTTP/1.1\r\nHost: x\r\n\r\n";
-    let at_once = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
+async fn long_pipeline_is_fully_answered() {
+    let blocking = "GET /wait?index=1 HTTP/1.1\r\nHost: x\r\n\r\n";
+    let immediate = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
     let last = "GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-    check_all(&format!("{}{last}", waits.repeat(999)), &["1 200"; 1_000]).await;
-    check_all(&format!("{waits}{}{last}", at_once.repeat(998)), &["1 200"; 1_000]).await;
+    check_pipeline(&format!("{}{last}", blocking.repeat(999)), &["1 200"; 1_000]).await;
+    check_pipeline(&format!("{blocking}{}{last}", immediate.repeat(998)), &["1 200"; 1_000]).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_follows_one_that_waited_is_whole() {
-    let waits = "GET /wait?index=1 HTTP/1.1\r\nHost: x\r\n\r\n";
+async fn streamed_response_after_blocking_query_is_complete() {
+    let blocking = "GET /wait?index=1 HTTP/1.1\r\nHost: x\r\n\r\n";
     let slow = "GET /slow HTTP/1.1\r\nHost: x\r\n\r\n";
     let last = "GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-    let time = check_all(&format!("{waits}{slow}{last}"), &["1 200"; 3]).await;
+    let time = check_pipeline(&format!("{blocking}{slow}{last}"), &["1 200"; 3]).await;
     assert!(WAIT * 2 <= time && time < WAIT * 3, "{time:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_body_that_is_refused_behind_a_request_that_waits_is_no_request() {
-    let waits = "GET /wait?index=1 HTTP/1.1\r\nHost: x\r\n\r\n";
+async fn rejected_body_is_not_parsed_as_request() {
+    let blocking = "GET /wait?index=1 HTTP/1.1\r\nHost: x\r\n\r\n";
     let body = "GET / HTTP/1.1\r\nHost: x\r\n\r\n".repeat(1_000);
     let refused =
         format!("PUT /refuse HTTP/1.1\r\nHost: x\r\nContent-Length: {}\r\n\r\n", body.len() + 1);
-    check_all(&format!("{waits}{refused}{body}"), &["1 200", "1 413"]).await;
+    check_pipeline(&format!("{blocking}{refused}{body}"), &["1 200", "1 413"]).await;
 }

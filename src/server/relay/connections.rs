@@ -20,26 +20,26 @@ use tokio::time::{Instant, timeout};
 use crate::server::relay::ConnectionTasks;
 
 /// The open connections to the server that requests go to.
-pub(super) struct Connections<D> {
-    dial: D,
+pub(super) struct RelayConnectionPool<D> {
+    dialer: D,
     /// Throttles the warning about a server's connection limit.
-    over_limit: LogThrottle,
+    limit_warning: LogThrottle,
     /// Locked while one is opened, so that the requests that come meanwhile share it.
-    open: Mutex<Open>,
+    state: Mutex<RelayPoolState>,
 }
 
-struct Open {
+struct RelayPoolState {
     connections: Vec<Arc<RelayConnection>>,
     /// How long the next server may take to accept a connection.
-    patience: Duration,
+    connect_timeout: Duration,
 }
 
 /// A connection. It ends when nothing uses it any more.
 struct RelayConnection {
     server: SocketAddr,
-    requests: http2::SendRequest<Body>,
+    sender: http2::SendRequest<Body>,
     /// How many requests it still has room for.
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     _tasks: ConnectionTasks,
 }
 
@@ -50,63 +50,67 @@ pub(super) struct RequestPermit {
 }
 
 /// Why there is no place.
-pub(super) enum PlaceFault {
+pub(super) enum AcquirePermitError {
     /// The server cannot be reached.
     Unreachable(String),
     /// All connections are full.
     Full,
 }
 
-impl<D: Dialer> Connections<D> {
-    pub(super) fn new(dial: D) -> Self {
-        let open = Open { connections: Vec::new(), patience: PATIENCE_MIN };
-        Self { dial, over_limit: LogThrottle::default(), open: Mutex::new(open) }
+impl<D: Dialer> RelayConnectionPool<D> {
+    pub(super) fn new(dialer: D) -> Self {
+        let state =
+            RelayPoolState { connections: Vec::new(), connect_timeout: CONNECT_TIMEOUT_MIN };
+        Self { dialer, limit_warning: LogThrottle::default(), state: Mutex::new(state) }
     }
 
     /// A place on a connection to this server, for which one is opened if need be. Connections to other servers end with
     /// their requests.
-    pub(super) async fn place(&self, server: SocketAddr) -> Result<RequestPermit, PlaceFault> {
-        let mut open = self.open.lock().await;
-        let Open { connections, patience } = &mut *open;
+    pub(super) async fn acquire_permit(
+        &self,
+        server: SocketAddr,
+    ) -> Result<RequestPermit, AcquirePermitError> {
+        let mut state = self.state.lock().await;
+        let RelayPoolState { connections, connect_timeout } = &mut *state;
         connections
-            .retain(|connection| connection.server == server && !connection.requests.is_closed());
-        if let Some(place) = connections.iter().find_map(place_on) {
-            return Ok(place);
+            .retain(|connection| connection.server == server && !connection.sender.is_closed());
+        if let Some(permit) = connections.iter().find_map(try_acquire_permit) {
+            return Ok(permit);
         }
         if RELAY_CONNECTIONS_MAX <= connections.len() {
-            return Err(PlaceFault::Full);
+            return Err(AcquirePermitError::Full);
         }
-        let begun = Instant::now();
-        let connecting = connect(&self.dial, server, &self.over_limit);
-        let Ok(connection) = timeout(*patience, connecting).await else {
+        let started = Instant::now();
+        let connecting = connect(&self.dialer, server, &self.limit_warning);
+        let Ok(connection) = timeout(*connect_timeout, connecting).await else {
             // All servers may be far away.
-            *patience = (*patience * 2).min(PATIENCE_MAX);
-            return Err(PlaceFault::Unreachable("it does not answer".to_owned()));
+            *connect_timeout = (*connect_timeout * 2).min(CONNECT_TIMEOUT_MAX);
+            return Err(AcquirePermitError::Unreachable("it does not answer".to_owned()));
         };
-        let connection = Arc::new(connection.map_err(PlaceFault::Unreachable)?);
-        *patience = (begun.elapsed() * 3).clamp(PATIENCE_MIN, PATIENCE_MAX);
+        let connection = Arc::new(connection.map_err(AcquirePermitError::Unreachable)?);
+        *connect_timeout = (started.elapsed() * 3).clamp(CONNECT_TIMEOUT_MIN, CONNECT_TIMEOUT_MAX);
         connections.push(Arc::clone(&connection));
-        place_on(&connection).ok_or(PlaceFault::Full)
+        try_acquire_permit(&connection).ok_or(AcquirePermitError::Full)
     }
 }
 
-fn place_on(connection: &Arc<RelayConnection>) -> Option<RequestPermit> {
-    let permit = Arc::clone(&connection.places).try_acquire_owned().ok()?;
+fn try_acquire_permit(connection: &Arc<RelayConnection>) -> Option<RequestPermit> {
+    let permit = Arc::clone(&connection.permits).try_acquire_owned().ok()?;
     Some(RequestPermit { connection: Arc::clone(connection), _permit: permit })
 }
 
 async fn connect<D: Dialer>(
-    dial: &D,
+    dialer: &D,
     server: SocketAddr,
-    over_limit: &LogThrottle,
+    limit_warning: &LogThrottle,
 ) -> Result<RelayConnection, String> {
-    let stream = connect_http(dial, server, over_limit).await?;
+    let stream = connect_http(dialer, server, limit_warning).await?;
     let tasks = ConnectionTasks::default();
     let streams_max = usize::try_from(RELAYED_REQUESTS_MAX).unwrap_or(usize::MAX);
-    let (requests, connection) = http2::Builder::new(tasks.starter())
+    let (sender, connection) = http2::Builder::new(tasks.spawner())
         .timer(TokioTimer::new())
-        .keep_alive_interval(SILENCE_MAX)
-        .keep_alive_timeout(SILENCE_MAX)
+        .keep_alive_interval(KEEPALIVE_INTERVAL)
+        .keep_alive_timeout(KEEPALIVE_INTERVAL)
         // The server's limit, which it tells only after the first requests.
         .initial_max_send_streams(streams_max)
         // Many clients may leave while the server answers them.
@@ -117,14 +121,14 @@ async fn connect<D: Dialer>(
         .initial_connection_window_size(RELAY_STREAM_WINDOW_BYTES * RELAYED_REQUESTS_MAX)
         .handshake(TokioIo::new(stream))
         .await
-        .map_err(|fault| fault.to_string())?;
+        .map_err(|error| error.to_string())?;
     tasks.spawn(async move {
-        if let Err(fault) = connection.await {
-            tracing::debug!(%server, error = %fault, "lost a connection for HTTP requests");
+        if let Err(error) = connection.await {
+            tracing::debug!(%server, error = %error, "lost a connection for HTTP requests");
         }
     });
-    let places = Arc::new(Semaphore::new(streams_max));
-    Ok(RelayConnection { server, requests, places, _tasks: tasks })
+    let permits = Arc::new(Semaphore::new(streams_max));
+    Ok(RelayConnection { server, sender, permits, _tasks: tasks })
 }
 
 impl RequestPermit {
@@ -138,17 +142,17 @@ impl RequestPermit {
         self,
         request: Request,
     ) -> Result<Response, Box<TrySendError<Request>>> {
-        let response = self.connection.requests.clone().try_send_request(request).await?;
+        let response = self.connection.sender.clone().try_send_request(request).await?;
         Ok(response.map(|body| attach_guard(Body::new(body), self)))
     }
 }
 
 /// How long a server may take to accept a connection at first, before another one is tried.
-const PATIENCE_MIN: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 
 /// The same after several that did not answer in time.
-const PATIENCE_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 /// How long a server may say nothing while requests wait, before it is asked whether it is there, and how long it may take
 /// to answer that.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);

@@ -12,15 +12,15 @@
 //! - A request waits for a server as long as `rpc_hold_timeout`, and not longer.
 //! - A stop of the agent has its blocking queries answered with the data of that moment.
 //!
-//! Suggested reading: [`mod@pass_on`] and [`mod@connections`] run at the agent, [`mod@answer`] at the server.
+//! Suggested reading: [`mod@forward`] and [`mod@connections`] run at the agent, [`mod@handler`] at the server.
 
-mod pass_on;
+mod forward;
 
 mod connections;
 
-mod answer;
+mod handler;
 
-mod kept_stream;
+mod shared_stream;
 
 use std::sync::{Arc, Mutex, Weak};
 
@@ -28,8 +28,8 @@ use hyper::rt::Executor;
 use lictor_base::model::lock::lock;
 use tokio::task::JoinSet;
 
-pub(in crate::server) use self::answer::RelayedRequests;
-pub(in crate::server) use self::pass_on::ServerRelay;
+pub(in crate::server) use self::forward::ServerRelay;
+pub(in crate::server) use self::handler::RelayHandler;
 
 /// The tasks of one connection, which end with it.
 #[derive(Default)]
@@ -37,11 +37,11 @@ struct ConnectionTasks(Arc<Mutex<JoinSet<()>>>);
 
 /// Where the connection starts them. They hold it too, and so it does not keep them.
 #[derive(Clone)]
-struct TaskStarter(Weak<Mutex<JoinSet<()>>>);
+struct TaskSpawner(Weak<Mutex<JoinSet<()>>>);
 
 impl ConnectionTasks {
-    fn starter(&self) -> TaskStarter {
-        TaskStarter(Arc::downgrade(&self.0))
+    fn spawner(&self) -> TaskSpawner {
+        TaskSpawner(Arc::downgrade(&self.0))
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
@@ -51,7 +51,7 @@ impl ConnectionTasks {
     }
 }
 
-impl<F: Future<Output = ()> + Send + 'static> Executor<F> for TaskStarter {
+impl<F: Future<Output = ()> + Send + 'static> Executor<F> for TaskSpawner {
     fn execute(&self, task: F) {
         if let Some(tasks) = self.0.upgrade() {
             ConnectionTasks(tasks).spawn(task);

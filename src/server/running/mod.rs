@@ -18,19 +18,19 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::catalog_access::CatalogKeeper;
+use crate::server::api_backend::MainLoopRequest;
+use crate::server::catalog_access::CatalogBackend;
 use crate::server::cluster::ClusterService;
-use crate::server::dns::Dns;
-use crate::server::file_watch::FileWatch;
+use crate::server::config_watcher::ConfigWatcher;
+use crate::server::dns::DnsServer;
 use crate::server::notify;
 use crate::server::pid_file::PidFile;
-use crate::server::program::ProgramRequest;
-use crate::server::settings::Identity;
+use crate::server::settings::AgentIdentity;
 use crate::server::telemetry::log::LogHandle;
-use crate::server::watches::Watches;
+use crate::server::watches::WatchSet;
 
 /// All that has to be stopped, and what a reload changes.
-pub(in crate::server) struct Running {
+pub(in crate::server) struct RunningAgent {
     /// Where the configuration came from.
     pub(in crate::server) sources: ConfigSources,
     /// What its files stated, as far as it is in use.
@@ -38,38 +38,38 @@ pub(in crate::server) struct Running {
     /// The configuration in use.
     pub(in crate::server) config: Config,
     /// The same as JSON, for the API.
-    pub(in crate::server) shown: Arc<ArcSwap<Value>>,
+    pub(in crate::server) debug_config: Arc<ArcSwap<Value>>,
     /// Who this machine is.
-    pub(in crate::server) identity: Identity,
+    pub(in crate::server) identity: AgentIdentity,
     /// Requests of the API.
-    pub(in crate::server) requests: mpsc::Receiver<ProgramRequest>,
+    pub(in crate::server) requests: mpsc::Receiver<MainLoopRequest>,
     /// The level of the log.
     pub(in crate::server) log_level: LogHandle,
     /// What an operator decided about the API's endpoints.
     pub(in crate::server) rules: Arc<ArcSwap<HttpRules>>,
     /// Who is connected to the API.
-    pub(in crate::server) clients: Arc<ConnectionLimiter>,
-    pub(in crate::server) dns: Dns,
+    pub(in crate::server) http_limiter: Arc<ConnectionLimiter>,
+    pub(in crate::server) dns: DnsServer,
     /// What connections are encrypted with.
     pub(in crate::server) tls: AgentTls,
     pub(in crate::server) agent: Agent,
-    pub(in crate::server) watches: Watches,
-    pub(in crate::server) keeper: CatalogKeeper,
+    pub(in crate::server) watches: WatchSet,
+    pub(in crate::server) backend: CatalogBackend,
     /// The pool of agents, and the calls of other servers.
     pub(in crate::server) cluster: ClusterService,
     /// HTTP listeners and the leader's work.
     pub(in crate::server) tasks: JoinSet<()>,
     /// Ends them, and the agent, each at its place in the stop order.
-    pub(in crate::server) stops: Stops,
+    pub(in crate::server) shutdown: ShutdownTokens,
     /// Says who we are, until it is dropped.
     pub(in crate::server) pid_file: Option<PidFile>,
 }
 
 /// What ends each part: a stop is a sequence, not one event.
 #[derive(Default)]
-pub(in crate::server) struct Stops {
+pub(in crate::server) struct ShutdownTokens {
     /// The leader's work. It goes first: it would put back what a leave takes away.
-    pub(in crate::server) leading: CancellationToken,
+    pub(in crate::server) leader: CancellationToken,
     /// HTTP, whose open requests may still need the agent.
     pub(in crate::server) http: CancellationToken,
     pub(in crate::server) agent: CancellationToken,
@@ -79,14 +79,14 @@ pub(in crate::server) struct Stops {
 pub(in crate::server) struct AgentSignals {
     interrupt: Signal,
     terminate: Signal,
-    hang_up: Signal,
+    hangup: Signal,
     /// SIGXFSZ, which nobody waits for.
     _file_size: Signal,
 }
 
 impl AgentSignals {
     /// Waits until somebody wants this process to end.
-    pub(in crate::server) async fn stop(&mut self) {
+    pub(in crate::server) async fn wait_for_stop(&mut self) {
         tokio::select! {
             biased;
             _ = self.interrupt.recv() => {}
@@ -95,11 +95,11 @@ impl AgentSignals {
     }
 
     /// Takes them over from the system's defaults.
-    pub(in crate::server) fn take() -> std::io::Result<Self> {
+    pub(in crate::server) fn install() -> std::io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
-            hang_up: signal(SignalKind::hangup())?,
+            hangup: signal(SignalKind::hangup())?,
             // The default ends the process where a file would grow beyond RLIMIT_FSIZE. With a handler the
             // write fails instead (EFBIG, write(2)), which is a failed disk like any other: reads go on.
             _file_size: signal(SignalKind::from_raw(nix::libc::SIGXFSZ))?,
@@ -108,7 +108,7 @@ impl AgentSignals {
 }
 
 /// What ended the waiting.
-enum Wake {
+enum MainLoopEvent {
     /// To stop; whether the catalog is to be told that we leave, and who waits until others know.
     Stop {
         is_leave: bool,
@@ -118,116 +118,118 @@ enum Wake {
     Reload(Option<oneshot::Sender<Result<(), String>>>),
     Outline(OutlineSource, oneshot::Sender<Result<ConfigOutline, String>>),
     /// The consensus has ended, for this reason.
-    Broken(String),
+    RaftFailed(String),
     /// This agent cannot do its work, for this reason.
     Failed(String),
 }
 
-impl Running {
+impl RunningAgent {
     /// Serves until a signal or the API ends it.
-    pub(in crate::server) async fn until_stopped(
+    pub(in crate::server) async fn run_until_stopped(
         mut self,
         mut signals: AgentSignals,
-        mut file_watch: Option<FileWatch>,
+        mut config_watcher: Option<ConfigWatcher>,
     ) -> ExitCode {
         let (is_leave, left) = loop {
-            match self.wake(&mut signals, file_watch.as_mut()).await {
-                Wake::Stop { is_leave, left } => break (is_leave, left),
-                Wake::Broken(reason) => {
+            match self.next_event(&mut signals, config_watcher.as_mut()).await {
+                MainLoopEvent::Stop { is_leave, left } => break (is_leave, left),
+                MainLoopEvent::RaftFailed(reason) => {
                     tracing::error!(
                         reason,
                         "the consensus has ended, and only a new start brings it back: this agent stops with exit \
                          code 1; start it again, as systemd does with `Restart=on-failure`"
                     );
                     // What is left may wait for the consensus; a process manager waits for the end.
-                    let stopping = self.stop_in_order(false, None);
-                    let _ = tokio::time::timeout(BROKEN_STOP_TIMEOUT, stopping).await;
+                    let stopping = self.shutdown_gracefully(false, None);
+                    let _ = tokio::time::timeout(RAFT_FAILURE_STOP_TIMEOUT, stopping).await;
                     return ExitCode::FAILURE;
                 }
-                Wake::Failed(reason) => {
+                MainLoopEvent::Failed(reason) => {
                     tracing::error!("{reason}; this agent stops with exit code 1");
-                    self.stop_in_order(false, None).await;
+                    self.shutdown_gracefully(false, None).await;
                     return ExitCode::FAILURE;
                 }
                 // Who asked may have hung up.
-                Wake::Outline(of, told) => drop(told.send(self.outline(of).await)),
-                Wake::Reload(told) => {
-                    notify::reloading();
+                MainLoopEvent::Outline(source, reply) => {
+                    drop(reply.send(self.outline(source).await))
+                }
+                MainLoopEvent::Reload(reply) => {
+                    notify::send_reloading();
                     let result = tokio::select! {
                         // A stop does not wait for files that are slow to read.
                         biased;
-                        () = signals.stop() => break (false, None),
-                        result = self.survive_reload() => result,
+                        () = signals.wait_for_stop() => break (false, None),
+                        result = self.reload_catching_panics() => result,
                     };
-                    notify::reloaded(&result);
-                    if let Err(fault) = &result {
-                        tracing::error!("the configuration was not reloaded: {fault}");
+                    notify::send_reloaded(&result);
+                    if let Err(error) = &result {
+                        tracing::error!("the configuration was not reloaded: {error}");
                     }
                     // Who asked may have hung up; the reload is done all the same.
-                    let _ = told.map(|told| told.send(result));
+                    let _ = reply.map(|reply| reply.send(result));
                 }
             }
         };
         tokio::select! {
             // Whoever signals again does not want to wait, however far the stop is.
             biased;
-            () = signals.stop() => ExitCode::FAILURE,
-            () = self.stop_in_order(is_leave, left) => ExitCode::SUCCESS,
+            () = signals.wait_for_stop() => ExitCode::FAILURE,
+            () = self.shutdown_gracefully(is_leave, left) => ExitCode::SUCCESS,
         }
     }
 
-    async fn wake(
+    async fn next_event(
         &mut self,
         signals: &mut AgentSignals,
-        file_watch: Option<&mut FileWatch>,
-    ) -> Wake {
+        config_watcher: Option<&mut ConfigWatcher>,
+    ) -> MainLoopEvent {
         tokio::select! {
             // Stops go before reloads, reloads before requests of the API.
             biased;
             _ = signals.interrupt.recv() => {
-                Wake::Stop { is_leave: !self.config.skip_leave_on_interrupt, left: None }
+                MainLoopEvent::Stop { is_leave: !self.config.skip_leave_on_interrupt, left: None }
             }
             _ = signals.terminate.recv() => {
-                Wake::Stop { is_leave: self.config.leave_on_terminate, left: None }
+                MainLoopEvent::Stop { is_leave: self.config.leave_on_terminate, left: None }
             }
-            reason = self.keeper.ended() => Wake::Broken(reason),
-            _ = signals.hang_up.recv() => {
+            reason = self.backend.wait_for_failure() => MainLoopEvent::RaftFailed(reason),
+            _ = signals.hangup.recv() => {
                 tracing::info!(signal = "hangup", "Caught");
-                Wake::Reload(None)
+                MainLoopEvent::Reload(None)
             }
-            () = files_changed(file_watch) => {
+            () = wait_for_config_change(config_watcher) => {
                 tracing::info!("configuration files changed, they are read again");
-                Wake::Reload(None)
+                MainLoopEvent::Reload(None)
             }
             Some(request) = self.requests.recv() => match request {
-                ProgramRequest::Leave(left) => Wake::Stop { is_leave: true, left: Some(left) },
-                ProgramRequest::Fail(reason) => Wake::Failed(reason),
-                ProgramRequest::Reload(result) => Wake::Reload(Some(result)),
-                ProgramRequest::Outline(of, result) => Wake::Outline(of, result),
+                MainLoopRequest::Leave(left) => MainLoopEvent::Stop { is_leave: true, left: Some(left) },
+                MainLoopRequest::Fail(reason) => MainLoopEvent::Failed(reason),
+                MainLoopRequest::Reload(result) => MainLoopEvent::Reload(Some(result)),
+                MainLoopRequest::Outline(source, result) => MainLoopEvent::Outline(source, result),
             },
         }
     }
 
-    async fn stop_in_order(mut self, is_leave: bool, left: Option<oneshot::Sender<()>>) {
-        notify::stopping();
+    async fn shutdown_gracefully(mut self, is_leave: bool, left: Option<oneshot::Sender<()>>) {
+        notify::send_stopping();
         tracing::info!(leaves = is_leave, "stopping");
-        self.stops.leading.cancel();
+        self.shutdown.leader.cancel();
         self.watches.stop().await;
-        if is_leave && let Err(fault) = self.agent.leave().await {
-            tracing::warn!(error = %fault, "the catalog could not be told that this agent leaves");
+        if is_leave && let Err(error) = self.agent.leave().await {
+            tracing::warn!(error = %error, "the catalog could not be told that this agent leaves");
         }
-        self.cluster.withdraw(is_leave).await;
+        self.cluster.step_down(is_leave).await;
         // Who asked may have hung up.
         let _ = left.map(|left| left.send(()));
-        self.stops.http.cancel();
+        self.shutdown.http.cancel();
         while self.tasks.join_next().await.is_some() {}
-        self.stops.agent.cancel();
+        self.shutdown.agent.cancel();
         self.agent.wait_until_stopped().await;
         self.dns.stop().await;
         // While the data dir is still ours: afterwards the file may be another process's.
         drop(self.pid_file);
-        self.cluster.stop_calls().await;
-        self.keeper.shut_down().await;
+        self.cluster.stop_rpc().await;
+        self.backend.shutdown().await;
         // Last, since an agent whose gossip is silent counts as failed.
         self.cluster.stop_pools().await;
         tracing::info!("stopped");
@@ -235,15 +237,15 @@ impl Running {
 }
 
 /// Waits for changed files; for ever where nobody watches them.
-async fn files_changed(file_watch: Option<&mut FileWatch>) {
-    match file_watch {
-        Some(file_watch) => file_watch.changed().await,
+async fn wait_for_config_change(config_watcher: Option<&mut ConfigWatcher>) {
+    match config_watcher {
+        Some(config_watcher) => config_watcher.changed().await,
         None => std::future::pending().await,
     }
 }
 
 /// How long the stop may take after the consensus has ended.
-const BROKEN_STOP_TIMEOUT: Duration = Duration::from_secs(10);
+const RAFT_FAILURE_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests;

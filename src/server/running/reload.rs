@@ -12,43 +12,43 @@ use lictor_config::{
 };
 use serde_json::Value;
 
-use crate::server::running::Running;
+use crate::server::running::RunningAgent;
 use crate::server::{certificates, debug_config, settings};
 
-impl Running {
+impl RunningAgent {
     /// Reads the configuration again. A bug that a file finds must not end the agent.
-    pub(super) async fn survive_reload(&mut self) -> Result<(), String> {
+    pub(super) async fn reload_catching_panics(&mut self) -> Result<(), String> {
         let reloaded = catch_panic_async(self.reload()).await;
         reloaded.unwrap_or_else(|panic| Err(format!("the reload met a bug: {panic}")))
     }
 
     /// Reads the configuration again and applies what differs; all of it or nothing.
     async fn reload(&mut self) -> Result<(), String> {
-        let (loaded, tls) = read(&self.sources)?;
+        let (loaded, tls) = load_config(&self.sources)?;
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }
         let files = settings::file_definitions(&loaded.config);
-        self.dns.reload_forwarder(&loaded.config).await.map_err(|fault| fault.to_string())?;
+        self.dns.reload_forwarder(&loaded.config).await.map_err(|error| error.to_string())?;
         let before = self.agent.local();
-        self.agent.reload(files).await.map_err(|fault| fault.to_string())?;
+        self.agent.reload(files).await.map_err(|error| error.to_string())?;
         self.dns.reload(&loaded.config, &self.identity.node).await;
         self.tls.reload_from(&tls);
         self.watches.configure(&loaded.config.watches);
-        certificates::warn(&self.tls);
-        self.log_level.set(loaded.config.log.level);
+        certificates::warn_if_expiring(&self.tls);
+        self.log_level.set_level(loaded.config.log.level);
         self.rules.store(Arc::new(settings::api_rules(&loaded.config)));
-        self.clients.set_per_client_max(loaded.config.limits.http_max_conns_per_client);
-        let later = changed_for_next_start(&self.config, &loaded.config);
-        let mut settings = changed(&self.config, &loaded.config);
-        settings.retain(|key| !later.contains(key));
-        for key in &later {
+        self.http_limiter.set_per_client_max(loaded.config.limits.http_max_conns_per_client);
+        let needs_restart = keys_needing_restart(&self.config, &loaded.config);
+        let mut settings = changed_keys(&self.config, &loaded.config);
+        settings.retain(|key| !needs_restart.contains(key));
+        for key in &needs_restart {
             tracing::warn!("`{key}` changed, which takes effect at the next start");
         }
-        self.shown.store(Arc::new(debug_config::shown(&loaded.config, &self.identity)));
+        self.debug_config.store(Arc::new(debug_config::to_json(&loaded.config, &self.identity)));
         self.config = loaded.config;
         self.outline.apply_reload(loaded.outline);
-        tell_reload(&before, &self.agent.local(), &settings);
+        log_reload(&before, &self.agent.local(), &settings);
         if self.config.tls.files().any(|files| files.cert_file.is_some()) {
             tracing::info!(
                 "certificates were read again: the next connections are opened with them"
@@ -58,30 +58,30 @@ impl Running {
     }
 
     /// Outlines the configuration, and changes nothing. Large zones take seconds, so that another thread does it.
-    pub(super) async fn outline(&self, of: OutlineSource) -> Result<ConfigOutline, String> {
+    pub(super) async fn outline(&self, source: OutlineSource) -> Result<ConfigOutline, String> {
         let (sources, mut outline, zones) =
             (self.sources.clone(), self.outline.clone(), self.dns.zone_files.zones());
-        let work = move || match of {
+        let work = move || match source {
             OutlineSource::Running => {
                 outline.add_zones(zones.iter().map(AsRef::as_ref));
                 Ok(outline)
             }
             OutlineSource::Files => outline_files(&sources),
         };
-        tokio::task::spawn_blocking(work).await.map_err(|fault| fault.to_string())?
+        tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
     }
 }
 
 /// Reads the files, and the certificates that they name.
-fn read(sources: &ConfigSources) -> Result<(LoadedConfig, AgentTls), String> {
+fn load_config(sources: &ConfigSources) -> Result<(LoadedConfig, AgentTls), String> {
     let loaded = lictor_config::load(sources).and_then(LoadedConfig::reject_disabled_checks);
-    let loaded = loaded.map_err(|fault| fault.to_string())?;
-    let tls = AgentTls::new(&loaded.config.tls, settings::server_names(&loaded.config));
-    Ok((loaded, tls.map_err(|fault| fault.to_string())?))
+    let loaded = loaded.map_err(|error| error.to_string())?;
+    let tls = AgentTls::new(&loaded.config.tls, settings::server_cert_names(&loaded.config));
+    Ok((loaded, tls.map_err(|error| error.to_string())?))
 }
 
 fn outline_files(sources: &ConfigSources) -> Result<ConfigOutline, String> {
-    let (LoadedConfig { config, mut outline, .. }, _) = read(sources)?;
+    let (LoadedConfig { config, mut outline, .. }, _) = load_config(sources)?;
     let loaded =
         config.settings.zones_dir.as_deref().map(lictor_config::load_zones).unwrap_or_default();
     if !loaded.rejected.is_empty() {
@@ -92,7 +92,7 @@ fn outline_files(sources: &ConfigSources) -> Result<ConfigOutline, String> {
 }
 
 /// Says in the log what a reload changed; each service has a line of its own already.
-fn tell_reload(before: &LocalView, after: &LocalView, settings: &[String]) {
+fn log_reload(before: &LocalView, after: &LocalView, settings: &[String]) {
     let (mut added, mut changed, mut removed) = (0, 0, 0);
     for difference in before.services.diff(&after.services) {
         match difference {
@@ -112,7 +112,7 @@ fn tell_reload(before: &LocalView, after: &LocalView, settings: &[String]) {
 }
 
 /// The settings that differ and that a running agent does not take over, as `/v1/agent/self` calls them.
-pub(super) fn changed_for_next_start(before: &Config, after: &Config) -> Vec<String> {
+pub(super) fn keys_needing_restart(before: &Config, after: &Config) -> Vec<String> {
     let mut fixed = after.clone();
     // What a reload applies is made equal first; whatever then differs, it does not apply.
     fixed.services.clone_from(&before.services);
@@ -130,11 +130,11 @@ pub(super) fn changed_for_next_start(before: &Config, after: &Config) -> Vec<Str
     fixed.limits.http_max_conns_per_client = before.limits.http_max_conns_per_client;
     fixed.leave_on_terminate = before.leave_on_terminate;
     fixed.skip_leave_on_interrupt = before.skip_leave_on_interrupt;
-    changed(before, &fixed)
+    changed_keys(before, &fixed)
 }
 
 /// The settings that differ, as `/v1/agent/self` calls them.
-fn changed(before: &Config, after: &Config) -> Vec<String> {
+fn changed_keys(before: &Config, after: &Config) -> Vec<String> {
     // The JSON hides it.
     let key = (before.encryption != after.encryption).then(|| "EncryptKey".to_owned());
     let (Value::Object(before), Value::Object(after)) = (before.debug_json(), after.debug_json())

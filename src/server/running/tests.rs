@@ -2,30 +2,30 @@ use std::process::Command;
 
 use lictor_config::{FlagSetting, LogLevel};
 
-use super::reload::changed_for_next_start;
+use super::reload::keys_needing_restart;
 use super::*;
-use crate::server::sockets::Inherited;
-use crate::server::{log_panics, start};
+use crate::server::sockets::InheritedSockets;
+use crate::server::{install_panic_hook, start};
 
 /// The exit code and the log of this test in a process of its own.
-fn run_alone(test: &str) -> (Option<i32>, String) {
+fn run_in_subprocess(test: &str) -> (Option<i32>, String) {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    let command = command.args(["--exact", test, "--nocapture"]).env(ALONE, "yes");
-    let ended = command.output().unwrap();
-    (ended.status.code(), String::from_utf8(ended.stdout).unwrap())
+    let command = command.args(["--exact", test, "--nocapture"]).env(SUBPROCESS_ENV, "yes");
+    let output = command.output().unwrap();
+    (output.status.code(), String::from_utf8(output.stdout).unwrap())
 }
 
 #[test]
-fn an_agent_whose_consensus_panics_ends_with_an_error_and_says_what_to_do() {
-    if std::env::var_os(ALONE).is_some() {
-        return panic_in_consensus();
+fn raft_panic_exits_with_an_error_and_a_hint() {
+    if std::env::var_os(SUBPROCESS_ENV).is_some() {
+        return run_agent_until_raft_panics();
     }
-    let (code, log) = run_alone(
+    let (code, log) = run_in_subprocess(
         "server::running::tests::an_agent_whose_consensus_panics_ends_with_an_error_and_says_what_to_do",
     );
     assert_eq!(code, Some(1), "{log}");
-    let told: Vec<&str> = log.lines().filter(|line| line.contains("[ERROR] agent: ")).collect();
-    let [bug, end] = told[..] else { panic!("{log}") };
+    let errors: Vec<&str> = log.lines().filter(|line| line.contains("[ERROR] agent: ")).collect();
+    let [bug, end] = errors[..] else { panic!("{log}") };
     assert!(
         bug.contains("reason=\"a bug of the core\" place=src/cluster/raft/node/inside.rs:"),
         "{log}"
@@ -36,8 +36,8 @@ fn an_agent_whose_consensus_panics_ends_with_an_error_and_says_what_to_do() {
 
 /// Runs an agent as the program does, until its consensus panics; ends the process.
 #[expect(clippy::exit, reason = "the process is this test's own, and its exit code is the result")]
-fn panic_in_consensus() {
-    log_panics();
+fn run_agent_until_raft_panics() {
+    install_panic_hook();
     let flag = |key: &str, value: &str| {
         let (flag, key) = (format!("-{key}"), key.to_owned());
         FlagSetting { flag, key, value: value.to_owned() }
@@ -46,34 +46,34 @@ fn panic_in_consensus() {
     let sources = ConfigSources { dev: true, flags, ..ConfigSources::default() };
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let code = runtime.block_on(async {
-        let signals = AgentSignals::take().unwrap();
+        let signals = AgentSignals::install().unwrap();
         let running = Box::pin(start::start(
             lictor_config::load(&sources).unwrap(),
             sources,
-            Inherited::default(),
+            InheritedSockets::default(),
         ))
         .await
         .unwrap();
-        let raft = running.keeper.raft().unwrap().clone();
-        let inside = raft.test_hooks();
-        tokio::join!(running.until_stopped(signals, None), inside.panic_in_core()).0
+        let raft = running.backend.raft().unwrap().clone();
+        let hooks = raft.test_hooks();
+        tokio::join!(running.run_until_stopped(signals, None), hooks.panic_in_core()).0
     });
     std::process::exit(i32::from(code != ExitCode::SUCCESS));
 }
 
 /// Set where a test is alone in its process.
-const ALONE: &str = "LICTOR_TEST_ALONE";
+const SUBPROCESS_ENV: &str = "LICTOR_TEST_ALONE";
 
 /// What is said of a change.
 fn check(change: impl FnOnce(&mut Config), expected: &[&str]) {
     let before = Config::new(true);
     let mut after = before.clone();
     change(&mut after);
-    assert_eq!(changed_for_next_start(&before, &after), expected);
+    assert_eq!(keys_needing_restart(&before, &after), expected);
 }
 
 #[test]
-fn only_what_a_reload_does_not_apply_is_said_to_wait() {
+fn only_non_reloadable_keys_need_a_restart() {
     check(|_| {}, &[]);
     check(|config| config.domain = "example".to_owned(), &[]);
     check(|config| config.dns.only_passing = true, &[]);

@@ -19,27 +19,30 @@ use crate::server::notify;
 
 /// The sockets that the process before this one left.
 #[derive(Default)]
-pub(in crate::server) struct Inherited {
+pub(in crate::server) struct InheritedSockets {
     udp: Vec<std::net::UdpSocket>,
     tcp: Vec<std::net::TcpListener>,
 }
 
-impl Inherited {
+impl InheritedSockets {
     /// Takes them out of the store. Changes the environment, so call it before a second thread starts.
-    pub(in crate::server) fn take() -> Self {
+    pub(in crate::server) fn from_env() -> Self {
         let (mut passed, mut inherited) = (ListenFd::from_env(), Self::default());
         for number in 0..passed.len() {
             inherited.udp.extend(passed.take_udp_socket(number).ok().flatten());
             inherited.tcp.extend(passed.take_tcp_listener(number).ok().flatten());
         }
         if 0 < passed.len() {
-            notify::send(&[NotifyState::FdStoreRemove, NAME]);
+            notify::send(&[NotifyState::FdStoreRemove, FD_NAME]);
         }
         inherited
     }
 
     /// Those that are bound to an address.
-    pub(super) fn at(&mut self, address: SocketAddr) -> Option<(UdpSockets, TcpListener)> {
+    pub(super) fn take_bound_to(
+        &mut self,
+        address: SocketAddr,
+    ) -> Option<(UdpSockets, TcpListener)> {
         let tcp = self.tcp.extract_if(.., |it| it.local_addr().ok() == Some(address)).next()?;
         let udp = self.udp.extract_if(.., |it| it.local_addr().ok() == Some(address));
         let sockets =
@@ -49,7 +52,7 @@ impl Inherited {
     }
 
     /// Closes the rest, whose ports the new configuration may need at other addresses.
-    pub(super) fn close(self) {
+    pub(super) fn close_unused(self) {
         if !self.tcp.is_empty() {
             // systemd closes its copies in the background, and does not say when.
             std::thread::sleep(CLOSE_WAIT);
@@ -58,38 +61,38 @@ impl Inherited {
 }
 
 /// Copies of the sockets, for the next process.
-pub(in crate::server) struct Handover(Vec<OwnedFd>);
+pub(in crate::server) struct SocketHandover(Vec<OwnedFd>);
 
-impl Handover {
+impl SocketHandover {
     /// Nothing, unless the unit has a store.
-    pub(in crate::server) fn of(sockets: &DnsSockets) -> Option<Self> {
-        let room: usize = std::env::var("FDSTORE").ok()?.parse().ok()?;
+    pub(in crate::server) fn from_sockets(sockets: &DnsSockets) -> Option<Self> {
+        let capacity: usize = std::env::var("FDSTORE").ok()?.parse().ok()?;
         let udp = sockets.udp.iter().flat_map(|group| &group.sockets);
         let all = udp.clone().map(AsFd::as_fd).chain(sockets.tcp.iter().map(AsFd::as_fd));
         let copies: Vec<_> = all.map(|it| it.try_clone_to_owned().ok()).collect::<Option<_>>()?;
         // A shutdown would wake the threads at once, but end the sockets for the next process too.
         let can_stop = || {
-            udp.into_iter().all(|socket| socket.set_read_timeout(Some(STOP_LOOK_INTERVAL)).is_ok())
+            udp.into_iter().all(|socket| socket.set_read_timeout(Some(STOP_POLL_INTERVAL)).is_ok())
         };
-        (copies.len() <= room && can_stop()).then_some(Self(copies))
+        (copies.len() <= capacity && can_stop()).then_some(Self(copies))
     }
 
-    pub(in crate::server) fn give(self) {
-        let give = |socket: &OwnedFd| {
-            sd_notify::notify_with_fds(&[NotifyState::FdStore, NAME], &[socket.as_fd()])
+    pub(in crate::server) fn store_in_systemd(self) {
+        let store = |socket: &OwnedFd| {
+            sd_notify::notify_with_fds(&[NotifyState::FdStore, FD_NAME], &[socket.as_fd()])
         };
-        if let Err(error) = self.0.iter().try_for_each(give) {
+        if let Err(error) = self.0.iter().try_for_each(store) {
             tracing::warn!(%error, "systemd did not take the sockets of DNS");
         }
     }
 }
 
-const NAME: NotifyState<'static> = NotifyState::FdName("dns");
+const FD_NAME: NotifyState<'static> = NotifyState::FdName("dns");
 
 const CLOSE_WAIT: Duration = Duration::from_millis(300);
 
 /// How often an idle thread of UDP looks whether it is to end.
-const STOP_LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {
@@ -98,14 +101,14 @@ mod tests {
     use lictor_config::Config;
 
     use super::*;
-    use crate::server::sockets::{Binder, bind_plain_dns};
+    use crate::server::sockets::{DualStackBinder, bind_plain_dns};
 
     /// Binds DNS on `0.0.0.0`, and returns the sockets as the next process inherits them.
-    fn restart(port: u16, is_dual_stack: bool, inherited: Inherited) -> Inherited {
+    fn restart(port: u16, is_dual_stack: bool, inherited: InheritedSockets) -> InheritedSockets {
         let mut config = Config::new(true);
         (config.client_addrs, config.ports.dns) = (vec![Ipv4Addr::UNSPECIFIED.into()], Some(port));
-        let mut binder = Binder::new(is_dual_stack);
-        let mut next = Inherited::default();
+        let mut binder = DualStackBinder::new(is_dual_stack);
+        let mut next = InheritedSockets::default();
         for (udp, tcp) in bind_plain_dns(&config, &mut binder, inherited).unwrap() {
             next.udp.extend(udp.sockets.into_iter().map(UdpSocket::from));
             next.tcp.push(tcp.into_std().unwrap());
@@ -117,12 +120,12 @@ mod tests {
     #[tokio::test]
     async fn inherited_sockets_are_reused_in_both_families() {
         let families = 1 + usize::from(UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_ok());
-        let mut sockets = restart(0, true, Inherited::default());
+        let mut sockets = restart(0, true, InheritedSockets::default());
         let port = sockets.tcp[0].local_addr().unwrap().port();
         for (is_dual_stack, expected) in [(true, families), (false, 1), (true, families)] {
             // systemd holds copies of the sockets that stay, so binding them again would fail.
-            let kept = sockets.tcp.iter().take(expected);
-            let _copies: Vec<_> = kept.map(|it| it.try_clone().unwrap()).collect();
+            let reused = sockets.tcp.iter().take(expected);
+            let _copies: Vec<_> = reused.map(|it| it.try_clone().unwrap()).collect();
             sockets = restart(port, is_dual_stack, sockets);
             assert_eq!(sockets.tcp.len(), expected);
         }

@@ -7,20 +7,20 @@ use lictor_base::supervise::{self, CaughtPanic};
 use serde_json::json;
 use tracing::{Level, dispatcher};
 
-use crate::server::telemetry::log::line::{Fields, LineForm};
+use crate::server::telemetry::log::line::{EventFields, LogFormat};
 
 /// From now on, writes each panic as one line in place of Rust's own text.
-pub fn log_panics() {
+pub fn install_panic_hook() {
     std::panic::set_hook(Box::new(|info| {
         let Some(panic) = supervise::intercept_panic(info) else { return };
         let thread = thread::current();
-        log(&panic, thread.name().unwrap_or_default());
+        log_panic(&panic, thread.name().unwrap_or_default());
     }));
 }
 
-fn log(CaughtPanic { reason, location: place }: &CaughtPanic, thread: &str) {
+fn log_panic(CaughtPanic { reason, location: place }: &CaughtPanic, thread: &str) {
     // The main thread is the only one that takes the program with it.
-    let message = if thread == MAIN {
+    let message = if thread == MAIN_THREAD {
         "the program met a bug and ends; please report it with this line, and start it again"
     } else {
         "something that the program did met a bug and is given up; please report it with this line"
@@ -28,13 +28,12 @@ fn log(CaughtPanic { reason, location: place }: &CaughtPanic, thread: &str) {
     if dispatcher::has_been_set() {
         return tracing::error!(reason, place, thread, "{message}");
     }
-    let others =
-        vec![("reason", json!(reason)), ("place", json!(place)), ("thread", json!(thread))];
-    let fields = Fields { message: message.to_owned(), others };
-    let line = LineForm::Text.compose(Level::ERROR, "agent", fields);
+    let extra = vec![("reason", json!(reason)), ("place", json!(place)), ("thread", json!(thread))];
+    let fields = EventFields { message: message.to_owned(), extra };
+    let line = LogFormat::Text.render_line(Level::ERROR, "agent", fields);
     // Nowhere is left to say that stderr is closed.
     let _ = std::io::stderr().write_all(line.as_bytes());
 }
 
 /// What Rust calls the main thread.
-const MAIN: &str = "main";
+const MAIN_THREAD: &str = "main";

@@ -14,77 +14,84 @@ use nix::unistd::getpid;
 
 /// Memory of this process, in bytes.
 #[derive(Default)]
-struct Memory {
+struct MemoryUsage {
     /// What its address space has room for.
     mapped: u64,
     /// What of it is in memory.
     resident: u64,
     /// What of that is no file's: heap and stacks.
-    taken: u64,
+    anonymous: u64,
 }
 
 /// Sets Consul's runtime gauges. `objects` is how many things the catalog holds.
-pub(in crate::server) fn show_runtime(objects: usize) {
-    let memory = memory();
-    let set = |name: &'static str, number: u64| metrics::gauge!(name).set(float(number));
-    set("consul.runtime.alloc_bytes", memory.taken);
+pub(in crate::server) fn set_runtime_gauges(objects: usize) {
+    let memory = read_memory_usage();
+    let set = |name: &'static str, number: u64| metrics::gauge!(name).set(to_f64(number));
+    set("consul.runtime.alloc_bytes", memory.anonymous);
     set("consul.runtime.sys_bytes", memory.resident);
     set("consul.runtime.heap_objects", u64::try_from(objects).unwrap_or(u64::MAX));
-    set("consul.runtime.num_goroutines", u64::try_from(tasks().0).unwrap_or(u64::MAX));
+    set(
+        "consul.runtime.num_goroutines",
+        u64::try_from(task_and_worker_counts().0).unwrap_or(u64::MAX),
+    );
     // Nothing collects garbage here.
     set("consul.runtime.total_gc_pause_ns", 0);
     set("consul.runtime.total_gc_runs", 0);
 }
 
 /// Adds `process_…`, for a process that began at a moment.
-pub(in crate::server) fn add_process(snapshot: &mut MetricsSnapshot, begun: Now) {
-    let memory = memory();
+pub(in crate::server) fn add_process_metrics(snapshot: &mut MetricsSnapshot, started_at: Now) {
+    let memory = read_memory_usage();
     let metric = |name: &str, value: f64| Metric { name: name.to_owned(), labels: vec![], value };
     let mut gauges = vec![
-        metric("process_resident_memory_bytes", float(memory.resident)),
-        metric("process_virtual_memory_bytes", float(memory.mapped)),
-        metric("process_start_time_seconds", float(begun.0) / 1_000.0),
+        metric("process_resident_memory_bytes", to_f64(memory.resident)),
+        metric("process_virtual_memory_bytes", to_f64(memory.mapped)),
+        metric("process_start_time_seconds", to_f64(started_at.0) / 1_000.0),
     ];
     if let Ok((files_max, _)) = getrlimit(Resource::RLIMIT_NOFILE) {
-        gauges.push(metric("process_max_fds", float(files_max)));
+        gauges.push(metric("process_max_fds", to_f64(files_max)));
     }
     if let Ok(files) = fs::read_dir("/proc/self/fd") {
         let count = u64::try_from(files.count()).unwrap_or(u64::MAX);
-        gauges.push(metric("process_open_fds", float(count)));
+        gauges.push(metric("process_open_fds", to_f64(count)));
     }
     snapshot.gauges.extend(gauges);
     if let Ok(usage) = getrusage(UsageWho::RUSAGE_SELF) {
         let time = usage.user_time() + usage.system_time();
         let microseconds = u64::try_from(time.num_microseconds()).unwrap_or_default();
-        let seconds = float(microseconds) / 1_000_000.0;
+        let seconds = to_f64(microseconds) / 1_000_000.0;
         snapshot.counters.push(metric("process_cpu_seconds_total", seconds));
     }
 }
 
 /// Tasks that are alive, each of which stands for what Go calls a goroutine, and the threads that work on them.
-pub(in crate::server) fn tasks() -> (usize, usize) {
+pub(in crate::server) fn task_and_worker_counts() -> (usize, usize) {
     let runtime = tokio::runtime::Handle::try_current().map(|handle| handle.metrics());
     runtime.map_or((0, 1), |it| (it.num_alive_tasks(), it.num_workers()))
 }
 
 /// How many processors this process may use.
-pub(in crate::server) fn processors() -> usize {
+pub(in crate::server) fn cpu_count() -> usize {
     let set = sched_getaffinity(getpid()).unwrap_or_default();
     (0..CpuSet::count()).filter(|number| set.is_set(*number) == Ok(true)).count()
 }
 
 /// Reads `/proc/self/status`; zeros where there is none.
-fn memory() -> Memory {
+fn read_memory_usage() -> MemoryUsage {
     let text = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let bytes = |name: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(name));
         let number = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
         number.unwrap_or_default() * 1_024
     };
-    Memory { mapped: bytes("VmSize:"), resident: bytes("VmRSS:"), taken: bytes("RssAnon:") }
+    MemoryUsage {
+        mapped: bytes("VmSize:"),
+        resident: bytes("VmRSS:"),
+        anonymous: bytes("RssAnon:"),
+    }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "metrics are floating numbers")]
-fn float(number: u64) -> f64 {
+fn to_f64(number: u64) -> f64 {
     number as f64
 }

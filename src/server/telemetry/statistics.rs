@@ -1,4 +1,4 @@
-//! What is known of the running agent → `Stats` of `/v1/agent/self`: Consul's sections with Consul's keys, and
+//! What is known of the running agent → `AgentStats` of `/v1/agent/self`: Consul's sections with Consul's keys, and
 //! `catalog` and `notices`, which are ours.
 
 use std::collections::BTreeMap;
@@ -12,83 +12,83 @@ use lictor_cluster::remote::PrefetchState;
 use lictor_state::catalog::View;
 use lictor_state::cluster::ClusterStatus;
 
-use crate::server::cluster::datacenters::KnownDatacenters;
-use crate::server::cluster::members::Members;
-use crate::server::program::ProgramHandle;
+use crate::server::api_backend::RunningAgentHandle;
+use crate::server::cluster::datacenters::DatacenterRouter;
+use crate::server::cluster::pool::PoolHandle;
 use crate::server::telemetry::process;
 
 /// Section → key → value.
-pub(in crate::server) type Stats = BTreeMap<String, BTreeMap<String, String>>;
+pub(in crate::server) type AgentStats = BTreeMap<String, BTreeMap<String, String>>;
 
-type Section = Vec<(&'static str, String)>;
+type StatsSection = Vec<(&'static str, String)>;
 
 /// What is known at one moment.
-pub(in crate::server) struct Seen<'a> {
-    pub(in crate::server) program: &'a ProgramHandle,
+pub(in crate::server) struct StatsCollector<'a> {
+    pub(in crate::server) handle: &'a RunningAgentHandle,
     pub(in crate::server) cluster: &'a ClusterStatus,
     pub(in crate::server) view: &'a View,
     /// What the agent states.
     pub(in crate::server) local: &'a LocalView,
 }
 
-impl Seen<'_> {
-    pub(in crate::server) fn stats(&self) -> Stats {
-        let members = self.program.members.load();
-        let servers = self.program.wan_members();
+impl StatsCollector<'_> {
+    pub(in crate::server) fn collect(&self) -> AgentStats {
+        let members = self.handle.members.members();
+        let servers = self.handle.wan_members();
         let sections = [
-            ("agent", self.agent()),
-            ("build", build()),
-            ("catalog", self.catalog()),
-            ("consul", self.consul()),
-            ("notices", self.notices()),
-            ("raft", self.raft()),
-            ("runtime", runtime()),
-            ("serf_lan", self.gossip(&members, self.program.agent.event_lamport_time())),
+            ("agent", self.agent_section()),
+            ("build", build_info_section()),
+            ("catalog", self.catalog_section()),
+            ("consul", self.consul_section()),
+            ("notices", self.notices_section()),
+            ("raft", self.raft_section()),
+            ("runtime", runtime_section()),
+            ("serf_lan", self.gossip_section(&members, self.handle.agent.event_lamport_time())),
             // Nobody fires events between datacenters.
-            ("serf_wan", self.gossip(&servers, LAMPORT_BEGIN)),
+            ("serf_wan", self.gossip_section(&servers, LAMPORT_INITIAL)),
         ];
         let text = |(key, value): (&str, String)| (key.to_owned(), value);
-        let section = |(name, pairs): (&str, Section)| {
+        let section = |(name, pairs): (&str, StatsSection)| {
             (name.to_owned(), pairs.into_iter().map(text).collect())
         };
         sections.into_iter().filter(|(_, pairs)| !pairs.is_empty()).map(section).collect()
     }
 
     /// Current conditions of this agent that need an operator's attention. `lictor status` prints each message.
-    fn notices(&self) -> Section {
-        let blocked_udp = |pool: &Members| pool.blocked_udp().map(|blocked| blocked.to_string());
-        let prefetch = self.program.front.prefetch_state().and_then(PrefetchState::notice);
+    fn notices_section(&self) -> StatsSection {
+        let blocked_udp = |pool: &PoolHandle| pool.blocked_udp().map(|blocked| blocked.to_string());
+        let prefetch = self.handle.responder.prefetch_state().and_then(PrefetchState::notice);
         let notices = [
-            ("cluster", self.program.role.notice()),
+            ("cluster", self.handle.role.notice()),
             ("prefetch", prefetch),
-            ("serf_lan_udp", blocked_udp(&self.program.members)),
-            ("serf_wan_udp", self.program.servers.as_ref().and_then(blocked_udp)),
+            ("serf_lan_udp", blocked_udp(&self.handle.members)),
+            ("serf_wan_udp", self.handle.wan_members.as_ref().and_then(blocked_udp)),
         ];
         notices.into_iter().filter_map(|(key, message)| Some((key, message?))).collect()
     }
 
     /// What a gossip says of itself that has these members. This server is its only one, so that nothing waits to be
     /// told, and nobody came or asked since its start.
-    fn gossip(&self, members: &[Member], event_time: u64) -> Section {
+    fn gossip_section(&self, members: &[Member], event_time: u64) -> StatsSection {
         let count = |status| members.iter().filter(|member| member.status == status).count();
-        let nothing = || "0".to_owned();
+        let zero = || "0".to_owned();
         vec![
-            ("coordinate_resets", nothing()),
-            ("encrypted", self.program.is_encrypted.to_string()),
-            ("event_queue", nothing()),
+            ("coordinate_resets", zero()),
+            ("encrypted", self.handle.is_encrypted.to_string()),
+            ("event_queue", zero()),
             ("event_time", event_time.to_string()),
             ("failed", count(MemberStatus::Failed).to_string()),
-            ("health_score", nothing()),
-            ("intent_queue", nothing()),
+            ("health_score", zero()),
+            ("intent_queue", zero()),
             ("left", count(MemberStatus::Left).to_string()),
-            ("member_time", LAMPORT_BEGIN.to_string()),
+            ("member_time", LAMPORT_INITIAL.to_string()),
             ("members", members.len().to_string()),
-            ("query_queue", nothing()),
-            ("query_time", LAMPORT_BEGIN.to_string()),
+            ("query_queue", zero()),
+            ("query_time", LAMPORT_INITIAL.to_string()),
         ]
     }
 
-    fn agent(&self) -> Section {
+    fn agent_section(&self) -> StatsSection {
         let checks = &self.local.checks;
         let ttls = checks.values().filter(|check| check.definition.probe.ttl().is_some()).count();
         vec![
@@ -99,38 +99,38 @@ impl Seen<'_> {
         ]
     }
 
-    fn catalog(&self) -> Section {
+    fn catalog_section(&self) -> StatsSection {
         let mut section = vec![
-            ("blocking_queries", self.program.reader.waiter_count().to_string()),
+            ("blocking_queries", self.handle.reader.waiter_count().to_string()),
             ("index", self.view.revision().to_string()),
             ("nodes", self.view.node_count().to_string()),
             ("services", self.view.services().count().to_string()),
             ("tombstones", self.view.tombstone_count().to_string()),
         ];
-        let prefetch = self.program.front.prefetch_state();
+        let prefetch = self.handle.responder.prefetch_state();
         section.extend(prefetch.map(|state| ("prefetch", state.as_str().to_owned())));
         section
     }
 
-    fn consul(&self) -> Section {
+    fn consul_section(&self) -> StatsSection {
         let leader = self.cluster.leader_address();
-        let has_acls = self.program.tokens.is_acl_enabled();
+        let has_acls = self.handle.tokens.is_acl_enabled();
         vec![
             ("acl", if has_acls { "enabled" } else { "disabled" }.to_owned()),
-            ("bootstrap", self.program.own.is_bootstrap.to_string()),
-            ("known_datacenters", self.known_datacenters().to_string()),
+            ("bootstrap", self.handle.identity.is_bootstrap.to_string()),
+            ("known_datacenters", self.datacenter_count().to_string()),
             ("leader", self.cluster.is_leader.to_string()),
             ("leader_addr", leader.map(|address| address.to_string()).unwrap_or_default()),
-            ("server", self.program.datacenters.is_some().to_string()),
+            ("server", self.handle.datacenters.is_some().to_string()),
         ]
     }
 
-    fn known_datacenters(&self) -> usize {
-        let others = self.program.datacenters.as_ref().map(KnownDatacenters::others);
+    fn datacenter_count(&self) -> usize {
+        let others = self.handle.datacenters.as_ref().map(DatacenterRouter::remote_datacenters);
         1 + others.map_or(0, |others| others.len())
     }
 
-    fn raft(&self) -> Section {
+    fn raft_section(&self) -> StatsSection {
         let cluster = self.cluster;
         let pending = cluster.commit_index.saturating_sub(cluster.applied_index);
         let others = cluster.peers.len().saturating_sub(1);
@@ -143,7 +143,7 @@ impl Seen<'_> {
             ("last_log_term", cluster.last_log_term.to_string()),
             ("last_snapshot_index", cluster.snapshot_index.to_string()),
             ("last_snapshot_term", cluster.snapshot_term.to_string()),
-            ("latest_configuration", self.configuration()),
+            ("latest_configuration", self.raft_configuration()),
             ("latest_configuration_index", cluster.membership_index.to_string()),
             ("num_peers", others.to_string()),
             ("protocol_version", RAFT_PROTOCOL.to_owned()),
@@ -151,7 +151,7 @@ impl Seen<'_> {
             ("protocol_version_min", RAFT_PROTOCOL.to_owned()),
             ("snapshot_version_max", SNAPSHOT_VERSION.to_owned()),
             ("snapshot_version_min", SNAPSHOT_VERSION.to_owned()),
-            ("state", self.state().to_owned()),
+            ("state", self.raft_state().to_owned()),
             ("term", cluster.term.to_string()),
         ]
     }
@@ -163,7 +163,7 @@ impl Seen<'_> {
         GoDuration(self.cluster.last_contact).to_string()
     }
 
-    fn state(&self) -> &'static str {
+    fn raft_state(&self) -> &'static str {
         match (self.cluster.is_sound, self.cluster.leader) {
             (false, _) => "Shutdown",
             (true, Some(_)) if self.cluster.is_leader => "Leader",
@@ -173,18 +173,18 @@ impl Seen<'_> {
     }
 
     /// The servers as Go prints a list of structures, which is what Consul's users search.
-    fn configuration(&self) -> String {
-        let own = (&self.program.own.node, self.program.own.id.as_str());
+    fn raft_configuration(&self) -> String {
+        let local = (&self.handle.identity.node, self.handle.identity.id.as_str());
         let servers = self.cluster.peers.iter().map(|peer| {
             let suffrage = if peer.is_voter { "Voter" } else { "Nonvoter" };
-            let (id, address) = (peer.public_id(self.view, own), peer.address);
+            let (id, address) = (peer.public_id(self.view, local), peer.address);
             format!("{{Suffrage:{suffrage} ID:{id} Address:{address}}}")
         });
         format!("[{}]", servers.collect::<Vec<_>>().join(" "))
     }
 }
 
-fn build() -> Section {
+fn build_info_section() -> StatsSection {
     vec![
         ("prerelease", PRERELEASE.to_owned()),
         ("revision", BUILD_REVISION.to_owned()),
@@ -194,8 +194,8 @@ fn build() -> Section {
 
 /// What runs the program. A task stands for what Go calls a goroutine; the version of a compiler is nothing that the
 /// program knows.
-fn runtime() -> Section {
-    let (tasks, workers) = process::tasks();
+fn runtime_section() -> StatsSection {
+    let (tasks, workers) = process::task_and_worker_counts();
     // Go's words for them, which is what Consul prints.
     let arch = match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -205,7 +205,7 @@ fn runtime() -> Section {
     };
     vec![
         ("arch", arch.to_owned()),
-        ("cpu_count", process::processors().to_string()),
+        ("cpu_count", process::cpu_count().to_string()),
         ("goroutines", tasks.to_string()),
         ("max_procs", workers.to_string()),
         ("os", std::env::consts::OS.to_owned()),
@@ -216,7 +216,7 @@ fn runtime() -> Section {
 const PRERELEASE: &str = env!("CARGO_PKG_VERSION_PRE");
 
 /// Where Lamport's clocks begin.
-const LAMPORT_BEGIN: u64 = 1;
+const LAMPORT_INITIAL: u64 = 1;
 
 /// The version of Consul's protocol among servers whose rules hold here: servers are known by ids.
 const RAFT_PROTOCOL: &str = "3";

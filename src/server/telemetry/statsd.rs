@@ -13,13 +13,13 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::program::ProgramHandle;
+use crate::server::api_backend::RunningAgentHandle;
 use crate::server::start::spawn_restarting;
 
 /// Starts a task for each server that is stated.
-pub(in crate::server) fn spawn(
+pub(in crate::server) fn spawn_sinks(
     settings: &StatsdSettings,
-    program: &Arc<ProgramHandle>,
+    handle: &Arc<RunningAgentHandle>,
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) {
@@ -30,9 +30,9 @@ pub(in crate::server) fn spawn(
         StatsdSink { address: dog_address, tags: Some(dog_tags) },
     ];
     for sink in sinks.into_iter().filter(|sink| !sink.address.is_empty()) {
-        let program = Arc::clone(program);
+        let handle = Arc::clone(handle);
         spawn_restarting("statsd", stop, tasks, move |stop| {
-            sink.clone().run(Arc::clone(&program), stop)
+            sink.clone().run(Arc::clone(&handle), stop)
         });
     }
 }
@@ -45,12 +45,15 @@ struct StatsdSink {
 }
 
 impl StatsdSink {
-    async fn run(self, program: Arc<ProgramHandle>, stop: CancellationToken) {
-        let (mut turned, mut is_failing) = (program.metrics.turned.subscribe(), false);
-        while stop.run_until_cancelled(turned.changed()).await.is_some() {
-            let datagrams = pack(&self.lines(&program.metrics(MetricsWindow::Interval)));
+    async fn run(self, handle: Arc<RunningAgentHandle>, stop: CancellationToken) {
+        let (mut interval_ended, mut is_failing) =
+            (handle.metrics.interval_ended.subscribe(), false);
+        while stop.run_until_cancelled(interval_ended.changed()).await.is_some() {
+            let datagrams =
+                pack_datagrams(&self.format_lines(&handle.metrics(MetricsWindow::Interval)));
             let sent = timeout(SEND_TIMEOUT, self.send(&datagrams)).await;
-            let (sent, address) = (sent.unwrap_or_else(|late| Err(late.into())), &self.address);
+            let (sent, address) =
+                (sent.unwrap_or_else(|elapsed| Err(elapsed.into())), &self.address);
             match (std::mem::replace(&mut is_failing, sent.is_err()), sent) {
                 (false, Err(error)) => tracing::warn!(address, %error, "statsd takes no metrics"),
                 (true, Ok(())) => tracing::info!(address, "statsd takes metrics again"),
@@ -71,55 +74,57 @@ impl StatsdSink {
         }
         // `:8125` is this machine to Go, and IPv4 comes first there: statsd seldom listens on `::1`.
         let host = if self.address.starts_with(':') { "127.0.0.1" } else { "" };
-        let found = lookup_host(format!("{host}{}", self.address)).await?.min();
-        let server = found.ok_or_else(|| io::Error::other("the name has no address"))?;
+        let resolved = lookup_host(format!("{host}{}", self.address)).await?.min();
+        let server = resolved.ok_or_else(|| io::Error::other("the name has no address"))?;
         let socket = UdpSocket::bind(wildcard_bind_address(server)).await?;
         socket.connect(server).await?;
         for datagram in datagrams {
             socket.send(datagram.as_bytes()).await?;
         }
-        sleep(REFUSAL_WAIT).await;
+        sleep(ICMP_ERROR_WAIT).await;
         socket.take_error()?.map_or(Ok(()), Err)
     }
 
-    fn lines(&self, snapshot: &MetricsSnapshot) -> Vec<String> {
+    fn format_lines(&self, snapshot: &MetricsSnapshot) -> Vec<String> {
         let mut lines = Vec::new();
         for (metrics, kind) in [(&snapshot.counters, "c"), (&snapshot.gauges, "g")] {
             lines.extend(
-                metrics
-                    .iter()
-                    .map(|it| self.line(&it.name, &it.labels, &format!("{}|{kind}", it.value))),
+                metrics.iter().map(|it| {
+                    self.format_line(&it.name, &it.labels, &format!("{}|{kind}", it.value))
+                }),
             );
         }
         for sample in &snapshot.samples {
             lines.extend(
-                timings(sample).iter().map(|value| self.line(&sample.name, &sample.labels, value)),
+                timer_values(sample)
+                    .iter()
+                    .map(|value| self.format_line(&sample.name, &sample.labels, value)),
             );
         }
         lines
     }
 
-    fn line(&self, name: &str, labels: &[(String, String)], value: &str) -> String {
+    fn format_line(&self, name: &str, labels: &[(String, String)], value: &str) -> String {
         // Clients choose some labels, and must not begin a metric of their own with them.
         let is_special =
             |it: char| it.is_whitespace() || is_terminal_control(it) || ":|,#@".contains(it);
-        let plain = |text: &str| text.replace(is_special, "_");
+        let sanitize = |text: &str| text.replace(is_special, "_");
         let Some(tags) = &self.tags else {
             let parts =
-                [plain(name)].into_iter().chain(labels.iter().map(|(_, value)| plain(value)));
+                [sanitize(name)].into_iter().chain(labels.iter().map(|(_, value)| sanitize(value)));
             return format!("{}:{value}", parts.collect::<Vec<_>>().join("."));
         };
-        let own = labels.iter().map(|(key, value)| format!("{key}:{}", plain(value)));
+        let label_tags = labels.iter().map(|(key, value)| format!("{key}:{}", sanitize(value)));
         let configured =
             tags.iter().map(|tag| tag.replace(|it| is_terminal_control(it) || it == '|', "_"));
-        let tags = configured.chain(own).collect::<Vec<_>>().join(",");
-        format!("{}:{value}{}{tags}", plain(name), if tags.is_empty() { "" } else { "|#" })
+        let tags = configured.chain(label_tags).collect::<Vec<_>>().join(",");
+        format!("{}:{value}{}{tags}", sanitize(name), if tags.is_empty() { "" } else { "|#" })
     }
 }
 
 /// Single values are not kept. These have the same count, sum, least and greatest value.
 #[expect(clippy::cast_precision_loss, reason = "statistics")]
-fn timings(MetricSample { count, sum, min, max, .. }: &MetricSample) -> Vec<String> {
+fn timer_values(MetricSample { count, sum, min, max, .. }: &MetricSample) -> Vec<String> {
     let mut values = vec![format!("{min}|ms")];
     values.extend((1 < *count).then(|| format!("{max}|ms")));
     let others = count.saturating_sub(2) as f64;
@@ -129,7 +134,7 @@ fn timings(MetricSample { count, sum, min, max, .. }: &MetricSample) -> Vec<Stri
     values
 }
 
-fn pack(lines: &[String]) -> Vec<String> {
+fn pack_datagrams(lines: &[String]) -> Vec<String> {
     let mut datagrams: Vec<String> = Vec::new();
     for line in lines {
         match datagrams.last_mut().filter(|last| last.len() + line.len() < DATAGRAM_BYTES_MAX) {
@@ -146,7 +151,7 @@ const DATAGRAM_BYTES_MAX: usize = 1_400;
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time for the other machine to say that nothing listens there.
-const REFUSAL_WAIT: Duration = Duration::from_millis(100);
+const ICMP_ERROR_WAIT: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
@@ -167,7 +172,7 @@ mod tests {
             quantiles: Vec::new(),
         };
         let snapshot = MetricsSnapshot { samples: vec![sample], ..Default::default() };
-        let lines = |tags| StatsdSink { address: String::new(), tags }.lines(&snapshot);
+        let lines = |tags| StatsdSink { address: String::new(), tags }.format_lines(&snapshot);
         assert_eq!(lines(None), ["t.a_1_c__b:1|ms", "t.a_1_c__b:9|ms", "t.a_1_c__b:3|ms|@0.25"]);
         assert_eq!(
             lines(Some(vec!["env:x|\ny".to_owned()]))[0],

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-struct KeptTokens {
+struct PersistedTokens {
     #[serde(skip_serializing_if = "Option::is_none")]
     default: Option<TokenSecret>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -27,39 +27,39 @@ struct KeptTokens {
 }
 
 /// Lays the tokens of the file over those of the configuration.
-pub(super) fn read(path: &Path, tokens: &mut AgentTokens) {
+pub(super) fn load_tokens(path: &Path, tokens: &mut AgentTokens) {
     let text = match fs::read(path) {
         Ok(text) => text,
-        Err(fault) if fault.kind() == io::ErrorKind::NotFound => return,
-        Err(fault) => return tell(path, &fault),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return,
+        Err(error) => return warn_unreadable(path, &error),
     };
-    let kept: KeptTokens = match serde_json::from_slice(&text) {
-        Ok(kept) => kept,
-        Err(fault) => return tell(path, &fault),
+    let persisted: PersistedTokens = match serde_json::from_slice(&text) {
+        Ok(persisted) => persisted,
+        Err(error) => return warn_unreadable(path, &error),
     };
-    for (kept, token) in [
-        (kept.default, &mut tokens.default),
-        (kept.agent, &mut tokens.agent),
-        (kept.agent_master, &mut tokens.agent_recovery),
-        (kept.replication, &mut tokens.replication),
-        (kept.dns, &mut tokens.dns),
-        (kept.config_file_service_registration, &mut tokens.file_services),
+    for (persisted, token) in [
+        (persisted.default, &mut tokens.default),
+        (persisted.agent, &mut tokens.agent),
+        (persisted.agent_master, &mut tokens.agent_recovery),
+        (persisted.replication, &mut tokens.replication),
+        (persisted.dns, &mut tokens.dns),
+        (persisted.config_file_service_registration, &mut tokens.file_services),
     ] {
-        if kept.is_some() {
-            *token = kept;
+        if persisted.is_some() {
+            *token = persisted;
         }
     }
 }
 
-fn tell(path: &Path, fault: &dyn std::error::Error) {
+fn warn_unreadable(path: &Path, error: &dyn std::error::Error) {
     let path = path.display();
-    tracing::warn!(%path, error = %fault, "the tokens that this agent was given are not read");
+    tracing::warn!(%path, error = %error, "the tokens that this agent was given are not read");
 }
 
-pub(super) fn write(path: &Path, tokens: &AgentTokens) -> io::Result<()> {
+pub(super) fn save_tokens(path: &Path, tokens: &AgentTokens) -> io::Result<()> {
     let AgentTokens { default, agent, agent_recovery, replication, dns, file_services, .. } =
         tokens.clone();
-    let kept = KeptTokens {
+    let persisted = PersistedTokens {
         default,
         agent,
         agent_master: agent_recovery,
@@ -67,8 +67,8 @@ pub(super) fn write(path: &Path, tokens: &AgentTokens) -> io::Result<()> {
         dns,
         config_file_service_registration: file_services,
     };
-    durable::write_atomically(path, &serde_json::to_vec(&kept)?)
+    durable::write_atomically(path, &serde_json::to_vec(&persisted)?)
 }
 
 /// The file's name; Consul's.
-pub(super) const NAME: &str = "acl-tokens.json";
+pub(super) const FILE_NAME: &str = "acl-tokens.json";

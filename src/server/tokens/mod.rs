@@ -6,9 +6,9 @@
 
 mod file;
 
-mod own;
+mod store;
 
-mod two_datacenters;
+mod secondary;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -32,40 +32,40 @@ use lictor_state::publish::ViewReader;
 
 use crate::server::catalog_access::CatalogAccess;
 use crate::server::clock;
-pub(in crate::server) use crate::server::tokens::own::OwnTokens;
-pub(in crate::server) use crate::server::tokens::two_datacenters::TwoDatacenters;
+pub(in crate::server) use crate::server::tokens::secondary::SecondaryTokenResolver;
+pub(in crate::server) use crate::server::tokens::store::AgentTokenStore;
 
 /// The tokens that the catalog has, and those of this agent.
-pub(in crate::server) struct KnownTokens {
+pub(in crate::server) struct CatalogTokenResolver {
     reader: ViewReader,
     /// At an agent that is no server: what it holds of the catalog.
-    held: Option<CatalogCache>,
+    catalog_cache: Option<CatalogCache>,
     config: AclConfig,
     rules: RuleSettings,
-    own: OwnTokens,
+    agent_tokens: AgentTokenStore,
     data_dir: Option<PathBuf>,
     /// What the recovery token may do.
     recovery: Authorizer,
     /// By secret: what was worked out.
-    known: Mutex<HashMap<Box<str>, KnownToken>>,
+    authorizers: Mutex<HashMap<Box<str>, CachedAuthorizer>>,
 }
 
 /// What a token may do, as of some state of the catalog.
 #[derive(Clone)]
-struct KnownToken {
+struct CachedAuthorizer {
     /// The last change of any token, policy or role that was looked at.
     revision: Revision,
     expires: Option<Now>,
     /// Nothing where nobody has the secret.
-    found: Option<Authorizer>,
+    authorizer: Option<Authorizer>,
 }
 
-impl KnownTokens {
+impl CatalogTokenResolver {
     pub(in crate::server) fn new(
         config: &Config,
         node: &NodeName,
         reader: ViewReader,
-        held: Option<CatalogCache>,
+        cache: Option<CatalogCache>,
         catalog: &CatalogAccess,
     ) -> Self {
         let rules = RuleSettings {
@@ -75,25 +75,25 @@ impl KnownTokens {
             missing_rules: config
                 .settings
                 .log_missing_rules
-                .then(|| catalog.recall.missing.clone()),
+                .then(|| catalog.diagnostics.local_missing.clone()),
         };
         let recovery = RuleSet::new(DefaultPolicy::Deny)
             .with_exact_rule(NamedResource::Agent, node.folded(), AccessLevel::Write)
             .with_prefix_rule(NamedResource::Node, "", AccessLevel::Read);
         Self {
             reader,
-            held,
+            catalog_cache: cache,
             config: config.acl.clone(),
             rules,
-            own: catalog.tokens.clone(),
+            agent_tokens: catalog.tokens.clone(),
             data_dir: config.data_dir.clone(),
             recovery: Authorizer::from_rules(recovery),
-            known: Mutex::default(),
+            authorizers: Mutex::default(),
         }
     }
 
     /// The same, but while nobody says what a token may do, it may do nothing, whatever `down_policy` is.
-    pub(in crate::server) fn allowing_no_strangers(mut self) -> Self {
+    pub(in crate::server) fn without_down_policy_allow(mut self) -> Self {
         if self.config.down_policy == DownPolicy::Allow {
             self.config.down_policy = DownPolicy::ExtendCache;
         }
@@ -101,93 +101,100 @@ impl KnownTokens {
     }
 
     /// Whether a token with this secret is known, whatever it grants.
-    fn grants(&self, secret: SecretHash) -> bool {
+    fn has_token(&self, secret: SecretHash) -> bool {
         let view = self.reader.load();
         // Every catalog has the token of those who show none, also one that nobody told of it.
         view.covers_token(secret) && view.grants_for_secret(secret).is_some()
     }
 
-    fn is_recovery(&self, secret: &TokenSecret) -> bool {
+    fn is_recovery_token(&self, secret: &TokenSecret) -> bool {
         // By their hashes, so that the time tells nothing about the secret.
         let hash = |secret: &TokenSecret| SecretHash::from_secret(secret.as_str());
-        self.own.load().agent_recovery.as_ref().is_some_and(|own| hash(own) == hash(secret))
+        self.agent_tokens
+            .load()
+            .agent_recovery
+            .as_ref()
+            .is_some_and(|agent_tokens| hash(agent_tokens) == hash(secret))
     }
 
     /// What a token may do that no server says anything about; nothing where what is known counts.
-    fn while_down(
+    fn apply_down_policy(
         &self,
         view: &View,
         secret: SecretHash,
     ) -> Option<Result<Authorizer, TokenError>> {
-        let held = self.held.as_ref()?;
+        let cache = self.catalog_cache.as_ref()?;
         let is_known = view.covers_token(secret);
         match self.config.down_policy {
             DownPolicy::Allow if !is_known => Some(Ok(Authorizer::allow_all())),
-            DownPolicy::Deny if self.config.token_ttl < held.age() => Some(Err(TokenError::Denied)),
+            DownPolicy::Deny if self.config.token_ttl < cache.age() => {
+                Some(Err(TokenError::Denied))
+            }
             _ => (!is_known).then_some(Err(TokenError::Denied)),
         }
     }
 
-    fn judge(&self, secret: &TokenSecret) -> Result<Authorizer, TokenError> {
-        if self.is_recovery(secret) {
+    fn resolve_secret(&self, secret: &TokenSecret) -> Result<Authorizer, TokenError> {
+        if self.is_recovery_token(secret) {
             return Ok(self.recovery.clone());
         }
         let view = self.reader.load();
-        if self.held.is_some()
-            && let Some(judged) = self.while_down(&view, SecretHash::from_secret(secret.as_str()))
+        if self.catalog_cache.is_some()
+            && let Some(result) =
+                self.apply_down_policy(&view, SecretHash::from_secret(secret.as_str()))
         {
-            return judged;
+            return result;
         }
         let (now, revision) = (clock::now(), view.tables().acl);
-        let before = lock(&self.known).get(secret.as_str()).cloned();
-        if let Some(known) = &before
-            && known.revision == revision
-            && known.expires.is_none_or(|expires| now < expires)
+        let before = lock(&self.authorizers).get(secret.as_str()).cloned();
+        if let Some(cached) = &before
+            && cached.revision == revision
+            && cached.expires.is_none_or(|expires| now < expires)
         {
-            return known.found.clone().ok_or(TokenError::Unknown);
+            return cached.authorizer.clone().ok_or(TokenError::Unknown);
         }
         let grants = view.grants_for_secret(SecretHash::from_secret(secret.as_str()));
         let grants = grants.filter(|grants| !grants.is_expired(now));
         let expires = grants.as_ref().and_then(|grants| grants.expires);
-        let found = grants.map(|grants| grants.authorizer(&self.rules));
+        let authorizer = grants.map(|grants| grants.authorizer(&self.rules));
         // Answers that were made under it stay right where nothing changed for this token.
-        let found = match (found, before.and_then(|before| before.found)) {
-            (Some(found), Some(before)) => Some(found.reuse_if_equal(&before)),
-            (found, _) => found,
+        let authorizer = match (authorizer, before.and_then(|before| before.authorizer)) {
+            (Some(authorizer), Some(before)) => Some(authorizer.reuse_if_equal(&before)),
+            (authorizer, _) => authorizer,
         };
-        let mut known = lock(&self.known);
-        if TOKENS_CACHED_MAX <= known.len() {
-            known.clear();
+        let mut cached = lock(&self.authorizers);
+        if TOKENS_CACHED_MAX <= cached.len() {
+            cached.clear();
         }
-        let entry = KnownToken { revision, expires, found: found.clone() };
-        known.insert(Box::from(secret.as_str()), entry);
-        found.ok_or(TokenError::Unknown)
+        let entry = CachedAuthorizer { revision, expires, authorizer: authorizer.clone() };
+        cached.insert(Box::from(secret.as_str()), entry);
+        authorizer.ok_or(TokenError::Unknown)
     }
 }
 
-impl TokenResolver for KnownTokens {
+impl TokenResolver for CatalogTokenResolver {
     fn authorizer(&self, principal: &Principal) -> Result<Authorizer, TokenError> {
         match self.secret_for(principal) {
-            Some(secret) => self.judge(&secret),
+            Some(secret) => self.resolve_secret(&secret),
             None if *principal == Principal::Dns => Ok(READS_ALL.clone()),
             None => Ok(Authorizer::allow_all()),
         }
     }
 
     fn needs_server_lookup(&self) -> bool {
-        self.held.is_some()
+        self.catalog_cache.is_some()
     }
 
     fn fetch_token(&self, principal: &Principal) -> Option<TokenLookupFuture> {
-        let held = self.held.as_ref()?;
+        let cache = self.catalog_cache.as_ref()?;
         let secret = self.secret_for(principal)?;
         let key = ExcerptKey::Token(SecretHash::from_secret(secret.as_str()));
-        if held.is_cached(&key) || self.is_recovery(&secret) {
+        if cache.is_cached(&key) || self.is_recovery_token(&secret) {
             return None;
         }
-        let held = held.clone();
+        let cache = cache.clone();
         Some(Box::pin(async move {
-            match held.subscribe(&key).await {
+            match cache.subscribe(&key).await {
                 Ok(SubscribeOutcome::Absent) => Err(TokenError::Unknown),
                 // So many ask at one time that it is no sign of an outage.
                 Err(RemoteQueryError::Overloaded) => Err(TokenError::Denied),
@@ -199,13 +206,13 @@ impl TokenResolver for KnownTokens {
     }
 
     fn secret_for(&self, principal: &Principal) -> Option<TokenSecret> {
-        let own = self.own.load();
+        let agent_tokens = self.agent_tokens.load();
         let secret = match principal {
             Principal::Agent | Principal::Services => return None,
             Principal::Dns if self.config.dns_reads_all => return None,
             Principal::Token(secret) => Some(secret),
-            Principal::Anonymous => own.default.as_ref(),
-            Principal::Dns => own.dns.as_ref().or(own.default.as_ref()),
+            Principal::Anonymous => agent_tokens.default.as_ref(),
+            Principal::Dns => agent_tokens.dns.as_ref().or(agent_tokens.default.as_ref()),
         };
         Some(secret.cloned().unwrap_or_else(|| TokenSecret::new(ANONYMOUS_SECRET)))
     }
@@ -215,7 +222,7 @@ impl TokenResolver for KnownTokens {
         token: AgentTokenKind,
         secret: Option<TokenSecret>,
     ) -> Result<(), String> {
-        self.own.replace(token, secret)
+        self.agent_tokens.set_token(token, secret)
     }
 
     fn bootstrap_reset_revision(&self) -> Option<Revision> {

@@ -62,7 +62,8 @@ async fn expect_web(agents: &Agents, time: Duration) {
 
 async fn resolves_web(agents: &Agents) -> bool {
     let agent = agents.agent(1).unwrap();
-    let reply = agent.call(agent.running.ask("web.service.consul", "A")).await.flatten().unwrap();
+    let reply =
+        agent.call(agent.running.query_dns("web.service.consul", "A")).await.flatten().unwrap();
     !hickory_proto::op::Message::from_vec(&reply).unwrap().answers.is_empty()
 }
 

@@ -7,7 +7,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use lictor::server::serve_alone;
+use lictor::server::serve_single_connection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Serves a connection on which bytes come.
@@ -17,7 +17,7 @@ pub(crate) fn stream(bytes: &[u8]) {
     let mut pipe = Pipe { sent, rng, was_busy: false, received: Vec::new() };
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_time().start_paused(true).build().unwrap();
-    let end = runtime.block_on(serve_alone(&mut pipe, answer));
+    let end = runtime.block_on(serve_single_connection(&mut pipe, answer));
     let (replies, expected) = expect(sent);
     assert_eq!((pipe.received, end.as_str()), (replies, expected));
 }

@@ -7,7 +7,7 @@ use lictor_base::model::limits as max;
 use lictor_config::Config;
 
 use crate::cli::manual::page;
-use crate::server::OpenFiles;
+use crate::server::OpenFileBudget;
 
 #[test]
 fn the_page_of_limits_has_the_numbers_of_the_program() {
@@ -231,13 +231,13 @@ fn http() -> Vec<(&'static str, String)> {
 }
 
 fn open_files() -> Vec<(&'static str, String)> {
-    let (few, many) = (OpenFiles::divide(1_024), OpenFiles::divide(20_000));
+    let (few, many) = (OpenFileBudget::from_limit(1_024), OpenFileBudget::from_limit(20_000));
     vec![
         ("HTTP connections, of 1,024 open files", number(few.http_connections)),
         ("HTTP connections, of 20,000 open files", number(many.http_connections)),
         ("DNS connections over TCP, of 1,024 open files", number(few.dns_connections)),
         ("RPC connections of agents, of 1,024 open files", number(few.rpc_connections)),
-        ("forwarded questions, of 1,024 open files", number(few.forwarded_questions)),
+        ("forwarded questions, of 1,024 open files", number(few.forwarded_queries)),
         ("programs that checks run, of 1,024 open files", number(few.checks.scripts_max)),
         ("other checks that run, of 1,024 open files", number(few.checks.sockets_max)),
     ]

@@ -20,65 +20,65 @@ use lictor_state::cluster::{RpcError, RpcTransport};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::cluster::members::Members;
+use crate::server::cluster::pool::PoolHandle;
 use crate::server::relay::ServerRelay;
 
 /// All datacenters, as a server knows them. Clones are the same ones.
 #[derive(Clone)]
-pub(in crate::server) struct KnownDatacenters(Arc<DatacentersInner>);
+pub(in crate::server) struct DatacenterRouter(Arc<DatacenterRouterInner>);
 
-struct DatacentersInner {
-    own: Datacenter,
+struct DatacenterRouterInner {
+    local: Datacenter,
     transport: Arc<dyn RpcTransport>,
     tls: AgentTls,
     bind_addr: IpAddr,
     /// How long a request waits for a server.
-    hold: Duration,
+    hold_timeout: Duration,
     /// Ends the waits of requests that were passed on.
     stop: CancellationToken,
     /// Whether it is told to join other datacenters.
-    joins_others: bool,
+    joins_wan: bool,
     /// The way to the primary datacenter, if that is another one.
     primary: Option<(Datacenter, ServerRoute)>,
     /// This datacenter first, then the nearest.
-    places: ArcSwap<Vec<KnownDatacenter>>,
+    entries: ArcSwap<Vec<DatacenterEntry>>,
 }
 
 #[derive(Clone)]
-struct KnownDatacenter {
+struct DatacenterEntry {
     area: DatacenterServers,
     route: ServerRoute,
     relay: Arc<dyn Relay>,
 }
 
-impl KnownDatacenters {
-    /// Knows only this datacenter, until somebody [follows](Self::follow) the pool of all servers.
+impl DatacenterRouter {
+    /// Knows only this datacenter, until somebody [follows](Self::watch_wan_pool) the pool of all servers.
     pub(in crate::server) fn new(
         config: &Config,
         transport: Arc<dyn RpcTransport>,
         tls: AgentTls,
         stop: CancellationToken,
     ) -> Self {
-        let (own, hold) = (config.datacenter.clone(), config.settings.leader_hold);
+        let (local, hold_timeout) = (config.datacenter.clone(), config.settings.leader_hold);
         let JoinSettings { start_join: start, retry_join: retry, .. } = &config.join_wan;
-        let joins_others = !start.is_empty() || !retry.is_empty();
+        let joins_wan = !start.is_empty() || !retry.is_empty();
         let primary = config.primary_datacenter().map(|name| (name.clone(), new_route()));
-        let places = ArcSwap::default();
-        Self(Arc::new(DatacentersInner {
-            own,
+        let entries = ArcSwap::default();
+        Self(Arc::new(DatacenterRouterInner {
+            local,
             transport,
             tls,
             bind_addr: config.bind_addr,
-            hold,
+            hold_timeout,
             stop,
-            joins_others,
+            joins_wan,
             primary,
-            places,
+            entries,
         }))
     }
 
     /// Has a server of the primary datacenter answer an agent of this one; nothing where this is the primary one.
-    pub(in crate::server) async fn follow_primary(
+    pub(in crate::server) async fn forward_to_primary(
         &self,
         body: Bytes,
     ) -> Option<Result<Bytes, RpcError>> {
@@ -97,18 +97,19 @@ impl KnownDatacenters {
 
     /// Whether a datacenter is another one that is known, by its folded name. Until a server that is told to join others
     /// has found any, each name may be one of theirs.
-    pub(in crate::server) fn has_other(&self, folded: &str) -> bool {
-        let (own, places) = (&self.0.own, self.0.places.load());
+    pub(in crate::server) fn is_remote_datacenter(&self, folded: &str) -> bool {
+        let (local, entries) = (&self.0.local, self.0.entries.load());
         let is_waiting =
-            || self.0.joins_others && places.iter().all(|place| place.area.datacenter == *own);
-        folded != own.folded() && (places.iter().any(|place| place.is(folded)) || is_waiting())
+            || self.0.joins_wan && entries.iter().all(|entry| entry.area.datacenter == *local);
+        folded != local.folded()
+            && (entries.iter().any(|entry| entry.has_name(folded)) || is_waiting())
     }
 
     /// The other datacenters, the nearest first.
-    pub(in crate::server) fn others(&self) -> Vec<Datacenter> {
-        let places = self.0.places.load();
-        let names = places.iter().map(|place| place.area.datacenter.clone());
-        names.filter(|name| *name != self.0.own).collect()
+    pub(in crate::server) fn remote_datacenters(&self) -> Vec<Datacenter> {
+        let entries = self.0.entries.load();
+        let names = entries.iter().map(|entry| entry.area.datacenter.clone());
+        names.filter(|name| *name != self.0.local).collect()
     }
 
     /// Has a server of another datacenter answer a DNS query.
@@ -119,26 +120,27 @@ impl KnownDatacenters {
         &self,
         folded: &str,
         request: &ResolveRequest,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Bytes, RemoteQueryError> {
-        let place = self.0.places.load().iter().find(|place| place.is(folded)).cloned();
-        let route = place.map(|place| place.route).filter(|route| route.current().is_some());
-        let none = || RemoteQueryError::Unreachable(format!("no server of `{folded}` is alive"));
-        let route = route.ok_or_else(none)?;
-        route.resolve(&*self.0.transport, request, patience).await
+        let entry = self.0.entries.load().iter().find(|entry| entry.has_name(folded)).cloned();
+        let route = entry.map(|entry| entry.route).filter(|route| route.current().is_some());
+        let no_server =
+            || RemoteQueryError::Unreachable(format!("no server of `{folded}` is alive"));
+        let route = route.ok_or_else(no_server)?;
+        route.resolve(&*self.0.transport, request, timeout).await
     }
 
     /// Keeps up with the servers until the stop.
-    pub(super) async fn follow(self, mut servers: Members, stop: CancellationToken) {
-        let mut clock = tokio::time::interval(DISTANCE_INTERVAL);
-        clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    pub(super) async fn watch_wan_pool(self, mut servers: PoolHandle, stop: CancellationToken) {
+        let mut ticker = tokio::time::interval(SORT_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            self.update(&servers.load(), servers.coordinate(), &servers.coordinates());
+            self.update(&servers.members(), servers.coordinate(), &servers.coordinates());
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
                 () = servers.changed() => {}
-                _ = clock.tick() => {}
+                _ = ticker.tick() => {}
             }
         }
     }
@@ -147,7 +149,7 @@ impl KnownDatacenters {
     pub(in crate::server) fn update(
         &self,
         servers: &[Member],
-        own: Coordinate,
+        local: Coordinate,
         coordinates: &BTreeMap<NodeName, Coordinate>,
     ) {
         let mut by_datacenter: BTreeMap<Datacenter, Vec<Member>> = BTreeMap::new();
@@ -157,42 +159,42 @@ impl KnownDatacenters {
                 by_datacenter.entry(name).or_default().push(server.clone());
             }
         }
-        let before = self.0.places.load_full();
+        let before = self.0.entries.load_full();
         let mut addresses = BTreeMap::new();
-        let places = by_datacenter.into_iter().map(|(datacenter, servers)| {
-            let known = before.iter().find(|place| place.area.datacenter == datacenter);
-            let (route, relay) = match known {
-                Some(place) => (place.route.clone(), Arc::clone(&place.relay)),
-                None => self.way(&datacenter),
+        let entries = by_datacenter.into_iter().map(|(datacenter, servers)| {
+            let existing = before.iter().find(|entry| entry.area.datacenter == datacenter);
+            let (route, relay) = match existing {
+                Some(entry) => (entry.route.clone(), Arc::clone(&entry.relay)),
+                None => self.route_and_relay(&datacenter),
             };
             let alive: Vec<_> = alive_servers(&servers).iter().map(|peer| peer.address).collect();
             route.set_servers(&alive);
             addresses.extend(alive.into_iter().map(|address| (address, datacenter.clone())));
             let servers = servers.into_iter().map(|server| {
-                let at = coordinates.get(&server.name).copied();
-                (server.name, at)
+                let coordinate = coordinates.get(&server.name).copied();
+                (server.name, coordinate)
             });
-            KnownDatacenter {
+            DatacenterEntry {
                 area: DatacenterServers { datacenter, servers: servers.collect() },
                 route,
                 relay,
             }
         });
-        let mut places: Vec<KnownDatacenter> = places.collect();
-        places.sort_by_cached_key(|place| {
-            let is_other = place.area.datacenter != self.0.own;
-            (is_other, place.distance(&own), place.area.datacenter.clone())
+        let mut entries: Vec<DatacenterEntry> = entries.collect();
+        entries.sort_by_cached_key(|entry| {
+            let is_remote = entry.area.datacenter != self.0.local;
+            (is_remote, entry.median_rtt(&local), entry.area.datacenter.clone())
         });
         self.0.tls.set_server_datacenters(addresses);
-        self.0.places.store(Arc::new(places));
+        self.0.entries.store(Arc::new(entries));
     }
 
-    fn way(&self, datacenter: &Datacenter) -> (ServerRoute, Arc<dyn Relay>) {
-        let DatacentersInner { tls, bind_addr, hold, stop, primary, .. } = &*self.0;
-        let known = primary.as_ref().filter(|(name, _)| name == datacenter);
-        let route = known.map_or_else(new_route, |(_, route)| route.clone());
-        let dial = TcpDialer { tls: tls.clone(), bind_addr: Some(*bind_addr) };
-        let relay = ServerRelay::new(dial, route.clone(), *hold, stop.clone());
+    fn route_and_relay(&self, datacenter: &Datacenter) -> (ServerRoute, Arc<dyn Relay>) {
+        let DatacenterRouterInner { tls, bind_addr, hold_timeout, stop, primary, .. } = &*self.0;
+        let existing = primary.as_ref().filter(|(name, _)| name == datacenter);
+        let route = existing.map_or_else(new_route, |(_, route)| route.clone());
+        let dialer = TcpDialer { tls: tls.clone(), bind_addr: Some(*bind_addr) };
+        let relay = ServerRelay::new(dialer, route.clone(), *hold_timeout, stop.clone());
         (route, Arc::new(relay))
     }
 }
@@ -203,43 +205,44 @@ fn new_route() -> ServerRoute {
     ServerRoute::new(fastrand::u64(..))
 }
 
-impl KnownDatacenter {
-    fn is(&self, folded: &str) -> bool {
+impl DatacenterEntry {
+    fn has_name(&self, folded: &str) -> bool {
         self.area.datacenter.folded() == folded
     }
 
     /// The usual round trip to its servers; the longest where nothing was measured.
-    fn distance(&self, own: &Coordinate) -> Duration {
-        let measured = self.area.servers.iter().filter_map(|(_, at)| at.as_ref());
-        let mut times: Vec<Duration> = measured.map(|at| own.estimate_rtt(at)).collect();
+    fn median_rtt(&self, local: &Coordinate) -> Duration {
+        let measured = self.area.servers.iter().filter_map(|(_, coordinate)| coordinate.as_ref());
+        let mut times: Vec<Duration> =
+            measured.map(|coordinate| local.estimate_rtt(coordinate)).collect();
         times.sort_unstable();
         times.get(times.len() / 2).copied().unwrap_or(Duration::MAX)
     }
 }
 
-impl DatacenterDirectory for KnownDatacenters {
+impl DatacenterDirectory for DatacenterRouter {
     fn list(&self) -> Vec<DatacenterServers> {
-        let places = self.0.places.load();
+        let entries = self.0.entries.load();
         let mut areas: Vec<DatacenterServers> =
-            places.iter().map(|place| place.area.clone()).collect();
+            entries.iter().map(|entry| entry.area.clone()).collect();
         if areas.is_empty() {
-            areas.push(DatacenterServers { datacenter: self.0.own.clone(), servers: Vec::new() });
+            areas.push(DatacenterServers { datacenter: self.0.local.clone(), servers: Vec::new() });
         }
         areas
     }
 
     fn relay_to(&self, datacenter: &str) -> Option<Arc<dyn Relay>> {
-        if !self.has_other(datacenter) {
+        if !self.is_remote_datacenter(datacenter) {
             return None;
         }
-        let places = self.0.places.load();
-        let place = places.iter().find(|place| place.is(datacenter))?;
-        place.route.current().map(|_| Arc::clone(&place.relay))
+        let entries = self.0.entries.load();
+        let entry = entries.iter().find(|entry| entry.has_name(datacenter))?;
+        entry.route.current().map(|_| Arc::clone(&entry.relay))
     }
 }
 
 /// How often the datacenters are put in order anew.
-const DISTANCE_INTERVAL: Duration = Duration::from_secs(5);
+const SORT_INTERVAL: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests;

@@ -10,27 +10,28 @@ use lictor_cluster::remote::{CrossDcQuery, RemoteQueryError};
 use lictor_dns::forward::ServerQuery;
 use lictor_dns::responder::upstream::{UpstreamError, UpstreamQuery, UpstreamResult};
 
-use crate::server::cluster::datacenters::KnownDatacenters;
+use crate::server::cluster::datacenters::DatacenterRouter;
 use crate::server::dns::caller::ForwardedCaller;
 
 /// What a datacenter says of one of its names.
-pub(super) async fn ask(
-    datacenters: &KnownDatacenters,
-    folded: &str,
+pub(super) async fn query_datacenter(
+    datacenters: &DatacenterRouter,
+    folded_name: &str,
     question: &UpstreamQuery,
     caller: &ForwardedCaller,
 ) -> UpstreamResult {
     let visit = CrossDcQuery { wants_wan: caller.wants_wan, query: None };
-    let said = resolve(datacenters, (folded, OTHERS_TIMEOUT), question, caller, visit);
-    said.await.unwrap_or_else(|fault| {
-        tracing::debug!(name = %question.name, error = %fault, "another datacenter does not answer a DNS question");
+    let pending =
+        send_query(datacenters, (folded_name, REMOTE_DATACENTER_TIMEOUT), question, caller, visit);
+    pending.await.unwrap_or_else(|error| {
+        tracing::debug!(name = %question.name, error = %error, "another datacenter does not answer a DNS question");
         UpstreamResult::Failed(UpstreamError::Unreachable)
     })
 }
 
 /// What the first datacenter says that has instances for a prepared query; else what the last one said.
-pub(super) async fn fail_over(
-    datacenters: &KnownDatacenters,
+pub(super) async fn query_with_failover(
+    datacenters: &DatacenterRouter,
     query: &PreparedQuery,
     candidates: &[Datacenter],
     question: &UpstreamQuery,
@@ -38,28 +39,30 @@ pub(super) async fn fail_over(
 ) -> UpstreamResult {
     let mut last = UpstreamResult::Failed(UpstreamError::Unreachable);
     // One that is silent must not use up the time of the next.
-    let patience = OTHERS_TIMEOUT / u32::try_from(candidates.len()).unwrap_or(u32::MAX).max(1);
+    let time_limit =
+        REMOTE_DATACENTER_TIMEOUT / u32::try_from(candidates.len()).unwrap_or(u32::MAX).max(1);
     for datacenter in candidates {
         let visit = CrossDcQuery { wants_wan: caller.wants_wan, query: Some(query.clone()) };
-        let said = resolve(datacenters, (datacenter.folded(), patience), question, caller, visit);
-        let said = said.await;
-        match said {
+        let pending =
+            send_query(datacenters, (datacenter.folded(), time_limit), question, caller, visit);
+        let pending = pending.await;
+        match pending {
             // It has instances, if perhaps none of the type that was asked for.
-            Ok(UpstreamResult::Answered(told)) if told.rcode == ResponseCode::NoError => {
-                return UpstreamResult::Answered(told);
+            Ok(UpstreamResult::Answered(answer)) if answer.rcode == ResponseCode::NoError => {
+                return UpstreamResult::Answered(answer);
             }
-            Ok(fetched) => last = fetched,
-            Err(fault) => {
-                tracing::debug!(%datacenter, error = %fault, "cannot look there for instances of a prepared query");
+            Ok(result) => last = result,
+            Err(error) => {
+                tracing::debug!(%datacenter, error = %error, "cannot look there for instances of a prepared query");
             }
         }
     }
     last
 }
 
-async fn resolve(
-    datacenters: &KnownDatacenters,
-    (folded, patience): (&str, Duration),
+async fn send_query(
+    datacenters: &DatacenterRouter,
+    (folded_name, time_limit): (&str, Duration),
     question: &UpstreamQuery,
     caller: &ForwardedCaller,
     visit: CrossDcQuery,
@@ -67,16 +70,16 @@ async fn resolve(
     let Ok(query) = ServerQuery::new(question) else {
         return Ok(UpstreamResult::Failed(UpstreamError::Useless));
     };
-    let request = caller.request(query.bytes(), Some(visit));
-    let reply = datacenters.resolve(folded, &request, patience).await?;
-    let told = query.parse_reply(&reply);
-    Ok(told.map_or(UpstreamResult::Failed(UpstreamError::Useless), |told| {
-        UpstreamResult::Answered(Arc::new(told))
+    let request = caller.build_request(query.bytes(), Some(visit));
+    let reply = datacenters.resolve(folded_name, &request, time_limit).await?;
+    let answer = query.parse_reply(&reply);
+    Ok(answer.map_or(UpstreamResult::Failed(UpstreamError::Useless), |answer| {
+        UpstreamResult::Answered(Arc::new(answer))
     }))
 }
 
 /// How long other datacenters may take for an answer. Agents that asked a server for it wait a little longer.
-const OTHERS_TIMEOUT: Duration = Duration::from_millis(1_500);
+const REMOTE_DATACENTER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 #[cfg(test)]
 mod tests;

@@ -16,23 +16,23 @@ use lictor_state::cluster::{RpcCall, RpcFuture, RpcTransport};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::cluster::datacenters::KnownDatacenters;
-use crate::server::dns::servers::tests::{Agent, Network, Server, config};
+use crate::server::cluster::datacenters::DatacenterRouter;
+use crate::server::dns::servers::tests::{LoopbackTransport, TestAgent, TestServer, dns_config};
 
 /// The servers of all datacenters, by the address of their RPC.
 #[derive(Clone, Default)]
-struct World(Arc<Mutex<BTreeMap<SocketAddr, Arc<Server>>>>);
+struct TestFederation(Arc<Mutex<BTreeMap<SocketAddr, Arc<TestServer>>>>);
 
-impl RpcTransport for World {
+impl RpcTransport for TestFederation {
     fn call(&self, to: SocketAddr, call: RpcCall) -> RpcFuture<'_> {
         let server = Arc::clone(&self.0.lock().unwrap()[&to]);
-        Box::pin(async move { Network(server).call(to, call).await })
+        Box::pin(async move { LoopbackTransport(server).call(to, call).await })
     }
 }
 
-impl World {
+impl TestFederation {
     /// A server in each of the datacenters `dc1`, `dc2` and `dc3`, which know each other.
-    fn start(&self) -> [Arc<Server>; 3] {
+    fn start(&self) -> [Arc<TestServer>; 3] {
         let members = [1, 2, 3].map(|number: u8| {
             let tags = [("role", "consul"), ("port", "8300"), ("raft_id", "1")];
             let dc = ("dc".to_owned(), format!("dc{number}"));
@@ -50,10 +50,10 @@ impl World {
             let datacenter = Datacenter::new(&name).unwrap();
             let config = Config { datacenter, ..Config::new(false) };
             let stop = CancellationToken::new();
-            let known =
-                KnownDatacenters::new(&config, Arc::new(self.clone()), AgentTls::default(), stop);
-            known.update(&members, Coordinate::origin(), &BTreeMap::new());
-            let server = Server::knowing(&name, Some(known));
+            let datacenters =
+                DatacenterRouter::new(&config, Arc::new(self.clone()), AgentTls::default(), stop);
+            datacenters.update(&members, Coordinate::origin(), &BTreeMap::new());
+            let server = TestServer::with_datacenters(&name, Some(datacenters));
             let address = SocketAddr::from(([10, number, 0, 1], 8300));
             self.0.lock().unwrap().insert(address, Arc::clone(&server));
             server
@@ -62,18 +62,18 @@ impl World {
 }
 
 /// Registers an instance that other datacenters reach at another address.
-fn register(server: &Server, node: &str, last: u8) {
+fn register(server: &TestServer, node: &str, last_octet: u8) {
     server.apply(serde_json::json!({
         "op": "register", "node": node,
         "machine": {
-            "address": format!("10.2.0.{last}"),
-            "tagged_addresses": {"wan": format!("192.0.2.{last}")},
+            "address": format!("10.2.0.{last_octet}"),
+            "tagged_addresses": {"wan": format!("192.0.2.{last_octet}")},
         },
         "service": {"id": "web", "name": "web", "port": 80},
     }));
 }
 
-fn store_query(server: &Server) {
+fn create_prepared_query(server: &TestServer) {
     server.apply(serde_json::json!({
         "op": "prepared_query_create", "id": "11111111-0000-0000-0000-000000000000",
         "name": "best", "service": {"service": "web", "failover": {"nearest_n": 2}},
@@ -81,10 +81,10 @@ fn store_query(server: &Server) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn names_of_other_datacenters_are_asked_there() {
-    let [first, second, _] = World::default().start();
+async fn remote_names_are_resolved_in_their_datacenter() {
+    let [first, second, _] = TestFederation::default().start();
     register(&second, "n1", 9);
-    let agent = Agent::start(&first);
+    let agent = TestAgent::start(&first);
     let questions = "web.service.dc2.consul A, n1.node.dc2.consul A, none.service.dc2.consul A, \
         web.service.dc9.consul A";
     agent
@@ -130,8 +130,8 @@ async fn names_of_other_datacenters_are_asked_there() {
         )
         .await;
     agent.stop().await;
-    let translates = DnsConfig { translate_wan_addrs: true, ..config("dc1", "own") };
-    let agent = Agent::start_by(&first, translates);
+    let translates = DnsConfig { translate_wan_addrs: true, ..dns_config("dc1", "own") };
+    let agent = TestAgent::start_with_config(&first, translates);
     agent
         .check(
             "web.service.dc2.consul A, n1.node.dc2.consul A",
@@ -149,10 +149,10 @@ async fn names_of_other_datacenters_are_asked_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_prepared_query_finds_the_first_datacenter_that_has_instances() {
-    let [first, second, third] = World::default().start();
-    store_query(&first);
-    let agent = Agent::start(&first);
+async fn failover_picks_first_datacenter_with_instances() {
+    let [first, second, third] = TestFederation::default().start();
+    create_prepared_query(&first);
+    let agent = TestAgent::start(&first);
     agent
         .check(
             "best.query.consul A",
@@ -214,7 +214,7 @@ async fn a_prepared_query_finds_the_first_datacenter_that_has_instances() {
         )
         .await;
     // A query of another datacenter is that one's own, and looks around from there.
-    store_query(&third);
+    create_prepared_query(&third);
     third
         .apply(serde_json::json!({"op": "deregister", "node": "n3", "target": {"service": "web"}}));
     agent

@@ -25,57 +25,57 @@ use tokio::time::Instant;
 use crate::server::dns::caller::ForwardedCaller;
 
 /// The servers, as DNS asks them.
-pub(in crate::server::dns) struct DnsServers {
-    pub(in crate::server::dns) held: CatalogCache,
+pub(in crate::server::dns) struct ServerResolver {
+    pub(in crate::server::dns) cache: CatalogCache,
     /// The last reply to each question that a server answered, for times without servers.
-    kept: Cache<UpstreamQuery, KeptReply, ReplyWeight>,
+    replies: Cache<UpstreamQuery, CachedReply, ReplyWeighter>,
 }
 
 #[derive(Clone)]
-struct KeptReply {
+struct CachedReply {
     bytes: Bytes,
-    at: Instant,
+    received_at: Instant,
     /// Hash of the rights that the reply was made for. It is not repeated under other rights.
-    rights_hash: u64,
+    permissions_hash: u64,
 }
 
 #[derive(Clone)]
-struct ReplyWeight;
+struct ReplyWeighter;
 
-impl DnsServers {
-    pub(in crate::server::dns) fn new(held: CatalogCache) -> Self {
-        let usual = SERVER_ANSWER_CACHE_BYTES_MAX / REPLY_BYTES_USUAL;
+impl ServerResolver {
+    pub(in crate::server::dns) fn new(cache: CatalogCache) -> Self {
+        let estimated_items = SERVER_ANSWER_CACHE_BYTES_MAX / TYPICAL_REPLY_BYTES;
         let weight = u64::try_from(SERVER_ANSWER_CACHE_BYTES_MAX).unwrap_or(u64::MAX);
-        Self { held, kept: Cache::with_weighter(usual, weight, ReplyWeight) }
+        Self { cache, replies: Cache::with_weighter(estimated_items, weight, ReplyWeighter) }
     }
 
     /// How long ago a server last confirmed what is held.
     pub(in crate::server::dns) fn age(&self) -> Duration {
-        self.held.age()
+        self.cache.age()
     }
 
     /// Has a part of the catalog held; says why, where it is not.
-    pub(in crate::server::dns) async fn follow(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
-        match self.held.subscribe(key).await {
+    pub(in crate::server::dns) async fn subscribe(&self, key: &ExcerptKey) -> Option<ExcerptMiss> {
+        match self.cache.subscribe(key).await {
             Ok(SubscribeOutcome::Cached) => None,
             Ok(SubscribeOutcome::Absent) => Some(ExcerptMiss::NotFound),
             Ok(SubscribeOutcome::TooLarge) => Some(ExcerptMiss::TooLarge),
-            Err(fault) => {
-                tracing::debug!(?key, error = %fault, "a DNS question cannot be answered");
+            Err(error) => {
+                tracing::debug!(?key, error = %error, "a DNS question cannot be answered");
                 Some(ExcerptMiss::Failed)
             }
         }
     }
 
     /// Has a part of the catalog held as it is now, where a server can say it.
-    pub(in crate::server::dns) async fn renew(&self, key: &ExcerptKey) {
-        if let Err(fault) = self.held.refresh(key, Revision(0)).await {
-            tracing::debug!(?key, error = %fault, "what is held is explained");
+    pub(in crate::server::dns) async fn refresh_excerpt(&self, key: &ExcerptKey) {
+        if let Err(error) = self.cache.refresh(key, Revision(0)).await {
+            tracing::debug!(?key, error = %error, "what is held is explained");
         }
     }
 
     /// Has a server carry out a signed update. Another try does no harm: the servers know it by its signature.
-    pub(in crate::server::dns) async fn pass_on(
+    pub(in crate::server::dns) async fn forward_update(
         &self,
         update: &[u8],
         client: IpAddr,
@@ -89,72 +89,83 @@ impl DnsServers {
             rights: None,
             nonce,
         };
-        self.held.resolve(&request, UPDATE_PATIENCE).await.ok()
+        self.cache.resolve(&request, UPDATE_TIMEOUT).await.ok()
     }
 
     /// Has a server answer a question; where none does, repeats what one said before.
-    pub(in crate::server::dns) async fn ask(
+    pub(in crate::server::dns) async fn resolve(
         &self,
-        ask: &UpstreamQuery,
+        upstream_query: &UpstreamQuery,
         caller: &ForwardedCaller,
     ) -> UpstreamResult {
-        let Ok(query) = ServerQuery::new(ask) else {
+        let Ok(query) = ServerQuery::new(upstream_query) else {
             return UpstreamResult::Failed(UpstreamError::Useless);
         };
-        let request = caller.request(query.bytes(), None);
-        let rights_hash = FixedState::default().hash_one(encode_message(&caller.rights));
-        let kept = || self.kept.get(ask).filter(|kept| kept.rights_hash == rights_hash);
+        let request = caller.build_request(query.bytes(), None);
+        let permissions_hash = FixedState::default().hash_one(encode_message(&caller.permissions));
+        let cached = || {
+            self.replies
+                .get(upstream_query)
+                .filter(|cached| cached.permissions_hash == permissions_hash)
+        };
         // While all servers are gone, there is no point in waiting for them with an answer at hand.
-        let is_lost = STALE_AGE_MIN <= self.held.age() && kept().is_some();
-        let patience = if is_lost { LOST_TIMEOUT } else { FIRST_EXCERPT_TIMEOUT };
-        match self.held.resolve(&request, patience).await {
+        let is_outage = STALE_AGE_MIN <= self.cache.age() && cached().is_some();
+        let time_limit = if is_outage { OUTAGE_TIMEOUT } else { FIRST_EXCERPT_TIMEOUT };
+        match self.cache.resolve(&request, time_limit).await {
             Ok(bytes) => {
-                let Some(told) = query.parse_reply(&bytes) else {
+                let Some(answer) = query.parse_reply(&bytes) else {
                     return UpstreamResult::Failed(UpstreamError::Useless);
                 };
                 // Made-up names would push out real ones, and a name may exist by then. "No such type" is kept,
                 // since resolvers wait for AAAA before they use A.
-                if told.rcode == ResponseCode::NXDomain && told.answers.is_empty() {
-                    self.kept.remove(ask);
+                if answer.rcode == ResponseCode::NXDomain && answer.answers.is_empty() {
+                    self.replies.remove(upstream_query);
                 } else {
-                    self.kept
-                        .insert(ask.clone(), KeptReply { bytes, at: Instant::now(), rights_hash });
+                    self.replies.insert(
+                        upstream_query.clone(),
+                        CachedReply { bytes, received_at: Instant::now(), permissions_hash },
+                    );
                 }
-                UpstreamResult::Answered(Arc::new(told))
+                UpstreamResult::Answered(Arc::new(answer))
             }
-            Err(fault) => {
-                tracing::debug!(name = %ask.name, error = %fault, "no server answers a DNS question");
-                let told = kept().and_then(|kept| Some((query.parse_reply(&kept.bytes)?, kept.at)));
-                told.map_or(UpstreamResult::Failed(UpstreamError::Unreachable), |(told, at)| {
-                    UpstreamResult::Answered(Arc::new(stale(told, at)))
-                })
+            Err(error) => {
+                tracing::debug!(name = %upstream_query.name, error = %error, "no server answers a DNS question");
+                let answer = cached().and_then(|cached| {
+                    Some((query.parse_reply(&cached.bytes)?, cached.received_at))
+                });
+                answer.map_or(
+                    UpstreamResult::Failed(UpstreamError::Unreachable),
+                    |(answer, received_at)| {
+                        UpstreamResult::Answered(Arc::new(mark_stale(answer, received_at)))
+                    },
+                )
             }
         }
     }
 }
 
 /// An answer of before, which nobody should keep.
-fn stale(mut told: UpstreamAnswer, at: Instant) -> UpstreamAnswer {
-    let sections = [&mut told.answers, &mut told.authorities, &mut told.additionals];
+fn mark_stale(mut answer: UpstreamAnswer, received_at: Instant) -> UpstreamAnswer {
+    let sections = [&mut answer.answers, &mut answer.authorities, &mut answer.additionals];
     let records = sections.into_iter().flatten();
     records.for_each(|record: &mut Record| record.ttl = 0);
-    UpstreamAnswer { stale_for: Some(at.elapsed()), ..told }
+    UpstreamAnswer { stale_for: Some(received_at.elapsed()), ..answer }
 }
 
-impl Weighter<UpstreamQuery, KeptReply> for ReplyWeight {
-    fn weight(&self, _: &UpstreamQuery, kept: &KeptReply) -> u64 {
-        u64::try_from(kept.bytes.len() + REPLY_BYTES_USUAL).unwrap_or(u64::MAX)
+impl Weighter<UpstreamQuery, CachedReply> for ReplyWeighter {
+    fn weight(&self, _: &UpstreamQuery, cached: &CachedReply) -> u64 {
+        u64::try_from(cached.bytes.len() + TYPICAL_REPLY_BYTES).unwrap_or(u64::MAX)
     }
 }
 
 /// Time for a server that is back, where an answer of before is at hand.
-const LOST_TIMEOUT: Duration = Duration::from_millis(300);
+const OUTAGE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// What a usual reply takes beside its bytes, and about what it has.
-const REPLY_BYTES_USUAL: usize = 256;
+const TYPICAL_REPLY_BYTES: usize = 256;
 
 #[cfg(test)]
 pub(super) mod tests;
 
 /// How long an update waits for a server: longer than an election.
-const UPDATE_PATIENCE: Duration = Duration::from_secs(3);
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -32,47 +32,54 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::cluster::datacenters::KnownDatacenters;
+use crate::server::cluster::datacenters::DatacenterRouter;
 use crate::server::dns::DnsCatalog;
-use crate::server::dns::front::Front;
+use crate::server::dns::responder::DnsResponder;
 
 /// A server, as the agent reaches it.
-pub(in crate::server::dns) struct Server {
+pub(in crate::server::dns) struct TestServer {
     catalog: Mutex<Catalog>,
     publisher: ViewPublisher,
     reader: ViewReader,
-    front: Arc<Front>,
+    responder: Arc<DnsResponder>,
     pub(in crate::server::dns) is_up: watch::Sender<bool>,
     calls: AtomicUsize,
 }
 
-pub(in crate::server::dns) fn config(datacenter: &str, node: &str) -> DnsConfig {
+pub(in crate::server::dns) fn dns_config(datacenter: &str, node: &str) -> DnsConfig {
     DnsConfig::new(Datacenter::new(datacenter).unwrap(), NodeName::new(node).unwrap())
 }
 
-pub(in crate::server::dns) fn front(catalog: DnsCatalog, config: DnsConfig) -> Arc<Front> {
+pub(in crate::server::dns) fn new_responder(
+    catalog: DnsCatalog,
+    config: DnsConfig,
+) -> Arc<DnsResponder> {
     // No name has to be looked up.
     let forwarder = Forwarder::new(&ForwardConfig::default(), Vec::new(), 1, 1).now_or_never();
     let forwarder = forwarder.unwrap().unwrap();
     let (tokens, forwarder) = (Arc::new(AclsDisabled), Arc::new(forwarder));
     let mut rng = fastrand::Rng::with_seed(1);
-    Arc::new(Front::new(catalog, tokens, config, ZoneSet::default(), forwarder, &mut rng))
+    Arc::new(DnsResponder::new(catalog, tokens, config, ZoneSet::default(), forwarder, &mut rng))
 }
 
-impl Server {
+impl TestServer {
     fn new() -> Arc<Self> {
-        Self::knowing("dc1", None)
+        Self::with_datacenters("dc1", None)
     }
 
     /// A server of a datacenter, which may know others.
-    pub(in crate::server::dns) fn knowing(
+    pub(in crate::server::dns) fn with_datacenters(
         datacenter: &str,
-        others: Option<KnownDatacenters>,
+        others: Option<DatacenterRouter>,
     ) -> Arc<Self> {
         let (publisher, reader) = view_channel();
-        let front = front(DnsCatalog::Own(reader.clone(), others, None), config(datacenter, "s1"));
+        let responder = new_responder(
+            DnsCatalog::Local(reader.clone(), others, None),
+            dns_config(datacenter, "s1"),
+        );
         let (catalog, is_up) = (Mutex::default(), watch::Sender::new(true));
-        let server = Self { catalog, publisher, reader, front, is_up, calls: AtomicUsize::new(0) };
+        let server =
+            Self { catalog, publisher, reader, responder, is_up, calls: AtomicUsize::new(0) };
         server.apply(serde_json::json!({"op": "reap_tombstones", "revision": 0}));
         Arc::new(server)
     }
@@ -94,9 +101,9 @@ impl Server {
     }
 }
 
-pub(in crate::server::dns) struct Network(pub(in crate::server::dns) Arc<Server>);
+pub(in crate::server::dns) struct LoopbackTransport(pub(in crate::server::dns) Arc<TestServer>);
 
-impl Calls for Network {
+impl Calls for LoopbackTransport {
     fn call(&self, to: SocketAddr, call: RpcCall) -> RpcFuture<'_> {
         let server = &self.0;
         server.calls.fetch_add(1, Ordering::Relaxed);
@@ -109,7 +116,7 @@ impl Calls for Network {
                     })
                     .await
                 }
-                RpcMethod::Resolve => server.front.answer_agent(&call.body).await,
+                RpcMethod::Resolve => server.responder.answer_forwarded(&call.body).await,
                 method => panic!("{method:?}"),
             }
         };
@@ -126,18 +133,21 @@ impl Calls for Network {
 }
 
 /// An agent that answers DNS.
-pub(in crate::server::dns) struct Agent {
-    front: Arc<Front>,
+pub(in crate::server::dns) struct TestAgent {
+    responder: Arc<DnsResponder>,
     stop: CancellationToken,
     tasks: JoinSet<()>,
 }
 
-impl Agent {
-    pub(in crate::server::dns) fn start(server: &Arc<Server>) -> Self {
-        Self::start_by(server, config("dc1", "own"))
+impl TestAgent {
+    pub(in crate::server::dns) fn start(server: &Arc<TestServer>) -> Self {
+        Self::start_with_config(server, dns_config("dc1", "own"))
     }
 
-    pub(in crate::server::dns) fn start_by(server: &Arc<Server>, config: DnsConfig) -> Self {
+    pub(in crate::server::dns) fn start_with_config(
+        server: &Arc<TestServer>,
+        config: DnsConfig,
+    ) -> Self {
         let route = ServerRoute::new(1);
         route.set_servers(&[SocketAddr::from(([10, 0, 0, 1], 8300))]);
         let always = vec![
@@ -150,43 +160,46 @@ impl Agent {
             method: RpcMethod::Subscribe,
             now: Now(0),
         };
-        let held = CatalogCache::new(Arc::new(Network(Arc::clone(server))), route, options);
+        let cache =
+            CatalogCache::new(Arc::new(LoopbackTransport(Arc::clone(server))), route, options);
         let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
-        tasks.spawn(held.clone().run(stop.clone()));
-        let front = front(DnsCatalog::Held(held), config);
-        Self { front, stop, tasks }
+        tasks.spawn(cache.clone().run(stop.clone()));
+        let responder = new_responder(DnsCatalog::Cached(cache), config);
+        Self { responder, stop, tasks }
     }
 
     /// Asks questions, one a line, and shows each with its answer, and whether a server had to be asked for it. The `.dns`
     /// files show that the rest of a message is as at a server.
     pub(in crate::server::dns) async fn check(&self, questions: &str, expected: Expect) {
-        let mut shown = String::new();
+        let mut output = String::new();
         for question in questions.split(", ") {
-            let (name, kind) = question.split_once(' ').unwrap();
-            let (asks, reply) = self.ask(name, kind).await;
-            writeln!(shown, "{question}{asks}").unwrap();
+            let (name, qtype) = question.split_once(' ').unwrap();
+            let (suffix, reply) = self.query(name, qtype).await;
+            writeln!(output, "{question}{suffix}").unwrap();
             let reply = text::normalize(&text::format_message(&reply));
-            let is_told =
+            let is_relevant =
                 |line: &&str| ["status", "ede", "answer"].iter().any(|word| line.starts_with(word));
-            for line in reply.lines().filter(is_told) {
-                writeln!(shown, "  {}", line.split(", flags").next().unwrap()).unwrap();
+            for line in reply.lines().filter(is_relevant) {
+                writeln!(output, "  {}", line.split(", flags").next().unwrap()).unwrap();
             }
         }
-        expected.assert_eq(&shown);
+        expected.assert_eq(&output);
     }
 
-    async fn ask(&self, name: &str, kind: &str) -> (&'static str, Vec<u8>) {
-        let bytes = responder::build_query(name, kind, &QueryOptions::default(), 7).unwrap();
+    async fn query(&self, name: &str, qtype: &str) -> (&'static str, Vec<u8>) {
+        let bytes = responder::build_query(name, qtype, &QueryOptions::default(), 7).unwrap();
         let (transport, source) = (DnsTransport::Udp, SocketAddr::from(([127, 0, 0, 1], 5353)));
         let incoming = IncomingQuery { bytes: &bytes, transport, source };
-        let (mut worker, mut reply) = (self.front.worker(), Vec::new());
-        let outgoing = self.front.respond(&self.front.moment(), &incoming, &mut worker, &mut reply);
+        let (mut worker, mut reply) = (self.responder.new_worker(), Vec::new());
+        let outgoing =
+            self.responder.respond(&self.responder.snapshot(), &incoming, &mut worker, &mut reply);
         match outgoing {
             QueryDisposition::Ignore | QueryDisposition::ForPrimary => panic!("{name} is ignored"),
             QueryDisposition::Reply(_) => ("", reply),
-            QueryDisposition::Fetch(lacks) => {
-                let front = Arc::clone(&self.front);
-                let reply = front.complete(lacks, bytes.clone(), transport, source).await;
+            QueryDisposition::Fetch(lookups) => {
+                let responder = Arc::clone(&self.responder);
+                let reply =
+                    responder.resolve_pending(lookups, bytes.clone(), transport, source).await;
                 (" asks a server", reply.unwrap())
             }
         }
@@ -199,10 +212,10 @@ impl Agent {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_question_asks_a_server_and_later_ones_do_not() {
-    let server = Server::new();
+async fn only_first_query_contacts_a_server() {
+    let server = TestServer::new();
     server.register("n1", "10.0.0.1", "web");
-    let agent = Agent::start(&server);
+    let agent = TestAgent::start(&server);
     agent
         .check(
             "web.service.consul A",
@@ -264,14 +277,14 @@ async fn the_first_question_asks_a_server_and_later_ones_do_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_servers_the_agent_tells_what_it_knows_and_denies_nothing() {
-    let server = Server::new();
+async fn outage_serves_stale_answers_and_never_nxdomain() {
+    let server = TestServer::new();
     server.register("n1", "10.0.0.1", "web");
     server.apply(serde_json::json!({
         "op": "prepared_query_create", "id": "11111111-0000-0000-0000-000000000000",
         "name": "best", "service": {"service": "web"}, "dns_ttl": "9s",
     }));
-    let agent = Agent::start(&server);
+    let agent = TestAgent::start(&server);
     let questions = "web.service.consul A, best.query.consul A, 1.0.0.10.in-addr.arpa PTR, \
         worst.query.consul A";
     agent
@@ -346,13 +359,13 @@ async fn without_servers_the_agent_tells_what_it_knows_and_denies_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_too_large_to_be_held_is_asked_for_each_time() {
-    let server = Server::new();
+async fn oversized_service_is_always_resolved_by_a_server() {
+    let server = TestServer::new();
     for number in 0..=EXCERPT_INSTANCES_MAX {
         // All at one address, so that the answer is short.
         server.register(&format!("n{number}"), "10.0.0.1", "web");
     }
-    let agent = Agent::start(&server);
+    let agent = TestAgent::start(&server);
     agent
         .check(
             "web.service.consul A, web.service.consul A",

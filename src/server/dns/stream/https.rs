@@ -28,15 +28,17 @@ use lictor_dns::responder::DnsTransport;
 use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
 
-use crate::server::dns::front::UNKNOWN_PORT;
-use crate::server::dns::stream::StreamService;
-use crate::server::dns::stream::end::{ConnectionEnd, Late};
-use crate::server::dns::stream::multiplexed::{self, HeldBytes, HeldPart, Streams};
+use crate::server::dns::responder::UNKNOWN_PORT;
+use crate::server::dns::stream::DnsStreamService;
+use crate::server::dns::stream::close_reason::{CloseReason, TimeoutKind};
+use crate::server::dns::stream::multiplexed::{
+    self, BufferedBytes, MultiplexedConnection, StreamBufferGuard,
+};
 
-impl StreamService {
+impl DnsStreamService {
     pub(in crate::server) const HTTPS_PATH: &str = PATH;
 
-    pub(in crate::server) fn is_asked_by<B>(request: &Request<B>) -> bool {
+    pub(in crate::server) fn is_doh_request<B>(request: &Request<B>) -> bool {
         request.uri().path() == PATH
     }
 
@@ -50,12 +52,14 @@ impl StreamService {
         let (head, body) = request.into_parts();
         let response = match timeout(DNS_TCP_MESSAGE_TIMEOUT, to_bytes(body, BODY_BYTES_MAX)).await
         {
-            Ok(Ok(_)) if is_blocked => refusal(BLOCKED),
+            Ok(Ok(_)) if is_blocked => error_response(BLOCKED),
             Ok(Ok(body)) => {
                 self.answer_request(&head, &body, SocketAddr::new(client, UNKNOWN_PORT)).await
             }
-            Ok(Err(_)) => refusal(TOO_LARGE),
-            Err(_) => refusal((StatusCode::REQUEST_TIMEOUT, "the query did not come in time")),
+            Ok(Err(_)) => error_response(TOO_LARGE),
+            Err(_) => {
+                error_response((StatusCode::REQUEST_TIMEOUT, "the query did not come in time"))
+            }
         };
         response.map(Body::from)
     }
@@ -67,7 +71,7 @@ impl StreamService {
         client: SocketAddr,
         is_blocked: impl Fn() -> bool + Send + Sync,
     ) {
-        let Some(seat) = self.admit(client) else { return };
+        let Some(slot) = self.admit(client) else { return };
         let handshake = Builder::new()
             .max_concurrent_streams(DNS_TCP_IN_FLIGHT_MAX.try_into().unwrap_or(u32::MAX))
             .max_header_list_size(DNS_HTTP2_HEAD_BYTES_MAX)
@@ -75,25 +79,27 @@ impl StreamService {
             .max_send_buffer_size(DNS_TCP_BUFFER_EXEMPT_BYTES)
             .handshake(stream);
         let mut connection =
-            match self.shake_hands(handshake.map_err(ConnectionEnd::failed), &seat).await {
+            match self.await_handshake(handshake.map_err(CloseReason::from_error), &slot).await {
                 Ok(connection) => connection,
-                Err(end) => return end.report(client),
+                Err(reason) => return reason.report(client),
             };
-        let (held, is_blocked) = (&HeldBytes::new(&seat), &is_blocked);
+        let (buffered, is_blocked) = (&BufferedBytes::new(&slot), &is_blocked);
         let exchange = |(request, responder): (Request<RecvStream>, _)| async move {
-            let ((head, body), part) = (request.into_parts(), &mut held.part());
-            let body = Late::Rest.after(DNS_TCP_MESSAGE_TIMEOUT, receive(body, part)).await?;
+            let ((head, body), share) = (request.into_parts(), &mut buffered.track_stream());
+            let body = TimeoutKind::PartialMessage
+                .with_timeout(DNS_TCP_MESSAGE_TIMEOUT, read_body(body, share))
+                .await?;
             let response = if is_blocked() {
-                refusal(BLOCKED)
+                error_response(BLOCKED)
             } else {
                 self.answer_request(&head, &body, client).await
             };
-            part.set(response.body().len())?;
-            let sent = send(response, responder).map_err(ConnectionEnd::failed);
-            Late::Reader.after(DNS_TCP_WRITE_TIMEOUT, sent).await
+            share.set_buffered(response.body().len())?;
+            let sent = send_response(response, responder).map_err(CloseReason::from_error);
+            TimeoutKind::Write.with_timeout(DNS_TCP_WRITE_TIMEOUT, sent).await
         };
-        let end = multiplexed::serve(&mut connection, exchange, &seat, &self.stop).await;
-        end.report(client);
+        let reason = multiplexed::serve(&mut connection, exchange, &slot, &self.stop).await;
+        reason.report(client);
         // GOAWAY tells the client which requests to repeat, behind the replies that are queued.
         connection.graceful_shutdown();
         let _ = timeout(GOAWAY_TIMEOUT, poll_fn(|context| connection.poll_closed(context))).await;
@@ -105,26 +111,28 @@ impl StreamService {
         body: &[u8],
         client: SocketAddr,
     ) -> Response<Bytes> {
-        let query = match query_of(head, body) {
+        let query = match extract_query(head, body) {
             Ok(query) => query,
-            Err(fault) => return refusal(fault),
+            Err(error) => return error_response(error),
         };
         let Some(reply) = self.answer(&query, DnsTransport::Https, client).await.next() else {
-            return refusal((StatusCode::BAD_REQUEST, "this is no DNS query"));
+            return error_response((StatusCode::BAD_REQUEST, "this is no DNS query"));
         };
         // §5.1. Rights and nearness go by the client, so no shared cache may keep it.
-        let freshness = HeaderValue::try_from(format!("private, max-age={}", lifetime(&reply)));
+        let freshness = HeaderValue::try_from(format!("private, max-age={}", max_age_secs(&reply)));
         // §4.2.1: 200, whatever the code of DNS is.
-        let mut response = response(DNS_MESSAGE, reply.into());
+        let mut response = build_response(DNS_MESSAGE, reply.into());
         response.headers_mut().extend(freshness.map(|value| (CACHE_CONTROL, value)));
         response
     }
 }
 
 /// The query in the parameter of a GET, or in the body of a POST (§4.1).
-fn query_of(head: &Parts, body: &[u8]) -> Result<Vec<u8>, (StatusCode, &'static str)> {
-    let kind =
-        head.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()?.split(';').next());
+fn extract_query(head: &Parts, body: &[u8]) -> Result<Vec<u8>, (StatusCode, &'static str)> {
+    let content_type = head
+        .headers
+        .get(CONTENT_TYPE)
+        .and_then(|content_type| content_type.to_str().ok()?.split(';').next());
     match head.method {
         _ if head.uri.path() != PATH => {
             Err((StatusCode::NOT_FOUND, "HTTP/2 serves only /dns-query; the API speaks HTTP/1.1"))
@@ -139,7 +147,11 @@ fn query_of(head: &Parts, body: &[u8]) -> Result<Vec<u8>, (StatusCode, &'static 
                 text.and_then(|text| URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok());
             query.ok_or((StatusCode::BAD_REQUEST, "the parameter `dns` needs a query in base64url"))
         }
-        Method::POST if kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case(DNS_MESSAGE)) => {
+        Method::POST
+            if content_type.is_some_and(|content_type| {
+                content_type.trim().eq_ignore_ascii_case(DNS_MESSAGE)
+            }) =>
+        {
             Ok(body.to_vec())
         }
         Method::POST => Err((
@@ -151,7 +163,7 @@ fn query_of(head: &Parts, body: &[u8]) -> Result<Vec<u8>, (StatusCode, &'static 
 }
 
 /// For how many seconds all of a reply may be kept.
-fn lifetime(reply: &[u8]) -> u32 {
+fn max_age_secs(reply: &[u8]) -> u32 {
     let Ok(message) = Message::from_vec(reply) else { return 0 };
     let ttl = |record: &Record| match &record.data {
         RData::SOA(soa) => record.ttl.min(soa.minimum),
@@ -162,8 +174,8 @@ fn lifetime(reply: &[u8]) -> u32 {
     section.iter().chain(denials).map(ttl).min().unwrap_or_default()
 }
 
-fn refusal((status, text): (StatusCode, &str)) -> Response<Bytes> {
-    let mut response = response("text/plain; charset=utf-8", format!("{text}\n").into());
+fn error_response((status, text): (StatusCode, &str)) -> Response<Bytes> {
+    let mut response = build_response("text/plain; charset=utf-8", format!("{text}\n").into());
     *response.status_mut() = status;
     if status == StatusCode::METHOD_NOT_ALLOWED {
         response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, POST"));
@@ -171,40 +183,42 @@ fn refusal((status, text): (StatusCode, &str)) -> Response<Bytes> {
     response
 }
 
-fn response(kind: &'static str, body: Bytes) -> Response<Bytes> {
-    let headers =
-        [(CONTENT_TYPE, HeaderValue::from_static(kind)), (CONTENT_LENGTH, body.len().into())];
+fn build_response(content_type: &'static str, body: Bytes) -> Response<Bytes> {
+    let headers = [
+        (CONTENT_TYPE, HeaderValue::from_static(content_type)),
+        (CONTENT_LENGTH, body.len().into()),
+    ];
     let mut response = Response::new(body);
     response.headers_mut().extend(headers);
     response
 }
 
-impl<S: ByteStream> Streams for Connection<S, Bytes> {
+impl<S: ByteStream> MultiplexedConnection for Connection<S, Bytes> {
     type Stream = (Request<RecvStream>, SendResponse<Bytes>);
 
-    async fn accept(&mut self) -> Result<Self::Stream, ConnectionEnd> {
-        Self::accept(self).await.ok_or(ConnectionEnd::Closed)?.map_err(ConnectionEnd::failed)
+    async fn accept(&mut self) -> Result<Self::Stream, CloseReason> {
+        Self::accept(self).await.ok_or(CloseReason::Closed)?.map_err(CloseReason::from_error)
     }
 }
 
 /// A body, or enough of it to see that it is too long.
-async fn receive(
+async fn read_body(
     mut stream: RecvStream,
-    held: &mut HeldPart<'_>,
-) -> Result<Vec<u8>, ConnectionEnd> {
+    buffered: &mut StreamBufferGuard<'_>,
+) -> Result<Vec<u8>, CloseReason> {
     let mut body = Vec::new();
     while body.len() <= BODY_BYTES_MAX
         && let Some(chunk) = stream.data().await
     {
-        let chunk = chunk.map_err(ConnectionEnd::failed)?;
-        stream.flow_control().release_capacity(chunk.len()).map_err(ConnectionEnd::failed)?;
+        let chunk = chunk.map_err(CloseReason::from_error)?;
+        stream.flow_control().release_capacity(chunk.len()).map_err(CloseReason::from_error)?;
         body.extend(chunk);
-        held.set(body.len())?;
+        buffered.set_buffered(body.len())?;
     }
     Ok(body)
 }
 
-async fn send(
+async fn send_response(
     response: Response<Bytes>,
     mut responder: SendResponse<Bytes>,
 ) -> Result<(), h2::Error> {
@@ -212,10 +226,10 @@ async fn send(
     let mut stream = responder.send_response(Response::from_parts(head, ()), false)?;
     stream.reserve_capacity(body.len());
     while !body.is_empty()
-        && let Some(room) = poll_fn(|context| stream.poll_capacity(context)).await
+        && let Some(capacity) = poll_fn(|context| stream.poll_capacity(context)).await
     {
-        let part = body.split_to(room?.min(body.len()));
-        stream.send_data(part, body.is_empty())?;
+        let share = body.split_to(capacity?.min(body.len()));
+        stream.send_data(share, body.is_empty())?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@
 //! - All messages that have arrived are answered, many replies in one write, each as soon as it is made and
 //!   so in any order (RFC 7766 §6.2.1.1, §7).
 //! - Who comes while all places are taken gets that of a connection that waits for its client;
-//!   [`mod@places`] says why.
+//!   [`mod@slots`] says why.
 //! - All transports share the places. A connection takes one before its handshake, and gives way during it.
 //! - A stop takes no further connection or query, and sends the answers that are under way.
 //!
@@ -20,9 +20,9 @@ mod service;
 
 mod connection;
 
-mod end;
+mod close_reason;
 
-mod places;
+mod slots;
 
 mod multiplexed;
 
@@ -43,11 +43,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use self::end::ConnectionEnd;
-use self::places::{Places, Seat};
+use self::close_reason::CloseReason;
 pub(in crate::server) use self::quic::QuicListener;
-pub(in crate::server) use self::service::StreamService;
-use crate::server::dns::front::Front;
+pub(in crate::server) use self::service::DnsStreamService;
+use self::slots::{ConnectionSlot, ConnectionSlots};
+use crate::server::dns::responder::DnsResponder;
 
 /// A port of its own for encrypted DNS.
 pub(in crate::server) enum EncryptedListener {
@@ -57,16 +57,16 @@ pub(in crate::server) enum EncryptedListener {
 
 /// Starts to answer on listeners, at most `connections_max` clients at one time, of which half may be one client's.
 /// Dropping the result ends it, connections included.
-pub(in crate::server) fn start(
+pub(in crate::server) fn start_listeners(
     plain: Vec<TcpListener>,
     encrypted: Vec<EncryptedListener>,
-    front: &Arc<Front>,
+    responder: &Arc<DnsResponder>,
     connections_max: usize,
 ) -> StreamServer {
-    let places = Places::new(connections_max, connections_max.div_ceil(2));
-    let (service, mut tasks) = (Arc::new(StreamService::new(front, places)), JoinSet::new());
+    let slots = ConnectionSlots::new(connections_max, connections_max.div_ceil(2));
+    let (service, mut tasks) = (Arc::new(DnsStreamService::new(responder, slots)), JoinSet::new());
     for listener in plain {
-        tasks.spawn(serve(listener, None, Arc::clone(&service)));
+        tasks.spawn(serve_listener(listener, None, Arc::clone(&service)));
     }
     for listener in encrypted {
         let service = Arc::clone(&service);
@@ -77,7 +77,7 @@ pub(in crate::server) fn start(
         tracing::info!(address = address.ok().map(display), network, "Started DNS server");
         match listener {
             EncryptedListener::Tls(listener, tls) => {
-                tasks.spawn(serve(listener, Some(tls), service))
+                tasks.spawn(serve_listener(listener, Some(tls), service))
             }
             EncryptedListener::Quic(listener) => tasks.spawn(listener.serve(service)),
         };
@@ -88,22 +88,22 @@ pub(in crate::server) fn start(
 /// Serves one connection that is no socket, in a server of its own, and says how it ended; for `tests/fuzz`, which
 /// makes up what comes.
 #[doc(hidden)]
-pub async fn serve_alone<S, A>(stream: S, answer: A) -> String
+pub async fn serve_single_connection<S, A>(stream: S, answer: A) -> String
 where
     S: AsyncRead + AsyncWrite + Unpin,
     A: Fn(&[u8]) -> Option<Vec<u8>>,
 {
-    let places = Arc::new(Places::new(1, 1));
-    let Some(seat) = places.take(Ipv4Addr::LOCALHOST.into()) else { return String::new() };
+    let slots = Arc::new(ConnectionSlots::new(1, 1));
+    let Some(slot) = slots.try_acquire(Ipv4Addr::LOCALHOST.into()) else { return String::new() };
     let answer = |bytes: &[u8]| ready(answer(bytes));
-    connection::serve(stream, answer, &seat, &CancellationToken::new()).await.to_string()
+    connection::serve(stream, answer, &slot, &CancellationToken::new()).await.to_string()
 }
 
 #[must_use = "listeners answer until `stop`"]
 pub(in crate::server) struct StreamServer {
     /// One a listener; each owns its connections.
     tasks: JoinSet<()>,
-    pub(super) service: Arc<StreamService>,
+    pub(super) service: Arc<DnsStreamService>,
 }
 
 impl StreamServer {
@@ -115,7 +115,11 @@ impl StreamServer {
 }
 
 /// Serves one listener until the stop, then its connections to their end.
-async fn serve(listener: TcpListener, tls: Option<AgentTls>, service: Arc<StreamService>) {
+async fn serve_listener(
+    listener: TcpListener,
+    tls: Option<AgentTls>,
+    service: Arc<DnsStreamService>,
+) {
     let mut connections = JoinSet::new();
     accept_until_stopped(
         &listener,
@@ -124,43 +128,43 @@ async fn serve(listener: TcpListener, tls: Option<AgentTls>, service: Arc<Stream
         &service.stop,
         |connections, stream, client| {
             // Without a place the connection is closed here, and the client may try again.
-            if let Some(seat) = service.admit(client) {
+            if let Some(slot) = service.admit(client) {
                 let (tls, service) = (tls.clone(), Arc::clone(&service));
                 connections.spawn(async move {
-                    converse(stream, tls, client, &service, &seat).await.report(client);
+                    serve_tcp_connection(stream, tls, client, &service, &slot).await.report(client);
                 });
             }
         },
     )
     .await;
     drop(listener);
-    finish(connections).await;
+    drain_and_log(connections).await;
 }
 
-async fn finish(mut connections: JoinSet<()>) {
+async fn drain_and_log(mut connections: JoinSet<()>) {
     if !drain_connections(&mut connections).await {
         tracing::info!("DNS connections were cut off that did not take their answers");
     }
 }
 
-async fn converse(
+async fn serve_tcp_connection(
     stream: TcpStream,
     tls: Option<AgentTls>,
     client: SocketAddr,
-    service: &StreamService,
-    seat: &Seat,
-) -> ConnectionEnd {
+    service: &DnsStreamService,
+    slot: &ConnectionSlot,
+) -> CloseReason {
     // Replies that are ready leave at once; waiting for more of them is done here.
     let _ = stream.set_nodelay(true);
     let answer = |transport| move |bytes: &[u8]| service.answer(bytes, transport, client);
     let Some(tls) = tls else {
-        return connection::serve(stream, answer(DnsTransport::Tcp), seat, &service.stop).await;
+        return connection::serve(stream, answer(DnsTransport::Tcp), slot, &service.stop).await;
     };
     // In a box, so that connections in clear text keep no room for TLS.
     Box::pin(async {
-        match service.shake_hands(tls.accept_dns(stream).err_into(), seat).await {
+        match service.await_handshake(tls.accept_dns(stream).err_into(), slot).await {
             Ok(stream) => {
-                connection::serve(stream, answer(DnsTransport::Tls), seat, &service.stop).await
+                connection::serve(stream, answer(DnsTransport::Tls), slot, &service.stop).await
             }
             Err(end) => end,
         }

@@ -10,91 +10,91 @@ use lictor_base::model::limits::DNS_TCP_IN_FLIGHT_MAX;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::dns::stream::end::{ConnectionEnd, Late};
-use crate::server::dns::stream::places::Seat;
+use crate::server::dns::stream::close_reason::{CloseReason, TimeoutKind};
+use crate::server::dns::stream::slots::ConnectionSlot;
 
 /// A connection of HTTP/2 or QUIC.
-pub(super) trait Streams {
+pub(super) trait MultiplexedConnection {
     type Stream;
 
     /// Waits for the next stream, and does the connection's own work meanwhile. A cancelled wait loses nothing.
-    fn accept(&mut self) -> impl Future<Output = Result<Self::Stream, ConnectionEnd>> + Send;
+    fn accept(&mut self) -> impl Future<Output = Result<Self::Stream, CloseReason>> + Send;
 }
 
 /// Has `exchange` serve each stream, until the connection is to be closed.
-pub(super) async fn serve<S: Streams, F: Future<Output = Result<(), ConnectionEnd>>>(
+pub(super) async fn serve<S: MultiplexedConnection, F: Future<Output = Result<(), CloseReason>>>(
     streams: &mut S,
     exchange: impl Fn(S::Stream) -> F,
-    seat: &Seat,
+    slot: &ConnectionSlot,
     stop: &CancellationToken,
-) -> ConnectionEnd {
-    let (mut under_way, mut end) = (FuturesUnordered::new(), None);
+) -> CloseReason {
+    let (mut in_flight, mut reason) = (FuturesUnordered::new(), None);
     loop {
-        if under_way.is_empty() {
-            match end {
-                Some(end) => return end,
-                None => seat.rest(),
+        if in_flight.is_empty() {
+            match reason {
+                Some(reason) => return reason,
+                None => slot.mark_idle(),
             }
         }
         tokio::select! {
             // What ends the connection goes first, then answers: no flood of streams puts them off.
             biased;
-            () = stop.cancelled(), if end.is_none() => end = Some(ConnectionEnd::Stopped),
-            () = seat.wanted(), if end.is_none() => end = Some(ConnectionEnd::GaveWay),
-            Some(done) = under_way.next() => match done {
-                Ok(()) | Err(ConnectionEnd::Failed(_)) => {}
-                Err(end) => return end,
+            () = stop.cancelled(), if reason.is_none() => reason = Some(CloseReason::Stopped),
+            () = slot.evicted(), if reason.is_none() => reason = Some(CloseReason::Evicted),
+            Some(result) = in_flight.next() => match result {
+                Ok(()) | Err(CloseReason::Failed(_)) => {}
+                Err(reason) => return reason,
             },
             stream = streams.accept() => match stream {
-                Err(end) => return end,
+                Err(reason) => return reason,
                 // Cancelled streams make room for new ones while their answers are still being made.
-                Ok(_) if 2 * DNS_TCP_IN_FLIGHT_MAX <= under_way.len() => return ConnectionEnd::Burden,
-                Ok(_) if end.is_some() => {}
+                Ok(_) if 2 * DNS_TCP_IN_FLIGHT_MAX <= in_flight.len() => return CloseReason::Overloaded,
+                Ok(_) if reason.is_some() => {}
                 Ok(stream) => {
-                    seat.work();
-                    under_way.push(exchange(stream));
+                    slot.mark_busy();
+                    in_flight.push(exchange(stream));
                 }
             },
-            () = sleep(seat.idle_timeout()), if under_way.is_empty() => return ConnectionEnd::Late(Late::Query),
+            () = sleep(slot.idle_timeout()), if in_flight.is_empty() => return CloseReason::TimeoutKind(TimeoutKind::Idle),
         }
     }
 }
 
 /// The bytes that all streams of a connection hold.
-pub(super) struct HeldBytes<'s> {
-    seat: &'s Seat,
+pub(super) struct BufferedBytes<'s> {
+    slot: &'s ConnectionSlot,
     sum: AtomicUsize,
 }
 
 /// The part of one stream, until it is dropped.
-pub(super) struct HeldPart<'s> {
-    all: &'s HeldBytes<'s>,
+pub(super) struct StreamBufferGuard<'s> {
+    total: &'s BufferedBytes<'s>,
     bytes: usize,
 }
 
-impl<'s> HeldBytes<'s> {
-    pub(super) fn new(seat: &'s Seat) -> Self {
-        Self { seat, sum: AtomicUsize::new(0) }
+impl<'s> BufferedBytes<'s> {
+    pub(super) fn new(slot: &'s ConnectionSlot) -> Self {
+        Self { slot, sum: AtomicUsize::new(0) }
     }
 
-    pub(super) fn part(&'s self) -> HeldPart<'s> {
-        HeldPart { all: self, bytes: 0 }
+    pub(super) fn track_stream(&'s self) -> StreamBufferGuard<'s> {
+        StreamBufferGuard { total: self, bytes: 0 }
     }
 }
 
-impl HeldPart<'_> {
+impl StreamBufferGuard<'_> {
     /// Notes how many bytes the stream holds now; fails where all connections together hold too many.
-    pub(super) fn set(&mut self, bytes: usize) -> Result<(), ConnectionEnd> {
+    pub(super) fn set_buffered(&mut self, bytes: usize) -> Result<(), CloseReason> {
         // One task polls all streams of a connection.
-        let sum = self.all.sum.load(Ordering::Relaxed) - self.bytes + bytes;
-        self.all.sum.store(sum, Ordering::Relaxed);
+        let sum = self.total.sum.load(Ordering::Relaxed) - self.bytes + bytes;
+        self.total.sum.store(sum, Ordering::Relaxed);
         self.bytes = bytes;
-        if self.all.seat.hold(sum) { Ok(()) } else { Err(ConnectionEnd::Burden) }
+        if self.total.slot.try_set_buffered(sum) { Ok(()) } else { Err(CloseReason::Overloaded) }
     }
 }
 
-impl Drop for HeldPart<'_> {
+impl Drop for StreamBufferGuard<'_> {
     fn drop(&mut self) {
-        let _ = self.set(0);
+        let _ = self.set_buffered(0);
     }
 }

@@ -26,11 +26,13 @@ use quinn::{
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::server::dns::primary::Replies;
-use crate::server::dns::stream::end::{ConnectionEnd, Late};
-use crate::server::dns::stream::multiplexed::{self, HeldBytes, HeldPart, Streams};
-use crate::server::dns::stream::places::Seat;
-use crate::server::dns::stream::{StreamService, finish};
+use crate::server::dns::primary::DnsReplies;
+use crate::server::dns::stream::close_reason::{CloseReason, TimeoutKind};
+use crate::server::dns::stream::multiplexed::{
+    self, BufferedBytes, MultiplexedConnection, StreamBufferGuard,
+};
+use crate::server::dns::stream::slots::ConnectionSlot;
+use crate::server::dns::stream::{DnsStreamService, drain_and_log};
 
 pub(in crate::server) struct QuicListener {
     endpoint: Endpoint,
@@ -51,7 +53,7 @@ impl QuicListener {
     }
 
     /// Serves until the stop, then its connections to their end.
-    pub(super) async fn serve(self, service: Arc<StreamService>) {
+    pub(super) async fn serve(self, service: Arc<DnsStreamService>) {
         let mut connections = JoinSet::new();
         while let Some(Some(incoming)) =
             service.stop.run_until_cancelled(self.endpoint.accept()).await
@@ -61,21 +63,21 @@ impl QuicListener {
             if !incoming.remote_address_validated() {
                 // It fails only for a client that has returned one.
                 let _ = incoming.retry();
-            } else if let Some(seat) = service.admit(client) {
+            } else if let Some(slot) = service.admit(client) {
                 let (connecting, service) = (self.accept(incoming), Arc::clone(&service));
                 connections.spawn(async move {
-                    converse(connecting, client, &service, &seat).await.report(client);
+                    serve_quic_connection(connecting, client, &service, &slot).await.report(client);
                 });
             }
         }
-        finish(connections).await;
+        drain_and_log(connections).await;
         // Clients learn of the end only by a packet.
-        let _ = timeout(FAREWELL_TIMEOUT, self.endpoint.wait_idle()).await;
+        let _ = timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle()).await;
     }
 
     /// Begins a handshake, with the certificate of the last reload.
-    fn accept(&self, incoming: Incoming) -> Result<Connecting, ConnectionEnd> {
-        incoming.accept_with(Arc::new(server_config(&self.tls)?)).map_err(ConnectionEnd::failed)
+    fn accept(&self, incoming: Incoming) -> Result<Connecting, CloseReason> {
+        incoming.accept_with(Arc::new(server_config(&self.tls)?)).map_err(CloseReason::from_error)
     }
 }
 
@@ -90,65 +92,69 @@ fn server_config(tls: &AgentTls) -> io::Result<ServerConfig> {
         .send_window(SEND_WINDOW_BYTES)
         .datagram_receive_buffer_size(None);
     let mut config = ServerConfig::with_crypto(Arc::new(crypto));
-    config.transport_config(Arc::new(transport)).migration(false).max_incoming(WAITING_MAX);
-    config.incoming_buffer_size_total(WAITING_BYTES_MAX);
+    config.transport_config(Arc::new(transport)).migration(false).max_incoming(INCOMING_MAX);
+    config.incoming_buffer_size_total(INCOMING_BYTES_MAX);
     Ok(config)
 }
 
-async fn converse(
-    connecting: Result<Connecting, ConnectionEnd>,
+async fn serve_quic_connection(
+    connecting: Result<Connecting, CloseReason>,
     client: SocketAddr,
-    service: &StreamService,
-    seat: &Seat,
-) -> ConnectionEnd {
-    let handshake = async { connecting?.map_err(ConnectionEnd::failed).await };
-    let mut connection = match service.shake_hands(handshake, seat).await {
+    service: &DnsStreamService,
+    slot: &ConnectionSlot,
+) -> CloseReason {
+    let handshake = async { connecting?.map_err(CloseReason::from_error).await };
+    let mut connection = match service.await_handshake(handshake, slot).await {
         Ok(connection) => connection,
-        Err(end) => return end,
+        Err(reason) => return reason,
     };
-    let held = &HeldBytes::new(seat);
+    let buffered = &BufferedBytes::new(slot);
     let exchange = |(sending, receiving)| async move {
-        let part = &mut held.part();
-        let query = Late::Rest.after(DNS_TCP_MESSAGE_TIMEOUT, receive(receiving, part)).await?;
+        let share = &mut buffered.track_stream();
+        let query = TimeoutKind::PartialMessage
+            .with_timeout(DNS_TCP_MESSAGE_TIMEOUT, read_query(receiving, share))
+            .await?;
         let replies = service.answer(&query, DnsTransport::Quic, client).await;
-        Late::Reader.after(TRANSFER_TIMEOUT, send(replies, sending, part)).await
+        TimeoutKind::Write
+            .with_timeout(TRANSFER_TIMEOUT, write_replies(replies, sending, share))
+            .await
     };
-    let end = multiplexed::serve(&mut connection, exchange, seat, &service.stop).await;
+    let reason = multiplexed::serve(&mut connection, exchange, slot, &service.stop).await;
     // §4.3: the code tells the client whether it made a mistake, or met a limit.
-    let code = match end {
-        ConnectionEnd::Malformed => DOQ_PROTOCOL_ERROR,
-        ConnectionEnd::Burden | ConnectionEnd::GaveWay => DOQ_EXCESSIVE_LOAD,
-        ConnectionEnd::Closed
-        | ConnectionEnd::Late(_)
-        | ConnectionEnd::Stopped
-        | ConnectionEnd::Failed(_) => DOQ_NO_ERROR,
+    let code = match reason {
+        CloseReason::Malformed => DOQ_PROTOCOL_ERROR,
+        CloseReason::Overloaded | CloseReason::Evicted => DOQ_EXCESSIVE_LOAD,
+        CloseReason::Closed
+        | CloseReason::TimeoutKind(_)
+        | CloseReason::Stopped
+        | CloseReason::Failed(_) => DOQ_NO_ERROR,
     };
     connection.close(code.into(), b"");
-    end
+    reason
 }
 
-impl Streams for Connection {
+impl MultiplexedConnection for Connection {
     type Stream = (SendStream, RecvStream);
 
-    async fn accept(&mut self) -> Result<Self::Stream, ConnectionEnd> {
-        self.accept_bi().await.map_err(|fault| match fault {
-            ConnectionError::ApplicationClosed(_) => ConnectionEnd::Closed,
-            fault => ConnectionEnd::failed(fault),
+    async fn accept(&mut self) -> Result<Self::Stream, CloseReason> {
+        self.accept_bi().await.map_err(|error| match error {
+            ConnectionError::ApplicationClosed(_) => CloseReason::Closed,
+            error => CloseReason::from_error(error),
         })
     }
 }
 
 /// §4.2: one message behind its length, and then the end of the stream.
-async fn receive(
+async fn read_query(
     mut stream: RecvStream,
-    held: &mut HeldPart<'_>,
-) -> Result<Vec<u8>, ConnectionEnd> {
+    buffered: &mut StreamBufferGuard<'_>,
+) -> Result<Vec<u8>, CloseReason> {
     let mut bytes = Vec::new();
     while let Some(chunk) =
-        stream.read_chunk(usize::MAX, true).await.map_err(ConnectionEnd::failed)?
+        stream.read_chunk(usize::MAX, true).await.map_err(CloseReason::from_error)?
     {
         bytes.extend(chunk.bytes);
-        held.set(bytes.len())?;
+        buffered.set_buffered(bytes.len())?;
         if 2 + usize::from(u16::MAX) < bytes.len() {
             break;
         }
@@ -157,28 +163,28 @@ async fn receive(
         Some((length, query)) if usize::from(u16::from_be_bytes(*length)) == query.len() => {
             Ok(query.to_vec())
         }
-        _ => Err(ConnectionEnd::Malformed),
+        _ => Err(CloseReason::Malformed),
     }
 }
 
-async fn send(
-    replies: Replies,
+async fn write_replies(
+    replies: DnsReplies,
     mut stream: SendStream,
-    held: &mut HeldPart<'_>,
-) -> Result<(), ConnectionEnd> {
+    buffered: &mut StreamBufferGuard<'_>,
+) -> Result<(), CloseReason> {
     let mut replies = replies.peekable();
-    replies.peek().ok_or(ConnectionEnd::Malformed)?;
+    replies.peek().ok_or(CloseReason::Malformed)?;
     for reply in replies {
-        held.set(reply.len())?;
-        let length = u16::try_from(reply.len()).map_err(ConnectionEnd::failed)?.to_be_bytes();
+        buffered.set_buffered(reply.len())?;
+        let length = u16::try_from(reply.len()).map_err(CloseReason::from_error)?.to_be_bytes();
         let framed = [&length[..], &reply].concat();
-        let write = stream.write_all(&framed).map_err(ConnectionEnd::failed);
-        Late::Reader.after(DNS_TCP_WRITE_TIMEOUT, write).await?;
+        let write = stream.write_all(&framed).map_err(CloseReason::from_error);
+        TimeoutKind::Write.with_timeout(DNS_TCP_WRITE_TIMEOUT, write).await?;
     }
-    stream.finish().map_err(ConnectionEnd::failed)?;
+    stream.finish().map_err(CloseReason::from_error)?;
     // quinn holds the bytes until the client has acknowledged them.
-    let taken = stream.stopped().map_err(ConnectionEnd::failed);
-    Late::Reader.after(DNS_TCP_WRITE_TIMEOUT, taken).await.map(drop)
+    let acknowledged = stream.stopped().map_err(CloseReason::from_error);
+    TimeoutKind::Write.with_timeout(DNS_TCP_WRITE_TIMEOUT, acknowledged).await.map(drop)
 }
 
 const DOQ_NO_ERROR: u8 = 0;
@@ -191,9 +197,9 @@ const DOQ_EXCESSIVE_LOAD: u8 = 4;
 const SEND_WINDOW_BYTES: u64 = 64 * 1024;
 
 /// First packets that wait to be accepted, like the backlog of TCP.
-const WAITING_MAX: usize = 4_096;
+const INCOMING_MAX: usize = 4_096;
 
 /// All that their senders have sent behind them.
-const WAITING_BYTES_MAX: u64 = 4 * 1024 * 1024;
+const INCOMING_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-const FAREWELL_TIMEOUT: Duration = Duration::from_millis(100);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);

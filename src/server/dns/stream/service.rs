@@ -12,60 +12,62 @@ use lictor_base::model::lock::lock;
 use lictor_dns::responder::{DnsTransport, DnsWorker, IncomingQuery, QueryDisposition};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::dns::front::Front;
-use crate::server::dns::meter::Meter;
-use crate::server::dns::primary::Replies;
-use crate::server::dns::stream::end::{ConnectionEnd, Late};
-use crate::server::dns::stream::places::{Places, Seat};
+use crate::server::dns::primary::DnsReplies;
+use crate::server::dns::query_metrics::QueryMetrics;
+use crate::server::dns::responder::DnsResponder;
+use crate::server::dns::stream::close_reason::{CloseReason, TimeoutKind};
+use crate::server::dns::stream::slots::{ConnectionSlot, ConnectionSlots};
 
 /// What admits and answers all connections.
-pub(in crate::server) struct StreamService {
+pub(in crate::server) struct DnsStreamService {
     /// What answers are made of.
-    front: Arc<Front>,
+    responder: Arc<DnsResponder>,
     /// What they are made with.
-    desk: Mutex<Desk>,
-    places: Arc<Places>,
+    state: Mutex<WorkerState>,
+    slots: Arc<ConnectionSlots>,
     pub(super) stop: CancellationToken,
 }
 
 /// What is kept between two queries. Held for the few microseconds of one answer: connections share it, so
 /// that what one of them asked is remembered for the others.
-struct Desk {
+struct WorkerState {
     worker: DnsWorker,
     /// An encrypted transport has numbers from its first query on.
-    meters: BTreeMap<DnsTransport, Meter>,
+    metrics_by_transport: BTreeMap<DnsTransport, QueryMetrics>,
 }
 
 /// A reply that is there, or one that takes time.
-type PendingReply = Either<Ready<Replies>, BoxFuture<'static, Replies>>;
+type PendingReply = Either<Ready<DnsReplies>, BoxFuture<'static, DnsReplies>>;
 
-impl StreamService {
-    pub(super) fn new(front: &Arc<Front>, places: Places) -> Self {
-        let meters = [(DnsTransport::Tcp, front.meter(DnsTransport::Tcp))].into();
-        let desk = Mutex::new(Desk { worker: front.worker(), meters });
-        let (places, stop) = (Arc::new(places), CancellationToken::new());
-        Self { front: Arc::clone(front), desk, places, stop }
+impl DnsStreamService {
+    pub(super) fn new(responder: &Arc<DnsResponder>, slots: ConnectionSlots) -> Self {
+        let metrics_by_transport =
+            [(DnsTransport::Tcp, responder.new_metrics(DnsTransport::Tcp))].into();
+        let state =
+            Mutex::new(WorkerState { worker: responder.new_worker(), metrics_by_transport });
+        let (slots, stop) = (Arc::new(slots), CancellationToken::new());
+        Self { responder: Arc::clone(responder), state, slots, stop }
     }
 
     /// A place for a new connection, if there is one.
-    pub(super) fn admit(&self, client: SocketAddr) -> Option<Seat> {
+    pub(super) fn admit(&self, client: SocketAddr) -> Option<ConnectionSlot> {
         metrics::counter!("lictor.dns.tcp.accepted").increment(1);
-        self.places.take(client.ip())
+        self.slots.try_acquire(client.ip())
     }
 
     /// Waits for a handshake. Its client has asked nothing yet, so it gives way like an idle one.
-    pub(super) async fn shake_hands<T>(
+    pub(super) async fn await_handshake<T>(
         &self,
-        handshake: impl Future<Output = Result<T, ConnectionEnd>>,
-        seat: &Seat,
-    ) -> Result<T, ConnectionEnd> {
-        seat.rest();
+        handshake: impl Future<Output = Result<T, CloseReason>>,
+        slot: &ConnectionSlot,
+    ) -> Result<T, CloseReason> {
+        slot.mark_idle();
         tokio::select! {
             // What ends the connection goes first.
             biased;
-            () = self.stop.cancelled() => Err(ConnectionEnd::Stopped),
-            () = seat.wanted() => Err(ConnectionEnd::GaveWay),
-            done = Late::Handshake.after(TLS_HANDSHAKE_TIMEOUT, handshake) => done,
+            () = self.stop.cancelled() => Err(CloseReason::Stopped),
+            () = slot.evicted() => Err(CloseReason::Evicted),
+            done = TimeoutKind::Handshake.with_timeout(TLS_HANDSHAKE_TIMEOUT, handshake) => done,
         }
     }
 
@@ -77,29 +79,35 @@ impl StreamService {
         source: SocketAddr,
     ) -> PendingReply {
         let incoming = IncomingQuery { bytes, transport, source };
-        let moment = self.front.moment();
+        let snapshot = self.responder.snapshot();
         let mut reply = Vec::new();
-        let Desk { worker, meters } = &mut *lock(&self.desk);
-        let meter = meters.entry(transport).or_insert_with(|| self.front.meter(transport));
-        let begun = meter.begin();
-        match self.front.respond(&moment, &incoming, worker, &mut reply) {
-            QueryDisposition::Reply(said) => {
-                meter.count(&said);
-                meter.end(begun);
+        let WorkerState { worker, metrics_by_transport } = &mut *lock(&self.state);
+        let metrics = metrics_by_transport
+            .entry(transport)
+            .or_insert_with(|| self.responder.new_metrics(transport));
+        let started = metrics.start_batch();
+        match self.responder.respond(&snapshot, &incoming, worker, &mut reply) {
+            QueryDisposition::Reply(stats) => {
+                metrics.record_answer(&stats);
+                metrics.finish_batch(started);
                 Either::Left(ready(Some(reply).into()))
             }
-            QueryDisposition::Fetch(lacks) => {
-                let reply =
-                    Arc::clone(&self.front).complete(lacks, bytes.to_vec(), transport, source);
-                Either::Right(reply.map(Replies::from).boxed())
+            QueryDisposition::Fetch(lookups) => {
+                let reply = Arc::clone(&self.responder).resolve_pending(
+                    lookups,
+                    bytes.to_vec(),
+                    transport,
+                    source,
+                );
+                Either::Right(reply.map(DnsReplies::from).boxed())
             }
-            QueryDisposition::ForPrimary => match self.front.begin_as_primary(&incoming) {
+            QueryDisposition::ForPrimary => match self.responder.start_primary_request(&incoming) {
                 Some(replies) => Either::Right(replies),
-                None => Either::Left(ready(Replies::failure(bytes))),
+                None => Either::Left(ready(DnsReplies::servfail(bytes))),
             },
             QueryDisposition::Ignore => {
-                meter.count_ignored();
-                Either::Left(ready(Replies::default()))
+                metrics.record_ignored();
+                Either::Left(ready(DnsReplies::default()))
             }
         }
     }

@@ -16,18 +16,20 @@ use tokio::time::{Instant, sleep};
 
 use super::*;
 use crate::server::dns::DnsCatalog;
-use crate::server::dns::servers::tests::{config, front};
+use crate::server::dns::servers::tests::{dns_config, new_responder};
 
 const CLIENT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
 
 /// How many whole seconds a connection lasts whose client does this, and then nothing.
-async fn lasts<T>(client: impl AsyncFnOnce(DuplexStream, &StreamService) -> T) -> Duration {
-    let front = front(DnsCatalog::from(&view_channel().1), config("dc1", "n1"));
-    let service = StreamService::new(&front, Places::new(4, 2));
-    let ((near, far), begun) = (duplex(1 << 20), Instant::now());
-    let (_kept, ended) = tokio::join!(client(near, &service), async {
+async fn connection_lifetime<T>(
+    client: impl AsyncFnOnce(DuplexStream, &DnsStreamService) -> T,
+) -> Duration {
+    let responder = new_responder(DnsCatalog::from(&view_channel().1), dns_config("dc1", "n1"));
+    let service = DnsStreamService::new(&responder, ConnectionSlots::new(4, 2));
+    let ((near, far), started) = (duplex(1 << 20), Instant::now());
+    let (_client, ended) = tokio::join!(client(near, &service), async {
         service.serve_http2(far, CLIENT, || false).await;
-        begun.elapsed()
+        started.elapsed()
     });
     Duration::from_secs(ended.as_secs())
 }
@@ -42,23 +44,23 @@ async fn connect(stream: DuplexStream, window: u32) -> (SendRequest<Bytes>, Join
 fn post(
     sender: &mut SendRequest<Bytes>,
     body: Vec<u8>,
-    is_whole: bool,
+    is_complete: bool,
 ) -> (ResponseFuture, h2::SendStream<Bytes>) {
     let request =
         Request::post("https://a/dns-query").header("content-type", "application/dns-message");
     let (response, mut stream) = sender.send_request(request.body(()).unwrap(), false).unwrap();
-    stream.send_data(body.into(), is_whole).unwrap();
+    stream.send_data(body.into(), is_complete).unwrap();
     (response, stream)
 }
 
-fn question() -> Vec<u8> {
+fn soa_query() -> Vec<u8> {
     build_query("consul", "SOA", &QueryOptions::default(), 0).unwrap()
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_wait_for_a_client_ends() {
-    assert_eq!(lasts(async |silent, _| silent).await, TLS_HANDSHAKE_TIMEOUT);
-    for (window, is_whole, expected) in [
+async fn every_client_wait_times_out() {
+    assert_eq!(connection_lifetime(async |silent, _| silent).await, TLS_HANDSHAKE_TIMEOUT);
+    for (window, is_complete, expected) in [
         (65_535, true, DNS_TCP_IDLE_TIMEOUT),
         (65_535, false, DNS_TCP_MESSAGE_TIMEOUT),
         (1, true, DNS_TCP_WRITE_TIMEOUT),
@@ -67,14 +69,14 @@ async fn every_wait_for_a_client_ends() {
         let client = async |stream, _: &_| {
             let mut client = connect(stream, window).await;
             sleep(pause).await;
-            (post(&mut client.0, question(), is_whole), client)
+            (post(&mut client.0, soa_query(), is_complete), client)
         };
-        assert_eq!(lasts(client).await, pause + expected, "{window} {is_whole}");
+        assert_eq!(connection_lifetime(client).await, pause + expected, "{window} {is_complete}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn other_requests_are_refused_and_the_connection_goes_on() {
+async fn bad_requests_do_not_close_the_connection() {
     let client = async |stream, _: &_| {
         let (mut sender, driver) = connect(stream, 65_535).await;
         let api = Request::get("https://a/v1/status/leader").body(()).unwrap();
@@ -85,35 +87,38 @@ async fn other_requests_are_refused_and_the_connection_goes_on() {
         for (body, expected) in [
             (vec![0; 70_000], StatusCode::PAYLOAD_TOO_LARGE),
             (vec![0], StatusCode::BAD_REQUEST),
-            (question(), StatusCode::OK),
+            (soa_query(), StatusCode::OK),
         ] {
             assert_eq!(post(&mut sender, body, true).0.await.unwrap().status(), expected);
         }
         (sender, driver)
     };
-    assert_eq!(lasts(client).await, DNS_TCP_IDLE_TIMEOUT);
+    assert_eq!(connection_lifetime(client).await, DNS_TCP_IDLE_TIMEOUT);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_connection_gives_way_to_one_of_tcp() {
-    let client = async |stream, service: &StreamService| {
+async fn idle_http2_connection_is_evicted_for_tcp() {
+    let client = async |stream, service: &DnsStreamService| {
         let mut client = connect(stream, 65_535).await;
-        assert_eq!(post(&mut client.0, question(), true).0.await.unwrap().status(), StatusCode::OK);
+        assert_eq!(
+            post(&mut client.0, soa_query(), true).0.await.unwrap().status(),
+            StatusCode::OK
+        );
         sleep(Duration::from_secs(1)).await;
         ([(); 2].map(|()| service.admit(CLIENT).unwrap()), client)
     };
-    assert_eq!(lasts(client).await, Duration::from_secs(1));
+    assert_eq!(connection_lifetime(client).await, Duration::from_secs(1));
 }
 
 #[tokio::test(start_paused = true)]
-async fn half_queries_count_as_held_bytes() {
-    let client = async |stream, service: &StreamService| {
+async fn partial_queries_count_as_buffered_bytes() {
+    let client = async |stream, service: &DnsStreamService| {
         let other = service.admit(([192, 0, 2, 1], 1).into()).unwrap();
-        assert!(other.hold(DNS_TCP_BUFFERED_BYTES_MAX - 5_000));
+        assert!(other.try_set_buffered(DNS_TCP_BUFFERED_BYTES_MAX - 5_000));
         let mut client = connect(stream, 65_535).await;
         let first = post(&mut client.0, vec![0; 3_000], false);
         sleep(Duration::from_secs(1)).await;
         (other, first, post(&mut client.0, vec![0; 3_000], false), client)
     };
-    assert_eq!(lasts(client).await, Duration::from_secs(1));
+    assert_eq!(connection_lifetime(client).await, Duration::from_secs(1));
 }

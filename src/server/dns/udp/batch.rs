@@ -20,21 +20,21 @@ pub(in crate::server::dns::udp) struct ReceivedQuery<'b> {
     pub(in crate::server::dns::udp) bytes: &'b [u8],
     pub(in crate::server::dns::udp) source: SocketAddr,
     /// The address that it was sent to, where the socket does not tell.
-    pub(in crate::server::dns::udp) local: Option<Local>,
+    pub(in crate::server::dns::udp) local: Option<PacketInfo>,
 }
 
 /// An address of ours that was asked.
 #[derive(Clone, Copy)]
-pub(in crate::server::dns::udp) enum Local {
+pub(in crate::server::dns::udp) enum PacketInfo {
     /// Of IPv4.
     V4(libc::in_pktinfo),
     /// Of IPv6.
     V6(libc::in6_pktinfo),
 }
 
-impl Local {
+impl PacketInfo {
     /// What the kernel is told, so that a reply leaves from there.
-    fn control(&self) -> ControlMessage<'_> {
+    fn control_message(&self) -> ControlMessage<'_> {
         match self {
             Self::V4(info) => ControlMessage::Ipv4PacketInfo(info),
             Self::V6(info) => ControlMessage::Ipv6PacketInfo(info),
@@ -42,7 +42,7 @@ impl Local {
     }
 
     /// Whether replies for both leave from the same address.
-    fn is_same(self, other: Self) -> bool {
+    fn has_same_address(self, other: Self) -> bool {
         match (self, other) {
             (Self::V4(one), Self::V4(other)) => {
                 one.ipi_spec_dst.s_addr == other.ipi_spec_dst.s_addr
@@ -59,7 +59,7 @@ impl Local {
 /// Room for one batch of queries.
 pub(in crate::server::dns::udp) struct QueryBatch {
     /// Where they are read to.
-    buffers: Box<[[u8; DATAGRAM_BYTES_MAX]; BATCH]>,
+    buffers: Box<[[u8; DATAGRAM_BYTES_MAX]; BATCH_SIZE]>,
     /// What the kernel says about each.
     headers: MultiHeaders<SockaddrStorage>,
 }
@@ -70,7 +70,7 @@ impl QueryBatch {
             clippy::large_stack_arrays,
             reason = "128 KiB, once a thread, on its way to the heap"
         )]
-        let buffers = Box::new([[0; DATAGRAM_BYTES_MAX]; BATCH]);
+        let buffers = Box::new([[0; DATAGRAM_BYTES_MAX]; BATCH_SIZE]);
         Self { buffers, headers: headers() }
     }
 
@@ -78,7 +78,7 @@ impl QueryBatch {
     pub(in crate::server::dns::udp) fn receive(
         &mut self,
         socket: &Socket,
-        take: impl FnOnce(&mut dyn Iterator<Item = ReceivedQuery<'_>>),
+        handle: impl FnOnce(&mut dyn Iterator<Item = ReceivedQuery<'_>>),
     ) -> Result<(), Errno> {
         let mut is_control_lost = false;
         {
@@ -89,9 +89,9 @@ impl QueryBatch {
             let received = recvmmsg(fd, &mut self.headers, slices.iter_mut(), flags, None)?;
             let mut datagrams = received.filter_map(|message| {
                 is_control_lost |= message.flags.contains(MsgFlags::MSG_CTRUNC);
-                read(&message)
+                parse_datagram(&message)
             });
-            take(&mut datagrams);
+            handle(&mut datagrams);
         }
         if is_control_lost {
             // nix does not give the kernel the whole room again that it took less of.
@@ -102,11 +102,11 @@ impl QueryBatch {
 }
 
 fn headers() -> MultiHeaders<SockaddrStorage> {
-    MultiHeaders::preallocate(BATCH, Some(nix::cmsg_space!(libc::in6_pktinfo)))
+    MultiHeaders::preallocate(BATCH_SIZE, Some(nix::cmsg_space!(libc::in6_pktinfo)))
 }
 
 /// A message as a datagram; nothing if it was cut, since no query is that long.
-fn read<'b>(message: &RecvMsg<'_, 'b, SockaddrStorage>) -> Option<ReceivedQuery<'b>> {
+fn parse_datagram<'b>(message: &RecvMsg<'_, 'b, SockaddrStorage>) -> Option<ReceivedQuery<'b>> {
     if message.flags.contains(MsgFlags::MSG_TRUNC) {
         return None;
     }
@@ -114,9 +114,9 @@ fn read<'b>(message: &RecvMsg<'_, 'b, SockaddrStorage>) -> Option<ReceivedQuery<
         // `ipi_spec_dst` is where the packet arrived and where the reply leaves from; naming the interface too
         // would override the routing table.
         ControlMessageOwned::Ipv4PacketInfo(info) => {
-            Some(Local::V4(libc::in_pktinfo { ipi_ifindex: 0, ..info }))
+            Some(PacketInfo::V4(libc::in_pktinfo { ipi_ifindex: 0, ..info }))
         }
-        ControlMessageOwned::Ipv6PacketInfo(info) => Some(Local::V6(info)),
+        ControlMessageOwned::Ipv6PacketInfo(info) => Some(PacketInfo::V6(info)),
         _ => None,
     });
     let source = message.address.as_ref().and_then(socket_address)?;
@@ -135,26 +135,26 @@ pub(in crate::server::dns::udp) struct ReplyBatch {
     /// What is being written.
     draft: Vec<u8>,
     /// What they say; those beyond `addresses` are room for the next ones.
-    replies: Box<[Vec<u8>; BATCH]>,
+    replies: Box<[Vec<u8>; BATCH_SIZE]>,
     /// For whom they are.
     addresses: Vec<Option<SockaddrStorage>>,
     /// The address that all of them leave from, where it has to be said.
-    local: Option<Local>,
+    local: Option<PacketInfo>,
     /// What the kernel is told about each.
     headers: MultiHeaders<SockaddrStorage>,
     /// The same, with the address that they leave from.
-    headers_from: MultiHeaders<SockaddrStorage>,
+    headers_with_source: MultiHeaders<SockaddrStorage>,
 }
 
 impl ReplyBatch {
     pub(in crate::server::dns::udp) fn new() -> Self {
         Self {
             draft: Vec::new(),
-            replies: Box::new([const { Vec::new() }; BATCH]),
-            addresses: Vec::with_capacity(BATCH),
+            replies: Box::new([const { Vec::new() }; BATCH_SIZE]),
+            addresses: Vec::with_capacity(BATCH_SIZE),
             local: None,
-            headers: MultiHeaders::preallocate(BATCH, None),
-            headers_from: headers(),
+            headers: MultiHeaders::preallocate(BATCH_SIZE, None),
+            headers_with_source: headers(),
         }
     }
 
@@ -164,26 +164,26 @@ impl ReplyBatch {
     }
 
     /// Says for whom the draft is, and from which of our addresses.
-    pub(in crate::server::dns::udp) fn address(
+    pub(in crate::server::dns::udp) fn push(
         &mut self,
         destination: SocketAddr,
-        local: Option<Local>,
+        local: Option<PacketInfo>,
         socket: &Socket,
     ) {
         let is_same = match (self.local, local) {
             (None, None) => true,
-            (Some(one), Some(other)) => one.is_same(other),
+            (Some(one), Some(other)) => one.has_same_address(other),
             (Some(_), None) | (None, Some(_)) => false,
         };
         if !is_same {
             self.send(socket);
             self.local = local;
         }
-        if let Some(place) = self.replies.get_mut(self.addresses.len()) {
-            std::mem::swap(place, &mut self.draft);
+        if let Some(buffer) = self.replies.get_mut(self.addresses.len()) {
+            std::mem::swap(buffer, &mut self.draft);
             self.addresses.push(Some(SockaddrStorage::from(destination)));
         }
-        if self.addresses.len() == BATCH {
+        if self.addresses.len() == BATCH_SIZE {
             self.send(socket);
         }
     }
@@ -200,8 +200,8 @@ impl ReplyBatch {
                     sendmmsg(fd, headers, slices, addresses, NO_CONTROL, flags).map(Iterator::count)
                 }
                 Some(local) => {
-                    let headers = &mut self.headers_from;
-                    let from = [local.control()];
+                    let headers = &mut self.headers_with_source;
+                    let from = [local.control_message()];
                     sendmmsg(fd, headers, slices, addresses, from, flags).map(Iterator::count)
                 }
             };
@@ -217,7 +217,7 @@ impl ReplyBatch {
         for reply in self.replies.iter_mut().take(self.addresses.len()) {
             reply.clear();
             // A few clients that take large answers are not to hold memory for all who come after them.
-            reply.shrink_to(REPLY_BYTES_KEPT);
+            reply.shrink_to(REPLY_BYTES_RETAINED);
         }
         self.addresses.clear();
     }
@@ -227,9 +227,9 @@ pub(in crate::server::dns::udp) fn send_one(
     socket: &Socket,
     reply: &[u8],
     destination: SocketAddr,
-    local: Option<Local>,
+    local: Option<PacketInfo>,
 ) -> Result<(), Errno> {
-    let from = local.as_ref().map(Local::control);
+    let from = local.as_ref().map(PacketInfo::control_message);
     let (fd, flags) = (socket.as_raw_fd(), MsgFlags::empty());
     let address = SockaddrStorage::from(destination);
     sendmsg(fd, &[IoSlice::new(reply)], from.as_slice(), flags, Some(&address)).map(drop)
@@ -239,10 +239,10 @@ pub(in crate::server::dns::udp) fn send_one(
 const NO_CONTROL: [ControlMessage<'static>; 0] = [];
 
 /// Datagrams that are read and sent with one system call.
-const BATCH: usize = 32;
+const BATCH_SIZE: usize = 32;
 
 /// Room that stays for each reply of a batch, in bytes.
-const REPLY_BYTES_KEPT: usize = 4_096;
+const REPLY_BYTES_RETAINED: usize = 4_096;
 
 /// Largest query that is read, in bytes. Queries are small; large updates come over TCP.
 const DATAGRAM_BYTES_MAX: usize = 4_096;

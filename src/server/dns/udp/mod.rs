@@ -16,13 +16,13 @@ use lictor_dns::responder::{DnsTransport, IncomingQuery, QueryDisposition};
 use socket2::Socket;
 use tokio_util::sync::CancellationToken;
 
-use crate::server::dns::front::Front;
+use crate::server::dns::responder::DnsResponder;
 use crate::server::dns::udp::batch::{QueryBatch, ReplyBatch};
-use crate::server::dns::udp::later::Later;
+use crate::server::dns::udp::deferred::DeferredReplies;
 
 mod batch;
 
-mod later;
+mod deferred;
 
 /// UDP sockets that are bound to one address, not yet answering.
 pub(in crate::server) struct UdpSockets {
@@ -41,22 +41,21 @@ pub(in crate::server) struct UdpThreads {
 }
 
 impl UdpSockets {
-    pub(in crate::server) fn start(self, front: &Arc<Front>) -> io::Result<UdpThreads> {
+    pub(in crate::server) fn start(self, responder: &Arc<DnsResponder>) -> io::Result<UdpThreads> {
         let is_stopping = Arc::new(AtomicBool::new(false));
         let sockets: Vec<_> = self.sockets.into_iter().map(Arc::new).collect();
         let mut threads = Vec::new();
         for (number, socket) in sockets.iter().enumerate() {
-            let (socket, front, is_stopping) =
-                (Arc::clone(socket), Arc::clone(front), Arc::clone(&is_stopping));
+            let (socket, responder, is_stopping) =
+                (Arc::clone(socket), Arc::clone(responder), Arc::clone(&is_stopping));
             let thread = std::thread::Builder::new().name(format!("dns-udp-{number}"));
-            let later = Later::new(Arc::clone(&socket));
-            let mut part = TaskSupervisor::new("DNS over UDP", &CancellationToken::new());
+            let deferred = DeferredReplies::new(Arc::clone(&socket));
+            let mut supervisor = TaskSupervisor::new("DNS over UDP", &CancellationToken::new());
             threads.push(thread.spawn(move || {
                 // The kernel goes on handing clients to this socket: somebody has to answer them.
-                while part
-                    .should_restart_after_blocking(|| serve(&socket, &front, &later, &is_stopping))
-                {
-                }
+                while supervisor.should_restart_after_blocking(|| {
+                    serve(&socket, &responder, &deferred, &is_stopping)
+                }) {}
             })?);
         }
         Ok(UdpThreads { sockets, threads, is_stopping })
@@ -82,14 +81,19 @@ impl UdpThreads {
 }
 
 /// Answers until told to stop.
-fn serve(socket: &Socket, front: &Arc<Front>, later: &Later, is_stopping: &AtomicBool) {
-    let mut worker = front.worker();
-    let mut meter = front.meter(DnsTransport::Udp);
+fn serve(
+    socket: &Socket,
+    responder: &Arc<DnsResponder>,
+    deferred: &DeferredReplies,
+    is_stopping: &AtomicBool,
+) {
+    let mut worker = responder.new_worker();
+    let mut metrics = responder.new_metrics(DnsTransport::Udp);
     let (mut inbox, mut outbox) = (QueryBatch::new(), ReplyBatch::new());
     while !is_stopping.load(Ordering::Acquire) {
         let received = inbox.receive(socket, |datagrams| {
-            let moment = front.moment();
-            let begun = meter.begin();
+            let snapshot = responder.snapshot();
+            let started = metrics.start_batch();
             for datagram in datagrams {
                 // Nobody can listen there, or it is a reflection aimed at a broadcast (RFC 8085 §5.1).
                 if datagram.source.port() == 0 || datagram.source.ip().is_unspecified() {
@@ -97,26 +101,35 @@ fn serve(socket: &Socket, front: &Arc<Front>, later: &Later, is_stopping: &Atomi
                 }
                 let (bytes, source) = (datagram.bytes, datagram.source);
                 let incoming = IncomingQuery { bytes, transport: DnsTransport::Udp, source };
-                match front.respond(&moment, &incoming, &mut worker, outbox.draft()) {
-                    QueryDisposition::Reply(said) => {
-                        meter.count(&said);
-                        outbox.address(datagram.source, datagram.local, socket);
+                match responder.respond(&snapshot, &incoming, &mut worker, outbox.draft()) {
+                    QueryDisposition::Reply(stats) => {
+                        metrics.record_answer(&stats);
+                        outbox.push(datagram.source, datagram.local, socket);
                     }
-                    QueryDisposition::Fetch(lacks) => {
-                        let front = Arc::clone(front);
-                        later.take(
+                    QueryDisposition::Fetch(lookups) => {
+                        let responder = Arc::clone(responder);
+                        deferred.spawn_reply(
                             &datagram,
-                            front.complete(lacks, bytes.to_vec(), DnsTransport::Udp, source),
+                            responder.resolve_pending(
+                                lookups,
+                                bytes.to_vec(),
+                                DnsTransport::Udp,
+                                source,
+                            ),
                         );
                     }
-                    QueryDisposition::ForPrimary => match front.begin_as_primary(&incoming) {
-                        Some(replies) => later.take(&datagram, async { replies.await.next() }),
-                        None => meter.count_ignored(),
-                    },
-                    QueryDisposition::Ignore => meter.count_ignored(),
+                    QueryDisposition::ForPrimary => {
+                        match responder.start_primary_request(&incoming) {
+                            Some(replies) => {
+                                deferred.spawn_reply(&datagram, async { replies.await.next() })
+                            }
+                            None => metrics.record_ignored(),
+                        }
+                    }
+                    QueryDisposition::Ignore => metrics.record_ignored(),
                 }
             }
-            meter.end(begun);
+            metrics.finish_batch(started);
         });
         if let Err(errno) = received
             && errno != nix::errno::Errno::EAGAIN

@@ -18,108 +18,108 @@ use tokio_util::sync::CancellationToken;
 
 use crate::server::http::connection::serve_connection;
 use crate::server::http::tests::TestApi;
-use crate::server::http::{CLIENT_METRICS, Hall};
+use crate::server::http::{CONNECTION_METRICS, HttpServerContext};
 
 /// A server with a number that clients wait for at `/watch`, as they do for a key.
-struct Watched {
-    hall: Hall,
+struct WatchFixture {
+    server: HttpServerContext,
     tasks: JoinSet<()>,
     /// What wakes who waits.
     publisher: ViewPublisher,
-    sight: Arc<Sight>,
+    state: Arc<WatchedState>,
 }
 
 #[derive(Default)]
-struct Sight {
+struct WatchedState {
     number: AtomicU64,
     /// How often anybody looked at it.
-    looks: AtomicUsize,
+    reads: AtomicUsize,
     /// How much is answered beside it.
     padding: AtomicUsize,
 }
 
-impl Watched {
+impl WatchFixture {
     fn new() -> Self {
         let (publisher, reader) = view_channel();
-        let sight = Arc::<Sight>::default();
+        let state = Arc::<WatchedState>::default();
         let router = Router::new().route("/watch", get(watch)).layer(Extension(reader));
-        let router = router.layer(Extension(Arc::clone(&sight)));
-        let clients = Arc::new(ConnectionLimiter::new(CLIENT_METRICS, 10_000, 10_000));
-        let hall = Hall::new(
+        let router = router.layer(Extension(Arc::clone(&state)));
+        let clients = Arc::new(ConnectionLimiter::new(CONNECTION_METRICS, 10_000, 10_000));
+        let server = HttpServerContext::new(
             Arc::new(TestApi(router)),
             &clients,
             HTTP_HEAD_BYTES_MAX,
             &CancellationToken::new(),
         );
-        Self { hall, tasks: JoinSet::new(), publisher, sight }
+        Self { server, tasks: JoinSet::new(), publisher, state }
     }
 
     /// A client that asked, and of whose answer so many bytes are on their way at one time.
-    async fn ask(&mut self, header: &str, bytes: usize) -> DuplexStream {
+    async fn start_watch(&mut self, header: &str, bytes: usize) -> DuplexStream {
         let (mut client, server) = tokio::io::duplex(bytes);
-        let admission = self.hall.clients.try_acquire(PeerAddress::UnixSocket).unwrap();
+        let permit = self.server.limiter.try_acquire(PeerAddress::UnixSocket).unwrap();
         self.tasks.spawn(serve_connection(
             server,
             PeerAddress::UnixSocket,
-            admission,
-            self.hall.clone(),
+            permit,
+            self.server.clone(),
         ));
-        send(&mut client, header).await;
+        send_request(&mut client, header).await;
         client
     }
 
     /// Clients that ask the same, until all of them wait.
-    async fn ask_all(&mut self, count: usize) -> Vec<DuplexStream> {
+    async fn start_watches(&mut self, count: usize) -> Vec<DuplexStream> {
         let mut clients = Vec::new();
         for _ in 0..count {
-            clients.push(self.ask("", 1_000).await);
+            clients.push(self.start_watch("", 1_000).await);
         }
         clients
     }
 
     /// Changes the number. Returns how often anybody looked at it then.
-    async fn change(&self) -> usize {
-        let before = self.looks();
-        self.sight.number.fetch_add(1, Ordering::Relaxed);
+    async fn publish_change(&self) -> usize {
+        let before = self.reads();
+        self.state.number.fetch_add(1, Ordering::Relaxed);
         self.publisher.publish(View::default(), [&Topic::Nodes]);
-        tokio::time::sleep(MOMENT).await;
-        self.looks() - before
+        tokio::time::sleep(SETTLE_TIME).await;
+        self.reads() - before
     }
 
-    fn looks(&self) -> usize {
-        self.sight.looks.load(Ordering::Relaxed)
+    fn reads(&self) -> usize {
+        self.state.reads.load(Ordering::Relaxed)
     }
 }
 
 /// Waits for the number to change, as the API does for a key.
 async fn watch(
     Extension(reader): Extension<ViewReader>,
-    Extension(sight): Extension<Arc<Sight>>,
+    Extension(state): Extension<Arc<WatchedState>>,
 ) -> String {
     let mut waiter = reader.register_waiter(vec![Topic::Nodes]);
-    let look = || {
-        sight.looks.fetch_add(1, Ordering::Relaxed);
-        Revision(sight.number.load(Ordering::Relaxed))
+    let read = || {
+        state.reads.fetch_add(1, Ordering::Relaxed);
+        Revision(state.number.load(Ordering::Relaxed))
     };
-    let before = look();
+    let before = read();
     let changed = async {
-        while look() == before {
+        while read() == before {
             waiter.changed().await;
         }
     };
-    let is_late = tokio::time::timeout(WAIT, changed).await.is_err();
-    let padding = "x".repeat(sight.padding.load(Ordering::Relaxed));
-    format!("{padding} {} {}.", look().0, if is_late { "late" } else { "news" })
+    let is_timed_out = tokio::time::timeout(WAIT, changed).await.is_err();
+    let padding = "x".repeat(state.padding.load(Ordering::Relaxed));
+    format!("{padding} {} {}.", read().0, if is_timed_out { "late" } else { "news" })
 }
 
-async fn send(client: &mut DuplexStream, header: &str) {
+async fn send_request(client: &mut DuplexStream, header: &str) {
     let request = format!("GET /watch?index=1 HTTP/1.1\r\nHost: x\r\n{header}\r\n");
     client.write_all(request.as_bytes()).await.unwrap();
-    tokio::time::sleep(MOMENT).await;
+    tokio::time::sleep(SETTLE_TIME).await;
 }
 
 /// The whole of one answer, and nothing of the next.
-async fn hear(client: &mut DuplexStream) -> String {
+async fn read_response(client: &mut DuplexStream) -> String {
     let mut answer = Vec::new();
     while !answer.ends_with(b".") {
         let count = client.read_buf(&mut answer).await.unwrap();
@@ -129,9 +129,9 @@ async fn hear(client: &mut DuplexStream) -> String {
 }
 
 /// Checks that each client gets an answer that ends with this text.
-async fn all_hear(clients: &mut [DuplexStream], expected: &str) {
+async fn assert_all_receive(clients: &mut [DuplexStream], expected: &str) {
     for client in clients {
-        let answer = hear(client).await;
+        let answer = read_response(client).await;
         assert!(
             answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.ends_with(expected),
             "{answer}"
@@ -140,101 +140,101 @@ async fn all_hear(clients: &mut [DuplexStream], expected: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn query_of_a_closed_connection_ends() {
-    let mut watched = Watched::new();
-    let mut clients = watched.ask_all(10).await;
+async fn closing_connection_cancels_its_query() {
+    let mut fixture = WatchFixture::new();
+    let mut clients = fixture.start_watches(10).await;
     clients.truncate(1);
-    tokio::time::sleep(MOMENT).await;
-    assert_eq!(watched.change().await, 2);
-    all_hear(&mut clients, " 1 news.").await;
+    tokio::time::sleep(SETTLE_TIME).await;
+    assert_eq!(fixture.publish_change().await, 2);
+    assert_all_receive(&mut clients, " 1 news.").await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn every_change_reaches_every_client() {
-    let mut watched = Watched::new();
-    let mut clients = watched.ask_all(60).await;
+    let mut fixture = WatchFixture::new();
+    let mut clients = fixture.start_watches(60).await;
     for round in 1..=3 {
         // Once for whether there is news, once for the answer.
-        assert_eq!(watched.change().await, 2 * clients.len());
-        all_hear(&mut clients, &format!(" {round} news.")).await;
+        assert_eq!(fixture.publish_change().await, 2 * clients.len());
+        assert_all_receive(&mut clients, &format!(" {round} news.")).await;
         for client in &mut clients {
-            send(client, "").await;
+            send_request(client, "").await;
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_waits_no_longer_than_its_own_time() {
-    let mut watched = Watched::new();
-    let mut first = watched.ask("", 1_000).await;
+async fn each_query_has_its_own_timeout() {
+    let mut fixture = WatchFixture::new();
+    let mut first = fixture.start_watch("", 1_000).await;
     tokio::time::sleep(WAIT / 2).await;
-    let mut later = watched.ask_all(2).await;
+    let mut later = fixture.start_watches(2).await;
     tokio::time::sleep(WAIT / 2).await;
-    assert!(hear(&mut first).await.ends_with(" 0 late."));
-    assert_eq!(watched.change().await, 4);
-    all_hear(&mut later, " 1 news.").await;
+    assert!(read_response(&mut first).await.ends_with(" 0 late."));
+    assert_eq!(fixture.publish_change().await, 4);
+    assert_all_receive(&mut later, " 1 news.").await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn expired_wait_returns() {
-    let mut watched = Watched::new();
-    let mut clients = watched.ask_all(3).await;
+    let mut fixture = WatchFixture::new();
+    let mut clients = fixture.start_watches(3).await;
     tokio::time::sleep(WAIT).await;
     for client in &mut clients {
-        assert!(hear(client).await.ends_with(" 0 late."));
+        assert!(read_response(client).await.ends_with(" 0 late."));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_readers_hear_all_of_it_and_delay_nobody() {
-    let mut watched = Watched::new();
-    let mut slow = [watched.ask("", 1_000).await, watched.ask("", 1_000).await];
-    let mut quick = watched.ask_all(3).await;
-    watched.sight.padding.store(10_000, Ordering::Relaxed);
+async fn slow_readers_get_full_response_and_block_nobody() {
+    let mut fixture = WatchFixture::new();
+    let mut slow = [fixture.start_watch("", 1_000).await, fixture.start_watch("", 1_000).await];
+    let mut quick = fixture.start_watches(3).await;
+    fixture.state.padding.store(10_000, Ordering::Relaxed);
     // Nothing is read until all are told.
-    watched.change().await;
-    all_hear(&mut quick, " 1 news.").await;
-    all_hear(&mut slow, " 1 news.").await;
+    fixture.publish_change().await;
+    assert_all_receive(&mut quick, " 1 news.").await;
+    assert_all_receive(&mut slow, " 1 news.").await;
     for client in slow.iter_mut().chain(&mut quick) {
-        send(client, "").await;
+        send_request(client, "").await;
     }
-    watched.sight.padding.store(100_000, Ordering::Relaxed);
-    assert_eq!(watched.change().await, 10);
-    all_hear(&mut quick, " 2 news.").await;
-    all_hear(&mut slow, " 2 news.").await;
+    fixture.state.padding.store(100_000, Ordering::Relaxed);
+    assert_eq!(fixture.publish_change().await, 10);
+    assert_all_receive(&mut quick, " 2 news.").await;
+    assert_all_receive(&mut slow, " 2 news.").await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn pipelined_requests_are_answered_in_order() {
-    let mut watched = Watched::new();
-    let mut clients = watched.ask_all(3).await;
+    let mut fixture = WatchFixture::new();
+    let mut clients = fixture.start_watches(3).await;
     for client in &mut clients {
         // Two more, of which one is a part of a head still.
-        send(client, "").await;
+        send_request(client, "").await;
         client.write_all(b"GET /watch?index=1 HT").await.unwrap();
     }
-    watched.change().await;
-    all_hear(&mut clients, " 1 news.").await;
-    tokio::time::sleep(MOMENT).await;
-    watched.change().await;
-    all_hear(&mut clients, " 2 news.").await;
+    fixture.publish_change().await;
+    assert_all_receive(&mut clients, " 1 news.").await;
+    tokio::time::sleep(SETTLE_TIME).await;
+    fixture.publish_change().await;
+    assert_all_receive(&mut clients, " 2 news.").await;
     for client in &mut clients {
         client.write_all(b"TP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
     }
-    tokio::time::sleep(MOMENT).await;
-    watched.change().await;
-    all_hear(&mut clients, " 3 news.").await;
+    tokio::time::sleep(SETTLE_TIME).await;
+    fixture.publish_change().await;
+    assert_all_receive(&mut clients, " 3 news.").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn answer_during_a_stop_closes_the_connection() {
-    let mut watched = Watched::new();
-    let mut clients = watched.ask_all(3).await;
-    watched.sight.number.fetch_add(1, Ordering::Relaxed);
-    watched.publisher.publish(View::default(), [&Topic::Nodes]);
-    watched.hall.stop.cancel();
+async fn response_during_shutdown_closes_connection() {
+    let mut fixture = WatchFixture::new();
+    let mut clients = fixture.start_watches(3).await;
+    fixture.state.number.fetch_add(1, Ordering::Relaxed);
+    fixture.publisher.publish(View::default(), [&Topic::Nodes]);
+    fixture.server.stop.cancel();
     for client in &mut clients {
-        let answer = hear(client).await;
+        let answer = read_response(client).await;
         assert!(answer.ends_with(" 1 news.") && answer.contains("Connection: close"), "{answer}");
     }
 }
@@ -243,4 +243,4 @@ async fn answer_during_a_stop_closes_the_connection() {
 const WAIT: Duration = Duration::from_secs(300);
 
 /// Time enough for all that does not wait.
-const MOMENT: Duration = Duration::from_millis(10);
+const SETTLE_TIME: Duration = Duration::from_millis(10);

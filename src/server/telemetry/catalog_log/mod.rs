@@ -4,7 +4,7 @@
 //! Of its own node the agent tells by itself, with who changed it. The rest is looked at once a second, so that a
 //! catalog that changes all the time costs no more than one comparison in that time.
 
-mod difference;
+mod diff;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,15 +24,15 @@ use tokio_util::sync::CancellationToken;
 use tracing::Level;
 
 use crate::server::clock;
-use crate::server::telemetry::catalog_log::difference::{Changed, differences};
+use crate::server::telemetry::catalog_log::diff::{CatalogChange, diff_views};
 
 /// What is looked at, and what was seen of it.
-pub(in crate::server) struct CatalogLog {
+pub(in crate::server) struct CatalogChangeLogger {
     node: NodeName,
     reader: ViewReader,
-    propose: Arc<dyn Proposer>,
+    proposer: Arc<dyn Proposer>,
     /// The catalog at the last look.
-    seen: Arc<View>,
+    last_view: Arc<View>,
     /// The leader's number at the last look.
     leader: Option<u64>,
     repeats: RepeatSuppressor<LogSubject>,
@@ -50,18 +50,18 @@ enum LogSubject {
     Locks(NodeName),
 }
 
-impl CatalogLog {
+impl CatalogChangeLogger {
     /// Tells of what happens from now on.
     pub(in crate::server) fn new(
         node: &NodeName,
         reader: &ViewReader,
-        propose: &Arc<dyn Proposer>,
+        proposer: &Arc<dyn Proposer>,
     ) -> Self {
         Self {
             node: node.clone(),
             reader: reader.clone(),
-            propose: Arc::clone(propose),
-            seen: reader.load_full(),
+            proposer: Arc::clone(proposer),
+            last_view: reader.load_full(),
             leader: None,
             repeats: RepeatSuppressor::default(),
         }
@@ -69,39 +69,41 @@ impl CatalogLog {
 
     /// Looks and tells until `stop`.
     pub(in crate::server) async fn run(mut self, stop: CancellationToken) {
-        let begun = clock::monotonic();
-        let mut ticks = tokio::time::interval(LOOK_INTERVAL);
+        let started = clock::monotonic();
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            self.look(Now::default().after(clock::monotonic() - begun));
+            self.poll(Now::default().after(clock::monotonic() - started));
         }
     }
 
-    fn look(&mut self, now: Now) {
-        self.look_at_leader();
-        for ended in self.reader.take_ended_sessions() {
-            if self.repeats.record(&LogSubject::Locks(ended.session.node.clone()), now) {
-                tell_ended(&ended);
+    fn poll(&mut self, now: Now) {
+        self.log_leader_change();
+        for invalidated in self.reader.take_ended_sessions() {
+            if self.repeats.record(&LogSubject::Locks(invalidated.session.node.clone()), now) {
+                log_lost_locks(&invalidated);
             }
         }
         let view = self.reader.load_full();
-        let seen = std::mem::replace(&mut self.seen, Arc::clone(&view));
+        let previous = std::mem::replace(&mut self.last_view, Arc::clone(&view));
         // A restored backup is told as one event, by who restored it.
-        let is_comparable = seen.is_ready() && seen.tables().restored == view.tables().restored;
-        if is_comparable && seen.revision() < view.revision() && tracing::enabled!(Level::INFO) {
-            for changed in differences(&seen, &view, &self.node) {
-                if self.repeats.record(&changed.subject(), now) {
-                    tell(&changed);
+        let is_comparable =
+            previous.is_ready() && previous.tables().restored == view.tables().restored;
+        if is_comparable && previous.revision() < view.revision() && tracing::enabled!(Level::INFO)
+        {
+            for change in diff_views(&previous, &view, &self.node) {
+                if self.repeats.record(&change.subject(), now) {
+                    log_change(&change);
                 }
             }
         }
         for summary in self.repeats.poll(now) {
-            sum_up(&summary);
+            log_summary(&summary);
         }
     }
 
-    fn look_at_leader(&mut self) {
-        let cluster = self.propose.cluster_status();
+    fn log_leader_change(&mut self) {
+        let cluster = self.proposer.cluster_status();
         let before = std::mem::replace(&mut self.leader, cluster.leader);
         if before == cluster.leader {
             return;
@@ -111,7 +113,7 @@ impl CatalogLog {
                 if cluster.is_leader {
                     tracing::info!(term = cluster.term, "cluster leadership acquired");
                 }
-                let name = name_of(&cluster, leader);
+                let name = peer_name(&cluster, leader);
                 tracing::info!(payload = name, term = cluster.term, "New leader elected");
             }
             None => tracing::warn!("cluster leadership lost: nobody leads, so writes have to wait"),
@@ -119,39 +121,41 @@ impl CatalogLog {
     }
 }
 
-fn name_of(cluster: &ClusterStatus, id: u64) -> Option<&str> {
+fn peer_name(cluster: &ClusterStatus, id: u64) -> Option<&str> {
     cluster.peers.iter().find(|peer| peer.id == id).map(|peer| peer.node.as_str())
 }
 
-fn tell(changed: &Changed<'_>) {
+fn log_change(change: &CatalogChange<'_>) {
     let by = "catalog";
-    match *changed {
-        Changed::NodeCame(node) => {
+    match *change {
+        CatalogChange::NodeAdded(node) => {
             let (name, address) = (node.name.as_str(), &node.address);
             tracing::info!(node = name, %address, by, "Registered node");
         }
-        Changed::NodeWent(node) => tracing::info!(node = node.as_str(), by, "Deregistered node"),
-        Changed::ServiceCame(node, service) => {
+        CatalogChange::NodeRemoved(node) => {
+            tracing::info!(node = node.as_str(), by, "Deregistered node")
+        }
+        CatalogChange::ServiceAdded(node, service) => {
             let (id, name) = (service.id.as_str(), service.name.as_str());
             let (node, port) = (node.as_str(), service.port);
             tracing::info!(service = id, name, port, node, by, "Registered service");
         }
-        Changed::Service(node, service) => {
+        CatalogChange::ServiceUpdated(node, service) => {
             let (service, node) = (service.id.as_str(), node.as_str());
             tracing::info!(service, node, by, "Changed service");
         }
-        Changed::ServiceWent(node, service) => {
+        CatalogChange::ServiceRemoved(node, service) => {
             let (service, node) = (service.as_str(), node.as_str());
             tracing::info!(service, node, by, "Deregistered service");
         }
-        Changed::Word(check, before) => {
+        CatalogChange::CheckStatus(check, before) => {
             CheckStatusChange::from_remote(check).with_previous(before).log();
         }
     }
 }
 
-fn tell_ended(ended: &InvalidatedSession) {
-    let InvalidatedSession { session, locks, cause } = ended;
+fn log_lost_locks(invalidated: &InvalidatedSession) {
+    let InvalidatedSession { session, locks, cause } = invalidated;
     let name = Some(session.name.as_str()).filter(|name| !name.is_empty());
     let node = session.node.as_str();
     let named: Vec<String> = locks.iter().take(LOCKS_LISTED_MAX).map(ToString::to_string).collect();
@@ -172,7 +176,7 @@ fn tell_ended(ended: &InvalidatedSession) {
     );
 }
 
-fn sum_up(summary: &RepeatSummary<LogSubject>) {
+fn log_summary(summary: &RepeatSummary<LogSubject>) {
     let RepeatSummary { subject, count, span } = summary;
     let (node, service, check) = match subject {
         Some(LogSubject::Node(node)) => (Some(node), None, None),
@@ -192,7 +196,7 @@ fn sum_up(summary: &RepeatSummary<LogSubject>) {
 }
 
 /// From one look to the next.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests;

@@ -6,36 +6,38 @@ use lictor_base::model::time::Now;
 use lictor_state::catalog::{Catalog, Command, View, apply};
 use serde_json::json;
 
-use super::difference::{Changed, differences};
+use super::diff::{CatalogChange, diff_views};
 
 /// A catalog that commands change, with what is told of it.
 #[derive(Default)]
-struct Told {
+struct DiffFixture {
     catalog: Catalog,
-    seen: View,
+    last_view: View,
 }
 
-impl Told {
+impl DiffFixture {
     /// Applies commands, each the words of a line, and compares what is told of them together.
     fn check(&mut self, commands: &str, expected: &Expect) {
         let mut lines = Vec::new();
         for line in commands.lines() {
             let revision = Revision(self.catalog.tables().applied.0 + 1);
-            let (_, changes) = apply::apply(&mut self.catalog, revision, Now(1), &command(line));
-            lines.extend(changes.invalidated_sessions.iter().map(|ended| {
-                let locks: Vec<String> = ended.locks.iter().map(ToString::to_string).collect();
-                format!("lost {} {:?}", locks.join(","), ended.cause)
+            let (_, changes) =
+                apply::apply(&mut self.catalog, revision, Now(1), &parse_command(line));
+            lines.extend(changes.invalidated_sessions.iter().map(|invalidated| {
+                let locks: Vec<String> =
+                    invalidated.locks.iter().map(ToString::to_string).collect();
+                format!("lost {} {:?}", locks.join(","), invalidated.cause)
             }));
         }
         let view = View::new(self.catalog.clone());
-        let own = NodeName::new("own").unwrap();
-        lines.extend(differences(&self.seen, &view, &own).iter().map(show));
-        self.seen = view;
+        let local_node = NodeName::new("own").unwrap();
+        lines.extend(diff_views(&self.last_view, &view, &local_node).iter().map(format_change));
+        self.last_view = view;
         expected.assert_eq(&lines.join("\n"));
     }
 }
 
-fn command(line: &str) -> Command {
+fn parse_command(line: &str) -> Command {
     let words: Vec<&str> = line.split_whitespace().collect();
     let session =
         |number: &str| SessionId::parse(&format!("{number:0>8}-0000-0000-0000-000000000000"));
@@ -65,42 +67,46 @@ fn command(line: &str) -> Command {
         }
         _ => panic!("no command: {line}"),
     };
-    serde_json::from_value(value).unwrap_or_else(|fault| panic!("{line}: {fault}"))
+    serde_json::from_value(value).unwrap_or_else(|error| panic!("{line}: {error}"))
 }
 
-fn show(changed: &Changed<'_>) -> String {
-    match changed {
-        Changed::NodeCame(node) => format!("node {} came", node.name),
-        Changed::NodeWent(node) => format!("node {node} went"),
-        Changed::ServiceCame(node, service) => format!("service {} on {node} came", service.id),
-        Changed::Service(node, service) => format!("service {} on {node} changed", service.id),
-        Changed::ServiceWent(node, id) => format!("service {id} on {node} went"),
-        Changed::Word(check, before) => {
+fn format_change(change: &CatalogChange<'_>) -> String {
+    match change {
+        CatalogChange::NodeAdded(node) => format!("node {} came", node.name),
+        CatalogChange::NodeRemoved(node) => format!("node {node} went"),
+        CatalogChange::ServiceAdded(node, service) => {
+            format!("service {} on {node} came", service.id)
+        }
+        CatalogChange::ServiceUpdated(node, service) => {
+            format!("service {} on {node} changed", service.id)
+        }
+        CatalogChange::ServiceRemoved(node, id) => format!("service {id} on {node} went"),
+        CatalogChange::CheckStatus(check, before) => {
             format!("check {} on {}: {before:?} to {}", check.id, check.node, check.status)
         }
     }
 }
 
 #[test]
-fn what_others_write_into_the_catalog_is_told_and_what_the_agent_tells_is_not() {
-    let mut told = Told::default();
-    told.check("node own web\ncheck own c critical", &expect![[r#""#]]);
-    told.check(
+fn changes_are_logged_except_on_the_local_node() {
+    let mut fixture = DiffFixture::default();
+    fixture.check("node own web\ncheck own c critical", &expect![[r#""#]]);
+    fixture.check(
         "node ext web\ncheck ext good passing\ncheck ext bad critical",
         &expect![[r#"
         node ext came
         service web on ext came
         check bad on ext: None to critical"#]],
     );
-    told.check("node ext web\ncheck ext bad critical\nnode other", &expect!["node other came"]);
-    told.check(
+    fixture.check("node ext web\ncheck ext bad critical\nnode other", &expect!["node other came"]);
+    fixture.check(
         "node ext web 2\nnode ext db\ncheck ext bad passing",
         &expect![[r#"
         service db on ext came
         service web on ext changed
         check bad on ext: Some(Critical) to passing"#]],
     );
-    told.check(
+    fixture.check(
         "drop ext web\ndrop other\ndrop own",
         &expect![[r#"
         service web on ext went
@@ -109,14 +115,14 @@ fn what_others_write_into_the_catalog_is_told_and_what_the_agent_tells_is_not() 
 }
 
 #[test]
-fn a_session_that_held_locks_is_told_with_the_reason_of_its_end() {
-    let mut told = Told::default();
-    told.check(
+fn lost_locks_are_logged_with_the_cause() {
+    let mut fixture = DiffFixture::default();
+    fixture.check(
         "node own\ncheck own c passing\nsession 1 own\nsession 2 own\nsession 3 own c\nsession 4 own\nsession 5 own",
         &expect![[r#""#]],
     );
-    told.check("lock a 1\nlock b 1\nlock c 2\nlock d 3\nlock e 4", &expect![[r#""#]]);
-    told.check(
+    fixture.check("lock a 1\nlock b 1\nlock c 2\nlock d 3\nlock e 4", &expect![[r#""#]]);
+    fixture.check(
         "end 1\nexpire 2\ncheck own c critical\nend 5\ndrop own",
         &expect![[r#"
         lost a,b Destroyed

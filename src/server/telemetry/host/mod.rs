@@ -8,17 +8,17 @@ use nix::sys::statvfs::statvfs;
 use serde_json::{Map, Value, json};
 
 /// Reads what there is to know.
-pub(in crate::server) fn read(now: Now) -> Value {
+pub(in crate::server) fn collect_host_info(now: Now) -> Value {
     let mut errors = Vec::new();
     let mut file = |path: &str| match fs::read_to_string(path) {
         Ok(text) => text,
-        Err(fault) => {
-            errors.push(fault.to_string());
+        Err(error) => {
+            errors.push(error.to_string());
             String::new()
         }
     };
-    let memory = memory(&file("/proc/meminfo"));
-    let cpus = cpus(&file("/proc/cpuinfo"));
+    let memory = parse_meminfo(&file("/proc/meminfo"));
+    let cpus = parse_cpuinfo(&file("/proc/cpuinfo"));
     let uptime = file("/proc/uptime");
     let uptime_s: u64 = uptime.split('.').next().and_then(|text| text.parse().ok()).unwrap_or(0);
     let kernel = file("/proc/sys/kernel/osrelease");
@@ -31,16 +31,16 @@ pub(in crate::server) fn read(now: Now) -> Value {
         "uptime": uptime_s,
         "bootTime": (now.0 / 1_000).saturating_sub(uptime_s),
         "os": std::env::consts::OS,
-        "platform": release_word(&release, "ID"),
-        "platformVersion": release_word(&release, "VERSION_ID"),
+        "platform": os_release_value(&release, "ID"),
+        "platformVersion": os_release_value(&release, "VERSION_ID"),
         "kernelVersion": kernel.trim(),
         "kernelArch": std::env::consts::ARCH,
         "hostid": boot_id.trim(),
     });
-    let disk = match disk(&mounts) {
+    let disk = match root_disk_usage(&mounts) {
         Ok(disk) => disk,
-        Err(fault) => {
-            errors.push(format!("the file system of / cannot be asked: {fault}"));
+        Err(error) => {
+            errors.push(format!("the file system of / cannot be asked: {error}"));
             Value::Null
         }
     };
@@ -55,8 +55,8 @@ pub(in crate::server) fn read(now: Now) -> Value {
 }
 
 /// `MemTotal:  16384 kB` and its kin → bytes by name.
-fn memory(text: &str) -> Map<String, Value> {
-    let mut found = Map::new();
+fn parse_meminfo(text: &str) -> Map<String, Value> {
+    let mut stats = Map::new();
     for line in text.lines() {
         let Some((name, rest)) = line.split_once(':') else { continue };
         let mut words = rest.split_whitespace();
@@ -73,19 +73,19 @@ fn memory(text: &str) -> Map<String, Value> {
             other if other.contains(['(', '_']) => continue,
             other => other.to_ascii_lowercase(),
         };
-        found.insert(name, json!(number.saturating_mul(unit)));
+        stats.insert(name, json!(number.saturating_mul(unit)));
     }
-    let bytes = |name: &str| found.get(name).and_then(Value::as_u64).unwrap_or(0);
+    let bytes = |name: &str| stats.get(name).and_then(Value::as_u64).unwrap_or(0);
     let total = bytes("total");
-    let kept = bytes("free") + bytes("buffers") + bytes("cached") + bytes("sreclaimable");
-    let used = total.saturating_sub(kept);
-    found.insert("used".to_owned(), json!(used));
-    found.insert("usedPercent".to_owned(), json!(percent(used, total)));
-    found
+    let reclaimable = bytes("free") + bytes("buffers") + bytes("cached") + bytes("sreclaimable");
+    let used = total.saturating_sub(reclaimable);
+    stats.insert("used".to_owned(), json!(used));
+    stats.insert("usedPercent".to_owned(), json!(percent(used, total)));
+    stats
 }
 
 /// Blocks of `name : value` → processors.
-fn cpus(text: &str) -> Vec<Value> {
+fn parse_cpuinfo(text: &str) -> Vec<Value> {
     let blocks = text.split("\n\n").filter(|block| block.contains("processor"));
     let describe = |block: &str| {
         let find = |name: &str| {
@@ -117,23 +117,23 @@ fn cpus(text: &str) -> Vec<Value> {
 }
 
 /// The value of a name in `os-release`.
-fn release_word<'a>(text: &'a str, name: &str) -> &'a str {
+fn os_release_value<'a>(text: &'a str, name: &str) -> &'a str {
     let pairs = text.lines().filter_map(|line| line.split_once('='));
     let mut values = pairs.filter(|(key, _)| *key == name).map(|(_, value)| value);
     values.next().unwrap_or_default().trim_matches('"')
 }
 
 /// The file system of `/`.
-fn disk(mounts: &str) -> nix::Result<Value> {
-    let found = statvfs("/")?;
-    let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());
-    let (total, free) = (bytes(found.blocks()), bytes(found.blocks_available()));
-    let used = total.saturating_sub(bytes(found.blocks_free()));
-    let (inodes, inodes_free) = (found.files(), found.files_free());
+fn root_disk_usage(mounts: &str) -> nix::Result<Value> {
+    let stats = statvfs("/")?;
+    let bytes = |blocks: u64| blocks.saturating_mul(stats.fragment_size());
+    let (total, free) = (bytes(stats.blocks()), bytes(stats.blocks_available()));
+    let used = total.saturating_sub(bytes(stats.blocks_free()));
+    let (inodes, inodes_free) = (stats.files(), stats.files_free());
     let inodes_used = inodes.saturating_sub(inodes_free);
     Ok(json!({
         "path": "/",
-        "fstype": root_kind(mounts),
+        "fstype": root_fs_type(mounts),
         "total": total,
         "free": free,
         "used": used,
@@ -146,18 +146,18 @@ fn disk(mounts: &str) -> nix::Result<Value> {
 }
 
 /// The kind of file system that is mounted at `/`; the last one, which hides the others.
-fn root_kind(mounts: &str) -> &str {
+fn root_fs_type(mounts: &str) -> &str {
     let words = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>());
-    let mut kinds = words.filter_map(|words| match words.as_slice() {
-        [_, "/", kind, ..] => Some(*kind),
+    let mut fs_types = words.filter_map(|words| match words.as_slice() {
+        [_, "/", fs_type, ..] => Some(*fs_type),
         _ => None,
     });
-    kinds.next_back().unwrap_or_default()
+    fs_types.next_back().unwrap_or_default()
 }
 
 #[expect(clippy::cast_precision_loss, reason = "a share is for people")]
-fn percent(part: u64, whole: u64) -> f64 {
-    if whole == 0 { 0.0 } else { part as f64 * 100.0 / whole as f64 }
+fn percent(part: u64, total: u64) -> f64 {
+    if total == 0 { 0.0 } else { part as f64 * 100.0 / total as f64 }
 }
 
 #[cfg(test)]

@@ -22,11 +22,11 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt as format, reload};
 
 use crate::server::clock;
-use crate::server::telemetry::log::file::LogFile;
-use crate::server::telemetry::log::line::LineForm;
+use crate::server::telemetry::log::file::RotatingLogFile;
+use crate::server::telemetry::log::line::LogFormat;
 use crate::server::telemetry::log::queue::LogQueue;
-use crate::server::telemetry::log::syslog::{SyslogForm, SyslogWriter};
-use crate::server::telemetry::monitor::Monitors;
+use crate::server::telemetry::log::syslog::{SyslogFormat, SyslogWriter};
+use crate::server::telemetry::monitor::LogMonitors;
 
 /// Changes the level of a running log.
 pub(in crate::server) struct LogHandle {
@@ -35,7 +35,7 @@ pub(in crate::server) struct LogHandle {
     /// Where lines wait to be written: until this is dropped.
     queues: Vec<LogQueue>,
     /// Who watches it over HTTP, each at a level of their own.
-    pub(in crate::server) monitors: Monitors,
+    pub(in crate::server) monitors: LogMonitors,
 }
 
 /// Starts to log.
@@ -43,57 +43,59 @@ pub(in crate::server) struct LogHandle {
 /// # Errors
 /// Where the file cannot be opened; the path is in the text.
 pub(in crate::server) fn start(settings: &LogSettings) -> io::Result<LogHandle> {
-    let (filter, handle) = reload::Layer::new(filter(settings.level));
-    let form = LineForm::new(settings.json);
+    let (filter, handle) = reload::Layer::new(level_filter(settings.level));
+    let log_format = LogFormat::new(settings.json);
     let (writer, queue) = LogQueue::start(io::stdout(), LOG_LINES_QUEUED_MAX);
-    let (mut layers, mut queues) = (vec![layer(form, writer)], vec![queue]);
+    let (mut layers, mut queues) = (vec![format_layer(log_format, writer)], vec![queue]);
     if let Some(path) = &settings.file {
-        let file = LogFile::open(path, settings.rotation, clock::now())?;
+        let file = RotatingLogFile::open(path, settings.rotation, clock::now())?;
         let (writer, queue) = LogQueue::start(file, LOG_LINES_QUEUED_MAX);
-        layers.push(layer(form, writer));
+        layers.push(format_layer(log_format, writer));
         queues.push(queue);
     }
     if settings.enable_syslog {
         let (writer, queue) = LogQueue::start(SyslogWriter::open()?, LOG_LINES_QUEUED_MAX);
-        layers.push(layer(SyslogForm(form, settings.facility), writer));
+        layers.push(format_layer(SyslogFormat(log_format, settings.facility), writer));
         queues.push(queue);
     }
     // A second log in one process happens only in tests, and then the first one stays.
-    let monitors = Monitors::default();
-    let watched = monitors.clone().with_filter(monitors.clone());
-    let _ =
-        tracing_subscriber::registry().with(layers.with_filter(filter)).with(watched).try_init();
+    let monitors = LogMonitors::default();
+    let monitor_layer = monitors.clone().with_filter(monitors.clone());
+    let _ = tracing_subscriber::registry()
+        .with(layers.with_filter(filter))
+        .with(monitor_layer)
+        .try_init();
     Ok(LogHandle { handle, queues, monitors })
 }
 
 impl LogHandle {
     /// How many lines found no place, for each of what is logged to.
-    pub(in crate::server) fn dropped(&self) -> Vec<ErrorCounter> {
-        self.queues.iter().map(LogQueue::dropped).collect()
+    pub(in crate::server) fn dropped_counters(&self) -> Vec<ErrorCounter> {
+        self.queues.iter().map(LogQueue::dropped_counter).collect()
     }
 
     /// Shows this level from now on.
-    pub(in crate::server) fn set(&self, level: LogLevel) {
-        if let Err(fault) = self.handle.reload(filter(level)) {
-            tracing::warn!(error = %fault, "the log level could not be changed");
+    pub(in crate::server) fn set_level(&self, level: LogLevel) {
+        if let Err(error) = self.handle.reload(level_filter(level)) {
+            tracing::warn!(error = %error, "the log level could not be changed");
         }
     }
 }
 
 type BoxedLayer = Box<dyn Layer<Registry> + Send + Sync>;
 
-fn layer<W>(
-    form: impl FormatEvent<Registry, DefaultFields> + Send + Sync + 'static,
+fn format_layer<W>(
+    log_format: impl FormatEvent<Registry, DefaultFields> + Send + Sync + 'static,
     writer: W,
 ) -> BoxedLayer
 where
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
 {
-    format::layer().with_ansi(false).event_format(form).with_writer(writer).boxed()
+    format::layer().with_ansi(false).event_format(log_format).with_writer(writer).boxed()
 }
 
 /// Our own events at a level; what libraries say only from `warn` on, unless everything is traced.
-pub(in crate::server) fn filter(level: LogLevel) -> Targets {
+pub(in crate::server) fn level_filter(level: LogLevel) -> Targets {
     // A target is a prefix, so `lictor` covers all our crates.
     let directives = match level {
         LogLevel::Trace => "trace,openraft=info,fjall=info,lsm_tree=info",

@@ -9,19 +9,19 @@ use tracing_subscriber::Registry;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent};
 
-use crate::server::telemetry::log::line::LineForm;
+use crate::server::telemetry::log::line::LogFormat;
 
 /// A line behind its priority and tag (RFC 3164 §4.1).
-pub(super) struct SyslogForm(pub(super) LineForm, pub(super) SyslogFacility);
+pub(super) struct SyslogFormat(pub(super) LogFormat, pub(super) SyslogFacility);
 
-impl FormatEvent<Registry, DefaultFields> for SyslogForm {
+impl FormatEvent<Registry, DefaultFields> for SyslogFormat {
     fn format_event(
         &self,
         _: &FmtContext<'_, Registry, DefaultFields>,
         mut out: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        let Self(form, facility) = self;
+        let Self(log_format, facility) = self;
         // Severities and tag are Consul's, since rules of rsyslog select by them.
         let severity = match *event.metadata().level() {
             Level::ERROR => 3,
@@ -35,7 +35,7 @@ impl FormatEvent<Registry, DefaultFields> for SyslogForm {
             "<{}>consul[{}]: {}",
             facility.number * 8 + severity,
             process::id(),
-            form.line(event)
+            log_format.render_event(event)
         )
     }
 }
@@ -54,10 +54,10 @@ impl SyslogWriter {
 
 impl io::Write for SyslogWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let sent = self.socket.send_to(line, PATH);
+        let sent = self.socket.send_to(line, SOCKET_PATH);
         if let (false, Err(error)) = (std::mem::replace(&mut self.is_failing, sent.is_err()), &sent)
         {
-            tracing::warn!(%error, "syslog takes no lines at {PATH}");
+            tracing::warn!(%error, "syslog takes no lines at {SOCKET_PATH}");
         }
         sent
     }
@@ -67,4 +67,4 @@ impl io::Write for SyslogWriter {
     }
 }
 
-const PATH: &str = "/dev/log";
+const SOCKET_PATH: &str = "/dev/log";

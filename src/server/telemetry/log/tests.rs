@@ -5,13 +5,16 @@ use lictor_base::model::terminal::is_terminal_control;
 
 use super::*;
 
-const CONTROLS: &str = "\"\r\0\u{1b}[2J\u{7f}\u{9b}\u{2028}\u{202e}";
+const CONTROL_CHARS: &str = "\"\r\0\u{1b}[2J\u{7f}\u{9b}\u{2028}\u{202e}";
 
 /// Logs one event that has credentials and control characters in its message and in each kind of field.
-fn logged(form: impl FormatEvent<Registry, DefaultFields> + Send + Sync + 'static) -> String {
+fn log_hostile_event(
+    log_format: impl FormatEvent<Registry, DefaultFields> + Send + Sync + 'static,
+) -> String {
     let file = tempfile::NamedTempFile::new().unwrap();
-    let log = tracing_subscriber::registry().with(layer(form, Mutex::new(file.reopen().unwrap())));
-    let text = format!("http://u:HUNTER@db?sig=HUNTER password=\"a HUNTER\" {CONTROLS}");
+    let log = tracing_subscriber::registry()
+        .with(format_layer(log_format, Mutex::new(file.reopen().unwrap())));
+    let text = format!("http://u:HUNTER@db?sig=HUNTER password=\"a HUNTER\" {CONTROL_CHARS}");
     let long = format!("http://u:HUNTER{}@db", "x".repeat(LOG_FIELD_CHARS_MAX));
     tracing::subscriber::with_default(log, || {
         tracing::warn!(plain = text, display = %text, debug = ?text, long, line = "a\nb", "{text}");
@@ -25,10 +28,11 @@ fn logged(form: impl FormatEvent<Registry, DefaultFields> + Send + Sync + 'stati
 
 #[test]
 fn no_format_has_credentials_or_control_characters() {
-    logged(LineForm::Text);
-    let object: serde_json::Value = serde_json::from_str(&logged(LineForm::Json)).unwrap();
-    assert!(object["plain"].as_str().unwrap().ends_with(CONTROLS), "{object}");
-    for form in [LineForm::Text, LineForm::Json] {
-        logged(SyslogForm(form, lictor_config::SyslogFacility::default()));
+    log_hostile_event(LogFormat::Text);
+    let object: serde_json::Value =
+        serde_json::from_str(&log_hostile_event(LogFormat::Json)).unwrap();
+    assert!(object["plain"].as_str().unwrap().ends_with(CONTROL_CHARS), "{object}");
+    for log_format in [LogFormat::Text, LogFormat::Json] {
+        log_hostile_event(SyslogFormat(log_format, lictor_config::SyslogFacility::default()));
     }
 }

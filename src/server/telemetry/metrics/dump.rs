@@ -8,35 +8,39 @@ use lictor_base::model::terminal::escape_for_terminal;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::telemetry::metrics::Metrics;
+use crate::server::telemetry::metrics::MetricsRecorder;
 
-impl Metrics {
+impl MetricsRecorder {
     /// Writes the numbers of the last interval at each SIGUSR1, until `stop`.
     pub(in crate::server) async fn dump_on_signal(self, stop: CancellationToken) {
         let Ok(mut signals) = signal(SignalKind::user_defined1()) else { return };
         while stop.run_until_cancelled(signals.recv()).await.is_some() {
             // Nobody reads them where this fails.
-            let _ = std::io::stderr().write_all(text(&self.of_interval()).as_bytes());
+            let _ = std::io::stderr().write_all(format_dump(&self.interval_snapshot()).as_bytes());
         }
     }
 }
 
-fn text(snapshot: &MetricsSnapshot) -> String {
+fn format_dump(snapshot: &MetricsSnapshot) -> String {
     let (at, mut text) = (&snapshot.timestamp, String::new());
     for gauge in &snapshot.gauges {
-        let _ =
-            writeln!(text, "[{at}][G] '{}': {:.3}", name(&gauge.name, &gauge.labels), gauge.value);
+        let _ = writeln!(
+            text,
+            "[{at}][G] '{}': {:.3}",
+            format_name(&gauge.name, &gauge.labels),
+            gauge.value
+        );
     }
     for counter in &snapshot.counters {
         let _ = writeln!(
             text,
             "[{at}][C] '{}': Count: {}",
-            name(&counter.name, &counter.labels),
+            format_name(&counter.name, &counter.labels),
             counter.value
         );
     }
     for sample in &snapshot.samples {
-        let name = name(&sample.name, &sample.labels);
+        let name = format_name(&sample.name, &sample.labels);
         let _ = writeln!(
             text,
             "[{at}][S] '{name}': Count: {} Min: {:.3} Mean: {:.3} Max: {:.3} Stddev: {:.3} Sum: {:.3}",
@@ -46,7 +50,7 @@ fn text(snapshot: &MetricsSnapshot) -> String {
     text
 }
 
-fn name(name: &str, labels: &[(String, String)]) -> String {
+fn format_name(name: &str, labels: &[(String, String)]) -> String {
     let labels = labels.iter();
     let name =
         labels.fold(name.to_owned(), |name, (label, value)| format!("{name};{label}={value}"));
@@ -56,8 +60,8 @@ fn name(name: &str, labels: &[(String, String)]) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_label_cannot_begin_a_line() {
+    fn label_cannot_inject_a_line() {
         let labels = [("service".to_owned(), "a\n\u{1b}".to_owned())];
-        assert_eq!(super::name("t", &labels), r"t;service=a\n\u001b");
+        assert_eq!(super::format_name("t", &labels), r"t;service=a\n\u001b");
     }
 }

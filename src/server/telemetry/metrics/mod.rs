@@ -30,76 +30,76 @@ mod naming;
 
 /// All that was counted; clones are the same one.
 #[derive(Clone)]
-pub(in crate::server) struct Metrics {
-    registry: Arc<Registry>,
+pub(in crate::server) struct MetricsRecorder {
+    registry: Arc<MetricRegistry>,
     /// The intervals that Consul's JSON speaks of.
-    intervals: Arc<Mutex<Intervals>>,
+    intervals: Arc<Mutex<IntervalState>>,
     /// What numbers are called outside.
     naming: Arc<MetricNaming>,
-    pub(in crate::server) begun: Now,
+    pub(in crate::server) started_at: Now,
     /// Announces the end of each interval.
-    pub(in crate::server) turned: watch::Sender<()>,
+    pub(in crate::server) interval_ended: watch::Sender<()>,
 }
 
 /// The interval that runs, and the last whole one.
 #[derive(Default)]
-struct Intervals {
+struct IntervalState {
     /// When the running one began.
-    begun: Now,
+    started_at: Now,
     /// What counters stood at then.
-    before: HashMap<Key, u64>,
+    counters_at_start: HashMap<Key, u64>,
     /// The last whole one.
     last: Option<MetricsSnapshot>,
 }
 
 /// Every number by name and labels.
 #[derive(Default)]
-struct Registry {
-    counters: Numbers<AtomicU64>,
+struct MetricRegistry {
+    counters: MetricMap<AtomicU64>,
     /// Each holds the bits of an `f64`.
-    gauges: Numbers<AtomicU64>,
-    histograms: Numbers<Distribution>,
+    gauges: MetricMap<AtomicU64>,
+    histograms: MetricMap<SharedHistogram>,
 }
 
 /// The numbers of one kind.
 #[derive(Default)]
-struct Numbers<T>(DashMap<Key, Arc<T>, RandomState>);
+struct MetricMap<T>(DashMap<Key, Arc<T>, RandomState>);
 
 /// The values of one distribution.
 #[derive(Default)]
-struct Distribution(Mutex<Spans>);
+struct SharedHistogram(Mutex<HistogramWindows>);
 
 /// The same values over two spans of time.
 #[derive(Default)]
-struct Spans {
-    whole: Values,
+struct HistogramWindows {
+    cumulative: HistogramStats,
     /// Since the interval began.
-    interval: Values,
+    interval: HistogramStats,
 }
 
 /// What is kept of the values.
 #[derive(Clone, Default)]
-struct Values {
+struct HistogramStats {
     count: u64,
     sum: f64,
     /// The sum of their squares.
-    squares: f64,
+    sum_of_squares: f64,
     min: f64,
     max: f64,
     /// How many by the power of two that they do not exceed.
     buckets: BTreeMap<i32, u64>,
 }
 
-impl Metrics {
+impl MetricsRecorder {
     /// Becomes the program's recorder; the first one does, later ones count nothing.
-    pub(in crate::server) fn install(names: TelemetryConfig) -> Self {
-        let (registry, naming) = (Arc::default(), Arc::new(MetricNaming::new(names)));
+    pub(in crate::server) fn install(config: TelemetryConfig) -> Self {
+        let (registry, naming) = (Arc::default(), Arc::new(MetricNaming::new(config)));
         let metrics = Self {
             registry,
             intervals: Arc::default(),
             naming,
-            begun: clock::now(),
-            turned: watch::Sender::default(),
+            started_at: clock::now(),
+            interval_ended: watch::Sender::default(),
         };
         if metrics::set_global_recorder(metrics.clone()).is_err() {
             tracing::debug!("metrics are recorded elsewhere");
@@ -108,64 +108,68 @@ impl Metrics {
     }
 
     /// What was counted since the start.
-    pub(in crate::server) fn whole(&self, now: Now) -> MetricsSnapshot {
-        let mut snapshot = MetricsSnapshot { timestamp: clock::show(now), ..Default::default() };
-        self.registry.counters.visit(|key, counter| {
-            snapshot.counters.push(metric(key, number(counter.load(Ordering::Relaxed))));
+    pub(in crate::server) fn cumulative_snapshot(&self, now: Now) -> MetricsSnapshot {
+        let mut snapshot =
+            MetricsSnapshot { timestamp: clock::format_go_time(now), ..Default::default() };
+        self.registry.counters.for_each(|key, counter| {
+            snapshot.counters.push(build_metric(key, to_f64(counter.load(Ordering::Relaxed))));
         });
-        self.registry.histograms.visit(|key, values| {
-            snapshot.samples.push(values.lock().whole.sample(key));
+        self.registry.histograms.for_each(|key, histogram| {
+            snapshot.samples.push(histogram.lock().cumulative.to_sample(key));
         });
         snapshot.gauges = self.gauges();
-        in_order(self.naming.name(snapshot))
+        sort_snapshot(self.naming.apply(snapshot))
     }
 
     /// What was counted in the last whole interval; in the one that runs, where there is none yet.
-    pub(in crate::server) fn of_interval(&self) -> MetricsSnapshot {
-        let intervals = self.lock();
-        let mut snapshot = intervals.last.clone().unwrap_or_else(|| self.running(&intervals));
+    pub(in crate::server) fn interval_snapshot(&self) -> MetricsSnapshot {
+        let intervals = self.lock_intervals();
+        let mut snapshot =
+            intervals.last.clone().unwrap_or_else(|| self.current_interval(&intervals));
         snapshot.gauges = self.gauges();
-        in_order(self.naming.name(snapshot))
+        sort_snapshot(self.naming.apply(snapshot))
     }
 
     /// Ends an interval whenever it is time, until `stop`.
-    pub(in crate::server) async fn keep_intervals(self, stop: CancellationToken) {
-        self.lock().begun = clock::now();
+    pub(in crate::server) async fn run_intervals(self, stop: CancellationToken) {
+        self.lock_intervals().started_at = clock::now();
         let mut clock = tokio::time::interval(INTERVAL);
         clock.tick().await;
         while stop.run_until_cancelled(clock.tick()).await.is_some() {
-            self.turn(clock::now());
-            self.turned.send_replace(());
+            self.rotate_interval(clock::now());
+            self.interval_ended.send_replace(());
         }
     }
 
     /// Ends an interval and begins the next one.
-    fn turn(&self, now: Now) {
-        let mut intervals = self.lock();
-        intervals.last = Some(self.running(&intervals));
-        intervals.begun = now;
-        let before = &mut intervals.before;
-        self.registry.counters.visit(|key, counter| {
+    fn rotate_interval(&self, now: Now) {
+        let mut intervals = self.lock_intervals();
+        intervals.last = Some(self.current_interval(&intervals));
+        intervals.started_at = now;
+        let before = &mut intervals.counters_at_start;
+        self.registry.counters.for_each(|key, counter| {
             before.insert(key.clone(), counter.load(Ordering::Relaxed));
         });
-        self.registry.histograms.visit(|_, values| values.lock().interval = Values::default());
+        self.registry
+            .histograms
+            .for_each(|_, histogram| histogram.lock().interval = HistogramStats::default());
     }
 
     /// What was counted since the interval began; what was not touched is not named.
-    fn running(&self, intervals: &Intervals) -> MetricsSnapshot {
-        let timestamp = clock::show(intervals.begun);
+    fn current_interval(&self, intervals: &IntervalState) -> MetricsSnapshot {
+        let timestamp = clock::format_go_time(intervals.started_at);
         let mut snapshot = MetricsSnapshot { timestamp, ..Default::default() };
-        self.registry.counters.visit(|key, counter| {
-            let before = intervals.before.get(key).copied().unwrap_or_default();
+        self.registry.counters.for_each(|key, counter| {
+            let before = intervals.counters_at_start.get(key).copied().unwrap_or_default();
             let count = counter.load(Ordering::Relaxed).saturating_sub(before);
             if 0 < count {
-                snapshot.counters.push(metric(key, number(count)));
+                snapshot.counters.push(build_metric(key, to_f64(count)));
             }
         });
-        self.registry.histograms.visit(|key, values| {
-            let values = values.lock().interval.clone();
-            if 0 < values.count {
-                snapshot.samples.push(values.sample(key));
+        self.registry.histograms.for_each(|key, histogram| {
+            let histogram = histogram.lock().interval.clone();
+            if 0 < histogram.count {
+                snapshot.samples.push(histogram.to_sample(key));
             }
         });
         snapshot
@@ -173,81 +177,81 @@ impl Metrics {
 
     fn gauges(&self) -> Vec<Metric> {
         let mut gauges = Vec::new();
-        self.registry.gauges.visit(|key, gauge| {
-            gauges.push(metric(key, f64::from_bits(gauge.load(Ordering::Relaxed))));
+        self.registry.gauges.for_each(|key, gauge| {
+            gauges.push(build_metric(key, f64::from_bits(gauge.load(Ordering::Relaxed))));
         });
         gauges
     }
 
-    fn lock(&self) -> MutexGuard<'_, Intervals> {
+    fn lock_intervals(&self) -> MutexGuard<'_, IntervalState> {
         lock(&self.intervals)
     }
 }
 
-impl Recorder for Metrics {
+impl Recorder for MetricsRecorder {
     fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
     fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        Counter::from_arc(self.registry.counters.find_or_add(key))
+        Counter::from_arc(self.registry.counters.get_or_insert(key))
     }
 
     fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
-        Gauge::from_arc(self.registry.gauges.find_or_add(key))
+        Gauge::from_arc(self.registry.gauges.get_or_insert(key))
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
-        Histogram::from_arc(self.registry.histograms.find_or_add(key))
+        Histogram::from_arc(self.registry.histograms.get_or_insert(key))
     }
 }
 
-impl<T: Default> Numbers<T> {
-    fn find_or_add(&self, key: &Key) -> Arc<T> {
+impl<T: Default> MetricMap<T> {
+    fn get_or_insert(&self, key: &Key) -> Arc<T> {
         // Nearly every key is known, and needs neither a copy nor the lock for writers.
-        let known = self.0.get(key).map(|number| Arc::clone(&number));
-        known.unwrap_or_else(|| Arc::clone(&self.0.entry(key.clone()).or_default()))
+        let existing = self.0.get(key).map(|number| Arc::clone(&number));
+        existing.unwrap_or_else(|| Arc::clone(&self.0.entry(key.clone()).or_default()))
     }
 
-    fn visit(&self, mut visit: impl FnMut(&Key, &T)) {
+    fn for_each(&self, mut visit: impl FnMut(&Key, &T)) {
         self.0.iter().for_each(|entry| visit(entry.key(), entry.value()));
     }
 }
 
-impl HistogramFn for Distribution {
+impl HistogramFn for SharedHistogram {
     fn record(&self, value: f64) {
         self.record_many(value, 1);
     }
 
     fn record_many(&self, value: f64, count: usize) {
-        let mut spans = self.lock();
-        let (exponent, count) = (exponent(value), u64::try_from(count).unwrap_or(u64::MAX));
-        spans.whole.add(value, exponent, count);
-        spans.interval.add(value, exponent, count);
+        let mut windows = self.lock();
+        let (exponent, count) = (bucket_exponent(value), u64::try_from(count).unwrap_or(u64::MAX));
+        windows.cumulative.add(value, exponent, count);
+        windows.interval.add(value, exponent, count);
     }
 }
 
-impl Distribution {
-    fn lock(&self) -> MutexGuard<'_, Spans> {
+impl SharedHistogram {
+    fn lock(&self) -> MutexGuard<'_, HistogramWindows> {
         lock(&self.0)
     }
 }
 
-impl Values {
+impl HistogramStats {
     fn add(&mut self, value: f64, exponent: i32, count: u64) {
         self.min = if self.count == 0 { value } else { self.min.min(value) };
         self.max = if self.count == 0 { value } else { self.max.max(value) };
         self.count += count;
-        self.sum += value * number(count);
-        self.squares += value * value * number(count);
+        self.sum += value * to_f64(count);
+        self.sum_of_squares += value * value * to_f64(count);
         *self.buckets.entry(exponent).or_default() += count;
     }
 
-    fn sample(&self, key: &Key) -> MetricSample {
-        let count = number(self.count.max(1));
+    fn to_sample(&self, key: &Key) -> MetricSample {
+        let count = to_f64(self.count.max(1));
         let mean = self.sum / count;
         let quantiles = QUANTILES.map(|quantile| (quantile, self.quantile(quantile))).to_vec();
-        let Metric { name, labels, .. } = metric(key, 0.0);
+        let Metric { name, labels, .. } = build_metric(key, 0.0);
         MetricSample {
             name,
             labels,
@@ -256,20 +260,20 @@ impl Values {
             min: self.min,
             max: self.max,
             mean,
-            stddev: (self.squares / count - mean * mean).max(0.0).sqrt(),
+            stddev: (self.sum_of_squares / count - mean * mean).max(0.0).sqrt(),
             quantiles,
         }
     }
 
     /// The upper bound of the bucket that a share of the values reaches.
-    fn quantile(&self, share: f64) -> f64 {
+    fn quantile(&self, fraction: f64) -> f64 {
         #[expect(clippy::cast_precision_loss, reason = "statistics")]
-        let wanted = self.count as f64 * share;
+        let rank = self.count as f64 * fraction;
         let mut seen = 0;
         for (exponent, count) in &self.buckets {
             seen += count;
             #[expect(clippy::cast_precision_loss, reason = "statistics")]
-            if wanted <= seen as f64 {
+            if rank <= seen as f64 {
                 return 2f64.powi(*exponent).min(self.max);
             }
         }
@@ -278,7 +282,7 @@ impl Values {
 }
 
 /// The least power of two that a value does not exceed.
-fn exponent(value: f64) -> i32 {
+fn bucket_exponent(value: f64) -> i32 {
     if value.is_finite() && 0.0 < value {
         #[expect(clippy::cast_possible_truncation, reason = "a float's exponent has 11 bits")]
         let exponent = value.log2().ceil() as i32;
@@ -290,18 +294,18 @@ fn exponent(value: f64) -> i32 {
 
 /// A count as the JSON's kind of number.
 #[expect(clippy::cast_precision_loss, reason = "the JSON has only floating numbers")]
-fn number(count: u64) -> f64 {
+fn to_f64(count: u64) -> f64 {
     count as f64
 }
 
-fn in_order(mut snapshot: MetricsSnapshot) -> MetricsSnapshot {
+fn sort_snapshot(mut snapshot: MetricsSnapshot) -> MetricsSnapshot {
     snapshot.counters.sort_by(|a, b| (&a.name, &a.labels).cmp(&(&b.name, &b.labels)));
     snapshot.gauges.sort_by(|a, b| (&a.name, &a.labels).cmp(&(&b.name, &b.labels)));
     snapshot.samples.sort_by(|a, b| (&a.name, &a.labels).cmp(&(&b.name, &b.labels)));
     snapshot
 }
 
-fn metric(key: &Key, value: f64) -> Metric {
+fn build_metric(key: &Key, value: f64) -> Metric {
     let label = |label: &metrics::Label| (label.key().to_owned(), label.value().to_owned());
     Metric { name: key.name().to_owned(), labels: key.labels().map(label).collect(), value }
 }

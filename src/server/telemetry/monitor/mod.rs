@@ -22,110 +22,112 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context, Filter};
 
-use crate::server::telemetry::log::filter;
-use crate::server::telemetry::log::line::{Fields, LineForm};
+use crate::server::telemetry::log::level_filter;
+use crate::server::telemetry::log::line::{EventFields, LogFormat};
 
 /// All who watch the log; clones are the same ones.
 #[derive(Clone, Default)]
-pub(in crate::server) struct Monitors {
+pub(in crate::server) struct LogMonitors {
     /// Them, for reading.
-    watchers: Arc<ArcSwap<Vec<Arc<Watcher>>>>,
+    watchers: Arc<ArcSwap<Vec<Arc<LogWatcher>>>>,
     /// Held while somebody comes or goes.
-    changing: Arc<Mutex<()>>,
+    update_lock: Arc<Mutex<()>>,
 }
 
 /// Who watches the log.
-struct Watcher {
+struct LogWatcher {
     /// What is to be seen.
     targets: Targets,
     /// The form of its lines.
-    form: LineForm,
+    format: LogFormat,
     lines: mpsc::Sender<Bytes>,
     /// Lines that found no room since one did.
     dropped: AtomicU64,
 }
 
 /// Somebody watches as long as this is there.
-struct WatcherGuard {
-    monitors: Monitors,
-    watcher: Arc<Watcher>,
+struct LogWatcherGuard {
+    monitors: LogMonitors,
+    watcher: Arc<LogWatcher>,
 }
 
-impl Monitors {
+impl LogMonitors {
     /// Begins to watch.
     ///
     /// # Errors
     /// A text for people, where too many watch already.
-    pub(in crate::server) fn watch(
+    pub(in crate::server) fn subscribe(
         &self,
         level: LogLevel,
         is_json: bool,
     ) -> Result<LogSubscription, String> {
         let (sender, lines) = mpsc::channel(MONITOR_LINES_MAX);
-        let form = LineForm::new(is_json);
-        let targets = filter(level);
+        let format = LogFormat::new(is_json);
+        let targets = level_filter(level);
         let watcher =
-            Arc::new(Watcher { targets, form, lines: sender, dropped: AtomicU64::new(0) });
-        let is_room = self.change(|watchers| {
-            let is_room = watchers.len() < MONITORS_MAX;
-            if is_room {
+            Arc::new(LogWatcher { targets, format, lines: sender, dropped: AtomicU64::new(0) });
+        let has_capacity = self.update_watchers(|watchers| {
+            let has_capacity = watchers.len() < MONITORS_MAX;
+            if has_capacity {
                 watchers.push(Arc::clone(&watcher));
             }
-            is_room
+            has_capacity
         });
-        if !is_room {
+        if !has_capacity {
             return Err(format!("{MONITORS_MAX} clients watch this log already, as many as may"));
         }
-        let guard = Box::new(WatcherGuard { monitors: self.clone(), watcher });
+        let guard = Box::new(LogWatcherGuard { monitors: self.clone(), watcher });
         Ok(LogSubscription { lines, guard })
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Vec<Arc<Watcher>>) -> T) -> T {
-        let done = {
-            let _changing = lock(&self.changing);
+    fn update_watchers<T>(&self, change: impl FnOnce(&mut Vec<Arc<LogWatcher>>) -> T) -> T {
+        let result = {
+            let _guard = lock(&self.update_lock);
             let mut watchers = (**self.watchers.load()).clone();
-            let done = change(&mut watchers);
+            let result = change(&mut watchers);
             self.watchers.store(Arc::new(watchers));
-            done
+            result
         };
         // What nobody was interested in is remembered where events arise.
         tracing::callsite::rebuild_interest_cache();
-        done
+        result
     }
 
-    fn wants(&self, metadata: &Metadata<'_>) -> bool {
+    fn is_enabled_for(&self, metadata: &Metadata<'_>) -> bool {
         let watchers = self.watchers.load();
-        watchers.iter().any(|watcher| watcher.wants(metadata))
+        watchers.iter().any(|watcher| watcher.is_enabled_for(metadata))
     }
 }
 
-impl Drop for WatcherGuard {
+impl Drop for LogWatcherGuard {
     fn drop(&mut self) {
-        self.monitors.change(|watchers| watchers.retain(|w| !Arc::ptr_eq(w, &self.watcher)));
+        self.monitors
+            .update_watchers(|watchers| watchers.retain(|w| !Arc::ptr_eq(w, &self.watcher)));
     }
 }
 
-impl<S: Subscriber> Layer<S> for Monitors {
+impl<S: Subscriber> Layer<S> for LogMonitors {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let (mut text, mut json) = (None, None);
-        for watcher in self.watchers.load().iter().filter(|w| w.wants(event.metadata())) {
-            let line = match watcher.form {
-                LineForm::Text => &mut text,
-                LineForm::Json => &mut json,
+        for watcher in self.watchers.load().iter().filter(|w| w.is_enabled_for(event.metadata())) {
+            let line = match watcher.format {
+                LogFormat::Text => &mut text,
+                LogFormat::Json => &mut json,
             };
-            watcher.send(line.get_or_insert_with(|| Bytes::from(watcher.form.line(event))));
+            watcher
+                .send(line.get_or_insert_with(|| Bytes::from(watcher.format.render_event(event))));
         }
     }
 }
 
 /// Lets events through that somebody wants to see, whatever the agent's own log shows.
-impl<S> Filter<S> for Monitors {
+impl<S> Filter<S> for LogMonitors {
     fn enabled(&self, metadata: &Metadata<'_>, _: &Context<'_, S>) -> bool {
-        self.wants(metadata)
+        self.is_enabled_for(metadata)
     }
 
     fn callsite_enabled(&self, metadata: &'static Metadata<'static>) -> Interest {
-        if self.wants(metadata) { Interest::sometimes() } else { Interest::never() }
+        if self.is_enabled_for(metadata) { Interest::sometimes() } else { Interest::never() }
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
@@ -137,8 +139,8 @@ impl<S> Filter<S> for Monitors {
     }
 }
 
-impl Watcher {
-    fn wants(&self, metadata: &Metadata<'_>) -> bool {
+impl LogWatcher {
+    fn is_enabled_for(&self, metadata: &Metadata<'_>) -> bool {
         self.targets.would_enable(metadata.target(), metadata.level())
     }
 
@@ -146,27 +148,27 @@ impl Watcher {
         let dropped = self.dropped.load(Ordering::Relaxed);
         // Two places are taken at once, so that the line that says what is missing does not push another one out.
         let needed = if 0 < dropped { 2 } else { 1 };
-        let Ok(mut places) = self.lines.try_reserve_many(needed) else {
+        let Ok(mut permits) = self.lines.try_reserve_many(needed) else {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         };
         if 0 < dropped
-            && let Some(place) = places.next()
+            && let Some(permit) = permits.next()
         {
             self.dropped.fetch_sub(dropped, Ordering::Relaxed);
-            place.send(missing(dropped, self.form));
+            permit.send(dropped_lines_notice(dropped, self.format));
         }
-        if let Some(place) = places.next() {
-            place.send(line.clone());
+        if let Some(permit) = permits.next() {
+            permit.send(line.clone());
         }
     }
 }
 
 /// The line that stands where others are missing.
-fn missing(count: u64, form: LineForm) -> Bytes {
+fn dropped_lines_notice(count: u64, format: LogFormat) -> Bytes {
     let message = "lines are missing here: this reader was slower than the log".to_owned();
-    let fields = Fields { message, others: vec![("count", json!(count))] };
-    Bytes::from(form.compose(Level::WARN, "monitor", fields))
+    let fields = EventFields { message, extra: vec![("count", json!(count))] };
+    Bytes::from(format.render_line(Level::WARN, "monitor", fields))
 }
 
 #[cfg(test)]

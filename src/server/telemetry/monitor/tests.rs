@@ -5,12 +5,12 @@ use tracing::subscriber::with_default;
 use tracing_subscriber::Layer as _;
 use tracing_subscriber::layer::SubscriberExt as _;
 
-use crate::server::telemetry::monitor::Monitors;
+use crate::server::telemetry::monitor::LogMonitors;
 
 /// What came, without the time that each line begins with.
-fn drain(watched: &mut LogSubscription) -> Vec<String> {
+fn drain(monitor: &mut LogSubscription) -> Vec<String> {
     let mut lines = Vec::new();
-    while let Ok(line) = watched.lines.try_recv() {
+    while let Ok(line) = monitor.lines.try_recv() {
         let line = String::from_utf8(line.to_vec()).unwrap();
         let line = line.strip_suffix('\n').unwrap();
         lines.push(
@@ -24,29 +24,29 @@ fn drain(watched: &mut LogSubscription) -> Vec<String> {
 }
 
 /// Does something whose log nobody but the monitors sees.
-fn watched(monitors: &Monitors, work: impl FnOnce()) {
+fn with_monitors(monitors: &LogMonitors, work: impl FnOnce()) {
     let layer = monitors.clone().with_filter(monitors.clone());
     with_default(tracing_subscriber::registry().with(layer), work);
 }
 
 #[test]
-fn everybody_sees_lines_at_a_level_of_their_own() {
-    let monitors = Monitors::default();
-    watched(&monitors, || {
-        let mut debug = monitors.watch(LogLevel::Debug, false).unwrap();
-        let mut info = monitors.watch(LogLevel::Info, false).unwrap();
-        let mut json = monitors.watch(LogLevel::Warn, true).unwrap();
+fn each_monitor_has_its_own_level() {
+    let monitors = LogMonitors::default();
+    with_monitors(&monitors, || {
+        let mut debug = monitors.subscribe(LogLevel::Debug, false).unwrap();
+        let mut info = monitors.subscribe(LogLevel::Info, false).unwrap();
+        let mut json = monitors.subscribe(LogLevel::Warn, true).unwrap();
         tracing::debug!(service = "web", "in sync");
         tracing::info!("ready");
         tracing::warn!(count = 3, "it {}", "failed");
         let target = "agent";
-        let shown = [
+        let expected = [
             format!("[DEBUG] {target}: in sync: service=web"),
             format!("[INFO]  {target}: ready"),
             format!("[WARN]  {target}: it failed: count=3"),
         ];
-        assert_eq!(drain(&mut debug), shown);
-        assert_eq!(drain(&mut info), shown[1..]);
+        assert_eq!(drain(&mut debug), expected);
+        assert_eq!(drain(&mut info), expected[1..]);
         let json = drain(&mut json);
         let object: serde_json::Value = serde_json::from_str(&json[0]).unwrap();
         assert_eq!((&object["@level"], &object["@message"]), (&"warn".into(), &"it failed".into()));
@@ -55,10 +55,10 @@ fn everybody_sees_lines_at_a_level_of_their_own() {
 }
 
 #[test]
-fn client_that_does_not_read_delays_nobody_and_is_told_what_is_missing() {
-    let monitors = Monitors::default();
-    watched(&monitors, || {
-        let mut slow = monitors.watch(LogLevel::Info, false).unwrap();
+fn slow_monitor_drops_lines_and_gets_a_notice() {
+    let monitors = LogMonitors::default();
+    with_monitors(&monitors, || {
+        let mut slow = monitors.subscribe(LogLevel::Info, false).unwrap();
         for _ in 0..MONITOR_LINES_MAX + 7 {
             tracing::info!("busy");
         }
@@ -73,12 +73,12 @@ fn client_that_does_not_read_delays_nobody_and_is_told_what_is_missing() {
 }
 
 #[test]
-fn closed_connection_makes_room() {
-    let monitors = Monitors::default();
+fn closed_monitor_frees_its_slot() {
+    let monitors = LogMonitors::default();
     // Under a subscriber, as in the program: without one, who comes and goes here would have events of other threads
     // held for what nobody is interested in.
-    watched(&monitors, || {
-        let watch = || monitors.watch(LogLevel::Info, false);
+    with_monitors(&monitors, || {
+        let watch = || monitors.subscribe(LogLevel::Info, false);
         let mut all: Vec<_> = (0..MONITORS_MAX).map(|_| watch().unwrap()).collect();
         assert!(watch().is_err());
         all.pop();

@@ -34,8 +34,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::codec::{Decoder, Encoder, LengthDelimitedCodec};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::dns::stream::end::{ConnectionEnd, Late};
-use crate::server::dns::stream::places::Seat;
+use crate::server::dns::stream::close_reason::{CloseReason, TimeoutKind};
+use crate::server::dns::stream::slots::ConnectionSlot;
 
 /// Serves one connection until it ends.
 ///
@@ -44,9 +44,9 @@ use crate::server::dns::stream::places::Seat;
 pub(super) async fn serve<S, A, F, R>(
     stream: S,
     answer: A,
-    seat: &Seat,
+    slot: &ConnectionSlot,
     stop: &CancellationToken,
-) -> ConnectionEnd
+) -> CloseReason
 where
     S: AsyncRead + AsyncWrite + Unpin,
     A: FnMut(&[u8]) -> F,
@@ -57,21 +57,21 @@ where
         .length_field_type::<u16>()
         .max_frame_length(usize::from(u16::MAX))
         .new_codec();
-    let connection = Connection {
+    let connection = DnsConnection {
         stream,
         codec,
         received: BytesMut::new(),
         replies: BytesMut::new(),
-        under_way: FuturesUnordered::new(),
+        in_flight: FuturesUnordered::new(),
         transfer: None,
-        is_amid: false,
-        since: Instant::now(),
-        end: None,
+        is_mid_message: false,
+        last_activity: Instant::now(),
+        close_reason: None,
     };
-    connection.run(answer, seat, stop).await
+    connection.run(answer, slot, stop).await
 }
 
-struct Connection<S, F, R: IntoIterator> {
+struct DnsConnection<S, F, R: IntoIterator> {
     stream: S,
     /// Two bytes of length before each message (RFC 1035 §4.2.2).
     codec: LengthDelimitedCodec,
@@ -80,28 +80,28 @@ struct Connection<S, F, R: IntoIterator> {
     /// What is to be written.
     replies: BytesMut,
     /// Answers that take time.
-    under_way: FuturesUnordered<F>,
+    in_flight: FuturesUnordered<F>,
     /// The further messages of a zone transfer, which are written before anything else is read.
     transfer: Option<Peekable<R::IntoIter>>,
     /// Whether a message has begun and not ended.
-    is_amid: bool,
+    is_mid_message: bool,
     /// When it began, or a message ended or was answered, whichever was last.
-    since: Instant,
+    last_activity: Instant,
     /// Why nothing more is read.
-    end: Option<ConnectionEnd>,
+    close_reason: Option<CloseReason>,
 }
 
 /// What a wait brought.
-enum Event<R> {
+enum ConnectionEvent<R> {
     /// So many bytes; none where the client has closed its side.
     Received(usize),
     Answered(R),
     /// Another connection needs this one's place.
-    GiveWay,
+    Evicted,
     Stop,
 }
 
-impl<S, F, R> Connection<S, F, R>
+impl<S, F, R> DnsConnection<S, F, R>
 where
     S: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = R> + Unpin,
@@ -110,62 +110,62 @@ where
     async fn run(
         mut self,
         mut answer: impl FnMut(&[u8]) -> F,
-        seat: &Seat,
+        slot: &ConnectionSlot,
         stop: &CancellationToken,
-    ) -> ConnectionEnd {
+    ) -> CloseReason {
         loop {
-            if let Err(end) = self.turn(&mut answer, seat, stop).await {
-                return end;
+            if let Err(reason) = self.step(&mut answer, slot, stop).await {
+                return reason;
             }
         }
     }
 
     /// Answers what is there, and writes; where there was nothing, waits.
-    async fn turn(
+    async fn step(
         &mut self,
         answer: &mut impl FnMut(&[u8]) -> F,
-        seat: &Seat,
+        slot: &ConnectionSlot,
         stop: &CancellationToken,
-    ) -> Result<(), ConnectionEnd> {
-        self.answer_all(answer, seat).await?;
-        if !seat.hold(self.received.len() + self.replies.len()) {
-            return Err(ConnectionEnd::Burden);
+    ) -> Result<(), CloseReason> {
+        self.answer_buffered(answer, slot).await?;
+        if !slot.try_set_buffered(self.received.len() + self.replies.len()) {
+            return Err(CloseReason::Overloaded);
         }
         if !self.replies.is_empty() {
             // There may be further messages, which had to wait for the room that is now there.
             return self.write_all().await;
         }
-        if self.under_way.is_empty()
-            && let Some(end) = self.end.take()
+        if self.in_flight.is_empty()
+            && let Some(reason) = self.close_reason.take()
         {
             // TLS ends with a word to the client.
             timeout(DNS_TCP_WRITE_TIMEOUT, self.stream.shutdown()).await.ok();
-            return Err(end);
+            return Err(reason);
         }
-        let event = self.wait(seat, stop).await?;
-        self.take(event)
+        let event = self.next_event(slot, stop).await?;
+        self.handle_event(event)
     }
 
     /// Answers the messages that are there, as far as there is room for their replies.
-    async fn answer_all(
+    async fn answer_buffered(
         &mut self,
         answer: &mut impl FnMut(&[u8]) -> F,
-        seat: &Seat,
-    ) -> Result<(), ConnectionEnd> {
-        while self.has_room() {
+        slot: &ConnectionSlot,
+    ) -> Result<(), CloseReason> {
+        while self.has_capacity() {
             let Some(message) = self.codec.decode(&mut self.received)? else { break };
-            seat.work();
-            self.is_amid = !self.received.is_empty();
-            self.since = Instant::now();
+            slot.mark_busy();
+            self.is_mid_message = !self.received.is_empty();
+            self.last_activity = Instant::now();
             let mut answer = answer(&message);
             match (&mut answer).now_or_never() {
-                Some(outgoing) => self.queue(outgoing)?,
-                None => self.under_way.push(answer),
+                Some(replies) => self.queue_replies(replies)?,
+                None => self.in_flight.push(answer),
             }
             // Lets others run in between, however many messages came at once.
             consume_budget().await;
         }
-        if !self.is_amid {
+        if !self.is_mid_message {
             // Thousands of connections wait without a buffer.
             self.received = BytesMut::new();
         }
@@ -173,19 +173,19 @@ where
     }
 
     /// Whether another message may be answered.
-    fn has_room(&self) -> bool {
-        self.end.is_none()
+    fn has_capacity(&self) -> bool {
+        self.close_reason.is_none()
             && self.transfer.is_none()
             && self.replies.len() < DNS_TCP_QUEUED_BYTES_MAX
-            && self.under_way.len() < DNS_TCP_IN_FLIGHT_MAX
+            && self.in_flight.len() < DNS_TCP_IN_FLIGHT_MAX
     }
 
-    fn queue(&mut self, replies: R) -> Result<(), ConnectionEnd> {
+    fn queue_replies(&mut self, replies: R) -> Result<(), CloseReason> {
         let mut replies = replies.into_iter().peekable();
         match replies.next() {
             Some(reply) => self.codec.encode(Bytes::from(reply), &mut self.replies)?,
             None => {
-                self.end.get_or_insert(ConnectionEnd::Malformed);
+                self.close_reason.get_or_insert(CloseReason::Malformed);
             }
         }
         self.transfer = replies.peek().is_some().then_some(replies);
@@ -193,96 +193,96 @@ where
     }
 
     /// Writes all replies that there are.
-    async fn write_all(&mut self) -> Result<(), ConnectionEnd> {
+    async fn write_all(&mut self) -> Result<(), CloseReason> {
         self.write_queued().await?;
-        let deadline = self.since + TRANSFER_TIMEOUT;
+        let deadline = self.last_activity + TRANSFER_TIMEOUT;
         for message in self.transfer.take().into_iter().flatten() {
             self.codec.encode(Bytes::from(message), &mut self.replies)?;
             self.write_queued().await?;
-            self.since = Instant::now();
-            if deadline < self.since {
-                return Err(ConnectionEnd::Late(Late::Reader));
+            self.last_activity = Instant::now();
+            if deadline < self.last_activity {
+                return Err(CloseReason::TimeoutKind(TimeoutKind::Write));
             }
         }
         Ok(())
     }
 
-    async fn write_queued(&mut self) -> Result<(), ConnectionEnd> {
+    async fn write_queued(&mut self) -> Result<(), CloseReason> {
         let replies = std::mem::take(&mut self.replies);
         let write = async {
             self.stream.write_all(&replies).await?;
             Ok(self.stream.flush().await?)
         };
-        Late::Reader.after(DNS_TCP_WRITE_TIMEOUT, write).await
+        TimeoutKind::Write.with_timeout(DNS_TCP_WRITE_TIMEOUT, write).await
     }
 
     /// Waits until there is something to do.
-    async fn wait(
+    async fn next_event(
         &mut self,
-        seat: &Seat,
+        slot: &ConnectionSlot,
         stop: &CancellationToken,
-    ) -> Result<Event<R>, ConnectionEnd> {
-        if self.under_way.is_empty() {
-            seat.rest();
+    ) -> Result<ConnectionEvent<R>, CloseReason> {
+        if self.in_flight.is_empty() {
+            slot.mark_idle();
         }
-        let is_open = self.end.is_none();
-        let is_reading = is_open && self.under_way.len() < DNS_TCP_IN_FLIGHT_MAX;
-        let (deadline, late) = self.deadline(seat, is_reading);
-        let Self { stream, received, under_way, .. } = self;
+        let is_open = self.close_reason.is_none();
+        let is_reading = is_open && self.in_flight.len() < DNS_TCP_IN_FLIGHT_MAX;
+        let (deadline, timeout_kind) = self.deadline(slot, is_reading);
+        let Self { stream, received, in_flight, .. } = self;
         let event = async {
             tokio::select! {
                 // What ends the connection goes first, so that no stream of queries puts it off; then
                 // answers, so that it does not put those off either.
                 biased;
-                () = stop.cancelled(), if is_open => Ok(Event::Stop),
-                () = seat.wanted(), if is_open => Ok(Event::GiveWay),
-                Some(outgoing) = under_way.next() => Ok(Event::Answered(outgoing)),
+                () = stop.cancelled(), if is_open => Ok(ConnectionEvent::Stop),
+                () = slot.evicted(), if is_open => Ok(ConnectionEvent::Evicted),
+                Some(replies) = in_flight.next() => Ok(ConnectionEvent::Answered(replies)),
                 count = receive(stream, received), if is_reading => {
-                    Ok(Event::Received(count?))
+                    Ok(ConnectionEvent::Received(count?))
                 }
                 // Nothing is read any more, and nothing is under way.
-                else => Ok(Event::Stop),
+                else => Ok(ConnectionEvent::Stop),
             }
         };
         match deadline {
-            Some(deadline) => {
-                timeout_at(deadline, event).await.unwrap_or(Err(ConnectionEnd::Late(late)))
-            }
+            Some(deadline) => timeout_at(deadline, event)
+                .await
+                .unwrap_or(Err(CloseReason::TimeoutKind(timeout_kind))),
             None => event.await,
         }
     }
 
     /// Until when the client has time, and for what. Answers have limits of their own: nothing is asked of
     /// the client while it waits for them.
-    fn deadline(&self, seat: &Seat, is_reading: bool) -> (Option<Instant>, Late) {
-        if self.is_amid && is_reading {
-            (Some(self.since + DNS_TCP_MESSAGE_TIMEOUT), Late::Rest)
-        } else if self.under_way.is_empty() {
-            (Some(self.since + seat.idle_timeout()), Late::Query)
+    fn deadline(&self, slot: &ConnectionSlot, is_reading: bool) -> (Option<Instant>, TimeoutKind) {
+        if self.is_mid_message && is_reading {
+            (Some(self.last_activity + DNS_TCP_MESSAGE_TIMEOUT), TimeoutKind::PartialMessage)
+        } else if self.in_flight.is_empty() {
+            (Some(self.last_activity + slot.idle_timeout()), TimeoutKind::Idle)
         } else {
-            (None, Late::Query)
+            (None, TimeoutKind::Idle)
         }
     }
 
     /// Takes note of what happened.
-    fn take(&mut self, event: Event<R>) -> Result<(), ConnectionEnd> {
-        let end = match event {
-            Event::Received(0) if self.is_amid => ConnectionEnd::Malformed,
-            Event::Received(0) => ConnectionEnd::Closed,
-            Event::Received(_) => {
-                if !self.is_amid {
-                    (self.is_amid, self.since) = (true, Instant::now());
+    fn handle_event(&mut self, event: ConnectionEvent<R>) -> Result<(), CloseReason> {
+        let reason = match event {
+            ConnectionEvent::Received(0) if self.is_mid_message => CloseReason::Malformed,
+            ConnectionEvent::Received(0) => CloseReason::Closed,
+            ConnectionEvent::Received(_) => {
+                if !self.is_mid_message {
+                    (self.is_mid_message, self.last_activity) = (true, Instant::now());
                 }
                 return Ok(());
             }
-            Event::Answered(outgoing) => {
-                self.since = Instant::now();
-                return self.queue(outgoing);
+            ConnectionEvent::Answered(replies) => {
+                self.last_activity = Instant::now();
+                return self.queue_replies(replies);
             }
-            Event::GiveWay => ConnectionEnd::GaveWay,
-            Event::Stop => ConnectionEnd::Stopped,
+            ConnectionEvent::Evicted => CloseReason::Evicted,
+            ConnectionEvent::Stop => CloseReason::Stopped,
         };
-        self.end.get_or_insert(end);
+        self.close_reason.get_or_insert(reason);
         Ok(())
     }
 }

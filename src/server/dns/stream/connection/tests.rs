@@ -11,26 +11,26 @@ use tokio::time::sleep;
 use tokio_util::io::InspectWriter;
 
 use super::*;
-use crate::server::dns::stream::places::Places;
+use crate::server::dns::stream::slots::ConnectionSlots;
 
 /// What a client does, or what befalls its connection.
-enum Step {
+enum ClientStep {
     /// Sends these messages at once.
-    Ask(&'static [&'static str]),
+    Query(&'static [&'static str]),
     /// Sends these bytes.
     Raw(Vec<u8>),
     /// Lets seconds pass.
-    Pass(u64),
+    Sleep(u64),
     Finish,
     Stop,
     /// Another connection needs the place.
-    Crowd,
+    Evict,
 }
 
-use Step::{Ask, Crowd, Finish, Pass, Raw, Stop};
+use ClientStep::{Evict, Finish, Query, Raw, Sleep, Stop};
 
 /// Answers with the same text; `NtextN` takes N seconds for it, and what begins with `!` is no query.
-fn answer(message: &[u8]) -> BoxFuture<'static, Option<Vec<u8>>> {
+fn echo(message: &[u8]) -> BoxFuture<'static, Option<Vec<u8>>> {
     let reply = Some(message.to_vec());
     match message.first() {
         None | Some(b'!') => Box::pin(ready(None)),
@@ -51,11 +51,11 @@ fn framed(message: &[u8]) -> Vec<u8> {
 }
 
 /// What the client sees of a script: each reply, and the end, with the second in which it came.
-async fn transcript(steps: Vec<Step>) -> String {
+async fn run_script(steps: Vec<ClientStep>) -> String {
     let (client, server) = duplex(1 << 20);
-    let places = Arc::new(Places::new(8, 1));
-    let seat = places.take(LOCALHOST).unwrap();
-    let (begun, stop) = (Instant::now(), CancellationToken::new());
+    let limiter = Arc::new(ConnectionSlots::new(8, 1));
+    let slot = limiter.try_acquire(LOCALHOST).unwrap();
+    let (started, stop) = (Instant::now(), CancellationToken::new());
     let (mut reader, mut writer) = split(client);
     let stopped = stop.clone();
     let act = async move {
@@ -63,52 +63,52 @@ async fn transcript(steps: Vec<Step>) -> String {
         for step in steps {
             match step {
                 // Who was hung up on may still write.
-                Ask(messages) => {
+                Query(messages) => {
                     let bytes: Vec<u8> =
                         messages.iter().flat_map(|m| framed(m.as_bytes())).collect();
                     let _ = writer.write_all(&bytes).await;
                 }
                 Raw(bytes) => drop(writer.write_all(&bytes).await),
-                Pass(seconds) => sleep(Duration::from_secs(seconds)).await,
+                Sleep(seconds) => sleep(Duration::from_secs(seconds)).await,
                 Finish => writer.shutdown().await.unwrap(),
                 Stop => stop.cancel(),
-                Crowd => others.push(places.take(LOCALHOST).unwrap()),
+                Evict => others.push(limiter.try_acquire(LOCALHOST).unwrap()),
             }
         }
         // The client's side stays open as long as there is somebody to see.
         (writer, others)
     };
-    let see = async move {
-        let mut seen = String::new();
+    let observe = async move {
+        let mut transcript = String::new();
         while let Ok(length) = reader.read_u16().await {
             let mut reply = vec![0; usize::from(length)];
             reader.read_exact(&mut reply).await.unwrap();
-            let shown = match reply.len() {
+            let text = match reply.len() {
                 0..30 => String::from_utf8(reply).unwrap(),
                 length => format!("{length} bytes"),
             };
-            writeln!(seen, "{}s {shown}", begun.elapsed().as_secs()).unwrap();
+            writeln!(transcript, "{}s {text}", started.elapsed().as_secs()).unwrap();
         }
-        seen
+        transcript
     };
     let end = async {
-        let end = serve(server, answer, &seat, &stopped).await;
-        (begun.elapsed().as_secs(), end)
+        let end = serve(server, echo, &slot, &stopped).await;
+        (started.elapsed().as_secs(), end)
     };
-    let (_kept, mut seen, (second, end)) = tokio::join!(act, see, end);
-    write!(seen, "{second}s {end}").unwrap();
-    seen
+    let (_client, mut transcript, (second, end)) = tokio::join!(act, observe, end);
+    write!(transcript, "{second}s {end}").unwrap();
+    transcript
 }
 
-async fn check(steps: Vec<Step>, expected: &[&str]) {
-    assert_eq!(transcript(steps).await, expected.join("\n"));
+async fn check(steps: Vec<ClientStep>, expected: &[&str]) {
+    assert_eq!(run_script(steps).await, expected.join("\n"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_that_is_asked_is_answered() {
+async fn every_query_is_answered() {
     let closed = "0s the client closed it";
     check(vec![Finish], &[closed]).await;
-    check(vec![Ask(&["a", "b", "c"]), Finish], &["0s a", "0s b", "0s c", closed]).await;
+    check(vec![Query(&["a", "b", "c"]), Finish], &["0s a", "0s b", "0s c", closed]).await;
     let pieces = framed(b"piecewise").into_iter().map(|byte| Raw(vec![byte]));
     check(pieces.chain([Finish]).collect(), &["0s piecewise", closed]).await;
     let largest = vec![b'x'; 65_535];
@@ -120,83 +120,83 @@ async fn all_that_is_asked_is_answered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn answers_leave_as_soon_as_they_are_made() {
+async fn replies_are_sent_as_soon_as_ready() {
     check(
-        vec![Ask(&["2a", "1b", "c"]), Pass(1), Ask(&["d"])],
+        vec![Query(&["2a", "1b", "c"]), Sleep(1), Query(&["d"])],
         &["0s c", "1s 1b", "1s d", "2s 2a", "12s no query came"],
     )
     .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_asked_before_the_end_is_answered() {
+async fn in_flight_queries_are_answered_before_close() {
     let (malformed, stops) = ("2s what came was no query", "2s the server stops");
-    check(vec![Ask(&["2a", "b"]), Finish], &["0s b", "2s 2a", "2s the client closed it"]).await;
-    check(vec![Ask(&["2a", "!", "b"])], &["2s 2a", malformed]).await;
-    check(vec![Ask(&["2a"]), Raw(vec![0]), Finish], &["2s 2a", malformed]).await;
-    check(vec![Ask(&["2a"]), Pass(1), Stop, Ask(&["b"])], &["2s 2a", stops]).await;
+    check(vec![Query(&["2a", "b"]), Finish], &["0s b", "2s 2a", "2s the client closed it"]).await;
+    check(vec![Query(&["2a", "!", "b"])], &["2s 2a", malformed]).await;
+    check(vec![Query(&["2a"]), Raw(vec![0]), Finish], &["2s 2a", malformed]).await;
+    check(vec![Query(&["2a"]), Sleep(1), Stop, Query(&["b"])], &["2s 2a", stops]).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_no_query_ends_the_connection() {
+async fn malformed_message_closes_connection() {
     let malformed = "0s what came was no query";
     check(vec![Raw(vec![0, 0])], &[malformed]).await;
-    check(vec![Ask(&["a", "!", "b"])], &["0s a", malformed]).await;
+    check(vec![Query(&["a", "!", "b"])], &["0s a", malformed]).await;
     check(vec![Raw(vec![0]), Finish], &[malformed]).await;
     check(vec![Raw(vec![0, 9]), Finish], &[malformed]).await;
     check(vec![Raw(vec![0, 9, 1]), Finish], &[malformed]).await;
-    check(vec![Ask(&["a"]), Raw(vec![0, 9, 1]), Finish], &["0s a", malformed]).await;
+    check(vec![Query(&["a"]), Raw(vec![0, 9, 1]), Finish], &["0s a", malformed]).await;
     // The length of that would be 18,245.
     let http = b"GET / HTTP/1.1\r\n\r\n".to_vec();
     check(vec![Raw(http)], &["5s the rest of a message did not come in time"]).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn silent_client_is_not_waited_for() {
+async fn idle_connection_times_out() {
     check(vec![], &["10s no query came"]).await;
-    check(vec![Pass(9), Ask(&["a"])], &["9s a", "19s no query came"]).await;
+    check(vec![Sleep(9), Query(&["a"])], &["9s a", "19s no query came"]).await;
     // While it waits for us it is not idle.
-    let slow = vec![Ask(&["9a"]), Pass(5), Ask(&["9b"])];
+    let slow = vec![Query(&["9a"]), Sleep(5), Query(&["9b"])];
     check(slow, &["9s 9a", "14s 9b", "24s no query came"]).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn unfinished_message_is_not_waited_for() {
+async fn partial_message_times_out() {
     let late = "5s the rest of a message did not come in time";
-    let byte = || [Raw(vec![0]), Pass(1)];
+    let byte = || [Raw(vec![0]), Sleep(1)];
     check((0..60).flat_map(|_| byte()).collect(), &["1s what came was no query"]).await;
-    let slow = framed(&[b'x'; 100]).into_iter().flat_map(|byte| [Raw(vec![byte]), Pass(1)]);
+    let slow = framed(&[b'x'; 100]).into_iter().flat_map(|byte| [Raw(vec![byte]), Sleep(1)]);
     check(slow.collect(), &[late]).await;
-    check(vec![Ask(&["a"]), Raw(vec![0, 9])], &["0s a", late]).await;
+    check(vec![Query(&["a"]), Raw(vec![0, 9])], &["0s a", late]).await;
     // Only what is on its way counts.
-    let again = vec![Raw(vec![0]), Pass(4), Raw(vec![1, b'a', 0]), Pass(4), Raw(vec![1, b'b'])];
+    let again = vec![Raw(vec![0]), Sleep(4), Raw(vec![1, b'a', 0]), Sleep(4), Raw(vec![1, b'b'])];
     check(again, &["4s a", "8s b", "18s no query came"]).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn idle_connection_gives_way_and_a_busy_one_does_not() {
-    let crowd = |first| vec![Ask(first), Pass(1), Crowd];
+async fn idle_connection_is_evicted() {
+    let crowd = |first| vec![Query(first), Sleep(1), Evict];
     check(crowd(&["a"]), &["0s a", "1s another connection needed its place"]).await;
-    let half = vec![Ask(&["a"]), Raw(vec![0]), Pass(1), Crowd];
+    let half = vec![Query(&["a"]), Raw(vec![0]), Sleep(1), Evict];
     check(half, &["0s a", "1s another connection needed its place"]).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_house_is_less_patient() {
+async fn idle_timeout_shrinks_under_load() {
     let (_client, server) = duplex(64);
-    let places = Arc::new(Places::new(4, 4));
-    let seats: Vec<_> = (0..3).filter_map(|_| places.take(LOCALHOST)).collect();
-    let begun = Instant::now();
-    let end = serve(server, answer, &seats[0], &CancellationToken::new()).await;
-    assert!(matches!(end, ConnectionEnd::Late(Late::Query)), "{end}");
-    assert_eq!(begun.elapsed().as_secs(), 2);
+    let limiter = Arc::new(ConnectionSlots::new(4, 4));
+    let slots: Vec<_> = (0..3).filter_map(|_| limiter.try_acquire(LOCALHOST)).collect();
+    let started = Instant::now();
+    let end = serve(server, echo, &slots[0], &CancellationToken::new()).await;
+    assert!(matches!(end, CloseReason::TimeoutKind(TimeoutKind::Idle)), "{end}");
+    assert_eq!(started.elapsed().as_secs(), 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn client_that_burdens_a_server_that_holds_much_is_hung_up_on() {
-    let places = Arc::new(Places::new(8, 8));
-    let [other, seat] = [(), ()].map(|()| places.take(LOCALHOST).unwrap());
-    assert!(other.hold(DNS_TCP_BUFFERED_BYTES_MAX));
+async fn connection_over_buffer_limit_is_closed() {
+    let limiter = Arc::new(ConnectionSlots::new(8, 8));
+    let [other, slot] = [(), ()].map(|()| limiter.try_acquire(LOCALHOST).unwrap());
+    assert!(other.try_set_buffered(DNS_TCP_BUFFERED_BYTES_MAX));
     let (mut client, server) = duplex(1 << 17);
     let act = async {
         let mut reply = vec![0; framed(b"small").len()];
@@ -206,48 +206,49 @@ async fn client_that_burdens_a_server_that_holds_much_is_hung_up_on() {
         let _ = client.write_all(&framed(&vec![b'x'; 60_000])[..50_000]).await;
     };
     let stop = CancellationToken::new();
-    let (end, ()) = tokio::join!(serve(server, answer, &seat, &stop), act);
-    assert!(matches!(end, ConnectionEnd::Burden), "{end}");
+    let (end, ()) = tokio::join!(serve(server, echo, &slot, &stop), act);
+    assert!(matches!(end, CloseReason::Overloaded), "{end}");
 }
 
 /// A client that sends all of this and reads nothing: how many messages are answered, when, and the end.
-async fn unread(bytes: Vec<u8>, buffer_bytes: usize) -> (usize, u64, ConnectionEnd) {
+async fn run_without_reading(bytes: Vec<u8>, buffer_bytes: usize) -> (usize, u64, CloseReason) {
     let (mut client, server) = duplex(buffer_bytes);
     let answered = AtomicUsize::new(0);
     let count = |message: &[u8]| {
         answered.fetch_add(1, Ordering::Relaxed);
-        answer(message)
+        echo(message)
     };
-    let begun = Instant::now();
+    let started = Instant::now();
     let end = async {
-        let seat = Arc::new(Places::new(8, 8)).take(LOCALHOST).unwrap();
-        serve(server, count, &seat, &CancellationToken::new()).await
+        let slot = Arc::new(ConnectionSlots::new(8, 8)).try_acquire(LOCALHOST).unwrap();
+        serve(server, count, &slot, &CancellationToken::new()).await
     };
     // It keeps its side open until the other one hangs up.
     let (_, end) = tokio::join!(client.write_all(&bytes), end);
-    (answered.load(Ordering::Relaxed), begun.elapsed().as_secs(), end)
+    (answered.load(Ordering::Relaxed), started.elapsed().as_secs(), end)
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_does_not_read_is_bounded_and_hung_up_on() {
-    let (answered, second, end) = unread(framed(&[b'x'; 998]).repeat(10_000), 1_000).await;
-    assert!(matches!(end, ConnectionEnd::Late(Late::Reader)), "{end}");
+async fn client_that_does_not_read_times_out() {
+    let (answered, second, end) =
+        run_without_reading(framed(&[b'x'; 998]).repeat(10_000), 1_000).await;
+    assert!(matches!(end, CloseReason::TimeoutKind(TimeoutKind::Write)), "{end}");
     assert_eq!(second, 10);
     // What waits is the queue and one reply; one more is in the pipe.
     assert!(answered <= DNS_TCP_QUEUED_BYTES_MAX / 1_000 + 2, "{answered}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_more_answers_are_under_way_than_may_be() {
+async fn in_flight_queries_are_limited() {
     let messages = [framed(b"9").repeat(DNS_TCP_IN_FLIGHT_MAX), framed(b"!")].concat();
-    let seen = transcript(vec![Raw(messages)]).await;
+    let transcript = run_script(vec![Raw(messages)]).await;
     // What ends it is read when there is room again.
-    assert!(seen.ends_with("9s what came was no query"), "{seen}");
-    assert_eq!(seen.lines().count(), DNS_TCP_IN_FLIGHT_MAX + 1);
+    assert!(transcript.ends_with("9s what came was no query"), "{transcript}");
+    assert_eq!(transcript.lines().count(), DNS_TCP_IN_FLIGHT_MAX + 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn replies_to_what_came_together_leave_in_one_write() {
+async fn pipelined_replies_share_one_write() {
     let (mut client, server) = duplex(1 << 16);
     let writes = AtomicUsize::new(0);
     let server = InspectWriter::new(server, |_: &[u8]| {
@@ -255,8 +256,8 @@ async fn replies_to_what_came_together_leave_in_one_write() {
     });
     client.write_all(&framed(b"query").repeat(200)).await.unwrap();
     client.shutdown().await.unwrap();
-    let seat = Arc::new(Places::new(8, 8)).take(LOCALHOST).unwrap();
-    serve(server, answer, &seat, &CancellationToken::new()).await;
+    let slot = Arc::new(ConnectionSlots::new(8, 8)).try_acquire(LOCALHOST).unwrap();
+    serve(server, echo, &slot, &CancellationToken::new()).await;
     let mut replies = Vec::new();
     client.read_to_end(&mut replies).await.unwrap();
     assert_eq!(replies, framed(b"query").repeat(200));

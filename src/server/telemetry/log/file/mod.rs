@@ -17,20 +17,20 @@ use lictor_config::{LogPath, LogRotation};
 use crate::server::clock;
 
 /// The file that lines are written to, and where the next ones will be.
-pub(in crate::server) struct LogFile {
+pub(in crate::server) struct RotatingLogFile {
     path: LogPath,
     /// When a new one begins.
     rotation: LogRotation,
     /// The one that is written to.
     file: File,
-    begun: Now,
+    opened_at: Now,
     /// How many bytes it has.
-    bytes: u64,
+    size_bytes: u64,
     /// The nanoseconds in the latest name: no two files have the same.
-    stamp: u64,
+    last_timestamp_ns: u64,
 }
 
-impl LogFile {
+impl RotatingLogFile {
     /// Begins a file in a folder, or opens the named one.
     ///
     /// # Errors
@@ -40,74 +40,86 @@ impl LogFile {
         rotation: LogRotation,
         now: Now,
     ) -> io::Result<Self> {
-        let stamp = nanoseconds(now);
-        let file = append_to(&path.active_file.clone().unwrap_or_else(|| stamped(path, stamp)))?;
+        let timestamp_ns = unix_nanos(now);
+        let file = open_for_append(
+            &path.active_file.clone().unwrap_or_else(|| timestamped_path(path, timestamp_ns)),
+        )?;
         let metadata = file.metadata()?;
         // A terminal or pipe has no size, and stays where it is.
         let rotation = if metadata.is_file() { rotation } else { LogRotation::default() };
         if metadata.is_file() {
-            deny_others(file.path());
-            for stamp in stamps(path).unwrap_or_default() {
-                deny_others(&stamped(path, stamp));
+            remove_world_access(file.path());
+            for timestamp_ns in list_timestamps(path).unwrap_or_default() {
+                remove_world_access(&timestamped_path(path, timestamp_ns));
             }
         }
         let path = path.clone();
-        Ok(Self { path, rotation, file, begun: now, bytes: metadata.len(), stamp })
+        Ok(Self {
+            path,
+            rotation,
+            file,
+            opened_at: now,
+            size_bytes: metadata.len(),
+            last_timestamp_ns: timestamp_ns,
+        })
     }
 
     /// Writes a line, before which a new file may begin.
     fn write_line(&mut self, now: Now, line: &[u8]) -> io::Result<()> {
-        if self.is_over(now) {
+        if self.should_rotate(now) {
             let rotated = self.rotate(now);
-            (self.begun, self.bytes) = (now, 0);
-            if let Err(fault) = rotated {
+            (self.opened_at, self.size_bytes) = (now, 0);
+            if let Err(error) = rotated {
                 // The log goes on where it is, and this is the only place to say so.
-                writeln!(self.file, "==> no new log file: {fault}")?;
+                writeln!(self.file, "==> no new log file: {error}")?;
             }
         }
         self.file.write_all(line)?;
-        self.bytes = self.bytes.saturating_add(u64::try_from(line.len()).unwrap_or(u64::MAX));
+        self.size_bytes =
+            self.size_bytes.saturating_add(u64::try_from(line.len()).unwrap_or(u64::MAX));
         Ok(())
     }
 
-    fn is_over(&self, now: Now) -> bool {
-        let age_ms = u128::from(now.0.saturating_sub(self.begun.0));
-        self.rotation.bytes_max.is_some_and(|max| max <= self.bytes)
+    fn should_rotate(&self, now: Now) -> bool {
+        let age_ms = u128::from(now.0.saturating_sub(self.opened_at.0));
+        self.rotation.bytes_max.is_some_and(|max| max <= self.size_bytes)
             || self.rotation.age_max.is_some_and(|max| max.as_millis() <= age_ms)
     }
 
     fn rotate(&mut self, now: Now) -> io::Result<()> {
         let next = match &self.path.active_file {
             Some(named) => {
-                self.stamp = nanoseconds(self.begun).max(self.stamp + 1);
-                match fs::rename(named, stamped(&self.path, self.stamp)) {
+                self.last_timestamp_ns = unix_nanos(self.opened_at).max(self.last_timestamp_ns + 1);
+                match fs::rename(named, timestamped_path(&self.path, self.last_timestamp_ns)) {
                     // Another program has moved it already.
-                    Err(fault) if fault.kind() == io::ErrorKind::NotFound => {}
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     renamed => renamed?,
                 }
                 named.clone()
             }
             None => {
-                self.stamp = nanoseconds(now).max(self.stamp + 1);
-                stamped(&self.path, self.stamp)
+                self.last_timestamp_ns = unix_nanos(now).max(self.last_timestamp_ns + 1);
+                timestamped_path(&self.path, self.last_timestamp_ns)
             }
         };
         let removed = self.remove_oldest();
-        self.file = append_to(&next)?;
+        self.file = open_for_append(&next)?;
         removed
     }
 
     /// Removes the oldest files but for as many as are to stay.
     fn remove_oldest(&self) -> io::Result<()> {
         let Some(files_max) = self.rotation.files_max else { return Ok(()) };
-        let mut stamps = stamps(&self.path)?;
-        stamps.sort_unstable();
-        stamps.truncate(stamps.len().saturating_sub(files_max));
-        stamps.iter().try_for_each(|stamp| fs::remove_file(stamped(&self.path, *stamp)))
+        let mut timestamps = list_timestamps(&self.path)?;
+        timestamps.sort_unstable();
+        timestamps.truncate(timestamps.len().saturating_sub(files_max));
+        timestamps.iter().try_for_each(|timestamp_ns| {
+            fs::remove_file(timestamped_path(&self.path, *timestamp_ns))
+        })
     }
 }
 
-impl Write for LogFile {
+impl Write for RotatingLogFile {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.write_line(clock::now(), line)?;
         Ok(line.len())
@@ -119,33 +131,33 @@ impl Write for LogFile {
 }
 
 /// The timestamps in the names of this log's files.
-fn stamps(path: &LogPath) -> io::Result<Vec<u64>> {
-    let folder = if path.dir.as_os_str().is_empty() { Path::new(".") } else { &path.dir };
-    let mut stamps = Vec::new();
-    for entry in fs::read_dir(folder)? {
+fn list_timestamps(path: &LogPath) -> io::Result<Vec<u64>> {
+    let dir = if path.dir.as_os_str().is_empty() { Path::new(".") } else { &path.dir };
+    let mut timestamps = Vec::new();
+    for entry in fs::read_dir(dir)? {
         let name = entry?.file_name();
-        let stamp: Option<u64> = name.to_str().and_then(|name| {
+        let timestamp_ns: Option<u64> = name.to_str().and_then(|name| {
             name.strip_prefix(&path.name_prefix)?.strip_suffix(&path.name_suffix)?.parse().ok()
         });
-        stamps.extend(stamp);
+        timestamps.extend(timestamp_ns);
     }
-    Ok(stamps)
+    Ok(timestamps)
 }
 
-fn stamped(path: &LogPath, stamp: u64) -> PathBuf {
-    path.dir.join(format!("{}{stamp}{}", path.name_prefix, path.name_suffix))
+fn timestamped_path(path: &LogPath, timestamp_ns: u64) -> PathBuf {
+    path.dir.join(format!("{}{timestamp_ns}{}", path.name_prefix, path.name_suffix))
 }
 
-fn nanoseconds(now: Now) -> u64 {
+fn unix_nanos(now: Now) -> u64 {
     now.0.saturating_mul(1_000_000)
 }
 
-fn append_to(path: &PathBuf) -> io::Result<File> {
+fn open_for_append(path: &PathBuf) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).mode(0o640).open(path)
 }
 
 /// Removes the permissions of other users from an existing file. Only its owner can, so a failure is ignored.
-fn deny_others(path: &Path) {
+fn remove_world_access(path: &Path) {
     let mode = fs::symlink_metadata(path)
         .ok()
         .filter(std::fs::Metadata::is_file)

@@ -7,29 +7,29 @@ use super::*;
 
 /// Writes lines at seconds after the start, and shows which files there are then.
 fn check(name: &str, rotation: LogRotation, lines: &[(u64, &str)], expect: &Expect) {
-    let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("agent-notes.log"), "not ours\n").unwrap();
-    let path = LogPath::new(&format!("{}/{name}", folder.path().display()));
-    let mut log = LogFile::open(&path, rotation, Now(0)).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("agent-notes.log"), "not ours\n").unwrap();
+    let path = LogPath::new(&format!("{}/{name}", dir.path().display()));
+    let mut log = RotatingLogFile::open(&path, rotation, Now(0)).unwrap();
     for (second, line) in lines {
         log.write_line(Now(second * 1_000), format!("{line}\n").as_bytes()).unwrap();
     }
     let mut files: Vec<_> =
-        fs::read_dir(folder.path()).unwrap().map(|it| it.unwrap().path()).collect();
+        fs::read_dir(dir.path()).unwrap().map(|it| it.unwrap().path()).collect();
     files.sort();
-    let mut shown = String::new();
+    let mut listing = String::new();
     for file in files {
         let text = fs::read_to_string(&file).unwrap().replace('\n', " ");
-        writeln!(shown, "{}: {text}", file.file_name().unwrap().display()).unwrap();
+        writeln!(listing, "{}: {text}", file.file_name().unwrap().display()).unwrap();
     }
-    expect.assert_eq(&shown);
+    expect.assert_eq(&listing);
 }
 
 const LINES: [(u64, &str); 6] =
     [(1, "one"), (2, "two"), (2, "three"), (3, "four"), (70, "five"), (80, "six")];
 
 #[test]
-fn a_folder_gets_a_file_for_each_start() {
+fn directory_path_gets_a_timestamped_file() {
     check(
         "",
         LogRotation::default(),
@@ -42,7 +42,7 @@ fn a_folder_gets_a_file_for_each_start() {
 }
 
 #[test]
-fn a_new_file_begins_when_one_is_full() {
+fn log_rotates_by_size() {
     let rotation = LogRotation { bytes_max: Some(8), ..LogRotation::default() };
     check(
         "",
@@ -69,7 +69,7 @@ fn a_new_file_begins_when_one_is_full() {
 }
 
 #[test]
-fn a_new_file_begins_when_one_is_old() {
+fn log_rotates_by_age() {
     let rotation = LogRotation { age_max: Some(Duration::from_secs(60)), ..LogRotation::default() };
     check(
         "agent.log.txt",
@@ -84,7 +84,7 @@ fn a_new_file_begins_when_one_is_old() {
 }
 
 #[test]
-fn only_so_many_old_files_stay() {
+fn old_files_are_pruned_to_the_limit() {
     let rotation =
         |files| LogRotation { bytes_max: Some(1), files_max: Some(files), age_max: None };
     check(
@@ -120,13 +120,13 @@ fn only_so_many_old_files_stay() {
 }
 
 #[test]
-fn a_log_that_cannot_begin_anew_goes_on() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = LogPath::new(&format!("{}/logs/", folder.path().display()));
+fn logging_continues_after_failed_rotation() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = LogPath::new(&format!("{}/logs/", dir.path().display()));
     fs::create_dir(&path.dir).unwrap();
     let rotation = LogRotation { bytes_max: Some(1), ..LogRotation::default() };
-    let mut log = LogFile::open(&path, rotation, Now(0)).unwrap();
-    let moved = folder.path().join("moved");
+    let mut log = RotatingLogFile::open(&path, rotation, Now(0)).unwrap();
+    let moved = dir.path().join("moved");
     fs::rename(&path.dir, &moved).unwrap();
     for line in ["one\n", "two\n"] {
         log.write_line(Now(0), line.as_bytes()).unwrap();
@@ -136,26 +136,26 @@ fn a_log_that_cannot_begin_anew_goes_on() {
 }
 
 #[test]
-fn what_is_no_file_is_written_to_as_it_is() {
+fn non_regular_file_is_not_rotated() {
     let rotation = LogRotation { bytes_max: Some(1), ..LogRotation::default() };
-    let mut log = LogFile::open(&LogPath::new("/dev/null"), rotation, Now(0)).unwrap();
+    let mut log = RotatingLogFile::open(&LogPath::new("/dev/null"), rotation, Now(0)).unwrap();
     assert_eq!(log.rotation, LogRotation::default());
     log.write_line(Now(0), b"one\n").unwrap();
 }
 
 #[test]
 fn other_users_cannot_read_new_rotated_or_existing_files() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     for name in ["agent.log", "agent-5.log", "unrelated.log"] {
-        fs::write(folder.path().join(name), "old\n").unwrap();
-        fs::set_permissions(folder.path().join(name), Permissions::from_mode(0o644)).unwrap();
+        fs::write(dir.path().join(name), "old\n").unwrap();
+        fs::set_permissions(dir.path().join(name), Permissions::from_mode(0o644)).unwrap();
     }
-    let path = LogPath::new(&format!("{}/agent.log", folder.path().display()));
+    let path = LogPath::new(&format!("{}/agent.log", dir.path().display()));
     let rotation = LogRotation { bytes_max: Some(1), ..LogRotation::default() };
-    let mut log = LogFile::open(&path, rotation, Now(1)).unwrap();
+    let mut log = RotatingLogFile::open(&path, rotation, Now(1)).unwrap();
     log.write_line(Now(2), b"one\n").unwrap();
     log.write_line(Now(3), b"two\n").unwrap();
-    let files: Vec<_> = fs::read_dir(folder.path()).unwrap().map(Result::unwrap).collect();
+    let files: Vec<_> = fs::read_dir(dir.path()).unwrap().map(Result::unwrap).collect();
     assert_eq!(files.len(), 5);
     for file in files {
         let is_public = file.metadata().unwrap().permissions().mode() & 0o007 != 0;

@@ -24,37 +24,42 @@ use tracing_subscriber::registry::LookupSpan;
 
 /// The form of a log's lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::server) enum LineForm {
+pub(in crate::server) enum LogFormat {
     Text,
     /// For programs: an object a line.
     Json,
 }
 
-impl LineForm {
+impl LogFormat {
     /// The form that `-log-json` chooses.
     pub(in crate::server) fn new(is_json: bool) -> Self {
         if is_json { Self::Json } else { Self::Text }
     }
 
     /// An event as a line, with its end.
-    pub(in crate::server) fn line(self, event: &Event<'_>) -> String {
+    pub(in crate::server) fn render_event(self, event: &Event<'_>) -> String {
         let metadata = event.metadata();
-        let mut fields = Fields::default();
+        let mut fields = EventFields::default();
         event.record(&mut fields);
-        self.compose(*metadata.level(), &module(metadata.target()), fields)
+        self.render_line(*metadata.level(), &consul_module_name(metadata.target()), fields)
     }
 
     /// A line that no event stands for.
-    pub(in crate::server) fn compose(self, level: Level, module: &str, fields: Fields) -> String {
-        let Fields { message, others } = fields;
+    pub(in crate::server) fn render_line(
+        self,
+        level: Level,
+        module: &str,
+        fields: EventFields,
+    ) -> String {
+        let EventFields { message, extra } = fields;
         let message = redact(&message);
         match self {
             Self::Text => {
-                let mut line = text_head(level, module, &message);
-                for (number, (name, value)) in others.iter().enumerate() {
-                    let colon = if number == 0 { ":" } else { "" };
+                let mut line = text_prefix(level, module, &message);
+                for (index, (name, value)) in extra.iter().enumerate() {
+                    let colon = if index == 0 { ":" } else { "" };
                     // Writing to a String cannot fail.
-                    let _ = write!(line, "{colon} {name}={}", QuotedWord(value));
+                    let _ = write!(line, "{colon} {name}={}", QuotedValue(value));
                 }
                 line + "\n"
             }
@@ -64,7 +69,7 @@ impl LineForm {
                 object.insert("@message".to_owned(), json!(message));
                 object.insert("@module".to_owned(), json!(module));
                 object.insert("@timestamp".to_owned(), json!(timestamp()));
-                object.extend(others.into_iter().map(|(name, value)| (name.to_owned(), value)));
+                object.extend(extra.into_iter().map(|(name, value)| (name.to_owned(), value)));
                 // serde_json escapes only the control characters below the space.
                 escape_for_terminal(Value::Object(object).to_string().as_bytes(), &[]) + "\n"
             }
@@ -72,7 +77,7 @@ impl LineForm {
     }
 }
 
-impl<S, N> FormatEvent<S, N> for LineForm
+impl<S, N> FormatEvent<S, N> for LogFormat
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
@@ -83,11 +88,11 @@ where
         mut out: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        out.write_str(&self.line(event))
+        out.write_str(&self.render_event(event))
     }
 }
 
-fn text_head(level: Level, module: &str, message: &str) -> String {
+fn text_prefix(level: Level, module: &str, message: &str) -> String {
     // Words of four letters get a second space, so that the texts line up.
     let level = match level {
         Level::ERROR => "[ERROR]",
@@ -98,16 +103,16 @@ fn text_head(level: Level, module: &str, message: &str) -> String {
     };
     let timestamp = timestamp();
     // Milliseconds, as in Consul's lines; its JSON has microseconds.
-    let moment = timestamp.get(..MILLISECONDS_END).unwrap_or(&timestamp);
-    format!("{moment}Z {level} {module}: {}", Printable(message))
+    let time_ms = timestamp.get(..MILLISECONDS_END).unwrap_or(&timestamp);
+    format!("{time_ms}Z {level} {module}: {}", EscapedMessage(message))
 }
 
 /// The name that Consul's log has for the part of the program that an event comes from: people filter by it.
-fn module(target: &str) -> Cow<'_, str> {
-    let is_in = |room: &str| {
-        target.strip_prefix(room).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
+fn consul_module_name(target: &str) -> Cow<'_, str> {
+    let is_in = |path: &str| {
+        target.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
     };
-    match MODULES.iter().find(|(room, _)| is_in(room)) {
+    match CONSUL_MODULE_NAMES.iter().find(|(path, _)| is_in(path)) {
         Some((_, module)) => Cow::Borrowed(module),
         None if is_in("lictor") || target.starts_with("lictor_") => Cow::Borrowed("agent"),
         None => Cow::Owned(target.replace("::", ".")),
@@ -124,19 +129,19 @@ fn timestamp() -> String {
 
 /// What an event says.
 #[derive(Debug, Default)]
-pub(in crate::server) struct Fields {
+pub(in crate::server) struct EventFields {
     pub(in crate::server) message: String,
     /// The others by name, in their order.
-    pub(in crate::server) others: Vec<(&'static str, Value)>,
+    pub(in crate::server) extra: Vec<(&'static str, Value)>,
 }
 
-impl Visit for Fields {
+impl Visit for EventFields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         if field.name() == "message" {
             // Writing to a String cannot fail.
             let _ = write!(self.message, "{value:?}");
         } else {
-            self.others.push((field.name(), json!(shorten(&redact(&format!("{value:?}"))))));
+            self.extra.push((field.name(), json!(truncate_field(&redact(&format!("{value:?}"))))));
         }
     }
 
@@ -144,28 +149,28 @@ impl Visit for Fields {
         if field.name() == "message" {
             self.message.push_str(value);
         } else {
-            self.others.push((field.name(), json!(shorten(&redact(value)))));
+            self.extra.push((field.name(), json!(truncate_field(&redact(value)))));
         }
     }
 
     fn record_u64(&mut self, field: &Field, value: u64) {
-        self.others.push((field.name(), json!(value)));
+        self.extra.push((field.name(), json!(value)));
     }
 
     fn record_i64(&mut self, field: &Field, value: i64) {
-        self.others.push((field.name(), json!(value)));
+        self.extra.push((field.name(), json!(value)));
     }
 
     fn record_bool(&mut self, field: &Field, value: bool) {
-        self.others.push((field.name(), json!(value)));
+        self.extra.push((field.name(), json!(value)));
     }
 
     fn record_f64(&mut self, field: &Field, value: f64) {
-        self.others.push((field.name(), json!(value)));
+        self.extra.push((field.name(), json!(value)));
     }
 }
 
-fn shorten(text: &str) -> Cow<'_, str> {
+fn truncate_field(text: &str) -> Cow<'_, str> {
     match text.char_indices().nth(LOG_FIELD_CHARS_MAX) {
         Some((end, _)) => Cow::Owned(format!("{}…", text.get(..end).unwrap_or_default())),
         None => Cow::Borrowed(text),
@@ -173,33 +178,33 @@ fn shorten(text: &str) -> Cow<'_, str> {
 }
 
 /// A value as one word, or in quotes where it is none.
-struct QuotedWord<'a>(&'a Value);
+struct QuotedValue<'a>(&'a Value);
 
-impl fmt::Display for QuotedWord<'_> {
+impl fmt::Display for QuotedValue<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Value::String(text) = self.0 else { return write!(out, "{}", self.0) };
         // Rust's quotes escape what is not printable too, such as marks that turn the direction of writing.
         let quoted = format!("{text:?}");
-        let is_word = !text.contains(char::is_whitespace) && quoted.len() == text.len() + 2;
-        out.write_str(if is_word { text } else { &quoted })
+        let is_bare = !text.contains(char::is_whitespace) && quoted.len() == text.len() + 2;
+        out.write_str(if is_bare { text } else { &quoted })
     }
 }
 
 /// A message within one event of the log. Those of several lines go on behind a bar, so that none of them looks like an
 /// event of its own.
-struct Printable<'a>(&'a str);
+struct EscapedMessage<'a>(&'a str);
 
-impl fmt::Display for Printable<'_> {
+impl fmt::Display for EscapedMessage<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (number, line) in self.0.trim_end_matches('\n').split('\n').enumerate() {
-            if 0 < number {
+        for (index, line) in self.0.trim_end_matches('\n').split('\n').enumerate() {
+            if 0 < index {
                 out.write_str("\n  | ")?;
             }
-            for letter in line.chars() {
-                if is_terminal_control(letter) {
-                    write!(out, "{}", letter.escape_default())?;
+            for ch in line.chars() {
+                if is_terminal_control(ch) {
+                    write!(out, "{}", ch.escape_default())?;
                 } else {
-                    out.write_char(letter)?;
+                    out.write_char(ch)?;
                 }
             }
         }
@@ -208,7 +213,7 @@ impl fmt::Display for Printable<'_> {
 }
 
 /// Rooms and their parts, the closest first.
-const MODULES: [(&str, &str); 9] = [
+const CONSUL_MODULE_NAMES: [(&str, &str); 9] = [
     ("lictor_api", "agent.http"),
     ("lictor::server::http", "agent.http"),
     ("lictor_dns::responder", "agent.dns"),

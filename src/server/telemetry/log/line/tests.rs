@@ -3,17 +3,17 @@ use lictor_base::model::limits::LOG_FIELD_CHARS_MAX;
 use serde_json::json;
 use tracing::Level;
 
-use super::{Fields, LineForm, QuotedWord, module, shorten};
+use super::{EventFields, LogFormat, QuotedValue, consul_module_name, truncate_field};
 
 /// A line in both forms, without the time.
 fn check(message: &str, value: &str, expected: &Expect) {
-    let lines = [LineForm::Text, LineForm::Json].map(|form| {
-        let others = vec![("check", json!(value)), ("count", json!(3))];
-        let fields = Fields { message: message.to_owned(), others };
-        let line = form.compose(Level::WARN, "agent", fields);
-        match form {
-            LineForm::Text => line.split_once(' ').unwrap().1.to_owned(),
-            LineForm::Json => {
+    let lines = [LogFormat::Text, LogFormat::Json].map(|log_format| {
+        let extra = vec![("check", json!(value)), ("count", json!(3))];
+        let fields = EventFields { message: message.to_owned(), extra };
+        let line = log_format.render_line(Level::WARN, "agent", fields);
+        match log_format {
+            LogFormat::Text => line.split_once(' ').unwrap().1.to_owned(),
+            LogFormat::Json => {
                 let mut object: serde_json::Value = serde_json::from_str(&line).unwrap();
                 let time = object["@timestamp"].take();
                 assert_eq!(time.as_str().unwrap().len(), "2026-11-23T16:12:50.123456Z".len());
@@ -26,7 +26,7 @@ fn check(message: &str, value: &str, expected: &Expect) {
 }
 
 #[test]
-fn a_word_stands_alone_and_a_text_in_quotes() {
+fn values_are_quoted_only_when_needed() {
     check(
         "Check is now critical",
         "web-1",
@@ -46,7 +46,7 @@ fn a_word_stands_alone_and_a_text_in_quotes() {
 }
 
 #[test]
-fn nothing_that_was_written_looks_like_a_line_or_a_field_of_its_own() {
+fn input_cannot_forge_a_line_or_field() {
     check(
         "a\n2026-11-23T16:12:50.123Z [INFO]  agent: b\u{1b}[2J\n",
         "a\n2026 [INFO] b\u{1b}[2J",
@@ -59,19 +59,19 @@ fn nothing_that_was_written_looks_like_a_line_or_a_field_of_its_own() {
 }
 
 #[test]
-fn marks_that_turn_the_direction_of_writing_are_shown() {
-    assert_eq!(QuotedWord(&json!("a\u{202e}b")).to_string(), r#""a\u{202e}b""#);
+fn bidi_controls_are_escaped() {
+    assert_eq!(QuotedValue(&json!("a\u{202e}b")).to_string(), r#""a\u{202e}b""#);
 }
 
 #[test]
-fn a_long_text_is_cut() {
+fn long_field_is_truncated() {
     let (fits, long) = ("é".repeat(LOG_FIELD_CHARS_MAX), "é".repeat(LOG_FIELD_CHARS_MAX + 1));
-    assert_eq!(shorten(&fits), fits);
-    assert_eq!(shorten(&long), format!("{fits}…"));
+    assert_eq!(truncate_field(&fits), fits);
+    assert_eq!(truncate_field(&long), format!("{fits}…"));
 }
 
 #[test]
-fn parts_of_the_program_have_consuls_names() {
+fn targets_map_to_consul_module_names() {
     let names = [
         ("lictor_agent::task::word", "agent"),
         ("lictor_api::catalog", "agent.http"),
@@ -82,6 +82,6 @@ fn parts_of_the_program_have_consuls_names() {
         ("openraft::core", "openraft.core"),
     ];
     for (target, name) in names {
-        assert_eq!(module(target), name, "{target}");
+        assert_eq!(consul_module_name(target), name, "{target}");
     }
 }

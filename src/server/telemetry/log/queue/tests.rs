@@ -3,16 +3,16 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use super::*;
 
 /// Says that a line came, and waits until it is let through.
-struct Gate {
-    came: Sender<String>,
-    open: Receiver<()>,
+struct GatedWriter {
+    written: Sender<String>,
+    gate: Receiver<()>,
 }
 
-impl Write for Gate {
+impl Write for GatedWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let _ = self.came.send(String::from_utf8_lossy(line).into_owned());
+        let _ = self.written.send(String::from_utf8_lossy(line).into_owned());
         // Once the other end is gone, everything may pass.
-        let _ = self.open.recv();
+        let _ = self.gate.recv();
         Ok(line.len())
     }
 
@@ -22,19 +22,19 @@ impl Write for Gate {
 }
 
 #[test]
-fn logging_waits_for_nobody_and_what_is_dropped_is_counted() {
-    let (came, lines) = channel();
-    let (opener, open) = channel();
-    let (mut queue, ends) = LogQueue::start(Gate { came, open }, 10);
+fn full_queue_drops_and_counts_without_blocking() {
+    let (written, lines) = channel();
+    let (gate_sender, gate) = channel();
+    let (mut queue, handle) = LogQueue::start(GatedWriter { written, gate }, 10);
     queue.write_all(b"first\n").unwrap();
     // The thread holds it now, and ten more find a place.
     assert_eq!(lines.recv().unwrap(), "first\n");
     for number in 0..100 {
         queue.write_all(format!("{number}\n").as_bytes()).unwrap();
     }
-    let dropped = ends.dropped().dropped_lines();
+    let dropped = handle.dropped_counter().dropped_lines();
     assert_eq!(dropped, 90);
-    drop(opener);
+    drop(gate_sender);
     assert_eq!(lines.recv().unwrap(), "==> 90 lines of the log were dropped: nobody read them\n");
     let rest: Vec<String> = (0..10).map(|_| lines.recv().unwrap()).collect();
     assert_eq!(rest, (0..10).map(|number| format!("{number}\n")).collect::<Vec<_>>());
@@ -43,9 +43,9 @@ fn logging_waits_for_nobody_and_what_is_dropped_is_counted() {
 }
 
 /// Fails in ever other ways, then hands on what it is given.
-struct Failing(Vec<fn() -> io::Result<()>>, Sender<String>);
+struct FailingWriter(Vec<fn() -> io::Result<()>>, Sender<String>);
 
-impl Write for Failing {
+impl Write for FailingWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.0.pop().map_or(Ok(()), |fail| fail())?;
         let _ = self.1.send(String::from_utf8_lossy(line).into_owned());
@@ -58,14 +58,14 @@ impl Write for Failing {
 }
 
 #[test]
-fn lines_that_could_not_be_written_are_counted_and_the_log_goes_on() {
-    let (came, lines) = channel();
+fn write_errors_are_counted_and_logging_continues() {
+    let (written, lines) = channel();
     let fails: Vec<fn() -> io::Result<()>> =
         vec![|| Err(io::Error::other("disk full")), || panic!("a bug of the writer")];
-    let (mut queue, _ends) = LogQueue::start(Failing(fails, came), 10);
+    let (mut queue, _handle) = LogQueue::start(FailingWriter(fails, written), 10);
     for line in ["first\n", "second\n", "third\n"] {
         queue.write_all(line.as_bytes()).unwrap();
     }
-    let found = [lines.recv().unwrap(), lines.recv().unwrap()];
-    assert_eq!(found, ["==> 2 lines of the log could not be written: disk full\n", "third\n"]);
+    let actual = [lines.recv().unwrap(), lines.recv().unwrap()];
+    assert_eq!(actual, ["==> 2 lines of the log could not be written: disk full\n", "third\n"]);
 }

@@ -1,0 +1,295 @@
+//! What the HTTP API can learn from the running program, and ask it to do.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use lictor_agent::Agent;
+use lictor_api::relay::{DatacenterDirectory, Relay};
+use lictor_api::{
+    AgentBackend, ApiServices, BackendFuture, ExplainFuture, FanOutFuture, HttpRules,
+    KeyringFuture, LogSubscription, MetricsSnapshot, MetricsWindow, OutlineSource,
+};
+use lictor_base::model::dns_config::DnsSettings;
+use lictor_base::model::event::UserEvent;
+use lictor_base::model::explanation::ExplainRequest;
+use lictor_base::model::gossip_key::{KeyringOperation, MemberKeyringReport};
+use lictor_base::model::history::HistoryLog;
+use lictor_base::model::member::Member;
+use lictor_base::model::name::NodeName;
+use lictor_base::model::principal::Principal;
+use lictor_base::model::time::Now;
+use lictor_config::{ConfigOutline, LogLevel, SeedAddress};
+use lictor_state::acl::{Authorizer, DnsPermissions, MissingRule, TokenResolver};
+use lictor_state::cluster::Proposer;
+use lictor_state::publish::ViewReader;
+use serde_json::Value;
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+use tracing_appender::non_blocking::ErrorCounter;
+
+use crate::server::clock;
+use crate::server::cluster::ClusterRole;
+use crate::server::cluster::datacenters::DatacenterRouter;
+use crate::server::cluster::pool::PoolHandle;
+use crate::server::diagnostics::ClusterDiagnostics;
+use crate::server::dns::responder::DnsResponder;
+use crate::server::settings::ServerIdentity;
+use crate::server::telemetry::metrics::MetricsRecorder;
+use crate::server::telemetry::monitor::LogMonitors;
+use crate::server::telemetry::statistics::{AgentStats, StatsCollector};
+use crate::server::telemetry::{host, process};
+
+/// A reload or a stop, asked for over the HTTP API.
+pub(in crate::server) enum MainLoopRequest {
+    /// Reads the configuration again, and sends the result.
+    Reload(oneshot::Sender<Result<(), String>>),
+    Outline(OutlineSource, oneshot::Sender<Result<ConfigOutline, String>>),
+    /// Leaves the cluster and stops the program. The answer comes once others know.
+    Leave(oneshot::Sender<()>),
+    /// Stops the program with an error, for this reason.
+    Fail(String),
+}
+
+/// The running program, as the API uses it.
+pub(in crate::server) struct RunningAgentHandle {
+    pub(in crate::server) requests: mpsc::Sender<MainLoopRequest>,
+    /// This server's name and id, as the API shows them.
+    pub(in crate::server) identity: ServerIdentity,
+    pub(in crate::server) members: PoolHandle,
+    pub(in crate::server) role: ClusterRole,
+    /// The servers of all datacenters; nothing where this is none of them.
+    pub(in crate::server) wan_members: Option<PoolHandle>,
+    /// How both pools are encrypted, if they are.
+    pub(in crate::server) is_encrypted: bool,
+    /// The datacenters, as a server knows them.
+    pub(in crate::server) datacenters: Option<DatacenterRouter>,
+    /// The configuration in use, as JSON.
+    pub(in crate::server) config: Arc<ArcSwap<Value>>,
+    pub(in crate::server) metrics: MetricsRecorder,
+    pub(in crate::server) reader: ViewReader,
+    pub(in crate::server) proposer: Arc<dyn Proposer>,
+    pub(in crate::server) agent: Agent,
+    pub(in crate::server) diagnostics: Arc<ClusterDiagnostics>,
+    pub(in crate::server) tokens: Arc<dyn TokenResolver>,
+    /// Clients that watch the log over HTTP.
+    pub(in crate::server) monitors: LogMonitors,
+    pub(in crate::server) responder: Arc<DnsResponder>,
+    /// Lines that the log dropped: for standard output, and for the file.
+    pub(in crate::server) log_lines_dropped: Vec<ErrorCounter>,
+}
+
+impl RunningAgentHandle {
+    /// Everything that the API works with. `relay` is for an agent that is no server; `stop` ends the waits of blocking
+    /// queries.
+    pub(in crate::server) fn api_services(
+        self: Arc<Self>,
+        rules: &Arc<ArcSwap<HttpRules>>,
+        relay: Option<Arc<dyn Relay>>,
+        stop: &CancellationToken,
+    ) -> ApiServices {
+        let datacenters =
+            self.datacenters.clone().map(|known| Arc::new(known) as Arc<dyn DatacenterDirectory>);
+        ApiServices {
+            datacenters,
+            reader: self.reader.clone(),
+            proposer: Arc::clone(&self.proposer),
+            agent: self.agent.clone(),
+            tokens: Arc::clone(&self.tokens),
+            backend: self,
+            rules: Arc::clone(rules),
+            stop: stop.clone(),
+            relay,
+        }
+    }
+
+    /// Has the main task do something, and waits for the result.
+    async fn send_request<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<Result<T, String>>) -> MainLoopRequest,
+    ) -> Result<T, String> {
+        let (result_sender, result) = oneshot::channel();
+        let stopping = || "the agent is shutting down".to_owned();
+        self.requests.send(request(result_sender)).await.map_err(|_| stopping())?;
+        result.await.map_err(|_| stopping())?
+    }
+}
+
+impl AgentBackend for RunningAgentHandle {
+    fn reload(&self) -> BackendFuture<'_> {
+        Box::pin(self.send_request(MainLoopRequest::Reload))
+    }
+
+    fn config_outline(&self, source: OutlineSource) -> BackendFuture<'_, ConfigOutline> {
+        Box::pin(self.send_request(move |result| MainLoopRequest::Outline(source, result)))
+    }
+
+    fn leave(&self) -> BackendFuture<'_> {
+        Box::pin(async {
+            let (left_sender, left) = oneshot::channel();
+            // A full queue means that a stop or as many reloads are under way already.
+            if self.requests.try_send(MainLoopRequest::Leave(left_sender)).is_ok() {
+                // Servers that cannot be reached must not hold up a script.
+                let _ = tokio::time::timeout(LEAVE_TIMEOUT, left).await;
+            }
+            Ok(())
+        })
+    }
+
+    fn members(&self) -> Vec<Member> {
+        self.members.members().to_vec()
+    }
+
+    fn wan_members(&self) -> Vec<Member> {
+        match &self.wan_members {
+            Some(servers) => servers.members().to_vec(),
+            None => self.members.members().iter().filter_map(Member::to_wan_member).collect(),
+        }
+    }
+
+    fn run_keyring_operation(
+        &self,
+        is_wan: bool,
+        operation: KeyringOperation,
+    ) -> KeyringFuture<'_> {
+        Box::pin(async move {
+            if !is_wan {
+                return self.members.broadcast_keyring_op(&operation).await;
+            }
+            if let Some(servers) = &self.wan_members
+                && let answers = servers.broadcast_keyring_op(&operation).await
+                && !answers.is_empty()
+            {
+                return answers;
+            }
+            // Without a pool of all datacenters, a server stands for itself, with the keys that it has.
+            let Some(local) = self.members.apply_keyring_op(&operation) else { return Vec::new() };
+            let server = self.members.members().first().and_then(Member::to_wan_member);
+            vec![MemberKeyringReport {
+                node: server.map_or(local.node, |server| server.name),
+                ..local
+            }]
+        })
+    }
+
+    fn join(&self, address: String, is_wan: bool) -> BackendFuture<'_> {
+        Box::pin(async move {
+            let seed = SeedAddress::parse(&address)?;
+            let pool = if is_wan { self.wan_members.as_ref() } else { Some(&self.members) };
+            let not_a_server = "only servers join other datacenters, and this agent is none";
+            pool.ok_or(not_a_server)?.join(&[seed]).await.map(|_| ())
+        })
+    }
+
+    fn force_leave(&self, name: NodeName, is_pruned: bool) -> BackendFuture<'_> {
+        Box::pin(async move {
+            let agents = self.members.members();
+            let agent = agents.iter().find(|member| member.name == name);
+            if agent.is_some() {
+                self.members.force_leave(&name, is_pruned).await?;
+            }
+            // A server is a member of both pools.
+            let server = agent.map_or(Some(name), |agent| Some(agent.to_wan_member()?.name));
+            if let (Some(server), Some(servers)) = (server, &self.wan_members)
+                && servers.members().iter().any(|member| member.name == server)
+            {
+                servers.force_leave(&server, is_pruned).await?;
+            }
+            Ok(())
+        })
+    }
+
+    fn abandon_previous_cluster(&self) -> BackendFuture<'_> {
+        Box::pin(self.role.start_over())
+    }
+
+    fn fire_event(&self, mut event: UserEvent) -> BackendFuture<'_> {
+        Box::pin(async move {
+            self.members.fire_event(&mut event).await?;
+            self.agent.handle_event(event);
+            Ok(())
+        })
+    }
+
+    fn debug_config(&self) -> Value {
+        (**self.config.load()).clone()
+    }
+
+    fn stats(&self) -> AgentStats {
+        let local = self.agent.local();
+        let collector = StatsCollector {
+            handle: self,
+            cluster: &self.proposer.cluster_status(),
+            view: &self.reader.load(),
+            local: &local,
+        };
+        collector.collect()
+    }
+
+    fn metrics(&self, span: MetricsWindow) -> MetricsSnapshot {
+        let cluster = self.proposer.cluster_status();
+        #[expect(clippy::cast_precision_loss, reason = "the JSON has only floating numbers")]
+        let set = |name: &'static str, number: u64| metrics::gauge!(name).set(number as f64);
+        set("consul.raft.applied_index", cluster.applied_index);
+        set("consul.raft.last_index", cluster.last_log);
+        // Other agents do not know how the servers are.
+        if self.wan_members.is_some() {
+            let settings = self.reader.load().autopilot_settings();
+            let health = cluster.health(&self.identity.node, &self.members.members(), &settings);
+            set("consul.autopilot.healthy", u64::from(health.is_healthy));
+            set("consul.autopilot.failure_tolerance", to_u64(health.failure_tolerance));
+        }
+        set("consul.rpc.queries_blocking", to_u64(self.reader.waiter_count()));
+        let dropped = self.log_lines_dropped.iter().map(ErrorCounter::dropped_lines).sum();
+        set("lictor.log.lines_dropped", to_u64(dropped));
+        process::set_runtime_gauges(self.reader.load().object_count());
+        match span {
+            MetricsWindow::Interval => self.metrics.interval_snapshot(),
+            MetricsWindow::Cumulative => {
+                let mut snapshot = self.metrics.cumulative_snapshot(clock::now());
+                process::add_process_metrics(&mut snapshot, self.metrics.started_at);
+                snapshot
+            }
+        }
+    }
+
+    fn explain_dns<'a>(
+        &'a self,
+        request: &'a ExplainRequest,
+        viewer: &'a Authorizer,
+        permissions: Option<DnsPermissions>,
+    ) -> ExplainFuture<'a> {
+        Box::pin(self.responder.explain(request, viewer, permissions))
+    }
+
+    fn dns_settings(&self) -> DnsSettings {
+        self.responder.config.load().settings.clone()
+    }
+
+    fn history(&self) -> FanOutFuture<'_, HistoryLog> {
+        Box::pin(self.diagnostics.cluster_history(&self.identity.node, &self.agent.history))
+    }
+
+    fn missing_rules(&self, client: Principal) -> FanOutFuture<'_, Vec<MissingRule>> {
+        Box::pin(self.diagnostics.cluster_missing_rules(&self.identity.node, client))
+    }
+
+    fn host_info(&self) -> Value {
+        host::collect_host_info(clock::now())
+    }
+
+    fn monitor_log(&self, level: LogLevel, is_json: bool) -> Result<LogSubscription, String> {
+        self.monitors.subscribe(level, is_json)
+    }
+
+    fn now(&self) -> Now {
+        clock::now()
+    }
+}
+
+fn to_u64(length: usize) -> u64 {
+    u64::try_from(length).unwrap_or(u64::MAX)
+}
+
+/// How long whoever has this agent leave waits until others know.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);

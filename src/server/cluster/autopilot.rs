@@ -1,0 +1,158 @@
+//! Runs autopilot on the leader: adds, promotes and removes servers as the members of the pool change.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::model::principal::Principal;
+use lictor_cluster::leader::{AutopilotPlanner, alive_servers};
+use lictor_cluster::raft::RaftNode;
+use lictor_config::Config;
+use lictor_state::cluster::{PeerChange, Proposer};
+use lictor_state::publish::ViewReader;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::server::clock;
+use crate::server::cluster::pool::PoolHandle;
+use crate::server::settings::AgentIdentity;
+
+/// What a server needs to take part in forming the cluster.
+pub(super) struct AutopilotRunner {
+    node: NodeName,
+    datacenter: Datacenter,
+    pool: PoolHandle,
+    raft: RaftNode,
+    reader: ViewReader,
+}
+
+impl AutopilotRunner {
+    pub(super) fn new(
+        config: &Config,
+        identity: &AgentIdentity,
+        members: &PoolHandle,
+        raft: &RaftNode,
+        reader: &ViewReader,
+    ) -> Self {
+        Self {
+            node: identity.node.clone(),
+            datacenter: config.datacenter.clone(),
+            pool: members.clone(),
+            raft: raft.clone(),
+            reader: reader.clone(),
+        }
+    }
+
+    /// Works until `stop`.
+    pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let mut members = self.pool.clone();
+        let mut clock = AutopilotPlanner::default();
+        let mut last_step_down = None;
+        loop {
+            self.step_down_if_disk_full(&mut last_step_down).await;
+            self.reconcile_peers(&mut clock).await;
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                () = members.changed() => {}
+                () = tokio::time::sleep(RECONCILE_INTERVAL) => {}
+            }
+        }
+    }
+
+    /// Hands over the leadership while this server's disk is full: it would refuse the writes of all. `yielded` is when
+    /// it did so last; if all disks are full, that helps nobody.
+    async fn step_down_if_disk_full(&self, last_step_down: &mut Option<Instant>) {
+        let cluster = self.raft.cluster_status();
+        let has_others = 1 < cluster.peers.iter().filter(|peer| peer.is_voter).count();
+        let is_due = last_step_down.is_none_or(|at| STEP_DOWN_INTERVAL <= at.elapsed());
+        if !cluster.is_leader || !has_others || !is_due || self.raft.has_free_space() {
+            return;
+        }
+        *last_step_down = Some(Instant::now());
+        tracing::warn!("this server's disk is full: another one takes over the leadership");
+        let transferred = self.raft.change_peers(&Principal::Agent, PeerChange::Lead(None)).await;
+        if let Err(error) = transferred {
+            tracing::warn!(error = %error, "no other server took over the leadership");
+        }
+    }
+
+    /// Adds, promotes and removes servers, one at a time, while this one leads.
+    async fn reconcile_peers(&self, servers: &mut AutopilotPlanner) {
+        loop {
+            let cluster = self.raft.cluster_status();
+            if !cluster.is_leader {
+                *servers = AutopilotPlanner::default();
+                return;
+            }
+            let settings = self.reader.load().autopilot_settings();
+            let local = (&self.node, &self.datacenter);
+            let members = self.pool.members();
+            let Some(change) =
+                servers.next_change(clock::now(), &cluster, local, &members, &settings)
+            else {
+                return;
+            };
+            if let PeerChange::Add(peer) = &change
+                && let Err(reason) = self.raft.check_can_join(peer).await
+            {
+                if servers.record_refusal(clock::now(), peer.id) {
+                    tracing::error!(%reason, "server `{}` is not added: {SEPARATE_CLUSTERS_HINT}", peer.node);
+                }
+                continue;
+            }
+            let description = describe_peer_change(&change, &cluster);
+            if let Err(error) = self.raft.change_peers(&Principal::Agent, change).await {
+                tracing::warn!(error = %error, "cannot change the servers: {description}");
+                return;
+            }
+            tracing::info!("{description}");
+        }
+    }
+}
+
+/// Tells Raft where the servers are, as soon as the pool knows it. A task of its own: [`AutopilotRunner::run`] may wait for a
+/// leader, and there is none before the servers find each other.
+pub(super) async fn sync_peer_addresses(
+    raft: RaftNode,
+    mut members: PoolHandle,
+    stop: CancellationToken,
+) {
+    loop {
+        raft.update_peer_addresses(&alive_servers(&members.members()));
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            () = members.changed() => {}
+        }
+    }
+}
+
+/// A change of the servers as the log says it.
+fn describe_peer_change(
+    change: &PeerChange,
+    cluster: &lictor_state::cluster::ClusterStatus,
+) -> String {
+    let name = |id: &u64| {
+        let peer = cluster.peers.iter().find(|peer| peer.id == *id);
+        peer.map_or_else(|| id.to_string(), |peer| peer.node.to_string())
+    };
+    match change {
+        PeerChange::Add(peer) => format!("adding server `{}` at {}", peer.node, peer.address),
+        PeerChange::Promote(id) => format!("server `{}` votes from now on", name(id)),
+        PeerChange::Demote(id) => format!("server `{}` no longer votes", name(id)),
+        PeerChange::Remove(id) => format!("removing server `{}`", name(id)),
+        PeerChange::Lead(_) => "handing over the leadership".to_owned(),
+    }
+}
+
+/// What to do where two servers have a cluster each.
+const SEPARATE_CLUSTERS_HINT: &str = "each cluster has a catalog of its own. If that is a mistake, set the same \
+    `bootstrap_expect` on all servers (a flag counts more than a file), and start those of the cluster that is not needed \
+    again with empty data dirs";
+
+/// The time between two attempts to hand over the leadership of a server whose disk is full.
+const STEP_DOWN_INTERVAL: Duration = Duration::from_secs(60);
+
+/// How often to look at the servers, besides whenever members change.
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,0 +1,62 @@
+//! Broken connections between agents → a look at whether the other agent is still there.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use lictor_base::model::member::Member;
+pub(super) use lictor_cluster::rpc::DisconnectCallback;
+use lictor_state::cluster::Proposer as _;
+use tokio::sync::{Mutex, mpsc};
+use tokio_util::sync::CancellationToken;
+
+use crate::server::catalog_access::CatalogBackend;
+use crate::server::cluster::pool::PoolHandle;
+
+/// The addresses of agents to which a connection broke.
+pub(super) type DisconnectReceiver = Mutex<mpsc::Receiver<SocketAddr>>;
+
+/// Where the RPC reports broken connections, and where they arrive.
+pub(super) fn disconnect_channel() -> (DisconnectCallback, DisconnectReceiver) {
+    let (sender, receiver) = mpsc::channel(QUEUED_DISCONNECTS_MAX);
+    // Where so many are waiting, the same agents are looked at anyway.
+    let on_disconnect = move |address| {
+        let _ = sender.try_send(address);
+    };
+    (Arc::new(on_disconnect), Mutex::new(receiver))
+}
+
+/// Has the pool and the consensus look at the agents whose connections broke.
+pub(super) async fn probe_on_disconnect(
+    disconnects: Arc<DisconnectReceiver>,
+    pool: PoolHandle,
+    backend: CatalogBackend,
+    stop: CancellationToken,
+) {
+    let mut disconnects = disconnects.lock().await;
+    loop {
+        let address = tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            address = disconnects.recv() => address,
+        };
+        let Some(address) = address else { return };
+        let server = match &backend {
+            CatalogBackend::Raft(raft) => {
+                let peer =
+                    raft.cluster_status().peers.into_iter().find(|peer| peer.address == address);
+                peer.inspect(|peer| raft.on_connection_lost(peer.id))
+            }
+            CatalogBackend::Remote(remote) => remote.handle_disconnect(address),
+        };
+        // Agents that are no servers are known by their address in the pool.
+        let has_address =
+            |member: &&Member| SocketAddr::new(member.address, member.port) == address;
+        let client = || pool.members().iter().find(has_address).map(|member| member.name.clone());
+        if let Some(node) = server.map(|server| server.node).or_else(client) {
+            pool.probe(&node);
+        }
+    }
+}
+
+/// Broken connections that may wait to be looked at.
+const QUEUED_DISCONNECTS_MAX: usize = 64;

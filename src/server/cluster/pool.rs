@@ -1,0 +1,398 @@
+//! A pool as the program sees it: all members, and what may be asked of it. Without a pool, this agent is the only one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use lictor_agent::Agent;
+use lictor_base::model::coordinate::Coordinate;
+use lictor_base::model::event::UserEvent;
+use lictor_base::model::gossip_key::{KeyringOperation, MemberKeyringReport};
+use lictor_base::model::member::{Member, MemberStatus};
+use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_cluster::gossip::{
+    BlockedUdp, GossipError, GossipPool, GossipTiming, Keyring, MemberFile, PoolOptions,
+    PoolSockets,
+};
+use lictor_config::{Config, GossipEncryption, SeedAddress};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use crate::server::start::spawn_restarting;
+use crate::server::{ServerError, clock};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::server) enum PoolKind {
+    /// All agents of this datacenter.
+    Lan,
+    /// The servers of all datacenters.
+    Wan,
+}
+
+/// All members of a pool; clones are the same one.
+#[derive(Clone)]
+pub(in crate::server) struct PoolHandle {
+    kind: PoolKind,
+    pool: Option<GossipPool>,
+    members: watch::Receiver<Arc<Vec<Member>>>,
+    started: Instant,
+}
+
+impl PoolHandle {
+    /// Starts a pool on these sockets.
+    pub(in crate::server) fn start(
+        kind: PoolKind,
+        config: &Config,
+        own: Member,
+        sockets: Option<PoolSockets>,
+        seed: u64,
+        stop: &CancellationToken,
+    ) -> Result<Self, ServerError> {
+        let Some(sockets) = sockets else {
+            let members = watch::channel(Arc::new(vec![own])).1;
+            return Ok(Self { kind, pool: None, members, started: clock::monotonic() });
+        };
+        let (join, timing, datacenter, file) = match kind {
+            PoolKind::Lan => {
+                (&config.join, GossipTiming::default(), config.datacenter.clone(), "members.json")
+            }
+            PoolKind::Wan => {
+                let timing = GossipTiming::wan();
+                (&config.join_wan, timing, Datacenter::all(), "members-wan.json")
+            }
+        };
+        let file = config.data_dir.as_ref().map(|dir| MemberFile {
+            path: dir.join(file),
+            rejoins_after_leave: join.rejoin_after_leave,
+        });
+        let options = PoolOptions {
+            local_member: own,
+            datacenter,
+            allowed_networks: join.allowed_cidrs.clone(),
+            timing: GossipTiming { failed_retention: join.reconnect_timeout, ..timing },
+            member_file: file,
+            has_coordinates: !config.settings.disable_coordinates,
+            keyring: encryption_from_config(kind, config),
+            seed,
+            generation: clock::now().0,
+        };
+        let pool =
+            GossipPool::start(&options, sockets, stop.clone()).map_err(ServerError::Gossip)?;
+        Ok(Self { kind, members: pool.members(), pool: Some(pool), started: clock::monotonic() })
+    }
+
+    /// Which pool it is.
+    pub(super) fn kind(&self) -> PoolKind {
+        self.kind
+    }
+
+    /// All members, whatever their status.
+    pub(in crate::server) fn members(&self) -> Arc<Vec<Member>> {
+        Arc::clone(&self.members.borrow())
+    }
+
+    /// The members to which UDP is blocked, if any.
+    pub(in crate::server) fn blocked_udp(&self) -> Option<BlockedUdp> {
+        self.pool.as_ref()?.blocked_udp().borrow().clone()
+    }
+
+    /// Where this agent is in the network. Without others there is nothing to measure against.
+    pub(in crate::server) fn coordinate(&self) -> Coordinate {
+        self.pool.as_ref().map_or_else(Coordinate::origin, GossipPool::coordinate)
+    }
+
+    /// Where the members of the pool of all datacenters are, as far as this agent has measured.
+    pub(in crate::server) fn coordinates(&self) -> BTreeMap<NodeName, Coordinate> {
+        self.pool.as_ref().map(GossipPool::peer_coordinates).unwrap_or_default()
+    }
+
+    /// Whether the pool brings datacenters together, or is meant for one.
+    pub(super) fn has_required_datacenters(&self) -> bool {
+        let members = self.members.borrow();
+        let mut datacenters = members.iter().map(|member| member.tags.get("dc"));
+        let first = datacenters.next();
+        self.kind == PoolKind::Lan || datacenters.any(|other| Some(other) != first)
+    }
+
+    /// Whether another server is there; in the pool of all datacenters, one of another datacenter.
+    pub(super) fn has_other_servers(&self) -> bool {
+        contains_other_server(&self.members.borrow(), self.kind)
+    }
+
+    /// Waits until no other server is there.
+    pub(super) async fn wait_until_no_servers(&mut self) {
+        let kind = self.kind;
+        if self.members.wait_for(|members| !contains_other_server(members, kind)).await.is_err() {
+            // The pool has ended, or there never was one.
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// How long this agent has been in the pool.
+    pub(in crate::server) fn uptime(&self) -> Duration {
+        clock::monotonic() - self.started
+    }
+
+    /// Waits until they change.
+    pub(in crate::server) async fn changed(&mut self) {
+        if self.members.changed().await.is_err() {
+            // The pool has ended, or there never was one.
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Joins the agents at these places, and returns how many answered.
+    ///
+    /// # Errors
+    /// Why none of them did.
+    pub(in crate::server) async fn join(&self, seeds: &[SeedAddress]) -> Result<usize, String> {
+        let Some(pool) = &self.pool else {
+            let key = self.kind.port_setting();
+            return Err(format!("this agent has no port for other agents (`{key}`)"));
+        };
+        let (addresses, mut errors) = self.resolve_seeds(pool, seeds).await;
+        let joined = pool.join(&addresses).await;
+        errors.extend(joined.errors.iter().map(ToString::to_string));
+        match joined.joined.len() {
+            0 => Err(errors.join("; ")),
+            answered => Ok(answered),
+        }
+    }
+
+    /// Joins the agents at these places that are not in the pool. `known` has the addresses where members answer that state
+    /// another address themselves.
+    pub(super) async fn join_unknown_seeds(
+        &self,
+        seeds: &[SeedAddress],
+        known: &mut BTreeSet<SocketAddr>,
+    ) {
+        let Some(pool) = &self.pool else { return };
+        let (addresses, _) = self.resolve_seeds(pool, seeds).await;
+        let members = self.members();
+        let alive = members.iter().filter(|member| member.status == MemberStatus::Alive);
+        let alive: BTreeSet<_> =
+            alive.map(|member| SocketAddr::new(member.address, member.port)).collect();
+        known.retain(|address| addresses.contains(address));
+        let unknown = addresses.into_iter().filter(|address| !alive.contains(address));
+        let unknown = unknown.filter(|address| !known.contains(address));
+        let joined = join_all(unknown.map(async |address| {
+            let is_joined = !pool.join(&[address]).await.joined.is_empty();
+            is_joined.then_some(address)
+        }));
+        let joined = joined.await;
+        known.extend(joined.into_iter().flatten());
+    }
+
+    /// The seeds that do not answer, if other machines take their place: that is, if one of `servers` is no seed.
+    pub(super) async fn find_replaced_seeds(
+        &self,
+        seeds: &[SeedAddress],
+        mut servers: impl Iterator<Item = &Member>,
+    ) -> Vec<String> {
+        let Some(pool) = &self.pool else { return Vec::new() };
+        let (listed, _) = self.resolve_seeds(pool, seeds).await;
+        if servers.all(|server| listed.contains(&SocketAddr::new(server.address, server.port))) {
+            return Vec::new();
+        }
+        let unreachable = seeds.iter().map(async |seed| {
+            self.join(std::slice::from_ref(seed)).await.err().map(|_| seed.to_string())
+        });
+        join_all(unreachable).await.into_iter().flatten().collect()
+    }
+
+    /// Sets tags of this agent, or removes those without a value.
+    pub(in crate::server) async fn set_tags<const N: usize>(
+        &self,
+        changes: [(&str, Option<String>); N],
+    ) {
+        let (Some(pool), Some(own)) = (&self.pool, self.members().first().cloned()) else { return };
+        let mut tags = (*own.tags).clone();
+        for (key, value) in changes {
+            tags.remove(key);
+            tags.extend(value.map(|value| (key.to_owned(), value)));
+        }
+        if tags != *own.tags
+            && let Err(error) = pool.set_tags(tags).await
+        {
+            tracing::debug!(reason = %error, "cannot change the tags of this agent");
+        }
+    }
+
+    /// Where the agents are, and whom the system does not know.
+    async fn resolve_seeds(
+        &self,
+        pool: &GossipPool,
+        seeds: &[SeedAddress],
+    ) -> (Vec<SocketAddr>, Vec<String>) {
+        let (mut addresses, mut errors) = (Vec::new(), Vec::new());
+        for seed in seeds {
+            let port = seed.port.unwrap_or(self.kind.default_port());
+            match pool.resolve_host(&seed.host, port).await {
+                Ok(found) => addresses.extend(found),
+                Err(error) => errors.push(format!("cannot look up `{}`: {error}", seed.host)),
+            }
+        }
+        (addresses, errors)
+    }
+
+    /// Has a failed member count as one that left.
+    ///
+    /// # Errors
+    /// Why that cannot be.
+    pub(in crate::server) async fn force_leave(
+        &self,
+        name: &NodeName,
+        is_pruned: bool,
+    ) -> Result<(), String> {
+        let Some(pool) = &self.pool else { return Ok(()) };
+        if self.members().first().is_some_and(|own| own.name == *name) {
+            return Ok(());
+        }
+        let deadline = clock::monotonic() + FAILURE_DETECTION_TIMEOUT;
+        loop {
+            match pool.force_leave(name, is_pruned).await {
+                // One that died a moment ago still counts as alive.
+                Err(GossipError::MemberAlive(_)) if clock::monotonic() < deadline => {
+                    pool.probe(name);
+                    sleep(POLL_INTERVAL).await;
+                }
+                // It would come back at once: Consul does nothing either.
+                Err(GossipError::MemberAlive(_)) => return Ok(()),
+                result => return result.map_err(|error| error.to_string()),
+            }
+        }
+    }
+
+    /// Has the pool look at once whether a member is still there.
+    pub(in crate::server) fn probe(&self, name: &NodeName) {
+        if let Some(pool) = &self.pool {
+            pool.probe(name);
+        }
+    }
+
+    /// Fires a user event for the other agents, and gives it its Lamport time.
+    ///
+    /// # Errors
+    /// Why that cannot be.
+    pub(in crate::server) async fn fire_event(&self, event: &mut UserEvent) -> Result<(), String> {
+        if let Some(pool) = &self.pool {
+            event.lamport_time = pool.fire_event(event).await.map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+
+    /// Has all members list or change their keys.
+    pub(in crate::server) async fn broadcast_keyring_op(
+        &self,
+        operation: &KeyringOperation,
+    ) -> Vec<MemberKeyringReport> {
+        match &self.pool {
+            Some(pool) => pool.execute_keyring_op(operation).await,
+            None => Vec::new(),
+        }
+    }
+
+    /// Lists or changes the keys of this agent alone.
+    pub(in crate::server) fn apply_keyring_op(
+        &self,
+        operation: &KeyringOperation,
+    ) -> Option<MemberKeyringReport> {
+        self.pool.as_ref().map(|pool| pool.execute_local_keyring_op(operation))
+    }
+
+    /// Starts the task that hands the user events of other agents to this one.
+    pub(in crate::server) fn spawn_event_delivery(
+        &self,
+        agent: &Agent,
+        stop: &CancellationToken,
+        tasks: &mut JoinSet<()>,
+    ) {
+        let Some(pool) = self.pool.clone() else { return };
+        let agent = agent.clone();
+        spawn_restarting("user events", stop, tasks, move |stop| {
+            deliver_events(pool.clone(), agent.clone(), stop)
+        });
+    }
+
+    pub(in crate::server) async fn leave(&self) {
+        if let Some(pool) = &self.pool {
+            pool.leave().await;
+        }
+    }
+
+    /// Waits until the pool has stopped.
+    pub(in crate::server) async fn stopped(&self) {
+        if let Some(pool) = &self.pool {
+            pool.stopped().await;
+        }
+    }
+}
+
+fn contains_other_server(members: &[Member], kind: PoolKind) -> bool {
+    let Some((own, others)) = members.split_first() else { return false };
+    let is_remote_dc = |other: &Member| other.tags.get("dc") != own.tags.get("dc");
+    others.iter().any(|other| {
+        other.status == MemberStatus::Alive
+            && other.is_server()
+            && (kind == PoolKind::Lan || is_remote_dc(other))
+    })
+}
+
+/// How the pool is encrypted. Its keys are kept where Consul has them.
+fn encryption_from_config(kind: PoolKind, config: &Config) -> Keyring {
+    let Some(encryption) = &config.encryption else { return Keyring::default() };
+    let GossipEncryption {
+        key,
+        verifies_incoming,
+        encrypts_outgoing,
+        persists_keyring: keeps_changes,
+    } = encryption;
+    let name = match kind {
+        PoolKind::Lan => "serf/local.keyring",
+        PoolKind::Wan => "serf/remote.keyring",
+    };
+    let file = config.data_dir.as_ref().filter(|_| *keeps_changes).map(|dir| dir.join(name));
+    Keyring::with_file(key, !verifies_incoming, !encrypts_outgoing, file)
+}
+
+async fn deliver_events(pool: GossipPool, agent: Agent, stop: CancellationToken) {
+    while let Some(Some(event)) = stop.run_until_cancelled(pool.next_event()).await {
+        agent.handle_event(event);
+    }
+}
+
+impl PoolKind {
+    /// The port of agents whose place is stated without one.
+    fn default_port(self) -> u16 {
+        match self {
+            Self::Lan => 8301,
+            Self::Wan => 8302,
+        }
+    }
+
+    /// The setting that names this agent's own port.
+    fn port_setting(self) -> &'static str {
+        match self {
+            Self::Lan => "ports.serf_lan",
+            Self::Wan => "ports.serf_wan",
+        }
+    }
+
+    /// How the log calls it, as Consul does.
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Self::Lan => "LAN",
+            Self::Wan => "WAN",
+        }
+    }
+}
+
+/// How long it may take until a member counts as failed whose process just ended.
+const FAILURE_DETECTION_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Between two looks whether it does.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -1,0 +1,157 @@
+//! Calls of other agents → the consensus, the catalog or DNS of this server.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lictor_base::model::principal::Principal;
+use lictor_cluster::raft::RaftNode;
+use lictor_cluster::remote::{self, ReplicationRequest, SubscriberKind};
+use lictor_state::catalog::Command;
+use lictor_state::cluster::{
+    Proposer as _, ReadConsistency, RpcError, RpcFuture, RpcHandler, RpcMethod,
+};
+use lictor_state::publish::ViewReader;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::server::catalog_access::CatalogAccess;
+use crate::server::cluster::datacenters::DatacenterRouter;
+use crate::server::diagnostics::ClusterDiagnostics;
+use crate::server::dns::DnsServer;
+use crate::server::dns::responder::DnsResponder;
+
+/// What answers the calls of other agents.
+pub(super) struct ServerRpcHandler {
+    raft: RaftNode,
+    /// Whether client agents should use another server.
+    shedding: watch::Receiver<bool>,
+    reader: ViewReader,
+    datacenters: Option<DatacenterRouter>,
+    dns: Arc<DnsResponder>,
+    diagnostics: Arc<ClusterDiagnostics>,
+    stop: CancellationToken,
+}
+
+impl ServerRpcHandler {
+    pub(super) fn new(
+        raft: &RaftNode,
+        catalog: &CatalogAccess,
+        dns: &DnsServer,
+        stop: &CancellationToken,
+    ) -> Self {
+        Self {
+            raft: raft.clone(),
+            shedding: raft.subscribe_shedding(),
+            reader: catalog.reader.clone(),
+            datacenters: catalog.datacenters.clone(),
+            dns: Arc::clone(&dns.responder),
+            diagnostics: Arc::clone(&catalog.diagnostics),
+            stop: stop.clone(),
+        }
+    }
+}
+
+impl ServerRpcHandler {
+    /// Says what changes of the catalog. The stop does not wait for that: another server knows it too.
+    async fn serve_subscription(
+        &self,
+        subscriber: SubscriberKind,
+        body: Bytes,
+    ) -> Result<Bytes, RpcError> {
+        let age = || self.raft.leader_contact().last_contact;
+        let mut shedding = self.shedding.clone();
+        tokio::select! {
+            biased;
+            () = self.stop.cancelled() => {
+                Err(RpcError::Refused("this agent is about to stop".to_owned()))
+            }
+            Ok(_) = shedding.wait_for(|is_shedding| *is_shedding) => Err(shedding_error()),
+            response = remote::handle_subscription(&self.reader, subscriber, &body, age) => response,
+        }
+    }
+
+    /// Sends policies and roles to a secondary datacenter.
+    async fn serve_acl_replication(&self, request: ReplicationRequest) -> Result<Bytes, RpcError> {
+        let is_secondary =
+            self.datacenters.as_ref().is_some_and(|it| it.route_to_primary().is_some());
+        if is_secondary || !self.dns.token.tokens().is_acl_enabled() {
+            let message = "this server has ACLs disabled, or names another `primary_datacenter`";
+            return Err(RpcError::Refused(message.to_owned()));
+        }
+        // A stale answer would undo changes that the secondary has already replicated.
+        let barrier = self.raft.read_barrier(ReadConsistency::Lease).await;
+        barrier.map_err(|error| RpcError::Refused(error.to_string()))?;
+        let response = self.stop.run_until_cancelled(request.respond(&self.reader)).await;
+        response.ok_or_else(|| RpcError::Refused("this agent is about to stop".to_owned()))
+    }
+
+    /// Whether an agent may have a Command agreed on, or change the cluster.
+    fn is_request_allowed(&self, principal: &Principal, command: Option<&Command>) -> bool {
+        let tokens = self.dns.token.tokens();
+        // Only this server itself needs no token.
+        let is_agent = tokens.is_acl_enabled() && *principal == Principal::Agent;
+        let principal = if is_agent { &Principal::Anonymous } else { principal };
+        let Ok(acl) = tokens.authorizer(principal) else { return false };
+        match command {
+            Some(command) => lictor_api::is_command_allowed(&acl, &self.reader.load(), command),
+            None => acl.can_write_operator(),
+        }
+    }
+}
+
+impl RpcHandler for ServerRpcHandler {
+    fn handle(&self, method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
+        match method {
+            RpcMethod::ClientRequest | RpcMethod::Resolve if *self.shedding.borrow() => {
+                Box::pin(std::future::ready(Err(shedding_error())))
+            }
+            RpcMethod::Subscribe => {
+                Box::pin(self.serve_subscription(SubscriberKind::LocalDc, body))
+            }
+            RpcMethod::SubscribeCrossDc => match ReplicationRequest::from_body(&body) {
+                Some(request) => Box::pin(self.serve_acl_replication(request)),
+                None => Box::pin(self.serve_subscription(SubscriberKind::RemoteDc, body)),
+            },
+            RpcMethod::SubscribePrimary => Box::pin(async move {
+                let primary = match &self.datacenters {
+                    Some(datacenters) => datacenters.forward_to_primary(body).await,
+                    None => None,
+                };
+                let no_primary =
+                    || RpcError::Refused("this server has no `primary_datacenter`".to_owned());
+                primary.unwrap_or_else(|| Err(no_primary()))
+            }),
+            RpcMethod::ClientRequest => {
+                let authorize = |principal: &Principal, command: Option<&Command>| {
+                    self.is_request_allowed(principal, command)
+                };
+                Box::pin(async move {
+                    let client_request = remote::decode_client_request(&body)?;
+                    if let Some(lookup) =
+                        self.dns.token.tokens().fetch_token(&client_request.principal)
+                    {
+                        // What came of it is what `may` goes by.
+                        let _ = lookup.await;
+                    }
+                    Ok(remote::handle_client_request(
+                        &self.raft,
+                        &self.reader,
+                        client_request,
+                        authorize,
+                    )
+                    .await)
+                })
+            }
+            RpcMethod::Resolve => Box::pin(async move { self.dns.answer_forwarded(&body).await }),
+            RpcMethod::Recall => Box::pin(async move {
+                self.diagnostics.handle_request(self.dns.token.tokens(), &body).await
+            }),
+            _ => self.raft.handle(method, body),
+        }
+    }
+}
+
+/// A refusal makes client agents of every version retry the call at their next server.
+fn shedding_error() -> RpcError {
+    RpcError::Refused("the disk of this server is stalled or has failed".to_owned())
+}

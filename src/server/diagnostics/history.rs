@@ -1,0 +1,120 @@
+//! The histories of this agent and of the servers → one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use lictor_base::model::history::{ChangeHistory, HistoryEntry, HistoryKind, HistoryLog};
+use lictor_base::model::member::MemberStatus;
+use lictor_base::model::name::NodeName;
+use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
+
+use crate::server::clock;
+use crate::server::cluster::pool::PoolHandle;
+use crate::server::diagnostics::{ClusterDiagnostics, DiagnosticsRequest};
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct AgentHistory {
+    /// Nothing at an agent that is no server.
+    catalog: Option<HistoryLog>,
+    members: HistoryLog,
+}
+
+impl ClusterDiagnostics {
+    /// Notes this agent's start, and then each change of a member or of the leader.
+    pub(in crate::server) async fn watch_members(
+        self: Arc<Self>,
+        local_node: NodeName,
+        mut members: PoolHandle,
+        stop: CancellationToken,
+    ) {
+        self.member_history.extend([HistoryEntry {
+            time: self.started,
+            ..HistoryEntry::for_node(&local_node, STARTED)
+        }]);
+        let (mut list, mut leader) = (members.members(), None);
+        loop {
+            let entry = |node, state| HistoryEntry {
+                time: clock::now(),
+                ..HistoryEntry::for_node(node, state)
+            };
+            let before = std::mem::replace(&mut list, members.members());
+            if !Arc::ptr_eq(&before, &list) {
+                // A member that is new to this agent may be old; the catalog says when its node came.
+                let before: BTreeMap<_, _> =
+                    before.iter().map(|it| (&it.name, it.status)).collect();
+                let changed = list.iter().filter(|it| {
+                    it.status != MemberStatus::Leaving
+                        && before.get(&it.name).is_some_and(|old| *old != it.status)
+                });
+                self.member_history.extend(changed.map(|it| entry(&it.name, it.status.as_str())));
+            }
+            let cluster = self.proposer.cluster_status();
+            let leading = cluster.peers.iter().find(|peer| Some(peer.id) == cluster.leader);
+            if let Some(peer) = leading
+                && leader.replace(peer.id).is_some_and(|old| old != peer.id)
+            {
+                self.member_history.extend([HistoryEntry {
+                    kind: HistoryKind::Leader,
+                    ..entry(&peer.node, "elected")
+                }]);
+            }
+            let waiting = tokio::time::timeout(LEADER_POLL_INTERVAL, members.changed());
+            if stop.run_until_cancelled(waiting).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    pub(super) fn local_history(&self) -> AgentHistory {
+        let catalog =
+            self.reader.load().is_complete().then(|| self.reader.history().snapshot(self.started));
+        AgentHistory { catalog, members: self.member_history.snapshot(self.started) }
+    }
+
+    /// What this agent, with the history of its `checks`, and the servers remember; and the servers that did not say.
+    pub(in crate::server) async fn cluster_history(
+        &self,
+        local_node: &NodeName,
+        checks: &ChangeHistory,
+    ) -> (HistoryLog, Vec<NodeName>) {
+        let (mut all, unreachable) =
+            self.query_all_servers(local_node, &DiagnosticsRequest::History).await;
+        all.push(self.local_history());
+        (merge_histories(local_node, checks.snapshot(self.started), all), unreachable)
+    }
+}
+
+fn merge_histories(
+    local_node: &NodeName,
+    checks: HistoryLog,
+    mut all: Vec<AgentHistory>,
+) -> HistoryLog {
+    // Each agent sees a member fail at another moment: the server that remembers longest speaks for all.
+    all.sort_by_key(|it| (it.catalog.is_none(), it.members.since));
+    let catalog_since = all.iter().filter_map(|it| Some(it.catalog.as_ref()?.since)).min();
+    let since = catalog_since.max(all.first().map(|it| it.members.since)).unwrap_or_default();
+    let local_ids: BTreeSet<&str> = checks.entries.iter().map(|entry| entry.id.as_str()).collect();
+    let is_in_local_history = |entry: &HistoryEntry| {
+        entry.kind == HistoryKind::Check
+            && entry.node == *local_node
+            && checks.since < entry.time
+            && local_ids.contains(entry.id.as_str())
+    };
+    let (mut catalog_entries, mut entries) = (BTreeSet::new(), Vec::new());
+    for (number, AgentHistory { catalog, members }) in all.into_iter().enumerate() {
+        catalog_entries.extend(
+            catalog.unwrap_or_default().entries.into_iter().filter(|it| !is_in_local_history(it)),
+        );
+        // A quick restart is seen by nobody else.
+        entries.extend(members.entries.into_iter().filter(|it| number == 0 || it.state == STARTED));
+    }
+    entries.extend(catalog_entries.into_iter().chain(checks.entries));
+    entries.sort_by_key(|entry| entry.time);
+    HistoryLog { since, entries: entries.into() }
+}
+
+const STARTED: &str = "started";
+
+const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,0 +1,96 @@
+//! Rules that tokens miss → the log, a counter, and one list for the datacenter.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lictor_base::model::name::NodeName;
+use lictor_base::model::principal::Principal;
+use lictor_state::acl::{ClusterResource, MissingRule, MissingRules, RuleSubject, TokenResolver};
+use lictor_state::cluster::RpcError;
+use tokio_util::sync::CancellationToken;
+
+use crate::server::diagnostics::{ClusterDiagnostics, DiagnosticsRequest};
+
+impl ClusterDiagnostics {
+    /// Logs and counts what is missed here. A client agent also reports it to a server, since DNS and the agent's own
+    /// endpoints are judged without one. Each report has all rules, for a server that has restarted.
+    pub(in crate::server) async fn watch_missing_rules(self: Arc<Self>, stop: CancellationToken) {
+        let mut seen = BTreeMap::new();
+        while stop.run_until_cancelled(tokio::time::sleep(REPORT_INTERVAL)).await.is_some() {
+            let mut rules = self.local_missing.list();
+            for MissingRule { accessor, rule, count } in &mut rules {
+                let before =
+                    seen.insert((accessor.clone(), rule.subject.clone()), (rule.access, *count));
+                if before.is_none_or(|(access, _)| access != rule.access) {
+                    tracing::warn!(%accessor, %rule, "A token lacks a rule, and `deny` would refuse it");
+                }
+                *count -= before.map_or(0, |(_, count)| count);
+                metrics::counter!("lictor.acl.missing_rules").increment(*count);
+            }
+            if !rules.is_empty() && !self.reader.load().is_complete() {
+                stop.run_until_cancelled(self.send_report(rules)).await;
+            }
+        }
+    }
+
+    async fn send_report(&self, rules: Vec<MissingRule>) {
+        let report = DiagnosticsRequest::Report(rules);
+        for server in self.proposer.cluster_status().peers {
+            if self.query_server::<()>(server.address, &report).await.is_ok() {
+                return;
+            }
+        }
+    }
+
+    pub(super) fn record_report(&self, rules: Vec<MissingRule>) {
+        // No default allows management, so that no agent may suggest it to an operator.
+        for missed in rules
+            .into_iter()
+            .filter(|it| it.rule.subject != RuleSubject::ClusterWide(ClusterResource::Acl))
+        {
+            self.reported_missing.add(missed);
+        }
+    }
+
+    /// What this server knows, for the client of another one.
+    pub(super) async fn serve_missing_rules(
+        &self,
+        tokens: &dyn TokenResolver,
+        principal: &Principal,
+    ) -> Result<Vec<MissingRule>, RpcError> {
+        // A caller cannot claim to be this agent.
+        let client = Principal::from_secret(principal.secret());
+        if let Some(lookup) = tokens.fetch_token(&client) {
+            // The authorizer says what came of it.
+            let _ = lookup.await;
+        }
+        let can_read = tokens.authorizer(&client).is_ok_and(|acl| acl.can_read_acl());
+        can_read
+            .then(|| self.known_missing_rules())
+            .ok_or_else(|| RpcError::Refused("Permission denied".to_owned()))
+    }
+
+    /// What all servers know, and those that did not say.
+    pub(in crate::server) async fn cluster_missing_rules(
+        &self,
+        local_node: &NodeName,
+        client: Principal,
+    ) -> (Vec<MissingRule>, Vec<NodeName>) {
+        let (lists, unreachable) =
+            self.query_all_servers(local_node, &DiagnosticsRequest::MissingRules(client)).await;
+        let all = MissingRules::default();
+        lists
+            .into_iter()
+            .chain([self.known_missing_rules()])
+            .flatten()
+            .for_each(|missed| all.add(missed));
+        (all.list(), unreachable)
+    }
+
+    fn known_missing_rules(&self) -> Vec<MissingRule> {
+        [self.local_missing.list(), self.reported_missing.list()].concat()
+    }
+}
+
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);

@@ -1,0 +1,82 @@
+//! Tracks whether a server's catalog is loaded and how old it is, so that no answer has to ask the consensus.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use lictor_base::model::dns_config::STALE_AGE_MIN;
+use lictor_base::model::limits::STORED_CATALOG_WAIT_MAX;
+use lictor_state::catalog::reply::Topic;
+use lictor_state::cluster::Proposer;
+use tokio::time::{Instant, sleep, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use crate::server::dns::responder::DnsResponder;
+
+/// The last sample of the catalog's age.
+pub(super) struct CatalogAge {
+    age_ms: AtomicU64,
+    /// Until when queries wait for a catalog that is not published yet.
+    load_deadline: Instant,
+}
+
+impl CatalogAge {
+    pub(super) fn new() -> Self {
+        Self { age_ms: AtomicU64::new(0), load_deadline: Instant::now() + STORED_CATALOG_WAIT_MAX }
+    }
+
+    pub(super) fn get(&self) -> Duration {
+        Duration::from_millis(self.age_ms.load(Ordering::Relaxed))
+    }
+}
+
+impl DnsResponder {
+    /// Samples the age of this server's catalog until `stop`.
+    pub(in crate::server) async fn sample_catalog_age(
+        self: Arc<Self>,
+        proposer: Arc<dyn Proposer>,
+        stop: CancellationToken,
+    ) {
+        loop {
+            let cluster = proposer.cluster_status();
+            let age = cluster.last_contact;
+            let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+            self.age.age_ms.store(age_ms, Ordering::Relaxed);
+            if cluster.is_leader {
+                let age_ms = age.as_secs_f64() * 1_000.0;
+                metrics::histogram!("consul.raft.leader.lastContact").record(age_ms);
+            }
+            let interval =
+                if age < STALE_AGE_MIN { SAMPLE_INTERVAL } else { STALE_SAMPLE_INTERVAL };
+            if stop.run_until_cancelled(sleep(interval)).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    /// Whether this server has just restarted and is about to publish its catalog. A server that belongs to no cluster
+    /// has none to wait for.
+    pub(super) fn is_loading_stored_catalog(&self) -> bool {
+        let is_member = |proposer: &Arc<dyn Proposer>| 0 < proposer.cluster_status().last_log;
+        !self.reader.load().is_ready()
+            && Instant::now() < self.age.load_deadline
+            && self.primary.proposer.as_ref().is_some_and(is_member)
+    }
+
+    /// Waits while [`DnsResponder::is_loading_stored_catalog`] holds: a late answer serves a client better than SERVFAIL.
+    pub(in crate::server::dns) async fn await_stored_catalog(&self) {
+        if self.reader.load().is_ready() {
+            return;
+        }
+        // The first publication wakes every waiter.
+        let mut published = self.reader.register_waiter(vec![Topic::Restore]);
+        if self.is_loading_stored_catalog() {
+            let _ = timeout_at(self.age.load_deadline, published.changed()).await;
+        }
+    }
+}
+
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Shorter, because answers are marked stale, or fail under `max_stale`, until a sample shows the new leader.
+const STALE_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);

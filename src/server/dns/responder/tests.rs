@@ -1,0 +1,52 @@
+use std::net::UdpSocket;
+
+use lictor_base::model::forward_config::{ForwardConfig, Recursor};
+use lictor_base::model::name::Datacenter;
+use lictor_dns::responder::QueryOptions;
+use lictor_dns::responder::upstream::{UpstreamQuery, UpstreamResult};
+use lictor_state::acl::AclsDisabled;
+use lictor_state::catalog::{Catalog, View};
+use lictor_state::publish::view_channel;
+
+use super::*;
+
+/// What others said, with a bug in it.
+struct PanickingUpstream;
+
+impl UpstreamSource for PanickingUpstream {
+    fn recursor_result(&self, _: &UpstreamQuery) -> Option<UpstreamResult> {
+        panic!("a bug of the cache")
+    }
+}
+
+#[tokio::test]
+async fn panic_is_answered_with_servfail() {
+    // Somebody has to be there who could be asked.
+    let recursor = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let recursors = vec![Recursor::Address(recursor.local_addr().unwrap())];
+    let forward = ForwardConfig { recursors, ..ForwardConfig::default() };
+    let forwarder = Arc::new(Forwarder::new(&forward, Vec::new(), 1, 1).await.unwrap());
+    let (publisher, reader) = view_channel();
+    publisher.replace(View::new(Catalog::default()));
+    let (datacenter, node) = (Datacenter::new("dc1").unwrap(), NodeName::new("n1").unwrap());
+    let (config, mut rng) = (DnsConfig::new(datacenter, node), fastrand::Rng::with_seed(1));
+    let tokens = Arc::new(AclsDisabled);
+    let catalog = DnsCatalog::from(&reader);
+    let responder =
+        DnsResponder::new(catalog, tokens, config, ZoneSet::default(), forwarder, &mut rng);
+
+    let bytes = responder::build_query("example.com", "A", &QueryOptions::default(), 7).unwrap();
+    let source = SocketAddr::from(([127, 0, 0, 1], 53));
+    let incoming = IncomingQuery { bytes: &bytes, transport: DnsTransport::Udp, source };
+    let (mut worker, mut reply) = (responder.new_worker(), Vec::new());
+    let outgoing = responder.respond_with(
+        &responder.snapshot(),
+        &PanickingUpstream,
+        &incoming,
+        &mut worker,
+        &mut reply,
+    );
+    assert!(matches!(outgoing, QueryDisposition::Reply(_)));
+    // The id; QR, RD; SERVFAIL; nothing in any section.
+    assert_eq!(reply, [0, 7, 0x81, 2, 0, 0, 0, 0, 0, 0, 0, 0]);
+}

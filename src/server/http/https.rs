@@ -1,0 +1,92 @@
+//! Connections of HTTPS → the API, and DNS at `/dns-query` where that is switched on.
+//!
+//! HTTP/2 carries DNS alone. Only clients that offer nothing else get it, so the limits on connections go on bounding the
+//! requests of the API.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::extract::Request;
+use lictor_api::HttpCaller;
+use lictor_api::router::{HttpService, ResponseFuture};
+use lictor_base::accept::Accept;
+use lictor_base::model::limits::TLS_HANDSHAKE_TIMEOUT;
+use lictor_base::tls::{ALPN_HTTP2, AgentTls};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
+use tokio_rustls::server::TlsStream;
+
+use crate::server::dns::DnsStreamService;
+use crate::server::http::{HttpServerContext, IncomingConnection};
+
+pub(super) async fn serve(
+    listener: TcpListener,
+    tls: AgentTls,
+    dns: Arc<DnsStreamService>,
+    server: HttpServerContext,
+) {
+    let service = Arc::new(HttpsService { tls, api: server.api, dns });
+    super::serve(
+        HttpsListener(listener, Arc::clone(&service)),
+        HttpServerContext { api: service, ..server },
+    )
+    .await;
+}
+
+/// What the connections of one listener are opened with and answered by.
+struct HttpsService {
+    tls: AgentTls,
+    api: Arc<dyn HttpService>,
+    dns: Arc<DnsStreamService>,
+}
+
+impl HttpService for HttpsService {
+    fn respond(&self, request: Request, caller: HttpCaller) -> ResponseFuture {
+        if DnsStreamService::is_doh_request(&request) && self.tls.https_has_dns() {
+            let is_blocked = self.api.is_blocked(request.uri().path());
+            return Box::pin(Arc::clone(&self.dns).answer_http1(
+                request,
+                caller.client,
+                is_blocked,
+            ));
+        }
+        self.api.respond(request, caller)
+    }
+}
+
+struct HttpsListener(TcpListener, Arc<HttpsService>);
+
+impl Accept for HttpsListener {
+    type Stream = (TcpStream, Arc<HttpsService>);
+    type Peer = SocketAddr;
+
+    async fn accept(&self) -> io::Result<(Self::Stream, SocketAddr)> {
+        let (stream, peer) = self.0.accept().await?;
+        Ok(((stream, Arc::clone(&self.1)), peer))
+    }
+}
+
+impl IncomingConnection for (TcpStream, Arc<HttpsService>) {
+    type Stream = TlsStream<TcpStream>;
+
+    async fn handshake(self) -> io::Result<Self::Stream> {
+        let stream = self.0.handshake().await?;
+        timeout(TLS_HANDSHAKE_TIMEOUT, self.1.tls.accept_https(stream)).await?
+    }
+
+    async fn handshake_for_api(self) -> io::Result<Option<Self::Stream>> {
+        let (client, service) = (self.0.peer_addr()?, Arc::clone(&self.1));
+        let stream = self.handshake().await?;
+        if stream.get_ref().1.alpn_protocol() != Some(ALPN_HTTP2) {
+            return Ok(Some(stream));
+        }
+        Box::pin(
+            service.dns.serve_http2(stream, client, || {
+                service.api.is_blocked(DnsStreamService::HTTPS_PATH)
+            }),
+        )
+        .await;
+        Ok(None)
+    }
+}

@@ -1,0 +1,82 @@
+//! The first line of a connection → the same with what people type into an address percent-encoded.
+//!
+//! Consul takes `curl 'localhost:8500/v1/catalog/nodes?filter=Meta.env=="qa"'`, and curl sends the address as it is typed;
+//! hyper refuses it, as RFC 3986 §2 says. Only the first line is looked at: curl makes a connection for each command,
+//! libraries encode what they send, and of later bytes only hyper knows whether they are a request or the body of one.
+
+use tokio::io::ReadBuf;
+
+/// Whether the end of the first line is still to come.
+pub(super) struct RequestLineEncoder {
+    is_in_first_line: bool,
+}
+
+impl RequestLineEncoder {
+    pub(super) fn new() -> Self {
+        Self { is_in_first_line: true }
+    }
+
+    /// Encodes what stands in a buffer behind its first bytes, `before` of them. What has no room there any more is
+    /// returned, to be read next; encoding that again changes nothing.
+    pub(super) fn encode(&mut self, buffer: &mut ReadBuf<'_>, before: usize) -> Vec<u8> {
+        let arrived = buffer.filled().get(before..).unwrap_or_default();
+        if !self.is_in_first_line {
+            return Vec::new();
+        }
+        let end = arrived.iter().position(|byte| *byte == b'\n');
+        self.is_in_first_line = end.is_none();
+        let (line, rest) = arrived.split_at(end.unwrap_or(arrived.len()));
+        if !line.iter().any(|byte| needs_encoding(*byte)) {
+            return Vec::new();
+        }
+        let mut encoded = Vec::with_capacity(arrived.len() * 2);
+        for &byte in line {
+            if needs_encoding(byte) {
+                encoded.extend_from_slice(format!("%{byte:02X}").as_bytes());
+            } else {
+                encoded.push(byte);
+            }
+        }
+        encoded.extend_from_slice(rest);
+        buffer.set_filled(before);
+        let overflow = encoded.split_off(encoded.len().min(buffer.remaining()));
+        buffer.put_slice(&encoded);
+        overflow
+    }
+}
+
+/// Whether hyper refuses an address with this byte, or ends it there.
+fn needs_encoding(byte: u8) -> bool {
+    matches!(byte, b'"' | b'<' | b'>' | b'#' | b'`' | 0x80..)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What comes out of a stream that gives so many bytes at a time, into a buffer of that size.
+    fn check(text: &str, chunk_size: usize, expected: &str) {
+        let mut encoder = RequestLineEncoder::new();
+        let (mut unread, mut read) = (text.as_bytes().to_vec(), Vec::new());
+        while !unread.is_empty() {
+            let mut bytes = vec![0; chunk_size];
+            let mut buffer = ReadBuf::new(&mut bytes);
+            let rest = unread.split_off(unread.len().min(chunk_size));
+            buffer.put_slice(&unread);
+            let overflow = encoder.encode(&mut buffer, 0);
+            read.extend_from_slice(buffer.filled());
+            unread = [overflow, rest].concat();
+        }
+        assert_eq!(String::from_utf8_lossy(&read), expected, "{chunk_size}");
+    }
+
+    #[test]
+    fn only_the_first_line_is_encoded() {
+        let text = "GET /v1/kv/ü?filter=a==\"b\"#c HTTP/1.1\r\nX: \"a\"\r\n\r\nGET /\"";
+        let encoded = "GET /v1/kv/%C3%BC?filter=a==%22b%22%23c HTTP/1.1\r\nX: \"a\"\r\n\r\nGET /\"";
+        for chunk_size in [1, 2, 3, 7, 24, 30, 64, 1000] {
+            check(text, chunk_size, encoded);
+        }
+        check("GET / HTTP/1.1\r\n\r\n", 64, "GET / HTTP/1.1\r\n\r\n");
+    }
+}

@@ -1,0 +1,79 @@
+//! An agent that has just started → `ready`, once the catalog agrees with it.
+
+use std::time::Duration;
+
+use lictor_agent::Agent;
+use lictor_base::model::check::SERF_HEALTH;
+use lictor_base::model::member::Member;
+use lictor_base::model::name::NodeName;
+use lictor_base::model::number::Revision;
+use lictor_config::Config;
+use lictor_state::acl::stored::SecretHash;
+use lictor_state::catalog::ExcerptKey;
+use lictor_state::catalog::reply::Topic;
+
+use crate::server::catalog_access::{CatalogAccess, CatalogBackend};
+use crate::server::cluster::pool::PoolHandle;
+
+/// Waits until the catalog agrees with this agent, and the leader has added the node's health, its place in the network
+/// and the first token, so that the first `dig` after `ready` finds them. Gives up after a while: without a leader, an
+/// agent still answers from what it knows.
+pub(in crate::server) async fn wait_until_ready(
+    config: &Config,
+    agent: &Agent,
+    catalog: &CatalogAccess,
+    node: &NodeName,
+    members: &PoolHandle,
+) {
+    let reader = &catalog.reader;
+    let ready = async {
+        agent.wait_until_synced().await;
+        let topics =
+            vec![Topic::Node(node.clone()), Topic::NodeCoordinates(node.clone()), Topic::Acl];
+        let mut changed = reader.register_waiter(topics);
+        let reports_coordinates = config.server && !config.settings.disable_coordinates;
+        let initial_token = config.acl.tokens.initial_management.as_ref();
+        let initial_token = initial_token.filter(|_| config.server && config.acl.enabled);
+        let initial_token = initial_token.map(|secret| SecretHash::from_secret(secret.as_str()));
+        let serf_health = SERF_HEALTH.to_ascii_lowercase();
+        let is_known_to_leader = || {
+            let view = reader.load();
+            let entry = view.node(node.folded());
+            entry.is_some_and(|entry| entry.checks.contains_key(serf_health.as_str()))
+                && (!reports_coordinates || view.node_coordinates(node.folded()).is_some())
+                && initial_token.is_none_or(|secret| view.acl_token_by_secret(secret).is_some())
+        };
+        while !is_known_to_leader() {
+            changed.changed().await;
+        }
+    };
+    if tokio::time::timeout(READY_TIMEOUT, ready).await.is_ok() {
+        return;
+    }
+    let has_peers = !config.join.start_join.is_empty()
+        || !config.join.retry_join.is_empty()
+        || 1 < members.members().len();
+    if config.server && has_peers {
+        tracing::warn!(
+            "the servers have no leader yet that accepts this agent's services; the agent keeps trying"
+        );
+    } else if config.server {
+        tracing::warn!(
+            "the servers have not accepted this agent's services yet; the agent keeps trying. If this is the only \
+             server, start it with `-bootstrap-expect 1`"
+        );
+    } else if let CatalogBackend::Remote(remote) = &catalog.backend
+        && members.members().iter().any(Member::is_server)
+        && let Err(error) = remote.cache.refresh(&ExcerptKey::Node(node.clone()), Revision(0)).await
+    {
+        tracing::warn!(error = %error, "this agent's services are not in the catalog yet; the agent keeps trying");
+    } else {
+        tracing::warn!(
+            "no server has accepted this agent's services yet; the agent keeps trying. `-retry-join ADDRESS` names an \
+             agent by which it finds the servers"
+        );
+    }
+}
+
+/// How long `ready` waits until the catalog agrees with this agent.
+const READY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,0 +1,152 @@
+//! A request → the answer of the first server that has one.
+
+use std::error::Error as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use axum::http::{Method, Request};
+use axum::response::Response;
+use h2::Reason;
+use lictor_api::relay::{Relay, RelayBody, RelayError, RelayFuture};
+use lictor_cluster::remote::ServerRoute;
+use lictor_cluster::rpc::Dialer;
+use tokio::time::{Instant, sleep, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use crate::server::http::strip_blocking_params;
+use crate::server::relay::connections::{AcquirePermitError, RelayConnectionPool, RequestPermit};
+
+/// Has the servers answer the requests that this agent cannot.
+pub(in crate::server) struct ServerRelay<D>(Arc<ServerRelayInner<D>>);
+
+struct ServerRelayInner<D> {
+    connections: RelayConnectionPool<D>,
+    route: ServerRoute,
+    hold_timeout: Duration,
+    stop: CancellationToken,
+}
+
+impl<D: Dialer> ServerRelay<D> {
+    /// Requests go to the server that `route` names. Without one, they wait for `hold`. At the stop, those that wait for a
+    /// change are answered.
+    pub(in crate::server) fn new(
+        dialer: D,
+        route: ServerRoute,
+        hold_timeout: Duration,
+        stop: CancellationToken,
+    ) -> Self {
+        let hold_timeout = hold_timeout.max(HOLD_TIMEOUT_MIN);
+        Self(Arc::new(ServerRelayInner {
+            connections: RelayConnectionPool::new(dialer),
+            route,
+            hold_timeout,
+            stop,
+        }))
+    }
+}
+
+impl<D: Dialer> Relay for ServerRelay<D> {
+    fn relay(&self, request: Request<RelayBody>) -> RelayFuture {
+        metrics::counter!("consul.client.rpc").increment(1);
+        let shared = Arc::clone(&self.0);
+        Box::pin(async move {
+            let relayed = shared.forward(request).await;
+            if relayed.is_err() {
+                metrics::counter!("consul.client.rpc.failed").increment(1);
+            }
+            relayed
+        })
+    }
+}
+
+impl<D: Dialer> ServerRelayInner<D> {
+    async fn forward(&self, request: Request<RelayBody>) -> Result<Response, RelayError> {
+        let (mut head, content) = request.into_parts();
+        let (body, copy) = match content {
+            RelayBody::Buffered(bytes) => (bytes.clone().into(), Some(bytes)),
+            RelayBody::Streaming(body) => (body, None),
+        };
+        let is_read =
+            READ_METHODS.contains(&head.method) && copy.as_ref().is_some_and(Bytes::is_empty);
+        let mut non_blocking_uri = strip_blocking_params(&head.uri).filter(|_| is_read);
+        let mut request = Request::from_parts(head.clone(), body);
+        let mut retries = 0;
+        let mut deadline = Instant::now() + self.route.effective_timeout(self.hold_timeout);
+        loop {
+            let permit = self.acquire_permit(deadline).await?;
+            let server = permit.server();
+            let sent = tokio::select! {
+                biased;
+                sent = permit.send(request) => Some(sent),
+                () = self.stop.cancelled(), if non_blocking_uri.is_some() => None,
+            };
+            let mut error = match sent {
+                Some(Ok(response)) => return Ok(response),
+                Some(Err(error)) => error,
+                None => {
+                    head.uri = non_blocking_uri.take().unwrap_or_default();
+                    request = Request::from_parts(head.clone(), Body::empty());
+                    continue;
+                }
+            };
+            tracing::debug!(%server, error = %error.error(), "lost the server that was to answer a request");
+            self.route.fail_over(server);
+            let is_lost = error.message().is_none() && !is_refused(error.error());
+            if is_lost {
+                if !is_read || retries == READ_RETRIES_MAX {
+                    return Err(RelayError::ConnectionLost);
+                }
+                retries += 1;
+                deadline = Instant::now() + self.hold_timeout;
+            } else if deadline <= Instant::now() {
+                return Err(RelayError::NoServers);
+            }
+            request = match (error.take_message(), &copy) {
+                (Some(unsent), _) => unsent,
+                (None, Some(copy)) => Request::from_parts(head.clone(), copy.clone().into()),
+                (None, None) => return Err(RelayError::ConnectionLost),
+            };
+        }
+    }
+
+    /// A place on a connection to the server that the route names, or the next one that can be reached.
+    async fn acquire_permit(&self, deadline: Instant) -> Result<RequestPermit, RelayError> {
+        let acquire = async {
+            loop {
+                let server = self.route.wait_for_server().await;
+                match self.connections.acquire_permit(server).await {
+                    Ok(permit) => return Ok(permit),
+                    Err(AcquirePermitError::Full) => return Err(RelayError::Busy),
+                    Err(AcquirePermitError::Unreachable(reason)) => {
+                        tracing::debug!(%server, reason, "cannot pass requests on to a server");
+                        self.route.fail_over(server);
+                        sleep(RETRY_DELAY).await;
+                    }
+                }
+            }
+        };
+        timeout_at(deadline, acquire).await.unwrap_or(Err(RelayError::NoServers))
+    }
+}
+
+/// Whether the server says that it did nothing about a request, because it is about to stop (RFC 9113 §6.8, §8.7).
+fn is_refused(error: &hyper::Error) -> bool {
+    let error = error.source().and_then(|source| source.downcast_ref::<h2::Error>());
+    error.is_some_and(|error| {
+        let reason = if error.is_go_away() { Reason::NO_ERROR } else { Reason::REFUSED_STREAM };
+        error.is_remote() && error.reason() == Some(reason)
+    })
+}
+
+/// Methods that change nothing.
+const READ_METHODS: [Method; 2] = [Method::GET, Method::HEAD];
+
+/// Servers that one read may lose. One that ends servers by a bug must not end them all.
+const READ_RETRIES_MAX: u32 = 2;
+
+/// A shorter `hold` would not last until a connection is open.
+const HOLD_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+
+/// The pause after a server that was not reached.
+const RETRY_DELAY: Duration = Duration::from_millis(50);

@@ -1,0 +1,182 @@
+//! Requests that other agents pass on → answers of this server's API.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::Request;
+use futures_util::FutureExt as _;
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use lictor_api::HttpCaller;
+use lictor_api::relay::RelayingAgent;
+use lictor_api::router::{HttpService, ResponseFuture};
+use lictor_base::accept::{ByteStream, lingering_close};
+use lictor_base::model::limits::{
+    RELAY_CONNECTION_WINDOW_BYTES, RELAY_STREAM_WINDOW_BYTES, RELAYED_REQUESTS_MAX,
+};
+use lictor_cluster::rpc::HttpConnectionHandler;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use crate::server::relay::ConnectionTasks;
+use crate::server::relay::shared_stream::SharedStream;
+
+/// Answers the requests of other agents' clients, from when the API is open until it stops.
+#[derive(Default)]
+pub(in crate::server) struct RelayHandler {
+    open: OnceLock<RelayedApi>,
+    /// Whether agents should use another server for now.
+    shedding: OnceLock<watch::Receiver<bool>>,
+}
+
+struct RelayedApi {
+    api: Arc<dyn HttpService>,
+    head_bytes_max: usize,
+    stop: CancellationToken,
+}
+
+impl RelayHandler {
+    /// Begins to answer: by this API, requests with heads of up to so many bytes, until the stop.
+    pub(in crate::server) fn open(
+        &self,
+        api: Arc<dyn HttpService>,
+        head_bytes_max: usize,
+        stop: CancellationToken,
+    ) {
+        let opened = self.open.set(RelayedApi { api, head_bytes_max, stop });
+        assert!(opened.is_ok(), "the API opens once");
+    }
+
+    /// Refuses new connections and ends the open ones whenever `shedding` is true.
+    pub(in crate::server) fn set_shedding_signal(&self, shedding: watch::Receiver<bool>) {
+        self.shedding.get_or_init(|| shedding);
+    }
+
+    fn is_shedding(&self) -> bool {
+        self.shedding.get().is_some_and(|shedding| *shedding.borrow())
+    }
+
+    async fn wait_for_shedding(&self) {
+        if let Some(mut shedding) = self.shedding.get().cloned()
+            && shedding.wait_for(|is_shedding| *is_shedding).await.is_ok()
+        {
+            return;
+        }
+        std::future::pending::<()>().await;
+    }
+
+    /// Waits until shedding outlasts [`SHED_GRACE`].
+    async fn wait_for_lasting_shedding(&self) {
+        loop {
+            self.wait_for_shedding().await;
+            sleep(SHED_GRACE).await;
+            if self.is_shedding() {
+                return;
+            }
+        }
+    }
+}
+
+impl HttpConnectionHandler for RelayHandler {
+    fn is_accepting(&self) -> bool {
+        self.open.get().is_some_and(|open| !open.stop.is_cancelled()) && !self.is_shedding()
+    }
+
+    fn serve<'a>(
+        &'a self,
+        stream: Box<dyn ByteStream>,
+        peer: SocketAddr,
+        stop: &'a CancellationToken,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
+        Box::pin(async move {
+            if let Some(open) = self.open.get() {
+                tokio::select! {
+                    biased;
+                    () = serve(open, stream, peer, stop, self.wait_for_shedding()) => {}
+                    // Blocking queries would miss changes. The agent repeats them at another server.
+                    () = self.wait_for_lasting_shedding() => {}
+                }
+            }
+        })
+    }
+}
+
+async fn serve(
+    open: &RelayedApi,
+    stream: Box<dyn ByteStream>,
+    peer: SocketAddr,
+    stop: &CancellationToken,
+    shedding: impl Future<Output = ()>,
+) {
+    let (stream, tasks) = (SharedStream::new(stream), ConnectionTasks::default());
+    let handle = |request| dispatch_request(&*open.api, peer, request).map(Ok::<_, Infallible>);
+    // Heads count more in HTTP/2: 32 bytes are added for each line, and the agent adds lines of its own.
+    let head_bytes_max = u32::try_from(open.head_bytes_max * 2).unwrap_or(u32::MAX);
+    let connection = http2::Builder::new(tasks.spawner())
+        .timer(TokioTimer::new())
+        .keep_alive_interval(KEEPALIVE_INTERVAL)
+        .keep_alive_timeout(KEEPALIVE_INTERVAL)
+        // An agent counts a request as ended somewhat before it has ended here.
+        .max_concurrent_streams(2 * RELAYED_REQUESTS_MAX)
+        // All clients of an agent may leave at one time.
+        .max_pending_accept_reset_streams(usize::try_from(2 * RELAYED_REQUESTS_MAX).ok())
+        .max_header_list_size(head_bytes_max)
+        // The agent says when it answers.
+        .auto_date_header(false)
+        .initial_stream_window_size(RELAY_STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(RELAY_CONNECTION_WINDOW_BYTES)
+        .serve_connection(TokioIo::new(stream.clone()), service_fn(handle));
+    let mut connection = Box::pin(connection);
+    let mut stopped = pin!(async {
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => {}
+            () = open.stop.cancelled() => {}
+            () = shedding => {}
+        }
+    });
+    let mut is_stopping = false;
+    let result = loop {
+        tokio::select! {
+            // What the connection does anyway must not wait for a look at the stop.
+            biased;
+            result = &mut connection => break result,
+            () = &mut stopped, if !is_stopping => {
+                connection.as_mut().graceful_shutdown();
+                is_stopping = true;
+            }
+        }
+    };
+    match result {
+        Ok(()) => lingering_close(stream, LINGER_TIMEOUT, &CancellationToken::new()).await,
+        Err(error) => {
+            tracing::debug!(%peer, error = %error, "a connection with requests of another agent ended badly");
+        }
+    }
+}
+
+fn dispatch_request(
+    api: &dyn HttpService,
+    peer: SocketAddr,
+    mut request: Request<Incoming>,
+) -> ResponseFuture {
+    let agent = Arc::new(RelayingAgent::take_from_headers(request.headers_mut()));
+    let caller = HttpCaller { client: peer.ip(), agent: Some(agent) };
+    api.respond(request.map(Body::new), caller)
+}
+
+/// How long requests in flight may take once the server sheds its client agents: longer than a write waits by default.
+const SHED_GRACE: Duration = Duration::from_secs(8);
+
+/// How long an agent may take to hang up after the last words, be it at a stop.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long an agent may say nothing before it is asked whether it is there, and how long it may take to answer.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);

@@ -1,0 +1,63 @@
+//! A stream that outlives the HTTP/2 connection on it.
+//!
+//! A server that closes a connection while requests arrive has the kernel answer them with a reset, by which the agent
+//! loses the last words of the server: which of its requests were not looked at, and may go to another server.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
+
+use lictor_base::accept::ByteStream;
+use lictor_base::model::lock::lock;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// All clones are one stream, which only one of them uses at a time.
+#[derive(Clone)]
+pub(super) struct SharedStream(Arc<Mutex<Box<dyn ByteStream>>>);
+
+impl SharedStream {
+    pub(super) fn new(stream: Box<dyn ByteStream>) -> Self {
+        Self(Arc::new(Mutex::new(stream)))
+    }
+}
+
+impl AsyncRead for SharedStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut *lock(&self.0)).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for SharedStream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut *lock(&self.0)).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffers: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut *lock(&self.0)).poll_write_vectored(context, buffers)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        lock(&self.0).is_write_vectored()
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *lock(&self.0)).poll_flush(context)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *lock(&self.0)).poll_shutdown(context)
+    }
+}

@@ -1,0 +1,85 @@
+//! The tokens that this agent uses itself: those of the configuration, and those that it is given while it runs.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use arc_swap::{ArcSwap, Guard};
+use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_config::{AgentTokens, Config};
+use lictor_state::acl::AgentTokenKind;
+use lictor_state::acl::stored::ANONYMOUS_SECRET;
+
+use crate::server::tokens::file;
+
+/// The tokens of this agent. Clones are the same ones.
+#[derive(Clone)]
+pub(in crate::server) struct AgentTokenStore(Arc<AgentTokenStoreInner>);
+
+struct AgentTokenStoreInner {
+    current: ArcSwap<AgentTokens>,
+    /// Where those are kept that the agent is given; nowhere, if they are not.
+    file_path: Option<PathBuf>,
+    is_acl_enabled: bool,
+}
+
+impl AgentTokenStore {
+    pub(in crate::server) fn open(config: &Config) -> Self {
+        let dir = config.data_dir.as_ref().filter(|_| config.acl.persists_tokens);
+        let file_path = dir.map(|dir| dir.join(file::FILE_NAME));
+        let mut tokens = config.acl.tokens.clone();
+        if let Some(path) = &file_path {
+            file::load_tokens(path, &mut tokens);
+        }
+        let current = ArcSwap::from_pointee(tokens);
+        Self(Arc::new(AgentTokenStoreInner {
+            current,
+            file_path,
+            is_acl_enabled: config.acl.enabled,
+        }))
+    }
+
+    pub(in crate::server) fn load(&self) -> Guard<Arc<AgentTokens>> {
+        self.0.current.load()
+    }
+
+    /// As whom this agent writes at another one that is a server: by Consul's choice of its tokens.
+    pub(in crate::server) fn principal_for_writes(&self, principal: &Principal) -> Principal {
+        let tokens = self.load();
+        let (first, second) = match principal {
+            _ if !self.0.is_acl_enabled => return Principal::Agent,
+            Principal::Agent => (&tokens.agent, &tokens.default),
+            Principal::Services => (&tokens.default, &tokens.agent),
+            Principal::Token(_) | Principal::Anonymous | Principal::Dns => {
+                return principal.clone();
+            }
+        };
+        let secret = first.as_ref().or(second.as_ref());
+        Principal::from_secret(Some(secret.map_or(ANONYMOUS_SECRET, TokenSecret::as_str)))
+    }
+
+    /// Uses another token from now on, or none.
+    ///
+    /// # Errors
+    /// A text for people, where it cannot be kept.
+    pub(in crate::server) fn set_token(
+        &self,
+        kind: AgentTokenKind,
+        secret: Option<TokenSecret>,
+    ) -> Result<(), String> {
+        let mut tokens = AgentTokens::clone(&self.load());
+        *match kind {
+            AgentTokenKind::Default => &mut tokens.default,
+            AgentTokenKind::Agent => &mut tokens.agent,
+            AgentTokenKind::Recovery => &mut tokens.agent_recovery,
+            AgentTokenKind::Replication => &mut tokens.replication,
+            AgentTokenKind::Dns => &mut tokens.dns,
+            AgentTokenKind::FileServices => &mut tokens.file_services,
+        } = secret;
+        if let Some(path) = &self.0.file_path {
+            file::save_tokens(path, &tokens)
+                .map_err(|error| format!("the token cannot be kept: {error}"))?;
+        }
+        self.0.current.store(Arc::new(tokens));
+        Ok(())
+    }
+}
