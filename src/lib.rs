@@ -39,7 +39,7 @@
 //! | empty servers wait for a cluster that may return | `cluster/leader/servers/identity.rs` has the rule, `server/cluster/bootstrap.rs` applies it, `cluster/remote/cluster_switch.rs` moves a client agent |
 //! | servers of two versions stay identical | `state/catalog/level.rs`, `cluster/raft/node/levels.rs` |
 //! | a program runs on many nodes | `base/model/remote_job`, `cli/exec`, `agent/remote_job` |
-//! | data comes from Consul | `state/catalog/archive/records` reads snapshots, `server/takeover.rs` the data dir of an agent, `cli/moving` a running cluster |
+//! | data comes from Consul | `state/catalog/archive/records` reads snapshots, `server/takeover.rs` the data dir of an agent, `cli/migration` a running cluster |
 //! | a session expires | `cluster/leader/sessions`, `server/leading.rs` |
 //!
 //! # Floors and rooms

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 
 use crate::cli::api::catalog::{CatalogNode, NodeServices};
-use crate::cli::client::{AgentClient, Request, endpoint};
-use crate::cli::fault::Fault;
-use crate::cli::listing::{FoundList, ListingFlags};
+use crate::cli::client::{AgentClient, ApiRequest, endpoint};
+use crate::cli::error::CliError;
+use crate::cli::listing::{ListResult, ListingFlags};
 use crate::cli::output::Output;
-use crate::cli::table::{self, row, show_under};
+use crate::cli::table::{self, render_with_header, row};
 
 /// What to list.
 #[derive(Subcommand)]
-pub(super) enum Verb {
+pub(super) enum CatalogCommand {
     /// Lists the known datacenters
     #[command(after_help = "lictor catalog datacenters\nlictor catalog datacenters -format json")]
     Datacenters(DatacenterFlags),
@@ -48,7 +48,7 @@ pub(super) struct NodeFlags {
     #[arg(long, value_name = "NODE")]
     near: Option<String>,
     /// Only nodes with this metadata; may be repeated
-    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
     node_meta: Vec<String>,
     /// Only nodes that run this service
     #[arg(long, value_name = "SERVICE")]
@@ -65,7 +65,7 @@ pub(super) struct ServiceFlags {
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
     /// Only services on nodes with this metadata; may be repeated
-    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
     node_meta: Vec<String>,
     /// Shows the tags of each service
     #[arg(long)]
@@ -75,81 +75,83 @@ pub(super) struct ServiceFlags {
     listing: ListingFlags,
 }
 
-pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
-    match verb {
-        Verb::Datacenters(flags) => datacenters(flags, output),
-        Verb::Nodes(flags) => nodes(flags, output),
-        Verb::Services(flags) => services(flags, output),
+pub(super) fn run(command: &CatalogCommand, output: &mut Output) -> Result<(), CliError> {
+    match command {
+        CatalogCommand::Datacenters(flags) => list_datacenters(flags, output),
+        CatalogCommand::Nodes(flags) => list_nodes(flags, output),
+        CatalogCommand::Services(flags) => list_services(flags, output),
     }
 }
 
-fn datacenters(flags: &DatacenterFlags, output: &mut Output) -> Result<(), Fault> {
-    let client = flags.listing.open_strictly(output)?;
-    let request = Request::get("Error listing datacenters", "/v1/catalog/datacenters");
-    let names: Vec<String> = client.ask_json(&request)?;
+fn list_datacenters(flags: &DatacenterFlags, output: &mut Output) -> Result<(), CliError> {
+    let client = flags.listing.open_client_strict(output)?;
+    let request = ApiRequest::get("Error listing datacenters", "/v1/catalog/datacenters");
+    let names: Vec<String> = client.fetch_json(&request)?;
     flags.listing.print(&names, output, |names| {
-        table::show(&names.iter().map(|name| row(&[name])).collect::<Vec<_>>())
+        table::render_rows(&names.iter().map(|name| row(&[name])).collect::<Vec<_>>())
     })
 }
 
-fn nodes(flags: &NodeFlags, output: &mut Output) -> Result<(), Fault> {
-    let client = flags.listing.open_strictly(output)?;
+fn list_nodes(flags: &NodeFlags, output: &mut Output) -> Result<(), CliError> {
+    let client = flags.listing.open_client_strict(output)?;
     let path = match &flags.service {
-        Some(service) => format!("/v1/catalog/service/{}", endpoint::encode(service)),
+        Some(service) => format!("/v1/catalog/service/{}", endpoint::percent_encode(service)),
         None => "/v1/catalog/nodes".to_owned(),
     };
-    let mut request = with_meta(Request::get("Error listing nodes", path), &flags.node_meta);
+    let mut request =
+        with_node_meta(ApiRequest::get("Error listing nodes", path), &flags.node_meta);
     if flags.near.is_some() {
-        request = request.with("near", flags.near.clone());
+        request = request.with_param("near", flags.near.clone());
     }
     if flags.filter.is_some() {
-        request = request.with("filter", flags.filter.clone());
+        request = request.with_param("filter", flags.filter.clone());
     }
-    let mut nodes: Vec<CatalogNode> = client.ask_json(&request)?;
+    let mut nodes: Vec<CatalogNode> = client.fetch_json(&request)?;
     // A node runs several instances of a service: it is still one node.
     let mut seen = std::collections::BTreeSet::new();
     nodes.retain(|node| seen.insert(node.name.clone()));
-    let pretty = if flags.detailed { detailed } else { standard };
-    let found = FoundList { what: "nodes", list: &nodes, is_empty: nodes.is_empty() };
-    flags.listing.print_all(&found, output, |nodes| pretty(nodes))
+    let pretty = if flags.detailed { format_nodes_detailed } else { format_nodes };
+    let found = ListResult { label: "nodes", list: &nodes, is_empty: nodes.is_empty() };
+    flags.listing.print_list(&found, output, |nodes| pretty(nodes))
 }
 
-fn services(flags: &ServiceFlags, output: &mut Output) -> Result<(), Fault> {
-    let client = flags.listing.open_strictly(output)?;
+fn list_services(flags: &ServiceFlags, output: &mut Output) -> Result<(), CliError> {
+    let client = flags.listing.open_client_strict(output)?;
     let services = match &flags.node {
-        Some(node) => services_of(&client, node, &flags.node_meta)?,
+        Some(node) => fetch_node_services(&client, node, &flags.node_meta)?,
         None => {
-            let request = Request::get("Error listing services", "/v1/catalog/services");
-            client.ask_json(&with_meta(request, &flags.node_meta))?
+            let request = ApiRequest::get("Error listing services", "/v1/catalog/services");
+            client.fetch_json(&with_node_meta(request, &flags.node_meta))?
         }
     };
-    let found = FoundList { what: "services", list: &services, is_empty: services.is_empty() };
-    let pretty = if flags.tags { with_tags } else { names };
-    flags.listing.print_all(&found, output, pretty)
+    let found = ListResult { label: "services", list: &services, is_empty: services.is_empty() };
+    let pretty = if flags.tags { format_services_with_tags } else { format_service_names };
+    flags.listing.print_list(&found, output, pretty)
 }
 
-fn names(services: &BTreeMap<String, Vec<String>>) -> String {
-    table::show(&services.keys().map(|name| row(&[name])).collect::<Vec<_>>())
+fn format_service_names(services: &BTreeMap<String, Vec<String>>) -> String {
+    table::render_rows(&services.keys().map(|name| row(&[name])).collect::<Vec<_>>())
 }
 
-fn with_tags(services: &BTreeMap<String, Vec<String>>) -> String {
+fn format_services_with_tags(services: &BTreeMap<String, Vec<String>>) -> String {
     let rows = services.iter().map(|(name, tags)| {
         let mut tags = tags.clone();
         tags.sort();
         row(&[name, &tags.join(",")])
     });
-    table::show(&rows.collect::<Vec<_>>())
+    table::render_rows(&rows.collect::<Vec<_>>())
 }
 
 /// Name → tags of the services on one node; nothing for an unknown node.
-fn services_of(
+fn fetch_node_services(
     client: &AgentClient,
     node: &str,
     node_meta: &[String],
-) -> Result<BTreeMap<String, Vec<String>>, Fault> {
-    let path = format!("/v1/catalog/node/{}", endpoint::encode(node));
-    let request = with_meta(Request::get("Error listing services for node", path), node_meta);
-    let found: Option<NodeServices> = client.ask_json(&request)?;
+) -> Result<BTreeMap<String, Vec<String>>, CliError> {
+    let path = format!("/v1/catalog/node/{}", endpoint::percent_encode(node));
+    let request =
+        with_node_meta(ApiRequest::get("Error listing services for node", path), node_meta);
+    let found: Option<NodeServices> = client.fetch_json(&request)?;
     let services = found.and_then(|found| found.services).unwrap_or_default();
     let mut names: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for service in services.into_values() {
@@ -161,39 +163,39 @@ fn services_of(
     Ok(names)
 }
 
-fn standard(nodes: &[CatalogNode]) -> String {
+fn format_nodes(nodes: &[CatalogNode]) -> String {
     let rows = nodes.iter().map(|node| {
         let id: String = node.id.chars().take(8).collect();
         row(&[&node.name, &id, &node.address, &node.datacenter])
     });
-    show_under(&["Node", "ID", "Address", "DC"], rows)
+    render_with_header(&["Node", "ID", "Address", "DC"], rows)
 }
 
-fn detailed(nodes: &[CatalogNode]) -> String {
+fn format_nodes_detailed(nodes: &[CatalogNode]) -> String {
     let rows = nodes.iter().map(|node| {
-        let addresses = pairs(node.tagged_addresses.as_ref());
-        let meta = pairs(node.meta.as_ref());
+        let addresses = format_pairs(node.tagged_addresses.as_ref());
+        let meta = format_pairs(node.meta.as_ref());
         row(&[&node.name, &node.id, &node.address, &node.datacenter, &addresses, &meta])
     });
-    show_under(&["Node", "ID", "Address", "DC", "TaggedAddresses", "Meta"], rows)
+    render_with_header(&["Node", "ID", "Address", "DC", "TaggedAddresses", "Meta"], rows)
 }
 
-fn pairs(map: Option<&BTreeMap<String, String>>) -> String {
+fn format_pairs(map: Option<&BTreeMap<String, String>>) -> String {
     let pairs = map.into_iter().flatten().map(|(key, value)| format!("{key}={value}"));
     pairs.collect::<Vec<_>>().join(", ")
 }
 
-fn with_meta<'a>(mut request: Request<'a>, node_meta: &[String]) -> Request<'a> {
+fn with_node_meta<'a>(mut request: ApiRequest<'a>, node_meta: &[String]) -> ApiRequest<'a> {
     for pair in node_meta {
         // The API takes `key:value`.
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-        request = request.with("node-meta", Some(format!("{key}:{value}")));
+        request = request.with_param("node-meta", Some(format!("{key}:{value}")));
     }
     request
 }
 
 /// A `key=value`.
-pub(super) fn pair(text: &str) -> Result<String, String> {
+pub(super) fn parse_key_value(text: &str) -> Result<String, String> {
     if text.contains('=') {
         return Ok(text.to_owned());
     }

@@ -9,56 +9,56 @@ use nix::sys::signal::{Signal, kill, raise};
 use nix::unistd::Pid;
 use tokio::process::{Child, ChildStdin, Command};
 
-use crate::cli::family::{self, Family};
-use crate::cli::fault::Fault;
-use crate::cli::guard::Guard;
+use crate::cli::error::CliError;
+use crate::cli::guard::ProcessGuard;
+use crate::cli::process_tree::{self, ProcessTree};
 
 /// The flags of commands that run a program.
 #[derive(Args)]
-pub(super) struct StartFlags {
+pub(super) struct ShellFlags {
     /// Has $SHELL run the program
     #[arg(long, value_name = "true|false", action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "true")]
     shell: bool,
 }
 
-impl StartFlags {
+impl ShellFlags {
     /// Whether the words are one line for the shell.
     pub(super) fn uses_shell(&self) -> bool {
         self.shell
     }
 
     /// The words as one line for the shell, or as a program with its arguments.
-    pub(super) fn command(&self, words: &[OsString]) -> Command {
+    pub(super) fn build_command(&self, args: &[OsString]) -> Command {
         if self.shell {
             let shell = std::env::var_os("SHELL").filter(|shell| !shell.is_empty());
             let mut command = Command::new(shell.unwrap_or_else(|| OsString::from("/bin/sh")));
-            command.arg("-c").arg(words.join(OsStr::new(" ")));
+            command.arg("-c").arg(args.join(OsStr::new(" ")));
             return command;
         }
-        let mut words = words.iter();
-        let mut command = Command::new(words.next().cloned().unwrap_or_default());
-        command.args(words);
+        let mut args = args.iter();
+        let mut command = Command::new(args.next().cloned().unwrap_or_default());
+        command.args(args);
         command
     }
 }
 
 /// A program that runs for a command: whatever ends the command ends the program, and what the program started.
-pub(super) struct ChildProgram {
+pub(super) struct ChildProcess {
     child: Child,
     /// With what it started.
-    family: Family,
+    tree: ProcessTree,
     /// Ends them where we are killed; dropped without a word, as where we return early, it does so too.
-    guard: Option<Guard>,
+    guard: Option<ProcessGuard>,
 }
 
-impl ChildProgram {
-    pub(super) fn start(command: &mut Command, stdin: Stdio) -> Result<Self, Fault> {
-        let family = Family::new();
-        let guard = Guard::start(&family);
-        let started = command.env(family::VARIABLE, &family.mark).stdin(stdin).spawn();
-        let child =
-            started.map_err(|error| Fault::Refused(format!("Error starting handler: {error}")))?;
-        Ok(Self { child, family, guard })
+impl ChildProcess {
+    pub(super) fn spawn(command: &mut Command, stdin: Stdio) -> Result<Self, CliError> {
+        let tree = ProcessTree::new();
+        let guard = ProcessGuard::spawn(&tree);
+        let started = command.env(process_tree::MARKER_ENV_VAR, &tree.marker).stdin(stdin).spawn();
+        let child = started
+            .map_err(|error| CliError::Message(format!("Error starting handler: {error}")))?;
+        Ok(Self { child, tree, guard })
     }
 
     /// Its process id, until it has ended.
@@ -73,10 +73,10 @@ impl ChildProgram {
 
     /// Waits until it has ended. What it left running goes on, unless a signal ended the program: then nobody is left
     /// who knows about it.
-    pub(super) async fn wait(&mut self) -> Result<ExitStatus, Fault> {
-        let status = self.child.wait().await.map_err(wait_fault)?;
+    pub(super) async fn wait(&mut self) -> Result<ExitStatus, CliError> {
+        let status = self.child.wait().await.map_err(wait_error)?;
         if status.signal().is_some() {
-            self.family.end(None).await;
+            self.tree.terminate(None).await;
         }
         if let Some(guard) = self.guard.take() {
             guard.dismiss();
@@ -85,11 +85,11 @@ impl ChildProgram {
     }
 
     /// Passes a signal on. SIGTSTP stops us too, until SIGCONT comes for both.
-    pub(super) fn pass_on(&self, signal: Signal) {
+    pub(super) fn forward_signal(&self, signal: Signal) {
         if signal == Signal::SIGTSTP {
-            self.family.send(Signal::SIGSTOP);
+            self.tree.send_signal(Signal::SIGSTOP);
             let _ = raise(Signal::SIGSTOP);
-            self.family.send(Signal::SIGCONT);
+            self.tree.send_signal(Signal::SIGCONT);
         } else if let Some(pid) = self.child.id().and_then(|pid| i32::try_from(pid).ok()) {
             // One that has ended needs none.
             let _ = kill(Pid::from_raw(pid), signal);
@@ -97,28 +97,29 @@ impl ChildProgram {
     }
 
     /// Tells it and what it started to end, by force where that takes too long.
-    pub(super) async fn end(&mut self) -> Result<ExitStatus, Fault> {
-        let told = self.child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
-        self.pass_on(Signal::SIGTERM);
-        let Self { child, family, .. } = self;
+    pub(super) async fn terminate(&mut self) -> Result<ExitStatus, CliError> {
+        let signaled = self.child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
+        self.forward_signal(Signal::SIGTERM);
+        let Self { child, tree, .. } = self;
         // By its number, since a program may hide its environment, and with it the mark.
-        let ended = async {
-            if let Ok(status) = tokio::time::timeout(family::GRACE, child.wait()).await {
+        let exited = async {
+            if let Ok(status) = tokio::time::timeout(process_tree::GRACE_PERIOD, child.wait()).await
+            {
                 return status;
             }
             child.start_kill()?;
             child.wait().await
         };
-        let (status, ()) = tokio::join!(ended, family.end(told));
+        let (status, ()) = tokio::join!(exited, tree.terminate(signaled));
         if let Some(guard) = self.guard.take() {
             guard.dismiss();
         }
-        status.map_err(wait_fault)
+        status.map_err(wait_error)
     }
 }
 
 /// How it ended, in the words of Consul's commands; nothing where it did its work.
-pub(super) fn failure(status: ExitStatus) -> Option<String> {
+pub(super) fn describe_failure(status: ExitStatus) -> Option<String> {
     match (status.code(), status.signal()) {
         (Some(0), _) => None,
         (Some(code), _) => Some(format!("exit status {code}")),
@@ -132,6 +133,6 @@ pub(super) fn failure(status: ExitStatus) -> Option<String> {
 }
 
 /// The system does not say how it ended.
-fn wait_fault(source: std::io::Error) -> Fault {
-    Fault::System { doing: "wait for the program", source }
+fn wait_error(source: std::io::Error) -> CliError {
+    CliError::System { context: "wait for the program", source }
 }

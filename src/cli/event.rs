@@ -3,8 +3,8 @@
 use clap::Args;
 
 use crate::cli::api::IdResponse;
-use crate::cli::client::{AgentClient, ClientFlags, Request, endpoint};
-use crate::cli::fault::Fault;
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
 /// `lictor event`
@@ -29,28 +29,28 @@ pub(super) struct Flags {
     client: ClientFlags,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let Some(name) = flags.name.as_deref().filter(|name| !name.is_empty()) else {
-        let text = "Event name must be specified".to_owned();
-        return Err(Fault::Advised { text, hint: "`-name deploy` calls it so".to_owned() });
+        let message = "Event name must be specified".to_owned();
+        return Err(CliError::WithHint { message, hint: "`-name deploy` calls it so".to_owned() });
     };
     let payload = match flags.payload.as_slice() {
         [] => Vec::new(),
         [payload] => payload.clone().into_bytes(),
-        _ => return Err(Fault::Refused("Too many command line arguments.".to_owned())),
+        _ => return Err(CliError::Message("Too many command line arguments.".to_owned())),
     };
     if flags.tag.is_some() && flags.service.is_none() {
-        let text = "Cannot provide tag filter without service filter.";
-        return Err(Fault::Refused(text.to_owned()));
+        let message = "Cannot provide tag filter without service filter.";
+        return Err(CliError::Message(message.to_owned()));
     }
     let client = AgentClient::open(&flags.client, output)?;
-    let path = format!("/v1/event/fire/{}", endpoint::encode(name));
-    let mut request = Request::put("Error firing event", path, payload);
+    let path = format!("/v1/event/fire/{}", endpoint::percent_encode(name));
+    let mut request = ApiRequest::put("Error firing event", path, payload);
     for (key, value) in [("node", &flags.node), ("service", &flags.service), ("tag", &flags.tag)] {
         if value.is_some() {
-            request = request.with(key, value.clone());
+            request = request.with_param(key, value.clone());
         }
     }
-    let event: IdResponse = client.ask_json(&request)?;
-    output.line(&format!("Event ID: {}", event.id))
+    let event: IdResponse = client.fetch_json(&request)?;
+    output.print_line(&format!("Event ID: {}", event.id))
 }

@@ -9,8 +9,8 @@ use std::process::{Child, Command, Stdio};
 
 use clap::Args;
 
-use crate::cli::family::{self, Family};
-use crate::cli::fault::Fault;
+use crate::cli::error::CliError;
+use crate::cli::process_tree::{self, ProcessTree};
 
 /// `lictor guard-program`, which no person needs
 #[derive(Args)]
@@ -20,27 +20,28 @@ pub(super) struct Flags {
 }
 
 /// Waits until the command says that its program is done, or is gone.
-pub(super) fn run(flags: Flags) -> Result<(), Fault> {
-    let mut said = [0];
-    if matches!(std::io::stdin().read(&mut said), Ok(1)) {
+pub(super) fn run(flags: Flags) -> Result<(), CliError> {
+    let mut byte = [0];
+    if matches!(std::io::stdin().read(&mut byte), Ok(1)) {
         return Ok(());
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-    let runtime = runtime.map_err(|source| Fault::System { doing: "end the program", source })?;
-    runtime.block_on(Family { mark: flags.mark }.end(None));
+    let runtime =
+        runtime.map_err(|source| CliError::System { context: "end the program", source })?;
+    runtime.block_on(ProcessTree { marker: flags.mark }.terminate(None));
     Ok(())
 }
 
 /// The guard of one program, as the command that runs it sees it.
-pub(super) struct Guard(Child);
+pub(super) struct ProcessGuard(Child);
 
-impl Guard {
+impl ProcessGuard {
     /// Starts it; `None` where the system does not let us, which is no reason to run nothing.
-    pub(super) fn start(family: &Family) -> Option<Self> {
+    pub(super) fn spawn(tree: &ProcessTree) -> Option<Self> {
         let mut command = Command::new("/proc/self/exe");
-        command.args([COMMAND, &family.mark]);
+        command.args([GUARD_COMMAND, &tree.marker]);
         // Where the command itself runs under a lock, its guard outlives it.
-        command.env_remove(family::VARIABLE);
+        command.env_remove(process_tree::MARKER_ENV_VAR);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         // Outside of our group, so that who kills the whole group does not kill the guard.
         command.process_group(0).spawn().ok().map(Self)
@@ -57,4 +58,4 @@ impl Guard {
     }
 }
 
-pub(super) const COMMAND: &str = "guard-program";
+pub(super) const GUARD_COMMAND: &str = "guard-program";

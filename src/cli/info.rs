@@ -6,8 +6,8 @@ use std::fmt::Write;
 use clap::Args;
 
 use crate::cli::api::agent::AgentSelf;
-use crate::cli::client::Request;
-use crate::cli::fault::Fault;
+use crate::cli::client::ApiRequest;
+use crate::cli::error::CliError;
 use crate::cli::listing::ListingFlags;
 use crate::cli::output::Output;
 
@@ -19,14 +19,14 @@ pub(super) struct Flags {
     listing: ListingFlags,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    let client = flags.listing.open(output)?;
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    let client = flags.listing.open_client(output)?;
     let agent: AgentSelf =
-        client.ask_json(&Request::get("Error querying agent", "/v1/agent/self"))?;
-    flags.listing.print(&agent.stats, output, sections)
+        client.fetch_json(&ApiRequest::get("Error querying agent", "/v1/agent/self"))?;
+    flags.listing.print(&agent.stats, output, format_sections)
 }
 
-fn sections(stats: &BTreeMap<String, BTreeMap<String, String>>) -> String {
+fn format_sections(stats: &BTreeMap<String, BTreeMap<String, String>>) -> String {
     let mut text = String::new();
     for (section, pairs) in stats {
         // Writing to a String cannot fail.

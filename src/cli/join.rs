@@ -2,8 +2,8 @@
 
 use clap::Args;
 
-use crate::cli::client::{AgentClient, ClientFlags, Request, endpoint};
-use crate::cli::fault::{self, Fault};
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
+use crate::cli::error::{self, CliError};
 use crate::cli::output::Output;
 
 /// `lictor join`
@@ -20,30 +20,30 @@ pub(super) struct Flags {
     client: ClientFlags,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if flags.addresses.is_empty() {
-        let text = "At least one address to join must be specified.";
-        return Err(Fault::Refused(text.to_owned()));
+        let message = "At least one address to join must be specified.";
+        return Err(CliError::Message(message.to_owned()));
     }
     let client = AgentClient::open(&flags.client, output)?;
     let mut joined = 0;
     for address in &flags.addresses {
-        let doing = format!("Error joining address '{address}'");
-        let path = format!("/v1/agent/join/{}", endpoint::encode(address));
-        let mut request = Request::put(&doing, path, vec![]);
+        let context = format!("Error joining address '{address}'");
+        let path = format!("/v1/agent/join/{}", endpoint::percent_encode(address));
+        let mut request = ApiRequest::put(&context, path, vec![]);
         if flags.wan {
-            request = request.with("wan", Some("1".to_owned()));
+            request = request.with_param("wan", Some("1".to_owned()));
         }
-        match client.ask(&request) {
+        match client.fetch(&request) {
             Ok(_) => joined += 1,
             // The others may answer; the exit code is that of all of them together.
-            Err(fault) => {
-                fault::report(&fault, output);
+            Err(error) => {
+                error::print_error(&error, output);
             }
         }
     }
     if joined == 0 {
-        return Err(Fault::Refused("Failed to join any nodes.".to_owned()));
+        return Err(CliError::Message("Failed to join any nodes.".to_owned()));
     }
-    output.text(&format!("Successfully joined cluster by contacting {joined} nodes."))
+    output.print_text(&format!("Successfully joined cluster by contacting {joined} nodes."))
 }

@@ -4,8 +4,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 
-use crate::cli::arguments::pass_over;
-use crate::cli::fault::Fault;
+use crate::cli::arguments::warn_ignored_args;
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
 /// `lictor keygen`
@@ -16,12 +16,12 @@ pub(super) struct Flags {
     others: Vec<String>,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    pass_over(&flags.others, output);
-    output.text(&key())
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    warn_ignored_args(&flags.others, output);
+    output.print_text(&generate_key())
 }
 
-pub(super) fn key() -> String {
+pub(super) fn generate_key() -> String {
     // The thread's generator is a cryptographic one, seeded by the system.
     let key: [u8; KEY_BYTES] = rand::random();
     STANDARD.encode(key)

@@ -7,9 +7,9 @@ use reqwest::Method;
 use serde_json::json;
 
 use crate::cli::api::operator::KeyringResponse;
-use crate::cli::arguments::pass_over;
-use crate::cli::client::{AgentClient, ClientFlags, Request};
-use crate::cli::fault::Fault;
+use crate::cli::arguments::warn_ignored_args;
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
 /// `lictor keyring`
@@ -43,8 +43,8 @@ pub(super) struct Flags {
     others: Vec<String>,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    pass_over(&flags.others, output);
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    warn_ignored_args(&flags.others, output);
     let changes = [
         (&flags.install, Method::POST, "Installing new gossip encryption key..."),
         (&flags.choose, Method::PUT, "Changing primary gossip encryption key..."),
@@ -53,36 +53,36 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     let mut changes = changes
         .into_iter()
         .filter_map(|(key, method, title)| key.as_ref().map(|key| (key, method, title)));
-    let (change, more) = (changes.next(), changes.count());
+    let (change, extra_changes) = (changes.next(), changes.count());
     let lists = usize::from(flags.list) + usize::from(flags.list_primary);
-    match (change, lists, more) {
+    match (change, lists, extra_changes) {
         (None, 0, _) => {
             let text = "say what to do: -list, -list-primary, -install, -use or -remove";
-            Err(Fault::Refused(text.to_owned()))
+            Err(CliError::Message(text.to_owned()))
         }
         (None, 1, _) => list(flags, output),
         (Some(_), 0, 0) if flags.local_only => {
-            Err(Fault::Refused("-local-only goes with -list and -list-primary only".to_owned()))
+            Err(CliError::Message("-local-only goes with -list and -list-primary only".to_owned()))
         }
         (Some((key, method, title)), 0, 0) => {
-            output.text(&format!("==> {title}"))?;
+            output.print_text(&format!("==> {title}"))?;
             let body = json!({ "Key": key }).to_string().into_bytes();
-            let request = Request { method, ..Request::put("error", PATH, body) };
-            let request = request.with("relay-factor", Some(flags.relay_factor.to_string()));
-            AgentClient::open_patient(&flags.client, output)?.ask(&request).map(drop)
+            let request = ApiRequest { method, ..ApiRequest::put("error", KEYRING_PATH, body) };
+            let request = request.with_param("relay-factor", Some(flags.relay_factor.to_string()));
+            AgentClient::open_without_timeout(&flags.client, output)?.fetch(&request).map(drop)
         }
-        _ => Err(Fault::Refused("Only a single action is allowed".to_owned())),
+        _ => Err(CliError::Message("Only a single action is allowed".to_owned())),
     }
 }
 
-fn list(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
+fn list(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let which = if flags.list { "installed" } else { "installed primary" };
-    output.text(&format!("==> Gathering {which} encryption keys..."))?;
-    let request = Request::get("error", PATH)
-        .with("relay-factor", Some(flags.relay_factor.to_string()))
-        .with("local-only", Some(flags.local_only.to_string()));
+    output.print_text(&format!("==> Gathering {which} encryption keys..."))?;
+    let request = ApiRequest::get("error", KEYRING_PATH)
+        .with_param("relay-factor", Some(flags.relay_factor.to_string()))
+        .with_param("local-only", Some(flags.local_only.to_string()));
     let pools: Vec<KeyringResponse> =
-        AgentClient::open_patient(&flags.client, output)?.ask_json(&request)?;
+        AgentClient::open_without_timeout(&flags.client, output)?.fetch_json(&request)?;
     let mut text = String::new();
     for pool in &pools {
         let name = if pool.wan { "WAN".to_owned() } else { format!("{} (LAN)", pool.datacenter) };
@@ -91,7 +91,7 @@ fn list(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
             let _ = writeln!(text, "  {key} [{count}/{}]", pool.num_nodes);
         }
     }
-    output.lines(&text.lines().collect::<Vec<_>>())
+    output.print_lines(&text.lines().collect::<Vec<_>>())
 }
 
-const PATH: &str = "/v1/operator/keyring";
+const KEYRING_PATH: &str = "/v1/operator/keyring";

@@ -2,9 +2,9 @@
 
 use clap::Args;
 
-use crate::cli::arguments::none_of;
-use crate::cli::client::{AgentClient, ClientFlags, Request, endpoint};
-use crate::cli::fault::Fault;
+use crate::cli::arguments::reject_extra_args;
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
 /// `lictor leave` and `lictor operator start-over`
@@ -20,15 +20,15 @@ pub(super) struct Flags {
 
 impl Flags {
     /// Rejects positional arguments, then creates the client.
-    pub(super) fn open(&self, output: &mut Output) -> Result<AgentClient, Fault> {
-        none_of(&self.others)?;
+    pub(super) fn open_client(&self, output: &mut Output) -> Result<AgentClient, CliError> {
+        reject_extra_args(&self.others)?;
         AgentClient::open(&self.client, output)
     }
 }
 
 /// `lictor force-leave`
 #[derive(Args)]
-pub(super) struct ForceFlags {
+pub(super) struct ForceLeaveFlags {
     /// The member's name
     #[arg(value_name = "NODE")]
     names: Vec<String>,
@@ -40,22 +40,26 @@ pub(super) struct ForceFlags {
     client: ClientFlags,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    flags.open(output)?.ask(&Request::put("Error leaving", "/v1/agent/leave", vec![]))?;
-    output.text("Graceful leave complete")
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    flags.open_client(output)?.fetch(&ApiRequest::put(
+        "Error leaving",
+        "/v1/agent/leave",
+        vec![],
+    ))?;
+    output.print_text("Graceful leave complete")
 }
 
 /// Does it for another.
-pub(super) fn force(flags: &ForceFlags, output: &mut Output) -> Result<(), Fault> {
+pub(super) fn force_leave(flags: &ForceLeaveFlags, output: &mut Output) -> Result<(), CliError> {
     let [name] = flags.names.as_slice() else {
-        let text = "A single node name must be specified to force leave.";
-        return Err(Fault::Refused(text.to_owned()));
+        let message = "A single node name must be specified to force leave.";
+        return Err(CliError::Message(message.to_owned()));
     };
     let client = AgentClient::open(&flags.client, output)?;
-    let path = format!("/v1/agent/force-leave/{}", endpoint::encode(name));
-    let mut request = Request::put("Error force leaving", path, vec![]);
+    let path = format!("/v1/agent/force-leave/{}", endpoint::percent_encode(name));
+    let mut request = ApiRequest::put("Error force leaving", path, vec![]);
     if flags.prune {
-        request = request.with("prune", Some("1".to_owned()));
+        request = request.with_param("prune", Some("1".to_owned()));
     }
-    client.ask(&request).map(|_| ())
+    client.fetch(&request).map(|_| ())
 }

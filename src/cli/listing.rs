@@ -4,18 +4,18 @@ use clap::Args;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::cli::arguments::{none_of, pass_over};
+use crate::cli::arguments::{reject_extra_args, warn_ignored_args};
 use crate::cli::client::{AgentClient, ClientFlags};
-use crate::cli::fault::Fault;
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::table::Layout;
+use crate::cli::table::OutputFormat;
 
 /// The flags of such a command, beside its own.
 #[derive(Args)]
 pub(super) struct ListingFlags {
     /// `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
-    format: Layout,
+    format: OutputFormat,
     /// Nothing more is taken.
     #[arg(hide = true)]
     others: Vec<String>,
@@ -29,8 +29,8 @@ impl ListingFlags {
     ///
     /// # Errors
     /// Where the flags make no client.
-    pub(super) fn open(&self, output: &mut Output) -> Result<AgentClient, Fault> {
-        pass_over(&self.others, output);
+    pub(super) fn open_client(&self, output: &mut Output) -> Result<AgentClient, CliError> {
+        warn_ignored_args(&self.others, output);
         AgentClient::open(&self.client, output)
     }
 
@@ -38,50 +38,52 @@ impl ListingFlags {
     ///
     /// # Errors
     /// Where an argument is left over, too.
-    pub(super) fn open_strictly(&self, output: &mut Output) -> Result<AgentClient, Fault> {
-        none_of(&self.others)?;
-        self.open(output)
+    pub(super) fn open_client_strict(&self, output: &mut Output) -> Result<AgentClient, CliError> {
+        reject_extra_args(&self.others)?;
+        self.open_client(output)
     }
 
     /// Prints what was found: as it is for programs, as `pretty` makes it for people.
     ///
     /// # Errors
-    /// [`Fault::Output`].
+    /// [`CliError::Output`].
     pub(super) fn print<T: Serialize + DeserializeOwned>(
         &self,
-        found: &T,
+        result: &T,
         output: &mut Output,
-        pretty: impl FnOnce(&T) -> String,
-    ) -> Result<(), Fault> {
+        render: impl FnOnce(&T) -> String,
+    ) -> Result<(), CliError> {
         match self.format {
-            Layout::Json => output.json(&serde_json::json!(found)),
-            Layout::Pretty => output.people(found, pretty),
+            OutputFormat::Json => output.print_json(&serde_json::json!(result)),
+            OutputFormat::Pretty => output.print_pretty(result, render),
         }
     }
 
     /// The same of a list, with a note for people where it is empty.
     ///
     /// # Errors
-    /// [`Fault::Output`].
-    pub(super) fn print_all<T: Serialize + DeserializeOwned>(
+    /// [`CliError::Output`].
+    pub(super) fn print_list<T: Serialize + DeserializeOwned>(
         &self,
-        found: &FoundList<'_, T>,
+        result: &ListResult<'_, T>,
         output: &mut Output,
-        pretty: impl FnOnce(&T) -> String,
-    ) -> Result<(), Fault> {
-        if found.is_empty && self.format == Layout::Pretty {
-            let what = found.what;
-            output.note(&format!("No {what} match the given query - try expanding your search."));
+        render: impl FnOnce(&T) -> String,
+    ) -> Result<(), CliError> {
+        if result.is_empty && self.format == OutputFormat::Pretty {
+            let label = result.label;
+            output.print_diagnostic(&format!(
+                "No {label} match the given query - try expanding your search."
+            ));
             return Ok(());
         }
-        self.print(found.list, output, pretty)
+        self.print(result.list, output, render)
     }
 }
 
 /// A list that was found.
-pub(super) struct FoundList<'a, T> {
+pub(super) struct ListResult<'a, T> {
     /// What it lists: `nodes`.
-    pub(super) what: &'static str,
+    pub(super) label: &'static str,
     pub(super) list: &'a T,
     /// Whether nothing is in it.
     pub(super) is_empty: bool,

@@ -10,9 +10,9 @@ use fs_err::{self as fs, OpenOptions};
 use reqwest::Method;
 use serde_json::{Map, Value, json};
 
-use crate::cli::acl::required;
-use crate::cli::client::{AgentClient, ClientFlags, Request};
-use crate::cli::fault::Fault;
+use crate::cli::acl::require_flag;
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::cli::error::CliError;
 use crate::cli::file;
 use crate::cli::output::Output;
 
@@ -28,7 +28,7 @@ pub(super) struct Flags {
     #[arg(long, value_name = "FILE")]
     token_sink_file: Option<String>,
     /// A remark that the token keeps; may be repeated
-    #[arg(long, value_name = "KEY=VALUE", value_parser = remark)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_meta_pair)]
     meta: Vec<(String, String)>,
     /// Taken for Consul's scripts: the auth method says what type it is
     #[arg(long = "type", value_name = "TYPE", hide = true)]
@@ -43,72 +43,75 @@ pub(super) struct LogoutFlags {
     client: ClientFlags,
 }
 
-fn remark(text: &str) -> Result<(String, String), String> {
+fn parse_meta_pair(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("it has no `=` between key and value")?;
     Ok((key.to_owned(), value.to_owned()))
 }
 
-pub(super) fn log_in(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    let method = required(flags.method.as_ref(), "method")?;
-    let sink = Path::new(required(flags.token_sink_file.as_ref(), "token-sink-file")?);
-    let source = required(flags.bearer_token_file.as_ref(), "bearer-token-file")?;
-    let bearer = file::text(OsStr::new(source))?;
+pub(super) fn log_in(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    let method = require_flag(flags.method.as_ref(), "method")?;
+    let sink = Path::new(require_flag(flags.token_sink_file.as_ref(), "token-sink-file")?);
+    let source = require_flag(flags.bearer_token_file.as_ref(), "bearer-token-file")?;
+    let bearer = file::read_text(OsStr::new(source))?;
     // As programs that print JSON leave it.
     let bearer = bearer.trim().trim_matches('"');
     if bearer.is_empty() {
-        return Err(Fault::Refused(format!("No bearer token found in {source}")));
+        return Err(CliError::Message(format!("No bearer token found in {source}")));
     }
     let meta: Map<String, Value> =
         flags.meta.iter().map(|(key, value)| (key.clone(), json!(value))).collect();
     let body = json!({ "AuthMethod": method, "BearerToken": bearer, "Meta": meta });
     // Before there is a token that nobody could use.
-    if let Some(folder) = sink.parent() {
-        fs::create_dir_all(folder).map_err(Fault::File)?;
+    if let Some(dir) = sink.parent() {
+        fs::create_dir_all(dir).map_err(CliError::File)?;
     }
     // Who logs in shows no other token: its file may be the one that is about to be written.
     let connection = ClientFlags { token: Some(String::new()), ..flags.client.clone() };
     let client = AgentClient::open(&connection, output)?;
-    let request = post("Error logging in", "/v1/acl/login", body.to_string().into_bytes());
-    let token: Value = client.ask_json(&request).map_err(|fault| advise(fault, NOT_KNOWN))?;
+    let request = post_request("Error logging in", "/v1/acl/login", body.to_string().into_bytes());
+    let token: Value = client
+        .fetch_json(&request)
+        .map_err(|error| add_forbidden_hint(error, LOGIN_DENIED_HINT))?;
     let secret = token.get("SecretID").and_then(Value::as_str).unwrap_or_default();
-    keep(sink, secret).map_err(Fault::File)
+    write_token_sink(sink, secret).map_err(CliError::File)
 }
 
 /// Writes a secret for its owner alone, so that nobody finds half of it, and logins at one time do not meet. What is no
 /// file, such as a pipe, is written to as it is.
-fn keep(sink: &Path, secret: &str) -> io::Result<()> {
+fn write_token_sink(sink: &Path, secret: &str) -> io::Result<()> {
     let sink = fs::canonicalize(sink).unwrap_or_else(|_| sink.to_owned());
     if fs::metadata(&sink).is_ok_and(|metadata| !metadata.is_file()) {
         return fs::write(&sink, secret);
     }
-    let mut beside = sink.clone().into_os_string();
-    beside.push(format!(".{}.tmp", std::process::id()));
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&beside)?;
-    let written = file.write_all(secret.as_bytes()).and_then(|()| fs::rename(&beside, &sink));
-    written.inspect_err(|_| drop(fs::remove_file(&beside)))
+    let mut temp_path = sink.clone().into_os_string();
+    temp_path.push(format!(".{}.tmp", std::process::id()));
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temp_path)?;
+    let written = file.write_all(secret.as_bytes()).and_then(|()| fs::rename(&temp_path, &sink));
+    written.inspect_err(|_| drop(fs::remove_file(&temp_path)))
 }
 
 /// Says what a refusal means here: another token, as elsewhere, would not help.
-fn advise(fault: Fault, hint: &str) -> Fault {
-    match fault {
-        Fault::Answered { code: 403, .. } => {
-            Fault::Advised { text: fault.to_string(), hint: hint.to_owned() }
+fn add_forbidden_hint(error: CliError, hint: &str) -> CliError {
+    match error {
+        CliError::HttpStatus { code: 403, .. } => {
+            CliError::WithHint { message: error.to_string(), hint: hint.to_owned() }
         }
         other => other,
     }
 }
 
-pub(super) fn log_out(flags: &LogoutFlags, output: &mut Output) -> Result<(), Fault> {
+pub(super) fn log_out(flags: &LogoutFlags, output: &mut Output) -> Result<(), CliError> {
     let client = AgentClient::open(&flags.client, output)?;
-    let answer = client.ask(&post("Error destroying token", "/v1/acl/logout", Vec::new()));
-    answer.map(|_| ()).map_err(|fault| advise(fault, NO_LOGIN))
+    let response =
+        client.fetch(&post_request("Error destroying token", "/v1/acl/logout", Vec::new()));
+    response.map(|_| ()).map_err(|error| add_forbidden_hint(error, LOGOUT_DENIED_HINT))
 }
 
-fn post<'a>(doing: &'a str, path: &'a str, body: Vec<u8>) -> Request<'a> {
-    Request { method: Method::POST, ..Request::put(doing, path, body) }
+fn post_request<'a>(context: &'a str, path: &'a str, body: Vec<u8>) -> ApiRequest<'a> {
+    ApiRequest { method: Method::POST, ..ApiRequest::put(context, path, body) }
 }
 
-const NOT_KNOWN: &str =
+const LOGIN_DENIED_HINT: &str =
     "there is no such auth method, or none of its binding rules fits who you are";
 
-const NO_LOGIN: &str = "only a token that a login gave can be logged out, and only once";
+const LOGOUT_DENIED_HINT: &str = "only a token that a login gave can be logged out, and only once";

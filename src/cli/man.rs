@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::cli::fault::Fault;
+use crate::cli::error::CliError;
 use crate::cli::help;
 use crate::cli::output::Output;
 
@@ -19,31 +19,35 @@ pub(super) struct Flags {
     words: Vec<String>,
 }
 
-pub(super) fn run(flags: &Flags, tree: &clap::Command, output: &mut Output) -> Result<(), Fault> {
-    let command = help::find(tree, &flags.words)?;
+pub(super) fn run(
+    flags: &Flags,
+    tree: &clap::Command,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let command = help::resolve_command(tree, &flags.words)?;
     match &flags.dir {
-        Some(folder) => write_all(command, folder),
-        None => output.text(page(command)?.trim_end()),
+        Some(dir) => write_pages(command, dir),
+        None => output.print_text(render_page(command)?.trim_end()),
     }
 }
 
 /// Writes the page of a command, and those of all below it.
-fn write_all(command: &clap::Command, folder: &Path) -> Result<(), Fault> {
-    let file = folder.join(format!("{}.1", name_of(command)));
-    fs_err::write(file, page(command)?).map_err(Fault::File)?;
-    let mut shown = command.get_subcommands().filter(|below| !below.is_hide_set());
-    shown.try_for_each(|below| write_all(below, folder))
+fn write_pages(command: &clap::Command, dir: &Path) -> Result<(), CliError> {
+    let file = dir.join(format!("{}.1", page_name(command)));
+    fs_err::write(file, render_page(command)?).map_err(CliError::File)?;
+    let mut visible = command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set());
+    visible.try_for_each(|subcommand| write_pages(subcommand, dir))
 }
 
-fn page(command: &clap::Command) -> Result<String, Fault> {
+fn render_page(command: &clap::Command) -> Result<String, CliError> {
     let mut page = Vec::new();
-    let man = clap_mangen::Man::new(help::without_shared_flags(command)).title(name_of(command));
+    let man = clap_mangen::Man::new(help::without_shared_flags(command)).title(page_name(command));
     let man = man.source(concat!("lictor ", env!("CARGO_PKG_VERSION")));
-    man.render(&mut page).map_err(Fault::File)?;
+    man.render(&mut page).map_err(CliError::File)?;
     Ok(String::from_utf8_lossy(&page).into_owned())
 }
 
 /// `lictor-kv-get`
-fn name_of(command: &clap::Command) -> String {
+fn page_name(command: &clap::Command) -> String {
     command.get_display_name().unwrap_or_else(|| command.get_name()).to_owned()
 }

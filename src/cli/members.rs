@@ -4,11 +4,11 @@ use clap::Args;
 use regex::Regex;
 
 use crate::cli::api::agent::AgentMember;
-use crate::cli::client::Request;
-use crate::cli::fault::Fault;
+use crate::cli::client::ApiRequest;
+use crate::cli::error::CliError;
 use crate::cli::listing::ListingFlags;
 use crate::cli::output::Output;
-use crate::cli::table::{row, show_under};
+use crate::cli::table::{render_with_header, row};
 
 /// `lictor members`
 #[derive(Args)]
@@ -31,28 +31,28 @@ pub(super) struct Flags {
 }
 
 /// Does it. Consul's scripts know exit code 2 as "nobody matched".
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let status = Regex::new(&flags.status)
-        .map_err(|error| Fault::Refused(format!("Failed to compile status regexp: {error}")))?;
-    let client = flags.listing.open(output)?;
+        .map_err(|error| CliError::Message(format!("Failed to compile status regexp: {error}")))?;
+    let client = flags.listing.open_client(output)?;
     let segment = flags.segment.clone().unwrap_or_else(|| "_all".to_owned());
-    let mut request = Request::get("Error retrieving members", "/v1/agent/members")
-        .with("segment", Some(segment));
+    let mut request = ApiRequest::get("Error retrieving members", "/v1/agent/members")
+        .with_param("segment", Some(segment));
     if flags.wan {
-        request = request.with("wan", Some("1".to_owned()));
+        request = request.with_param("wan", Some("1".to_owned()));
     }
-    let mut members: Vec<AgentMember> = client.ask_json(&request)?;
-    client.note_filtered(output);
+    let mut members: Vec<AgentMember> = client.fetch_json(&request)?;
+    client.warn_if_filtered(output);
     members.retain(|member| status.is_match(member.status()));
     members.sort_by(|one, other| one.name.cmp(&other.name));
     if members.is_empty() {
-        return Err(Fault::Silent(2));
+        return Err(CliError::Silent(2));
     }
-    let pretty = if flags.detailed { detailed } else { standard };
-    flags.listing.print(&members, output, |members| pretty(members))
+    let render = if flags.detailed { render_detailed } else { render_standard };
+    flags.listing.print(&members, output, |members| render(members))
 }
 
-fn standard(members: &[AgentMember]) -> String {
+fn render_standard(members: &[AgentMember]) -> String {
     let heading =
         ["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Segment", "Lictor"];
     let rows = members.iter().map(|member| {
@@ -80,10 +80,10 @@ fn standard(members: &[AgentMember]) -> String {
             version,
         ])
     });
-    show_under(&heading, rows)
+    render_with_header(&heading, rows)
 }
 
-fn detailed(members: &[AgentMember]) -> String {
+fn render_detailed(members: &[AgentMember]) -> String {
     let rows = members.iter().map(|member| {
         let mut tags = member.tags.clone();
         if member.tag("role") == "consul" {
@@ -93,5 +93,5 @@ fn detailed(members: &[AgentMember]) -> String {
         let tags: Vec<String> = tags.iter().map(|(key, tag)| format!("{key}={tag}")).collect();
         row(&[&member.name, &member.address(), member.status(), &tags.join(",")])
     });
-    show_under(&["Node", "Address", "Status", "Tags"], rows)
+    render_with_header(&["Node", "Address", "Status", "Tags"], rows)
 }

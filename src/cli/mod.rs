@@ -1,7 +1,7 @@
 //! The human's side: arguments → a command → lines on stdout, an exit code, errors with a hint.
 //!
 //! Invariants: stdout carries data only, through one [`output::Output`]; every error is printed in one
-//! place ([`fault::report`]); exit codes are Consul's: 0 done, 1 refused or broken, 2 no member matched, a
+//! place ([`error::print_error`]); exit codes are Consul's: 0 done, 1 refused or broken, 2 no member matched, a
 //! program failed or two clusters differ, 127 no such command.
 //! Deliberately absent: knowledge of the catalog. Commands speak HTTP and DNS to an agent as anybody could.
 
@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::cli::arguments::CommandLine;
-use crate::cli::fault::Fault;
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::server;
 
@@ -25,11 +25,11 @@ mod man;
 
 mod completion;
 
-mod fault;
+mod error;
 
 mod output;
 
-mod screen;
+mod terminal;
 
 mod file;
 
@@ -77,7 +77,7 @@ mod kv;
 
 mod child;
 
-mod family;
+mod process_tree;
 
 mod guard;
 
@@ -93,7 +93,7 @@ mod exec;
 
 mod snapshot;
 
-mod moving;
+mod migration;
 
 mod operator;
 
@@ -117,28 +117,28 @@ mod resolver;
 #[must_use]
 pub fn run(arguments: Vec<OsString>) -> ExitCode {
     server::install_panic_hook();
-    let mut output = Output::of_process();
+    let mut output = Output::from_stdio();
     match dispatch(arguments, &mut output) {
         Ok(code) => code,
-        Err(fault) => fault::report(&fault, &mut output),
+        Err(error) => error::print_error(&error, &mut output),
     }
 }
 
 /// Service discovery over DNS, from a replicated, health-checked catalog
 #[derive(Parser)]
 #[command(name = "lictor", disable_help_subcommand = true)]
-struct Lictor {
+struct Cli {
     /// What to do.
     #[command(subcommand)]
-    noun: Noun,
+    noun: TopCommand,
 }
 
 /// The first word of a command.
 #[derive(Subcommand)]
-enum Noun {
+enum TopCommand {
     /// Decides who may do what: tokens, policies, roles
     #[command(subcommand)]
-    Acl(acl::Verb),
+    Acl(acl::AclCommand),
     /// Runs an agent
     #[command(
         after_help = "lictor agent -dev\nlictor agent -server -bootstrap-expect 1 -data-dir /var/lib/lictor -config-dir /etc/lictor.d"
@@ -146,18 +146,18 @@ enum Noun {
     Agent(agent::Flags),
     /// Lists datacenters, nodes and services
     #[command(subcommand)]
-    Catalog(catalog::Verb),
+    Catalog(catalog::CatalogCommand),
     /// Asks an old cluster and this one the same questions, and shows where they differ
     #[command(
         after_help = "lictor compare -old 10.0.0.5:8500\nlictor compare -old 10.0.0.5:8500 -service web -all"
     )]
-    Compare(moving::compare::Flags),
+    Compare(migration::compare::Flags),
     /// Says what may come next in a command line
     #[command(hide = true)]
     Complete(completion::Flags),
     /// Prints the script that completes command lines in a shell
     #[command(after_help = "eval \"$(lictor completion bash)\"\nlictor completion fish | source")]
-    Completion(completion::ScriptFlags),
+    Completion(completion::CompletionScriptFlags),
     /// Writes a bundle for a ticket: configuration, log, metrics and tasks of the agent
     #[command(
         after_help = "lictor debug -duration 30s\nlictor debug -capture logs -output /tmp/ticket"
@@ -185,9 +185,9 @@ enum Noun {
     Exec(exec::Flags),
     /// Marks a failed member as left
     #[command(after_help = "lictor force-leave n3\nlictor force-leave -prune n3")]
-    ForceLeave(leave::ForceFlags),
+    ForceLeave(leave::ForceLeaveFlags),
     /// Ends a program whose command was killed
-    #[command(name = guard::COMMAND, hide = true)]
+    #[command(name = guard::GUARD_COMMAND, hide = true)]
     Guard(guard::Flags),
     /// Explains a command or a topic
     #[command(after_help = "lictor help kv get\nlictor help connection")]
@@ -196,7 +196,7 @@ enum Noun {
     #[command(
         after_help = "lictor import -from 10.0.0.5:8500\nlictor import -from 10.0.0.5:8500 -follow"
     )]
-    Import(moving::import::Flags),
+    Import(migration::import::Flags),
     /// Shows the agent's statistics
     #[command(after_help = "lictor info\nlictor info -format json")]
     Info(info::Flags),
@@ -211,7 +211,7 @@ enum Noun {
     Keyring(keyring::Flags),
     /// Reads and writes the key/value store
     #[command(subcommand)]
-    Kv(kv::Verb),
+    Kv(kv::KvCommand),
     /// Has the agent leave the cluster and stop
     #[command(after_help = "lictor leave\nlictor leave -http-addr 10.0.0.6:8500")]
     Leave(leave::Flags),
@@ -246,29 +246,29 @@ enum Noun {
     Monitor(monitor::Flags),
     /// Shows and changes the Raft cluster
     #[command(subcommand)]
-    Operator(operator::Verb),
+    Operator(operator::OperatorCommand),
     /// Has the agent reload its configuration
     #[command(after_help = "lictor reload\nlictor reload -dry-run")]
     Reload(reload::Flags),
     /// Sets up and checks this machine's resolver for the agent's domain
     #[command(subcommand)]
-    Resolver(resolver::Verb),
+    Resolver(resolver::ResolverCommand),
     /// Estimates the round trip time between two nodes
     #[command(after_help = "lictor rtt n2\nlictor rtt n1 n2")]
     Rtt(rtt::Flags),
     /// Registers and deregisters services with the agent
     #[command(subcommand)]
-    Services(services::Verb),
+    Services(services::ServicesCommand),
     /// Saves, restores and inspects the whole state
     #[command(subcommand)]
-    Snapshot(snapshot::Verb),
+    Snapshot(snapshot::SnapshotCommand),
     /// Shows what needs attention: leader, nodes, services
     #[command(after_help = "lictor status\nlictor status -since 8h\n\
         The exit code is 0 whether all is well or not, and 1 where the agent cannot be asked.")]
     Status(status::Flags),
     /// Creates and checks certificates for TLS
     #[command(subcommand)]
-    Tls(tls::Verb),
+    Tls(tls::TlsCommand),
     /// Checks configuration files and folders
     #[command(
         alias = "configtest",
@@ -286,82 +286,83 @@ enum Noun {
 }
 
 /// Arguments → what was asked for → done.
-fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, Fault> {
+fn dispatch(arguments: Vec<OsString>, output: &mut Output) -> Result<ExitCode, CliError> {
     let mut tree = command_tree();
-    let rewritten = match arguments::rewrite(arguments, &tree)? {
+    let rewritten = match arguments::rewrite_for_clap(arguments, &tree)? {
         CommandLine::Run(rewritten) => rewritten,
         CommandLine::Version => {
-            return version::print(&version::Flags::default(), output).map(|()| DONE);
+            return version::print_version(&version::Flags::default(), output)
+                .map(|()| EXIT_SUCCESS);
         }
         CommandLine::Help(path) => {
-            let help = arguments::find(&tree, &path).map(help::render).unwrap_or_default();
-            return output.text(help.trim_end()).map(|()| DONE);
+            let help = arguments::find_command(&tree, &path).map(help::render).unwrap_or_default();
+            return output.print_text(help.trim_end()).map(|()| EXIT_SUCCESS);
         }
     };
     let matches =
-        tree.try_get_matches_from_mut(rewritten).map_err(|error| Fault::from_clap(&error))?;
-    let lictor = Lictor::from_arg_matches(&matches).map_err(|error| Fault::from_clap(&error))?;
-    match lictor.noun {
-        Noun::Acl(verb) => acl::run(&verb, output)?,
-        Noun::Agent(flags) => return agent::run(flags),
-        Noun::Catalog(verb) => catalog::run(&verb, output)?,
-        Noun::Compare(flags) => moving::compare::run(&flags, output)?,
-        Noun::Complete(flags) => completion::run(&flags, &tree, output)?,
-        Noun::Completion(flags) => completion::script(&flags, output)?,
-        Noun::Debug(flags) => debug::run(&flags, output)?,
-        Noun::Dev(flags) => dev::run(&flags, output)?,
-        Noun::Dig(flags) => dig::run(&flags, output)?,
-        Noun::Event(flags) => event::run(&flags, output)?,
-        Noun::Exec(flags) => exec::run(&flags, output)?,
-        Noun::ForceLeave(flags) => leave::force(&flags, output)?,
-        Noun::Guard(flags) => guard::run(flags)?,
-        Noun::Help(flags) => help::run(&flags, &tree, output)?,
-        Noun::Import(flags) => moving::import::run(&flags, output)?,
-        Noun::Info(flags) => info::run(&flags, output)?,
-        Noun::Join(flags) => join::run(&flags, output)?,
-        Noun::Keygen(flags) => keygen::run(&flags, output)?,
-        Noun::Keyring(flags) => keyring::run(&flags, output)?,
-        Noun::Kv(verb) => kv::run(&verb, output)?,
-        Noun::Leave(flags) => leave::run(&flags, output)?,
-        Noun::Lock(flags) => lock::run(&flags, output)?,
-        Noun::Login(flags) => login::log_in(&flags, output)?,
-        Noun::Logout(flags) => login::log_out(&flags, output)?,
-        Noun::Maint(flags) => maint::run(&flags, output)?,
-        Noun::Man(flags) => man::run(&flags, &tree, output)?,
-        Noun::Members(flags) => members::run(&flags, output)?,
-        Noun::Monitor(flags) => monitor::run(&flags, output)?,
-        Noun::Operator(verb) => operator::run(&verb, output)?,
-        Noun::Reload(flags) => reload::run(&flags, output)?,
-        Noun::Resolver(verb) => resolver::run(&verb, output)?,
-        Noun::Rtt(flags) => rtt::run(&flags, output)?,
-        Noun::Services(verb) => services::run(&verb, output)?,
-        Noun::Snapshot(verb) => snapshot::run(&verb, output)?,
-        Noun::Status(flags) => status::run(&flags, output)?,
-        Noun::Tls(verb) => tls::run(&verb, output)?,
-        Noun::Validate(flags) => validate::run(&flags, output)?,
-        Noun::Version(flags) => version::run(&flags, output)?,
-        Noun::Watch(flags) => watch::run(&flags, output)?,
+        tree.try_get_matches_from_mut(rewritten).map_err(|error| CliError::from_clap(&error))?;
+    let cli = Cli::from_arg_matches(&matches).map_err(|error| CliError::from_clap(&error))?;
+    match cli.noun {
+        TopCommand::Acl(command) => acl::run(&command, output)?,
+        TopCommand::Agent(flags) => return agent::run(flags),
+        TopCommand::Catalog(command) => catalog::run(&command, output)?,
+        TopCommand::Compare(flags) => migration::compare::run(&flags, output)?,
+        TopCommand::Complete(flags) => completion::run(&flags, &tree, output)?,
+        TopCommand::Completion(flags) => completion::print_script(&flags, output)?,
+        TopCommand::Debug(flags) => debug::run(&flags, output)?,
+        TopCommand::Dev(flags) => dev::run(&flags, output)?,
+        TopCommand::Dig(flags) => dig::run(&flags, output)?,
+        TopCommand::Event(flags) => event::run(&flags, output)?,
+        TopCommand::Exec(flags) => exec::run(&flags, output)?,
+        TopCommand::ForceLeave(flags) => leave::force_leave(&flags, output)?,
+        TopCommand::Guard(flags) => guard::run(flags)?,
+        TopCommand::Help(flags) => help::run(&flags, &tree, output)?,
+        TopCommand::Import(flags) => migration::import::run(&flags, output)?,
+        TopCommand::Info(flags) => info::run(&flags, output)?,
+        TopCommand::Join(flags) => join::run(&flags, output)?,
+        TopCommand::Keygen(flags) => keygen::run(&flags, output)?,
+        TopCommand::Keyring(flags) => keyring::run(&flags, output)?,
+        TopCommand::Kv(command) => kv::run(&command, output)?,
+        TopCommand::Leave(flags) => leave::run(&flags, output)?,
+        TopCommand::Lock(flags) => lock::run(&flags, output)?,
+        TopCommand::Login(flags) => login::log_in(&flags, output)?,
+        TopCommand::Logout(flags) => login::log_out(&flags, output)?,
+        TopCommand::Maint(flags) => maint::run(&flags, output)?,
+        TopCommand::Man(flags) => man::run(&flags, &tree, output)?,
+        TopCommand::Members(flags) => members::run(&flags, output)?,
+        TopCommand::Monitor(flags) => monitor::run(&flags, output)?,
+        TopCommand::Operator(command) => operator::run(&command, output)?,
+        TopCommand::Reload(flags) => reload::run(&flags, output)?,
+        TopCommand::Resolver(command) => resolver::run(&command, output)?,
+        TopCommand::Rtt(flags) => rtt::run(&flags, output)?,
+        TopCommand::Services(command) => services::run(&command, output)?,
+        TopCommand::Snapshot(command) => snapshot::run(&command, output)?,
+        TopCommand::Status(flags) => status::run(&flags, output)?,
+        TopCommand::Tls(command) => tls::run(&command, output)?,
+        TopCommand::Validate(flags) => validate::run(&flags, output)?,
+        TopCommand::Version(flags) => version::run(&flags, output)?,
+        TopCommand::Watch(flags) => watch::run(&flags, output)?,
     }
-    Ok(DONE)
+    Ok(EXIT_SUCCESS)
 }
 
 /// Every command with its flags, built, so that usage lines carry the whole path.
 fn command_tree() -> clap::Command {
-    let tree = settle(Lictor::command());
-    let mut tree = tree.after_help(manual::contents());
+    let tree = apply_go_flag_rules(Cli::command());
+    let mut tree = tree.after_help(manual::table_of_contents());
     tree.build();
     tree
 }
 
 /// Go's flags, for a command and all below it: a repeated flag is no error, help is ours to find, and
 /// what stands after the flags is ours to count.
-fn settle(command: clap::Command) -> clap::Command {
-    help::with_notes(command)
+fn apply_go_flag_rules(command: clap::Command) -> clap::Command {
+    help::with_examples_and_notes(command)
         .args_override_self(true)
         .disable_help_flag(true)
         .disable_help_subcommand(true)
-        .mut_subcommands(settle)
+        .mut_subcommands(apply_go_flag_rules)
 }
 
 /// What a command that did its work ends with.
-const DONE: ExitCode = ExitCode::SUCCESS;
+const EXIT_SUCCESS: ExitCode = ExitCode::SUCCESS;

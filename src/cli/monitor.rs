@@ -2,9 +2,9 @@
 
 use clap::Args;
 
-use crate::cli::arguments::pass_over;
-use crate::cli::client::{AgentClient, ClientFlags, Request};
-use crate::cli::fault::Fault;
+use crate::cli::arguments::warn_ignored_args;
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
 /// `lictor monitor`
@@ -25,15 +25,15 @@ pub(super) struct Flags {
 }
 
 /// Does it, until the agent ends or somebody interrupts.
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    pass_over(&flags.others, output);
-    let client = AgentClient::open_patient(&flags.client, output)?;
-    let mut request = Request::get("Error starting monitor", "/v1/agent/monitor")
-        .with("loglevel", Some(flags.log_level.clone()));
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    warn_ignored_args(&flags.others, output);
+    let client = AgentClient::open_without_timeout(&flags.client, output)?;
+    let mut request = ApiRequest::get("Error starting monitor", "/v1/agent/monitor")
+        .with_param("loglevel", Some(flags.log_level.clone()));
     if flags.log_json {
-        request = request.with("logjson", None);
+        request = request.with_param("logjson", None);
     }
-    client.follow(&request, |bytes| output.piece(bytes))?;
-    output.note("the agent ended the log: it stopped, or was restarted");
+    client.stream_blocking(&request, |bytes| output.print_chunk(bytes))?;
+    output.print_diagnostic("the agent ended the log: it stopped, or was restarted");
     Ok(())
 }

@@ -1,8 +1,8 @@
 //! Text and bytes → stdout; warnings and errors → stderr. The only writer of either.
 //!
 //! A terminal gets nothing that it would obey: control characters but for line ends and tabs are escaped. What users and
-//! servers wrote makes no lines of its own there either: it is printed by [`Output::lines`] or [`Output::people`], and
-//! [`Output::text`] is for what has line ends of ours alone. In a pipe everything stays what it is.
+//! servers wrote makes no lines of its own there either: it is printed by [`Output::print_lines`] or [`Output::print_pretty`], and
+//! [`Output::print_text`] is for what has line ends of ours alone. In a pipe everything stays what it is.
 
 use std::borrow::Cow;
 use std::io::{IsTerminal, Write};
@@ -12,8 +12,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::ser::PrettyFormatter;
 
-use crate::cli::fault::Fault;
-use crate::cli::screen::escaped_each;
+use crate::cli::error::CliError;
+use crate::cli::terminal::escape_json_strings;
 
 /// Where a command writes.
 pub(super) struct Output {
@@ -28,22 +28,22 @@ struct OutputStream {
     /// Whether a terminal reads them.
     is_terminal: bool,
     /// The beginning of a character whose rest is still to come.
-    begun: Vec<u8>,
+    partial_char: Vec<u8>,
 }
 
 impl Output {
-    pub(super) fn of_process() -> Self {
+    pub(super) fn from_stdio() -> Self {
         let (stdout, stderr) = (std::io::stdout(), std::io::stderr());
-        let (on_stdout, on_stderr) = (stdout.is_terminal(), stderr.is_terminal());
+        let (is_stdout_tty, is_stderr_tty) = (stdout.is_terminal(), stderr.is_terminal());
         Self {
-            stdout: OutputStream::new(stdout, on_stdout),
-            stderr: OutputStream::new(stderr, on_stderr),
+            stdout: OutputStream::new(stdout, is_stdout_tty),
+            stderr: OutputStream::new(stderr, is_stderr_tty),
         }
     }
 
     /// Any other two; whether they are terminals.
     #[cfg(test)]
-    pub(super) fn of(
+    pub(super) fn from_writers(
         stdout: impl Write + 'static,
         stderr: impl Write + 'static,
         is_terminal: bool,
@@ -55,125 +55,130 @@ impl Output {
     }
 
     /// A line, or several, of data.
-    pub(super) fn text(&mut self, text: &str) -> Result<(), Fault> {
-        self.bytes(text.as_bytes())
+    pub(super) fn print_text(&mut self, text: &str) -> Result<(), CliError> {
+        self.print_bytes(text.as_bytes())
     }
 
     /// A line of data, whatever users wrote in it.
-    pub(super) fn line(&mut self, text: &str) -> Result<(), Fault> {
-        self.lines(&[text])
+    pub(super) fn print_line(&mut self, text: &str) -> Result<(), CliError> {
+        self.print_lines(&[text])
     }
 
     /// Lines of data, each of which is one line of a terminal, whatever users wrote in it.
-    pub(super) fn lines(&mut self, lines: &[impl AsRef<[u8]>]) -> Result<(), Fault> {
+    pub(super) fn print_lines(&mut self, lines: &[impl AsRef<[u8]>]) -> Result<(), CliError> {
         let is_terminal = self.stdout.is_terminal;
-        let shown = lines.iter().map(|line| match line.as_ref() {
+        let sanitized = lines.iter().map(|line| match line.as_ref() {
             line if is_terminal => Cow::Owned(escape_for_terminal(line, &[]).into_bytes()),
             line => Cow::Borrowed(line),
         });
-        self.bytes(&shown.collect::<Vec<_>>().join(&b'\n'))
+        self.print_bytes(&sanitized.collect::<Vec<_>>().join(&b'\n'))
     }
 
     /// Data as `layout` shows it to people. For a terminal, `layout` gets it with all texts and names of fields escaped,
     /// so that none of them makes a line of its own.
-    pub(super) fn people<T: Serialize + DeserializeOwned>(
+    pub(super) fn print_pretty<T: Serialize + DeserializeOwned>(
         &mut self,
         data: &T,
-        layout: impl FnOnce(&T) -> String,
-    ) -> Result<(), Fault> {
+        render: impl FnOnce(&T) -> String,
+    ) -> Result<(), CliError> {
         if !self.stdout.is_terminal {
-            return self.text(&layout(data));
+            return self.print_text(&render(data));
         }
-        let plain = serde_json::to_value(data).map(escaped_each).and_then(serde_json::from_value);
-        self.text(&layout(&plain.map_err(|error| Fault::Output(error.into()))?))
+        let sanitized =
+            serde_json::to_value(data).map(escape_json_strings).and_then(serde_json::from_value);
+        self.print_text(&render(&sanitized.map_err(|error| CliError::Output(error.into()))?))
     }
 
     /// Asks a question that only `y` or `yes` agrees to.
-    pub(super) fn is_agreed(&mut self, question: &str) -> Result<bool, Fault> {
-        self.line(question)?;
+    pub(super) fn confirm(&mut self, question: &str) -> Result<bool, CliError> {
+        self.print_line(question)?;
         let mut answer = String::new();
-        std::io::stdin().read_line(&mut answer).map_err(Fault::File)?;
+        std::io::stdin().read_line(&mut answer).map_err(CliError::File)?;
         Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
     }
 
     /// Data as it is, and a line end after it.
-    pub(super) fn bytes(&mut self, bytes: &[u8]) -> Result<(), Fault> {
-        let shown = self.stdout.shown(bytes);
-        let written = self.stdout.sink.write_all(&shown);
+    pub(super) fn print_bytes(&mut self, bytes: &[u8]) -> Result<(), CliError> {
+        let sanitized = self.stdout.escape_if_terminal(bytes);
+        let written = self.stdout.sink.write_all(&sanitized);
         let written = written.and_then(|()| self.stdout.sink.write_all(b"\n"));
-        written.and_then(|()| self.stdout.sink.flush()).map_err(Fault::Output)
+        written.and_then(|()| self.stdout.sink.flush()).map_err(CliError::Output)
     }
 
     /// Data as it comes, with nothing after it.
-    pub(super) fn piece(&mut self, bytes: &[u8]) -> Result<(), Fault> {
-        let mut whole = std::mem::take(&mut self.stdout.begun);
-        whole.extend_from_slice(bytes);
+    pub(super) fn print_chunk(&mut self, bytes: &[u8]) -> Result<(), CliError> {
+        let mut buffer = std::mem::take(&mut self.stdout.partial_char);
+        buffer.extend_from_slice(bytes);
         if self.stdout.is_terminal
-            && let Some(last) = whole.utf8_chunks().last()
+            && let Some(last) = buffer.utf8_chunks().last()
             && !last.invalid().is_empty()
-            && std::str::from_utf8(last.invalid()).is_err_and(|fault| fault.error_len().is_none())
+            && std::str::from_utf8(last.invalid()).is_err_and(|error| error.error_len().is_none())
         {
-            let end = whole.len().saturating_sub(last.invalid().len());
-            self.stdout.begun = whole.split_off(end);
+            let end = buffer.len().saturating_sub(last.invalid().len());
+            self.stdout.partial_char = buffer.split_off(end);
         }
-        let written = self.stdout.sink.write_all(&self.stdout.shown(&whole));
-        written.and_then(|()| self.stdout.sink.flush()).map_err(Fault::Output)
+        let written = self.stdout.sink.write_all(&self.stdout.escape_if_terminal(&buffer));
+        written.and_then(|()| self.stdout.sink.flush()).map_err(CliError::Output)
     }
 
     /// JSON for programs, indented for people.
-    pub(super) fn json(&mut self, value: &serde_json::Value) -> Result<(), Fault> {
-        self.text(&format!("{value:#}"))
+    pub(super) fn print_json(&mut self, value: &serde_json::Value) -> Result<(), CliError> {
+        self.print_text(&format!("{value:#}"))
     }
 
     /// JSON with an indentation that others expect.
-    pub(super) fn json_with(&mut self, value: &impl Serialize, indent: &str) -> Result<(), Fault> {
+    pub(super) fn print_json_indented(
+        &mut self,
+        value: &impl Serialize,
+        indent: &str,
+    ) -> Result<(), CliError> {
         let mut text = Vec::new();
         let formatter = PrettyFormatter::with_indent(indent.as_bytes());
         let mut writer = serde_json::Serializer::with_formatter(&mut text, formatter);
-        value.serialize(&mut writer).map_err(|error| Fault::Output(error.into()))?;
-        self.bytes(&text)
+        value.serialize(&mut writer).map_err(|error| CliError::Output(error.into()))?;
+        self.print_bytes(&text)
     }
 
     /// Something that the user should know; the command goes on. On a terminal, lines after the first are indented:
     /// whatever an agent or a user wrote, none of them looks like a message of its own.
-    pub(super) fn note(&mut self, text: &str) {
+    pub(super) fn print_diagnostic(&mut self, text: &str) {
         if self.stderr.is_terminal {
-            return self.aside(&text.replace('\n', "\n  "));
+            return self.print_stderr(&text.replace('\n', "\n  "));
         }
-        self.aside(text);
+        self.print_stderr(text);
     }
 
     /// Text of ours in the place of the last such text, and only for a terminal. An empty one clears the line.
-    pub(super) fn progress(&mut self, text: &str) {
+    pub(super) fn show_progress(&mut self, text: &str) {
         if self.stderr.is_terminal {
             let _ = write!(self.stderr.sink, "\r{text:PROGRESS_WIDTH$}\r");
         }
     }
 
     /// Whether a terminal shows the data.
-    pub(super) fn is_terminal(&self) -> bool {
+    pub(super) fn is_stdout_terminal(&self) -> bool {
         self.stdout.is_terminal
     }
 
     /// Whether a terminal shows what is noted.
-    pub(super) fn tells_a_terminal(&self) -> bool {
+    pub(super) fn is_stderr_terminal(&self) -> bool {
         self.stderr.is_terminal
     }
 
     /// Text of ours that is no data: how to write a command.
-    pub(super) fn aside(&mut self, text: &str) {
-        let shown = self.stderr.shown(text.as_bytes()).into_owned();
+    pub(super) fn print_stderr(&mut self, text: &str) {
+        let sanitized = self.stderr.escape_if_terminal(text.as_bytes()).into_owned();
         // Nowhere is left to say that stderr is closed.
-        let _ = self.stderr.sink.write_all(&[&*shown, b"\n"].concat());
+        let _ = self.stderr.sink.write_all(&[&*sanitized, b"\n"].concat());
     }
 }
 
 impl OutputStream {
     fn new(sink: impl Write + 'static, is_terminal: bool) -> Self {
-        Self { sink: Box::new(sink), is_terminal, begun: Vec::new() }
+        Self { sink: Box::new(sink), is_terminal, partial_char: Vec::new() }
     }
 
-    fn shown<'b>(&self, bytes: &'b [u8]) -> Cow<'b, [u8]> {
+    fn escape_if_terminal<'b>(&self, bytes: &'b [u8]) -> Cow<'b, [u8]> {
         if self.is_terminal {
             return Cow::Owned(escape_for_terminal(bytes, &['\n', '\t']).into_bytes());
         }

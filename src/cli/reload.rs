@@ -3,9 +3,9 @@
 use clap::Args;
 use lictor_config::ConfigOutline;
 
-use crate::cli::arguments::pass_over;
-use crate::cli::client::{AgentClient, ClientFlags, Request};
-use crate::cli::fault::Fault;
+use crate::cli::arguments::warn_ignored_args;
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
 /// `lictor reload`
@@ -22,37 +22,37 @@ pub(super) struct Flags {
     client: ClientFlags,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    pass_over(&flags.others, output);
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    warn_ignored_args(&flags.others, output);
     let client = AgentClient::open(&flags.client, output)?;
     if flags.dry_run {
-        let next = client.ask_json(&outline_request().with("next", None))?;
-        return show_changes(&client.ask_json(&outline_request())?, &next, output);
+        let next = client.fetch_json(&outline_request().with_param("next", None))?;
+        return print_changes(&client.fetch_json(&outline_request())?, &next, output);
     }
-    client.ask(&Request::put("Error reloading", "/v1/agent/reload", vec![]))?;
-    output.text("Configuration reload triggered")
+    client.fetch(&ApiRequest::put("Error reloading", "/v1/agent/reload", vec![]))?;
+    output.print_text("Configuration reload triggered")
 }
 
 /// Asks for the outline of what an agent runs with.
-pub(super) fn outline_request() -> Request<'static> {
-    Request::get("Error reading the configuration", "/v1/agent/outline")
+pub(super) fn outline_request() -> ApiRequest<'static> {
+    ApiRequest::get("Error reading the configuration", "/v1/agent/outline")
 }
 
-pub(super) fn show_changes(
+pub(super) fn print_changes(
     running: &ConfigOutline,
     next: &ConfigOutline,
     output: &mut Output,
-) -> Result<(), Fault> {
+) -> Result<(), CliError> {
     let changes = running.diff(next);
     for change in &changes {
-        output.line(&change.to_string())?;
+        output.print_line(&change.to_string())?;
     }
     match (changes.len(), changes.iter().filter(|change| change.needs_restart).count()) {
-        (0, _) => output.text("Nothing would change."),
-        (_, 0) => output.text("A reload would apply all of this."),
-        (all, later) => output.text(&format!(
-            "A reload would apply {} of {all}; the rest needs a restart.",
-            all - later
+        (0, _) => output.print_text("Nothing would change."),
+        (_, 0) => output.print_text("A reload would apply all of this."),
+        (total, restart_count) => output.print_text(&format!(
+            "A reload would apply {} of {total}; the rest needs a restart.",
+            total - restart_count
         )),
     }
 }

@@ -8,8 +8,8 @@ use lictor_base::model::coordinate::{Coordinate, CoordinateValues};
 
 use crate::cli::api::agent::{AgentConfig, AgentSelf};
 use crate::cli::api::coordinate::{CoordinateDatacenterMap, CoordinateEntry, NetworkCoordinate};
-use crate::cli::client::{AgentClient, ClientFlags, Request};
-use crate::cli::fault::Fault;
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
 /// `lictor rtt`
@@ -26,87 +26,97 @@ pub(super) struct Flags {
 }
 
 /// Coordinates by network segment.
-type Segments = BTreeMap<String, Coordinate>;
+type SegmentCoordinates = BTreeMap<String, Coordinate>;
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let (source, target) = match flags.nodes.as_slice() {
         [source] => (source, None),
         [source, target] => (source, Some(target)),
-        _ => return Err(Fault::Refused("One or two node names must be specified".to_owned())),
+        _ => return Err(CliError::Message("One or two node names must be specified".to_owned())),
     };
-    let is_whole = |name: &&String| name.rsplit_once('.').is_some_and(|(node, _)| !node.is_empty());
-    if flags.wan && ![Some(source), target].iter().flatten().all(is_whole) {
-        let text = "Node names must be specified as <node name>.<datacenter> with -wan";
-        return Err(Fault::Refused(text.to_owned()));
+    let is_qualified =
+        |name: &&String| name.rsplit_once('.').is_some_and(|(node, _)| !node.is_empty());
+    if flags.wan && ![Some(source), target].iter().flatten().all(is_qualified) {
+        let message = "Node names must be specified as <node name>.<datacenter> with -wan";
+        return Err(CliError::Message(message.to_owned()));
     }
     let client = AgentClient::open(&flags.client, output)?;
     let target = match target {
         Some(target) => target.clone(),
-        None => own_name(&client, flags.wan)?,
+        None => fetch_agent_name(&client, flags.wan)?,
     };
-    let (known, kind) = if flags.wan { (wide(&client)?, "WAN") } else { (local(&client)?, "LAN") };
+    let (coordinates, kind) = if flags.wan {
+        (fetch_wan_coordinates(&client)?, "WAN")
+    } else {
+        (fetch_lan_coordinates(&client)?, "LAN")
+    };
     let find = |name: &str| {
-        let missing = || Fault::Refused(format!("Could not find a coordinate for node {name:?}"));
-        known.get(&name.to_lowercase()).ok_or_else(missing)
+        let missing =
+            || CliError::Message(format!("Could not find a coordinate for node {name:?}"));
+        coordinates.get(&name.to_lowercase()).ok_or_else(missing)
     };
-    let Some(trip) = round_trip(find(source)?, find(&target)?) else {
-        let text = format!("{source} and {target} have no network segment in common");
-        return Err(Fault::Refused(text));
+    let Some(rtt) = estimate_rtt(find(source)?, find(&target)?) else {
+        let message = format!("{source} and {target} have no network segment in common");
+        return Err(CliError::Message(message));
     };
-    let shown = trip.as_secs_f64() * 1_000.0;
-    output.line(&format!(
-        "Estimated {source} <-> {target} rtt: {shown:.3} ms (using {kind} coordinates)"
+    let rtt_ms = rtt.as_secs_f64() * 1_000.0;
+    output.print_line(&format!(
+        "Estimated {source} <-> {target} rtt: {rtt_ms:.3} ms (using {kind} coordinates)"
     ))
 }
 
 /// What the agent is called.
-fn own_name(client: &AgentClient, is_wan: bool) -> Result<String, Fault> {
-    let doing = "Unable to look up agent info";
-    let own: AgentSelf = client.ask_json(&Request::get(doing, "/v1/agent/self"))?;
-    let AgentConfig { datacenter, node_name } = own.config;
+fn fetch_agent_name(client: &AgentClient, is_wan: bool) -> Result<String, CliError> {
+    let context = "Unable to look up agent info";
+    let agent: AgentSelf = client.fetch_json(&ApiRequest::get(context, "/v1/agent/self"))?;
+    let AgentConfig { datacenter, node_name } = agent.config;
     if node_name.is_empty() || datacenter.is_empty() {
         let reason = "missing field `Config.NodeName` or `Config.Datacenter`".to_owned();
-        return Err(Fault::Garbled { doing: doing.to_owned(), reason });
+        return Err(CliError::InvalidResponse { context: context.to_owned(), reason });
     }
     Ok(if is_wan { format!("{node_name}.{datacenter}") } else { node_name })
 }
 
 /// The nodes of the datacenter, by name.
-fn local(client: &AgentClient) -> Result<BTreeMap<String, Segments>, Fault> {
-    let request = Request::get("Error getting coordinates", "/v1/coordinate/nodes");
-    let nodes: Vec<CoordinateEntry> = client.ask_json(&request)?;
-    collect(nodes.into_iter().map(|node| (node.node.to_lowercase(), node)))
+fn fetch_lan_coordinates(
+    client: &AgentClient,
+) -> Result<BTreeMap<String, SegmentCoordinates>, CliError> {
+    let request = ApiRequest::get("Error getting coordinates", "/v1/coordinate/nodes");
+    let nodes: Vec<CoordinateEntry> = client.fetch_json(&request)?;
+    group_by_node(nodes.into_iter().map(|node| (node.node.to_lowercase(), node)))
 }
 
 /// The servers of all datacenters, by `NODE.DATACENTER`.
-fn wide(client: &AgentClient) -> Result<BTreeMap<String, Segments>, Fault> {
-    let request = Request::get("Error getting coordinates", "/v1/coordinate/datacenters");
-    let areas: Vec<CoordinateDatacenterMap> = client.ask_json(&request)?;
+fn fetch_wan_coordinates(
+    client: &AgentClient,
+) -> Result<BTreeMap<String, SegmentCoordinates>, CliError> {
+    let request = ApiRequest::get("Error getting coordinates", "/v1/coordinate/datacenters");
+    let areas: Vec<CoordinateDatacenterMap> = client.fetch_json(&request)?;
     let areas = areas.into_iter().filter(|area| area.area_id == "wan");
-    collect(areas.flat_map(|area| {
+    group_by_node(areas.flat_map(|area| {
         let datacenter = area.datacenter;
         let nodes = area.coordinates.unwrap_or_default().into_iter();
         nodes.map(move |node| (format!("{}.{datacenter}", node.node).to_lowercase(), node))
     }))
 }
 
-fn collect(
+fn group_by_node(
     nodes: impl Iterator<Item = (String, CoordinateEntry)>,
-) -> Result<BTreeMap<String, Segments>, Fault> {
-    let mut known: BTreeMap<String, Segments> = BTreeMap::new();
+) -> Result<BTreeMap<String, SegmentCoordinates>, CliError> {
+    let mut coordinates: BTreeMap<String, SegmentCoordinates> = BTreeMap::new();
     for (name, node) in nodes {
         let NetworkCoordinate { vec, error, adjustment, height } = node.coord;
-        let numbers = CoordinateValues { vec, error, adjustment, height };
-        let coordinate = Coordinate::new(&numbers).map_err(|fault| Fault::Garbled {
-            doing: "Error getting coordinates".to_owned(),
+        let values = CoordinateValues { vec, error, adjustment, height };
+        let coordinate = Coordinate::new(&values).map_err(|fault| CliError::InvalidResponse {
+            context: "Error getting coordinates".to_owned(),
             reason: format!("{}: {fault}", node.node),
         })?;
-        known.entry(name).or_default().insert(node.segment, coordinate);
+        coordinates.entry(name).or_default().insert(node.segment, coordinate);
     }
-    Ok(known)
+    Ok(coordinates)
 }
 
 /// The round trip in the first segment that both are in.
-fn round_trip(source: &Segments, target: &Segments) -> Option<Duration> {
+fn estimate_rtt(source: &SegmentCoordinates, target: &SegmentCoordinates) -> Option<Duration> {
     source.iter().find_map(|(segment, at)| Some(at.estimate_rtt(target.get(segment)?)))
 }

@@ -6,26 +6,26 @@ use std::task::Poll;
 use nix::sys::signal::Signal;
 use tokio::signal::unix::{self, SignalKind};
 
-use crate::cli::fault::Fault;
+use crate::cli::error::CliError;
 
 /// Every signal that says something to a program. Those about errors of a process are its own, and nobody can catch
 /// SIGKILL and SIGSTOP.
-pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
+pub(super) struct SignalListener(Vec<(Signal, unix::Signal)>);
 
-impl Signals {
+impl SignalListener {
     /// Catches them from now on; within a runtime.
-    pub(super) fn catch() -> Result<Self, Fault> {
-        let fault = |source| Fault::System { doing: "catch signals", source };
-        let wanted = SIGNALS.iter().filter(|signal| !is_hushed(**signal));
+    pub(super) fn install() -> Result<Self, CliError> {
+        let to_error = |source| CliError::System { context: "catch signals", source };
+        let wanted = SIGNALS.iter().filter(|signal| !is_ignored_by_nohup(**signal));
         let caught = wanted.map(|&signal| {
-            let stream = unix::signal(SignalKind::from_raw(signal as i32)).map_err(fault)?;
+            let stream = unix::signal(SignalKind::from_raw(signal as i32)).map_err(to_error)?;
             Ok((signal, stream))
         });
-        caught.collect::<Result<_, Fault>>().map(Self)
+        caught.collect::<Result<_, CliError>>().map(Self)
     }
 
     /// Waits for the next.
-    pub(super) async fn next(&mut self) -> Signal {
+    pub(super) async fn recv(&mut self) -> Signal {
         std::future::poll_fn(|context| {
             let ready = self.0.iter_mut().find_map(|(signal, stream)| {
                 Pin::new(stream).poll_recv(context).is_ready().then_some(*signal)
@@ -36,9 +36,9 @@ impl Signals {
     }
 
     /// Waits for the next of those that end who does not catch them.
-    pub(super) async fn end(&mut self) -> Signal {
+    pub(super) async fn recv_terminating(&mut self) -> Signal {
         loop {
-            let signal = self.next().await;
+            let signal = self.recv().await;
             if !matches!(signal, Signal::SIGCONT | Signal::SIGTSTP | Signal::SIGWINCH) {
                 return signal;
             }
@@ -47,7 +47,7 @@ impl Signals {
 }
 
 /// `nohup` has SIGHUP ignored, for us and for what we start. Catching it would undo that for both.
-fn is_hushed(signal: Signal) -> bool {
+fn is_ignored_by_nohup(signal: Signal) -> bool {
     if signal != Signal::SIGHUP {
         return false;
     }

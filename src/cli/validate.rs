@@ -10,7 +10,7 @@ use lictor_config::{
 use lictor_dns::responder::primary::ZoneImport;
 
 use crate::cli::client::{AgentClient, ClientFlags};
-use crate::cli::fault::Fault;
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::{reload, tls};
 
@@ -43,15 +43,15 @@ pub(super) struct Flags {
     client: ClientFlags,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let paths = flags.config_file.iter().chain(&flags.config_dir).chain(&flags.paths);
     let sources = ConfigSources {
         paths: paths.cloned().collect(),
-        format: flags.config_format.as_deref().map(format_of).transpose()?,
+        format: flags.config_format.as_deref().map(parse_config_format).transpose()?,
         ..ConfigSources::default()
     };
-    let mut faults = Vec::new();
-    let mut remarks = Vec::new();
+    let mut errors = Vec::new();
+    let mut diagnostics = Vec::new();
     let mut zones_dir = flags.zones_dir.clone();
     let mut outline = ConfigOutline::default();
     let mut dynamic_zones = BTreeSet::new();
@@ -59,52 +59,53 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
         match lictor_config::validate(&sources) {
             Ok(ValidatedConfig { loaded, startup_blockers: notes }) => {
                 let warnings = loaded.warnings.iter().chain(&loaded.permission_warnings);
-                remarks.extend(warnings.map(|text| format!("warning: {text}")));
-                remarks.extend(
+                diagnostics.extend(warnings.map(|text| format!("warning: {text}")));
+                diagnostics.extend(
                     notes
                         .iter()
                         .map(|text| format!("note: these files alone start no agent: {text}")),
                 );
                 // A flag of the agent may allow them.
-                remarks
-                    .extend(loaded.disabled_checks.iter().map(|fault| format!("warning: {fault}")));
-                let certificates = tls::examine(&loaded.config).map_err(tls::refused)?;
-                remarks.extend(certificates.iter().map(|text| format!("warning: {text}")));
+                diagnostics
+                    .extend(loaded.disabled_checks.iter().map(|error| format!("warning: {error}")));
+                let certificates =
+                    tls::expiry_warnings(&loaded.config).map_err(tls::tls_to_cli_error)?;
+                diagnostics.extend(certificates.iter().map(|text| format!("warning: {text}")));
                 zones_dir = zones_dir.or(loaded.config.settings.zones_dir);
                 outline = loaded.outline;
                 dynamic_zones = loaded.config.dns_primary.zones;
             }
-            Err(fault) => faults.extend(fault.errors),
+            Err(error) => errors.extend(error.errors),
         }
     } else if zones_dir.is_none() {
-        return Err(Fault::Refused(
+        return Err(CliError::Message(
             "Must specify at least one config file or directory".to_owned(),
         ));
     }
-    if let Some(folder) = &zones_dir {
-        let loaded = lictor_config::load_zones(folder);
+    if let Some(dir) = &zones_dir {
+        let loaded = lictor_config::load_zones(dir);
         if flags.diff {
             outline.add_zones(loaded.zones.iter().map(|(_, zone)| zone));
         }
-        faults.extend(loaded.errors().cloned());
-        remarks.extend(loaded.warnings.iter().map(|warning| format!("warning: {warning}")));
-        remarks.extend(describe_imports(&loaded, &dynamic_zones));
+        errors.extend(loaded.errors().cloned());
+        diagnostics.extend(loaded.warnings.iter().map(|warning| format!("warning: {warning}")));
+        diagnostics.extend(describe_imports(&loaded, &dynamic_zones));
     }
     if !flags.quiet {
-        for remark in remarks {
-            output.note(&remark);
+        for remark in diagnostics {
+            output.print_diagnostic(&remark);
         }
     }
-    if !faults.is_empty() {
-        return Err(Fault::Load(ConfigLoadError { errors: faults }));
+    if !errors.is_empty() {
+        return Err(CliError::Config(ConfigLoadError { errors }));
     }
     if flags.diff {
         let mut running: ConfigOutline =
-            AgentClient::open(&flags.client, output)?.ask_json(&reload::outline_request())?;
+            AgentClient::open(&flags.client, output)?.fetch_json(&reload::outline_request())?;
         running.retain_comparable(!sources.paths.is_empty(), zones_dir.is_some());
-        reload::show_changes(&running, &outline, output)?;
+        reload::print_changes(&running, &outline, output)?;
     }
-    if flags.quiet { Ok(()) } else { output.text("Configuration is valid!") }
+    if flags.quiet { Ok(()) } else { output.print_text("Configuration is valid!") }
 }
 
 /// Explains what happens to each zone file whose zone `dns_zones` also names.
@@ -126,10 +127,10 @@ fn describe_imports(loaded: &LoadedZones, dynamic_zones: &BTreeSet<String>) -> V
 }
 
 /// The word of `-config-format`.
-pub(super) fn format_of(word: &str) -> Result<ConfigFormat, Fault> {
-    match word {
+pub(super) fn parse_config_format(name: &str) -> Result<ConfigFormat, CliError> {
+    match name {
         "json" => Ok(ConfigFormat::Json),
         "hcl" => Ok(ConfigFormat::Hcl),
-        _ => Err(Fault::Refused("-config-format must be either 'hcl' or 'json'".to_owned())),
+        _ => Err(CliError::Message("-config-format must be either 'hcl' or 'json'".to_owned())),
     }
 }

@@ -3,35 +3,35 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::fault::Fault;
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::table::Layout;
+use crate::cli::table::OutputFormat;
 
 /// `lictor version`
 #[derive(Args, Default)]
 pub(super) struct Flags {
     /// `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
-    format: Layout,
+    format: OutputFormat,
     /// Nothing more is taken.
     #[arg(hide = true)]
     others: Vec<String>,
 }
 
 /// Does it; other arguments are ignored, as scripts written for Consul expect.
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    print(flags, output)
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    print_version(flags, output)
 }
 
 /// The words of `version` and of `--version`.
-pub(super) fn print(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
+pub(super) fn print_version(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let version = env!("CARGO_PKG_VERSION");
     match flags.format {
-        Layout::Pretty => output.text(&format!(
+        OutputFormat::Pretty => output.print_text(&format!(
             "Lictor v{version}\nProtocol {PROTOCOL} spoken by default, understands {PROTOCOL} to {PROTOCOL_MAX}"
         )),
         // Consul's keys, which its tools read.
-        Layout::Json => output.json(&json!({
+        OutputFormat::Json => output.print_json(&json!({
             "Version": version,
             "Revision": "",
             "Prerelease": "",

@@ -11,13 +11,13 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;
 
-use crate::cli::arguments::parse_switch;
-use crate::cli::child::{self, ChildProgram, StartFlags};
-use crate::cli::client::{AgentClient, ClientFlags, Request, decode, endpoint};
-use crate::cli::fault::{self, Fault};
-use crate::cli::kv::path_of;
+use crate::cli::arguments::parse_go_bool;
+use crate::cli::child::{self, ChildProcess, ShellFlags};
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json, endpoint};
+use crate::cli::error::{self, CliError};
+use crate::cli::kv::key_url_path;
 use crate::cli::output::Output;
-use crate::cli::signals::Signals;
+use crate::cli::signals::SignalListener;
 
 /// `lictor watch`
 #[derive(Args)]
@@ -48,7 +48,7 @@ pub(super) struct Flags {
     name: Option<String>,
     /// How the program is started.
     #[command(flatten)]
-    start: StartFlags,
+    start: ShellFlags,
     /// A program that is run at every change; without one, the data is printed once
     #[arg(value_name = "PROGRAM")]
     child: Vec<OsString>,
@@ -57,89 +57,94 @@ pub(super) struct Flags {
     client: ClientFlags,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    let query = query_of(flags)?;
-    let client = AgentClient::open_waiting(&flags.client, output)?;
-    client.block_on(follow(&client, &query, flags, output))
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    let query = query_from_flags(flags)?;
+    let client = AgentClient::open_for_blocking_queries(&flags.client, output)?;
+    client.block_on(watch_loop(&client, &query, flags, output))
 }
 
 /// Asks again and again, until a signal comes or a program fails.
-async fn follow(
+async fn watch_loop(
     client: &AgentClient,
     query: &WatchQuery,
     flags: &Flags,
     output: &mut Output,
-) -> Result<(), Fault> {
-    let mut signals = Signals::catch()?;
+) -> Result<(), CliError> {
+    let mut signals = SignalListener::install()?;
     let path = match query.route {
-        KV_ROUTE => path_of(&query.subject)?,
-        route => format!("{route}{}", endpoint::encode(&query.subject)),
+        KV_ROUTE => key_url_path(&query.subject)?,
+        route => format!("{route}{}", endpoint::percent_encode(&query.subject)),
     };
     let (mut progress, mut failures) = (WatchProgress::default(), 0);
     loop {
-        let mut request = Request { query: query.params.clone(), ..Request::get(DOING, &path) };
+        let mut request =
+            ApiRequest { query: query.params.clone(), ..ApiRequest::get(ERROR_CONTEXT, &path) };
         if 0 < progress.index {
-            request = request.with("index", Some(progress.index.to_string()));
+            request = request.with_param("index", Some(progress.index.to_string()));
         }
         let answer = tokio::select! {
             // Who wants us to end need not wait for an answer.
             biased;
-            _ = signals.end() => return Ok(()),
-            answer = look(client, &request) => answer,
+            _ = signals.recv_terminating() => return Ok(()),
+            answer = fetch_once(client, &request) => answer,
         };
         let (next, value) = match answer {
             Ok(answer) => answer,
-            Err(fault @ Fault::Unreachable { .. }) if progress.previous.is_none() => {
-                return Err(fault);
+            Err(error @ CliError::Unreachable { .. }) if progress.previous.is_none() => {
+                return Err(error);
             }
-            Err(fault) => {
+            Err(error) => {
                 failures += 1;
-                let wait = pause_after(failures);
-                let text = fault::chain(&fault);
-                output.note(&format!("{text}; the next try is in {} s", wait.as_secs()));
+                let wait = retry_delay(failures);
+                let text = error::format_error_chain(&error);
+                output
+                    .print_diagnostic(&format!("{text}; the next try is in {} s", wait.as_secs()));
                 tokio::select! {
                     // As above.
                     biased;
-                    _ = signals.end() => return Ok(()),
+                    _ = signals.recv_terminating() => return Ok(()),
                     () = tokio::time::sleep(wait) => continue,
                 }
             }
         };
         failures = 0;
-        let Some(shown) = progress.advance(query, next, value) else { continue };
+        let Some(data) = progress.advance(query, next, value) else { continue };
         if flags.child.is_empty() {
-            return output.json_with(&shown, "    ");
+            return output.print_json_indented(&data, "    ");
         }
-        let Some(status) = hand_over(&shown, next, flags, &mut signals).await? else {
+        let Some(status) = run_handler(&data, next, flags, &mut signals).await? else {
             return Ok(());
         };
-        if let Some(failure) = child::failure(status) {
-            return Err(Fault::Refused(format!("Error executing handler: {failure}")));
+        if let Some(failure) = child::describe_failure(status) {
+            return Err(CliError::Message(format!("Error executing handler: {failure}")));
         }
     }
 }
 
 /// One answer: its index, and what it says.
-async fn look(client: &AgentClient, request: &Request<'_>) -> Result<(u64, Value), Fault> {
-    let answer = client.exchange(request).await?;
+async fn fetch_once(
+    client: &AgentClient,
+    request: &ApiRequest<'_>,
+) -> Result<(u64, Value), CliError> {
+    let answer = client.send(request).await?;
     let index = answer.index;
-    let value = match answer.maybe(DOING)? {
-        Some(body) => decode(DOING, &body)?,
+    let value = match answer.into_optional_body(ERROR_CONTEXT)? {
+        Some(body) => decode_json(ERROR_CONTEXT, &body)?,
         None => Value::Null,
     };
     Ok((index.max(1), value))
 }
 
 /// Runs the program with the data on its stdin; nothing where we and so the program were told to end.
-async fn hand_over(
+async fn run_handler(
     value: &Value,
     index: u64,
     flags: &Flags,
-    signals: &mut Signals,
-) -> Result<Option<ExitStatus>, Fault> {
-    let mut command = flags.start.command(&flags.child);
+    signals: &mut SignalListener,
+) -> Result<Option<ExitStatus>, CliError> {
+    let mut command = flags.start.build_command(&flags.child);
     command.env("CONSUL_INDEX", index.to_string());
-    let mut running = ChildProgram::start(&mut command, Stdio::piped())?;
+    let mut running = ChildProcess::spawn(&mut command, Stdio::piped())?;
     let stdin = running.take_stdin();
     let mut feed = pin!(async {
         if let Some(mut stdin) = stdin {
@@ -152,9 +157,9 @@ async fn hand_over(
         tokio::select! {
             // The program gets its signals first, whatever it is doing.
             biased;
-            signal = signals.next() => match signal {
-                Signal::SIGINT | Signal::SIGTERM => return running.end().await.map(|_| None),
-                signal => running.pass_on(signal),
+            signal = signals.recv() => match signal {
+                Signal::SIGINT | Signal::SIGTERM => return running.terminate().await.map(|_| None),
+                signal => running.forward_signal(signal),
             },
             status = running.wait() => return status.map(Some),
             () = &mut feed => return Ok(None),
@@ -163,14 +168,14 @@ async fn hand_over(
 }
 
 /// Flags → a question.
-fn query_of(flags: &Flags) -> Result<WatchQuery, Fault> {
+fn query_from_flags(flags: &Flags) -> Result<WatchQuery, CliError> {
     if flags.kind.is_empty() {
-        return Err(without_type());
+        return Err(missing_type_error());
     }
     let passing = flags
         .passingonly
         .as_deref()
-        .map(is_passing_only)
+        .map(parse_passing_only)
         .transpose()?
         .map(|is_on| is_on.to_string());
     let single = [
@@ -182,31 +187,32 @@ fn query_of(flags: &Flags) -> Result<WatchQuery, Fault> {
         ("state", &flags.state),
     ];
     let single = single.into_iter().filter_map(|(key, value)| Some((key, value.clone()?)));
-    let stated: Vec<_> = single.chain(flags.tag.iter().map(|tag| ("tag", tag.clone()))).collect();
-    WatchQuery::new(&flags.kind, &stated).map_err(Fault::Refused)
+    let params: Vec<_> = single.chain(flags.tag.iter().map(|tag| ("tag", tag.clone()))).collect();
+    WatchQuery::new(&flags.kind, &params).map_err(CliError::Message)
 }
 
-fn without_type() -> Fault {
+fn missing_type_error() -> CliError {
     let hint = "`-type` is one of key, keyprefix, services, nodes, service, checks and event";
-    Fault::Advised { text: "Watch type must be specified".to_owned(), hint: hint.to_owned() }
+    CliError::WithHint { message: "Watch type must be specified".to_owned(), hint: hint.to_owned() }
 }
 
 /// Whether only healthy instances are wanted.
-fn is_passing_only(text: &str) -> Result<bool, Fault> {
-    let wrong = || format!("Failed to parse passingonly flag: {text:?} is neither true nor false");
-    parse_switch(text).ok_or_else(|| Fault::Refused(wrong()))
+fn parse_passing_only(text: &str) -> Result<bool, CliError> {
+    let message =
+        || format!("Failed to parse passingonly flag: {text:?} is neither true nor false");
+    parse_go_bool(text).ok_or_else(|| CliError::Message(message()))
 }
 
 /// How long to wait after so many failures in a row: longer each time, to a limit.
-fn pause_after(failures: u32) -> Duration {
-    (PAUSE * failures.saturating_mul(failures)).min(PAUSE_MAX)
+fn retry_delay(failures: u32) -> Duration {
+    (RETRY_DELAY_MIN * failures.saturating_mul(failures)).min(RETRY_DELAY_MAX)
 }
 
 /// What begins an error.
-const DOING: &str = "Error querying Consul agent";
+const ERROR_CONTEXT: &str = "Error querying Consul agent";
 
 /// After the first failure.
-const PAUSE: Duration = Duration::from_secs(5);
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(5);
 
 /// After many.
-const PAUSE_MAX: Duration = Duration::from_secs(180);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(180);

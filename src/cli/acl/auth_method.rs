@@ -3,51 +3,51 @@
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-use crate::cli::acl::show::{auth_method_text, auth_methods_text};
-use crate::cli::acl::{ObjectFlags, kept, set, stated, store};
-use crate::cli::client::{AgentClient, Request, decode, endpoint};
-use crate::cli::fault::Fault;
-use crate::cli::operator::duration;
+use crate::cli::acl::format::{format_auth_method, format_auth_methods};
+use crate::cli::acl::{AclOutputFlags, base_for_update, put_object, read_argument, set_field};
+use crate::cli::client::{AgentClient, ApiRequest, decode_json, endpoint};
+use crate::cli::error::CliError;
+use crate::cli::operator::validate_duration;
 use crate::cli::output::Output;
 
 #[derive(Subcommand)]
-pub(in crate::cli) enum Verb {
+pub(in crate::cli) enum AuthMethodCommand {
     /// Creates an auth method
     #[command(
         after_help = "lictor acl auth-method create -name sso -type jwt -config @sso.json\nlictor acl auth-method create -name kube -type kubernetes -kubernetes-host https://10.0.0.1:6443 -kubernetes-ca-cert @ca.crt -kubernetes-service-account-jwt @token"
     )]
-    Create(Stated),
+    Create(AuthMethodFlags),
     /// Deletes an auth method, with its rules and the tokens of who logged in by it
     #[command(
         after_help = "lictor acl auth-method delete -name sso\nlictor acl auth-method delete -name kube -http-addr 10.0.0.5:8500"
     )]
-    Delete(Chosen),
+    Delete(AuthMethodNameFlags),
     /// Lists auth methods
     #[command(after_help = "lictor acl auth-method list\nlictor acl auth-method list -format json")]
-    List(ObjectFlags),
+    List(AclOutputFlags),
     /// Shows an auth method
     #[command(
         after_help = "lictor acl auth-method read -name sso\nlictor acl auth-method read -name sso -meta"
     )]
-    Read(Chosen),
+    Read(AuthMethodNameFlags),
     /// Changes an auth method; what is not named stays
     #[command(
         after_help = "lictor acl auth-method update -name sso -max-token-ttl 8h\nlictor acl auth-method update -name sso -config @sso.json"
     )]
-    Update(Stated),
+    Update(AuthMethodFlags),
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct Chosen {
+pub(in crate::cli) struct AuthMethodNameFlags {
     /// Its name
     #[arg(long)]
     name: Option<String>,
     #[command(flatten)]
-    listing: ObjectFlags,
+    listing: AclOutputFlags,
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct Stated {
+pub(in crate::cli) struct AuthMethodFlags {
     /// Its name
     #[arg(long)]
     name: Option<String>,
@@ -61,7 +61,7 @@ pub(in crate::cli) struct Stated {
     #[arg(long)]
     description: Option<String>,
     /// How long its tokens live, if not for ever: `8h`
-    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", value_parser = validate_duration)]
     max_token_ttl: Option<String>,
     /// `local` or `global`
     #[arg(long, value_name = "WHERE")]
@@ -82,64 +82,70 @@ pub(in crate::cli) struct Stated {
     #[arg(long)]
     no_merge: bool,
     #[command(flatten)]
-    listing: ObjectFlags,
+    listing: AclOutputFlags,
 }
 
-pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
-    match verb {
-        Verb::Create(flags) => {
-            required(flags.kind.as_ref(), "type")?;
-            let name = required(flags.name.as_ref(), "name")?;
-            let client = flags.listing.open(output)?;
-            flags.store(&client, "Failed to create new auth method", name, Map::new(), output)
+pub(super) fn run(command: &AuthMethodCommand, output: &mut Output) -> Result<(), CliError> {
+    match command {
+        AuthMethodCommand::Create(flags) => {
+            require_flag(flags.kind.as_ref(), "type")?;
+            let name = require_flag(flags.name.as_ref(), "name")?;
+            let client = flags.listing.open_client(output)?;
+            flags.apply_and_put(
+                &client,
+                "Failed to create new auth method",
+                name,
+                Map::new(),
+                output,
+            )
         }
-        Verb::Delete(flags) => {
-            let name = chosen(flags.name.as_ref())?;
-            let client = flags.listing.open(output)?;
-            let doing = format!("Error deleting auth method {name:?}");
-            client.ask(&Request::delete(&doing, path(name)))?;
-            output.line(&format!("Auth method {name:?} deleted successfully"))
+        AuthMethodCommand::Delete(flags) => {
+            let name = require_name(flags.name.as_ref())?;
+            let client = flags.listing.open_client(output)?;
+            let context = format!("Error deleting auth method {name:?}");
+            client.fetch(&ApiRequest::delete(&context, auth_method_path(name)))?;
+            output.print_line(&format!("Auth method {name:?} deleted successfully"))
         }
-        Verb::List(flags) => {
-            let client = flags.open(output)?;
-            let doing = "Failed to retrieve the auth method list";
-            let request = Request::get(doing, "/v1/acl/auth-methods");
-            flags.print(&client.ask_json(&request)?, output, auth_methods_text)
+        AuthMethodCommand::List(flags) => {
+            let client = flags.open_client(output)?;
+            let context = "Failed to retrieve the auth method list";
+            let request = ApiRequest::get(context, "/v1/acl/auth-methods");
+            flags.print(&client.fetch_json(&request)?, output, format_auth_methods)
         }
-        Verb::Read(flags) => {
-            let name = chosen(flags.name.as_ref())?;
-            let client = flags.listing.open(output)?;
-            flags.listing.print(&find(&client, name)?, output, auth_method_text)
+        AuthMethodCommand::Read(flags) => {
+            let name = require_name(flags.name.as_ref())?;
+            let client = flags.listing.open_client(output)?;
+            flags.listing.print(&read_auth_method(&client, name)?, output, format_auth_method)
         }
-        Verb::Update(flags) => {
-            let name = chosen(flags.name.as_ref())?;
-            let client = flags.listing.open(output)?;
-            let kept = kept(find(&client, name)?, flags.no_merge);
-            flags.store(&client, "Error updating auth method", name, kept, output)
+        AuthMethodCommand::Update(flags) => {
+            let name = require_name(flags.name.as_ref())?;
+            let client = flags.listing.open_client(output)?;
+            let existing = base_for_update(read_auth_method(&client, name)?, flags.no_merge);
+            flags.apply_and_put(&client, "Error updating auth method", name, existing, output)
         }
     }
 }
 
-impl Stated {
+impl AuthMethodFlags {
     /// Stores an auth method with what the flags name.
-    fn store(
+    fn apply_and_put(
         &self,
         client: &AgentClient,
-        doing: &str,
+        context: &str,
         name: &str,
         mut method: Map<String, Value>,
         output: &mut Output,
-    ) -> Result<(), Fault> {
-        set(&mut method, "Name", Some(name));
-        set(&mut method, "Type", self.kind.clone());
-        set(&mut method, "DisplayName", self.display_name.clone());
-        set(&mut method, "Description", self.description.clone());
-        set(&mut method, "MaxTokenTTL", self.max_token_ttl.clone());
-        set(&mut method, "TokenLocality", self.token_locality.clone());
+    ) -> Result<(), CliError> {
+        set_field(&mut method, "Name", Some(name));
+        set_field(&mut method, "Type", self.kind.clone());
+        set_field(&mut method, "DisplayName", self.display_name.clone());
+        set_field(&mut method, "Description", self.description.clone());
+        set_field(&mut method, "MaxTokenTTL", self.max_token_ttl.clone());
+        set_field(&mut method, "TokenLocality", self.token_locality.clone());
         if let Some(config) = &self.config {
-            let config: Value = serde_json::from_str(&stated(config)?)
-                .map_err(|fault| Fault::Refused(format!("Error parsing JSON: {fault}")))?;
-            set(&mut method, "Config", Some(config));
+            let config: Value = serde_json::from_str(&read_argument(config)?)
+                .map_err(|error| CliError::Message(format!("Error parsing JSON: {error}")))?;
+            set_field(&mut method, "Config", Some(config));
         }
         let config = method.entry("Config").or_insert_with(|| json!({}));
         for (key, value) in [
@@ -148,34 +154,34 @@ impl Stated {
             ("ServiceAccountJWT", &self.kubernetes_service_account_jwt),
         ] {
             if let (Some(config), Some(value)) = (config.as_object_mut(), value) {
-                config.insert(key.to_owned(), stated(value)?.trim().into());
+                config.insert(key.to_owned(), read_argument(value)?.trim().into());
             }
         }
-        let stored = store(client, doing, &path(name), method)?;
-        self.listing.print(&stored, output, auth_method_text)
+        let stored = put_object(client, context, &auth_method_path(name), method)?;
+        self.listing.print(&stored, output, format_auth_method)
     }
 }
 
-fn find(client: &AgentClient, name: &str) -> Result<Value, Fault> {
-    let doing = format!("Error reading auth method {name:?}");
-    let found = client.ask_maybe(&Request::get(&doing, path(name)))?;
-    let absent = || Fault::Refused(format!("Auth method not found with name {name:?}"));
-    decode(&doing, &found.ok_or_else(absent)?)
+fn read_auth_method(client: &AgentClient, name: &str) -> Result<Value, CliError> {
+    let context = format!("Error reading auth method {name:?}");
+    let found = client.fetch_optional(&ApiRequest::get(&context, auth_method_path(name)))?;
+    let not_found = || CliError::Message(format!("Auth method not found with name {name:?}"));
+    decode_json(&context, &found.ok_or_else(not_found)?)
 }
 
-fn path(name: &str) -> String {
-    format!("/v1/acl/auth-method/{}", endpoint::encode(name))
+fn auth_method_path(name: &str) -> String {
+    format!("/v1/acl/auth-method/{}", endpoint::percent_encode(name))
 }
 
-fn chosen(name: Option<&String>) -> Result<&String, Fault> {
-    name.ok_or_else(|| Fault::Refused("Must specify the -name parameter".to_owned()))
+fn require_name(name: Option<&String>) -> Result<&String, CliError> {
+    name.ok_or_else(|| CliError::Message("Must specify the -name parameter".to_owned()))
 }
 
 /// A flag without which nothing can be created.
-pub(in crate::cli) fn required<'a>(
-    stated: Option<&'a String>,
+pub(in crate::cli) fn require_flag<'a>(
+    value: Option<&'a String>,
     flag: &str,
-) -> Result<&'a String, Fault> {
-    let stated = stated.filter(|text| !text.is_empty());
-    stated.ok_or_else(|| Fault::Refused(format!("Missing required '-{flag}' flag")))
+) -> Result<&'a String, CliError> {
+    let value = value.filter(|text| !text.is_empty());
+    value.ok_or_else(|| CliError::Message(format!("Missing required '-{flag}' flag")))
 }

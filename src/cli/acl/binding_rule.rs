@@ -3,54 +3,54 @@
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value};
 
-use crate::cli::acl::auth_method::required;
-use crate::cli::acl::show::{binding_rule_text, binding_rules_text};
-use crate::cli::acl::token::ChosenId;
-use crate::cli::acl::{ObjectFlags, kept, set, store, whole_id};
-use crate::cli::client::{AgentClient, Request, decode};
-use crate::cli::fault::Fault;
+use crate::cli::acl::auth_method::require_flag;
+use crate::cli::acl::format::{format_binding_rule, format_binding_rules};
+use crate::cli::acl::token::AclIdFlags;
+use crate::cli::acl::{AclOutputFlags, base_for_update, put_object, resolve_id_prefix, set_field};
+use crate::cli::client::{AgentClient, ApiRequest, decode_json};
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
 #[derive(Subcommand)]
-pub(in crate::cli) enum Verb {
+pub(in crate::cli) enum BindingRuleCommand {
     /// Creates a binding rule
     #[command(
         after_help = "lictor acl binding-rule create -method sso -bind-type role -bind-name 'team-${value.team}'\nlictor acl binding-rule create -method kube -bind-type service -bind-name '${serviceaccount.name}' -selector 'serviceaccount.namespace==prod'"
     )]
-    Create(Stated),
+    Create(BindingRuleFlags),
     /// Deletes a binding rule
     #[command(
         after_help = "lictor acl binding-rule delete -id 43cb72df\nlictor acl binding-rule delete -id 43cb72df-9c6f-4315-ac8a-01a9d98155ef"
     )]
-    Delete(ChosenId),
+    Delete(AclIdFlags),
     /// Lists binding rules
     #[command(
         after_help = "lictor acl binding-rule list\nlictor acl binding-rule list -method sso"
     )]
-    List(Listed),
+    List(BindingRuleListFlags),
     /// Shows a binding rule
     #[command(
         after_help = "lictor acl binding-rule read -id 43cb72df\nlictor acl binding-rule read -id 43cb72df -meta"
     )]
-    Read(ChosenId),
+    Read(AclIdFlags),
     /// Changes a binding rule; what is not named stays
     #[command(
         after_help = "lictor acl binding-rule update -id 43cb72df -bind-name web\nlictor acl binding-rule update -id 43cb72df -selector 'admins in list.groups'"
     )]
-    Update(Stated),
+    Update(BindingRuleFlags),
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct Listed {
+pub(in crate::cli) struct BindingRuleListFlags {
     /// Only those of this auth method
     #[arg(long, value_name = "NAME")]
     method: Option<String>,
     #[command(flatten)]
-    listing: ObjectFlags,
+    listing: AclOutputFlags,
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct Stated {
+pub(in crate::cli) struct BindingRuleFlags {
     /// The id of the one that is changed, or how that begins
     #[arg(long)]
     id: Option<String>,
@@ -73,82 +73,88 @@ pub(in crate::cli) struct Stated {
     #[arg(long)]
     no_merge: bool,
     #[command(flatten)]
-    listing: ObjectFlags,
+    listing: AclOutputFlags,
 }
 
-pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
-    match verb {
-        Verb::Create(flags) => {
-            required(flags.method.as_ref(), "method")?;
-            required(flags.bind_name.as_ref(), "bind-name")?;
-            let client = flags.listing.open(output)?;
-            let doing = "Failed to create new binding rule";
+pub(super) fn run(command: &BindingRuleCommand, output: &mut Output) -> Result<(), CliError> {
+    match command {
+        BindingRuleCommand::Create(flags) => {
+            require_flag(flags.method.as_ref(), "method")?;
+            require_flag(flags.bind_name.as_ref(), "bind-name")?;
+            let client = flags.listing.open_client(output)?;
+            let context = "Failed to create new binding rule";
             let service = Map::from_iter([("BindType".to_owned(), "service".into())]);
-            flags.store(&client, doing, "/v1/acl/binding-rule", service, output)
+            flags.apply_and_put(&client, context, "/v1/acl/binding-rule", service, output)
         }
-        Verb::Delete(flags) => {
-            let client = flags.listing.open(output)?;
-            let id = find(&client, flags.id.as_ref())?;
-            let doing = format!("Error deleting binding rule {id:?}");
-            client.ask(&Request::delete(&doing, path(&id)))?;
-            output.line(&format!("Binding rule {id:?} deleted successfully"))
+        BindingRuleCommand::Delete(flags) => {
+            let client = flags.listing.open_client(output)?;
+            let id = resolve_rule_id(&client, flags.id.as_ref())?;
+            let context = format!("Error deleting binding rule {id:?}");
+            client.fetch(&ApiRequest::delete(&context, binding_rule_path(&id)))?;
+            output.print_line(&format!("Binding rule {id:?} deleted successfully"))
         }
-        Verb::List(flags) => {
-            let client = flags.listing.open(output)?;
-            let mut request = all();
+        BindingRuleCommand::List(flags) => {
+            let client = flags.listing.open_client(output)?;
+            let mut request = list_request();
             if flags.method.is_some() {
-                request = request.with("authmethod", flags.method.clone());
+                request = request.with_param("authmethod", flags.method.clone());
             }
-            flags.listing.print(&client.ask_json(&request)?, output, binding_rules_text)
+            flags.listing.print(&client.fetch_json(&request)?, output, format_binding_rules)
         }
-        Verb::Read(flags) => {
-            let client = flags.listing.open(output)?;
-            let id = find(&client, flags.id.as_ref())?;
-            flags.listing.print(&read(&client, &id)?, output, binding_rule_text)
+        BindingRuleCommand::Read(flags) => {
+            let client = flags.listing.open_client(output)?;
+            let id = resolve_rule_id(&client, flags.id.as_ref())?;
+            flags.listing.print(&read_binding_rule(&client, &id)?, output, format_binding_rule)
         }
-        Verb::Update(flags) => {
-            let client = flags.listing.open(output)?;
-            let id = find(&client, flags.id.as_ref())?;
-            let kept = kept(read(&client, &id)?, flags.no_merge);
-            flags.store(&client, "Error updating binding rule", &path(&id), kept, output)
+        BindingRuleCommand::Update(flags) => {
+            let client = flags.listing.open_client(output)?;
+            let id = resolve_rule_id(&client, flags.id.as_ref())?;
+            let existing = base_for_update(read_binding_rule(&client, &id)?, flags.no_merge);
+            flags.apply_and_put(
+                &client,
+                "Error updating binding rule",
+                &binding_rule_path(&id),
+                existing,
+                output,
+            )
         }
     }
 }
 
-impl Stated {
+impl BindingRuleFlags {
     /// Stores a binding rule with what the flags name.
-    fn store(
+    fn apply_and_put(
         &self,
         client: &AgentClient,
-        doing: &str,
+        context: &str,
         path: &str,
         mut rule: Map<String, Value>,
         output: &mut Output,
-    ) -> Result<(), Fault> {
-        set(&mut rule, "AuthMethod", self.method.clone());
-        set(&mut rule, "BindType", self.bind_type.clone());
-        set(&mut rule, "BindName", self.bind_name.clone());
-        set(&mut rule, "Selector", self.selector.clone());
-        set(&mut rule, "Description", self.description.clone());
-        self.listing.print(&store(client, doing, path, rule)?, output, binding_rule_text)
+    ) -> Result<(), CliError> {
+        set_field(&mut rule, "AuthMethod", self.method.clone());
+        set_field(&mut rule, "BindType", self.bind_type.clone());
+        set_field(&mut rule, "BindName", self.bind_name.clone());
+        set_field(&mut rule, "Selector", self.selector.clone());
+        set_field(&mut rule, "Description", self.description.clone());
+        self.listing.print(&put_object(client, context, path, rule)?, output, format_binding_rule)
     }
 }
 
-fn read(client: &AgentClient, id: &str) -> Result<Value, Fault> {
-    let doing = format!("Error reading binding rule {id:?}");
-    let found = client.ask_maybe(&Request::get(&doing, path(id)))?;
-    let absent = || Fault::Refused(format!("Binding rule not found with ID {id:?}"));
-    decode(&doing, &found.ok_or_else(absent)?)
+fn read_binding_rule(client: &AgentClient, id: &str) -> Result<Value, CliError> {
+    let context = format!("Error reading binding rule {id:?}");
+    let found = client.fetch_optional(&ApiRequest::get(&context, binding_rule_path(id)))?;
+    let not_found = || CliError::Message(format!("Binding rule not found with ID {id:?}"));
+    decode_json(&context, &found.ok_or_else(not_found)?)
 }
 
-fn find(client: &AgentClient, id: Option<&String>) -> Result<String, Fault> {
-    whole_id(client, "binding rule", &all(), id)
+fn resolve_rule_id(client: &AgentClient, id: Option<&String>) -> Result<String, CliError> {
+    resolve_id_prefix(client, "binding rule", &list_request(), id)
 }
 
-fn path(id: &str) -> String {
+fn binding_rule_path(id: &str) -> String {
     format!("/v1/acl/binding-rule/{id}")
 }
 
-fn all() -> Request<'static> {
-    Request::get("Failed to retrieve the binding rule list", "/v1/acl/binding-rules")
+fn list_request() -> ApiRequest<'static> {
+    ApiRequest::get("Failed to retrieve the binding rule list", "/v1/acl/binding-rules")
 }

@@ -4,8 +4,8 @@ use clap::Args;
 
 use crate::cli::acl::token::ANONYMOUS_ACCESSOR;
 use crate::cli::api::acl::{AclMissingRules, CountedRule, TokenMissingRules};
-use crate::cli::client::Request;
-use crate::cli::fault::Fault;
+use crate::cli::client::ApiRequest;
+use crate::cli::error::CliError;
 use crate::cli::listing::ListingFlags;
 use crate::cli::output::Output;
 
@@ -18,28 +18,29 @@ pub(in crate::cli) struct Flags {
     listing: ListingFlags,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    let client = flags.listing.open_strictly(output)?;
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    let client = flags.listing.open_client_strict(output)?;
     let mut missing: AclMissingRules =
-        client.ask_json(&Request::get("Error listing missing rules", "/v1/acl/missing"))?;
+        client.fetch_json(&ApiRequest::get("Error listing missing rules", "/v1/acl/missing"))?;
     if !missing.enabled {
-        return Err(Fault::Advised {
-            text: "The server does not note which rules are missing".to_owned(),
+        return Err(CliError::WithHint {
+            message: "The server does not note which rules are missing".to_owned(),
             hint: "set `acl { log_missing_rules = true }` on all agents, and restart them"
                 .to_owned(),
         });
     }
     if missing.truncated {
-        output
-            .note("note: the list is full: grant these rules, and restart the agents for the rest");
+        output.print_diagnostic(
+            "note: the list is full: grant these rules, and restart the agents for the rest",
+        );
     }
     if !missing.unanswered.is_empty() {
-        output.note(&format!("note: no answer from {}", missing.unanswered.join(", ")));
+        output.print_diagnostic(&format!("note: no answer from {}", missing.unanswered.join(", ")));
     }
     if let Some(id) = &flags.id {
         let id = if id == "anonymous" { ANONYMOUS_ACCESSOR } else { id };
-        if !id.chars().all(|letter| letter.is_ascii_hexdigit() || letter == '-') {
-            return Err(Fault::Refused(format!(
+        if !id.chars().all(|c| c.is_ascii_hexdigit() || c == '-') {
+            return Err(CliError::Message(format!(
                 "`{id}` is neither `anonymous` nor the start of an accessor id"
             )));
         }
@@ -47,11 +48,13 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     }
     flags.listing.print(&missing, output, |missing| match missing.tokens.as_slice() {
         [] => "# No rule is missing.".to_owned(),
-        tokens => tokens.iter().map(show).collect::<Vec<_>>().join("\n\n"),
+        tokens => tokens.iter().map(format_missing_rules).collect::<Vec<_>>().join("\n\n"),
     })
 }
 
-fn show(TokenMissingRules { accessor, description, rules }: &TokenMissingRules) -> String {
+fn format_missing_rules(
+    TokenMissingRules { accessor, description, rules }: &TokenMissingRules,
+) -> String {
     let mut lines = vec![format!("# Token {accessor} {description:?}")];
     lines.extend(rules.iter().map(|CountedRule { rule, count }| {
         // Agents without a token register as anonymous. With these rules, anybody could point names elsewhere.

@@ -10,7 +10,7 @@ mod policy;
 
 mod role;
 
-mod show;
+mod format;
 
 mod token;
 
@@ -21,24 +21,24 @@ use std::ffi::OsStr;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-pub(in crate::cli) use crate::cli::acl::auth_method::required;
-use crate::cli::acl::show::token_text;
-use crate::cli::arguments::too_many;
-use crate::cli::client::{AgentClient, ClientFlags, Request, endpoint};
-use crate::cli::fault::Fault;
+pub(in crate::cli) use crate::cli::acl::auth_method::require_flag;
+use crate::cli::acl::format::format_token;
+use crate::cli::arguments::too_many_args_error;
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
+use crate::cli::error::CliError;
 use crate::cli::file;
 use crate::cli::listing::ListingFlags;
 use crate::cli::output::Output;
 
 /// What to do.
 #[derive(Subcommand)]
-pub(super) enum Verb {
+pub(super) enum AclCommand {
     /// Creates, shows, changes and deletes auth methods, by which others log in
     #[command(subcommand)]
-    AuthMethod(auth_method::Verb),
+    AuthMethod(auth_method::AuthMethodCommand),
     /// Creates, shows, changes and deletes rules that say what who logs in gets
     #[command(subcommand)]
-    BindingRule(binding_rule::Verb),
+    BindingRule(binding_rule::BindingRuleCommand),
     /// Creates the first token that may do everything
     #[command(after_help = "lictor acl bootstrap\nlictor acl bootstrap -explain")]
     Bootstrap(BootstrapFlags),
@@ -47,10 +47,10 @@ pub(super) enum Verb {
     Missing(missing::Flags),
     /// Creates, shows, changes and deletes policies
     #[command(subcommand)]
-    Policy(policy::Verb),
+    Policy(policy::PolicyCommand),
     /// Creates, shows, changes and deletes roles
     #[command(subcommand)]
-    Role(role::Verb),
+    Role(role::RoleCommand),
     /// Has the agent use another token
     #[command(
         after_help = "lictor acl set-agent-token agent 0bc6bc46-f25e-4262-b2d9-ffbe1d96be6f\nlictor acl set-agent-token dns 0bc6bc46-f25e-4262-b2d9-ffbe1d96be6f"
@@ -58,7 +58,7 @@ pub(super) enum Verb {
     SetAgentToken(AgentTokenFlags),
     /// Creates, shows, changes and deletes tokens
     #[command(subcommand)]
-    Token(token::Verb),
+    Token(token::TokenCommand),
     /// Translates rules of before Consul 1.4
     #[command(
         after_help = "lictor acl translate-rules @rules.hcl\nlictor acl translate-rules - < rules.hcl"
@@ -66,7 +66,7 @@ pub(super) enum Verb {
     TranslateRules(TranslateFlags),
     /// Shows the token that is in use
     #[command(after_help = "lictor acl whoami\nlictor acl whoami -token-file ./token")]
-    Whoami(ObjectFlags),
+    Whoami(AclOutputFlags),
     /// Says which rule lets a token do something, or not
     #[command(
         after_help = "lictor acl why service:write web\nlictor acl why -token-file ./token key:read app/config"
@@ -80,7 +80,7 @@ pub(super) struct BootstrapFlags {
     #[arg(long)]
     explain: bool,
     #[command(flatten)]
-    listing: ObjectFlags,
+    listing: AclOutputFlags,
 }
 
 #[derive(Args)]
@@ -103,7 +103,7 @@ pub(super) struct TranslateFlags {
 
 /// The id or name of a policy or role.
 #[derive(Args)]
-struct NamedEntry {
+struct IdOrNameFlags {
     /// Its id
     #[arg(long)]
     id: Option<String>,
@@ -112,25 +112,25 @@ struct NamedEntry {
     name: Option<String>,
 }
 
-impl NamedEntry {
+impl IdOrNameFlags {
     /// Where it is, and how it was named. `kind` is `policy` or `role`, `list` where all are.
-    fn path(
+    fn resolve_path(
         &self,
         client: &AgentClient,
         kind: &str,
-        list: &Request<'_>,
-    ) -> Result<(String, &str), Fault> {
+        list: &ApiRequest<'_>,
+    ) -> Result<(String, &str), CliError> {
         match (self.id.as_ref().filter(|id| !id.is_empty()), &self.name) {
             (Some(id), _) => {
-                let whole = whole_id(client, kind, list, Some(id))?;
-                Ok((format!("/v1/acl/{kind}/{}", endpoint::encode(&whole)), id))
+                let full_id = resolve_id_prefix(client, kind, list, Some(id))?;
+                Ok((format!("/v1/acl/{kind}/{}", endpoint::percent_encode(&full_id)), id))
             }
             (None, Some(name)) => {
-                Ok((format!("/v1/acl/{kind}/name/{}", endpoint::encode(name)), name))
+                Ok((format!("/v1/acl/{kind}/name/{}", endpoint::percent_encode(name)), name))
             }
             (None, None) => {
                 let text = "Must specify either the -id or -name parameters";
-                Err(Fault::Refused(text.to_owned()))
+                Err(CliError::Message(text.to_owned()))
             }
         }
     }
@@ -138,16 +138,16 @@ impl NamedEntry {
 
 /// A policy or role to show or delete.
 #[derive(Args)]
-pub(in crate::cli) struct Chosen {
+pub(in crate::cli) struct AclSelectFlags {
     #[command(flatten)]
-    object: NamedEntry,
+    object: IdOrNameFlags,
     #[command(flatten)]
-    listing: ObjectFlags,
+    listing: AclOutputFlags,
 }
 
 /// The flags of a command that shows tokens, policies, roles and the like.
 #[derive(Args)]
-pub(in crate::cli) struct ObjectFlags {
+pub(in crate::cli) struct AclOutputFlags {
     /// Also shows hashes and revisions
     #[arg(long)]
     meta: bool,
@@ -155,113 +155,118 @@ pub(in crate::cli) struct ObjectFlags {
     listing: ListingFlags,
 }
 
-impl ObjectFlags {
-    fn open(&self, output: &mut Output) -> Result<AgentClient, Fault> {
-        self.listing.open(output)
+impl AclOutputFlags {
+    fn open_client(&self, output: &mut Output) -> Result<AgentClient, CliError> {
+        self.listing.open_client(output)
     }
 
     /// Prints what was found; for people, without hashes and revisions that they did not ask for.
     fn print(
         &self,
-        found: &Value,
+        object: &Value,
         output: &mut Output,
         pretty: impl FnOnce(&Value) -> String,
-    ) -> Result<(), Fault> {
-        let trim = |found: &Value| if self.meta { found.clone() } else { without_meta(found) };
-        self.listing.print(found, output, |found| pretty(&trim(found)))
+    ) -> Result<(), CliError> {
+        let trim = |object: &Value| if self.meta { object.clone() } else { without_meta(object) };
+        self.listing.print(object, output, |object| pretty(&trim(object)))
     }
 }
 
 /// An object, or each of a list, without what only programs look at.
-fn without_meta(found: &Value) -> Value {
-    match found {
+fn without_meta(object: &Value) -> Value {
+    match object {
         Value::Array(list) => list.iter().map(without_meta).collect(),
         Value::Object(fields) => {
-            let kept = fields.iter().filter(|(key, _)| !show::META.contains(&key.as_str()));
-            Value::Object(kept.map(|(key, value)| (key.clone(), value.clone())).collect())
+            let retained =
+                fields.iter().filter(|(key, _)| !format::META_KEYS.contains(&key.as_str()));
+            Value::Object(retained.map(|(key, value)| (key.clone(), value.clone())).collect())
         }
         other => other.clone(),
     }
 }
 
-pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
-    match verb {
-        Verb::AuthMethod(verb) => auth_method::run(verb, output),
-        Verb::BindingRule(verb) => binding_rule::run(verb, output),
-        Verb::Bootstrap(flags) => bootstrap(flags, output),
-        Verb::Missing(flags) => missing::run(flags, output),
-        Verb::Policy(verb) => policy::run(verb, output),
-        Verb::Role(verb) => role::run(verb, output),
-        Verb::SetAgentToken(flags) => set_agent_token(flags, output),
-        Verb::Token(verb) => token::run(verb, output),
-        Verb::TranslateRules(flags) => translate(flags, output),
-        Verb::Whoami(flags) => whoami(flags, output),
-        Verb::Why(flags) => why::run(flags, output),
+pub(super) fn run(command: &AclCommand, output: &mut Output) -> Result<(), CliError> {
+    match command {
+        AclCommand::AuthMethod(command) => auth_method::run(command, output),
+        AclCommand::BindingRule(command) => binding_rule::run(command, output),
+        AclCommand::Bootstrap(flags) => bootstrap(flags, output),
+        AclCommand::Missing(flags) => missing::run(flags, output),
+        AclCommand::Policy(command) => policy::run(command, output),
+        AclCommand::Role(command) => role::run(command, output),
+        AclCommand::SetAgentToken(flags) => set_agent_token(flags, output),
+        AclCommand::Token(command) => token::run(command, output),
+        AclCommand::TranslateRules(flags) => translate_rules(flags, output),
+        AclCommand::Whoami(flags) => whoami(flags, output),
+        AclCommand::Why(flags) => why::run(flags, output),
     }
 }
 
-fn bootstrap(flags: &BootstrapFlags, output: &mut Output) -> Result<(), Fault> {
-    let client = flags.listing.open(output)?;
-    let request = Request::put("Failed ACL bootstrapping", "/v1/acl/bootstrap", vec![]);
-    let token: Value = client.ask_json(&request)?;
-    flags.listing.print(&token, output, token_text)?;
+fn bootstrap(flags: &BootstrapFlags, output: &mut Output) -> Result<(), CliError> {
+    let client = flags.listing.open_client(output)?;
+    let request = ApiRequest::put("Failed ACL bootstrapping", "/v1/acl/bootstrap", vec![]);
+    let token: Value = client.fetch_json(&request)?;
+    flags.listing.print(&token, output, format_token)?;
     if flags.explain {
-        output.aside(NEXT_STEPS);
+        output.print_stderr(NEXT_STEPS);
     }
     Ok(())
 }
 
-fn whoami(flags: &ObjectFlags, output: &mut Output) -> Result<(), Fault> {
-    let client = flags.open(output)?;
-    let request = Request::get("Error reading the token", "/v1/acl/token/self");
-    let token: Value = client.ask_json(&request)?;
-    flags.print(&token, output, token_text)
+fn whoami(flags: &AclOutputFlags, output: &mut Output) -> Result<(), CliError> {
+    let client = flags.open_client(output)?;
+    let request = ApiRequest::get("Error reading the token", "/v1/acl/token/self");
+    let token: Value = client.fetch_json(&request)?;
+    flags.print(&token, output, format_token)
 }
 
-fn set_agent_token(flags: &AgentTokenFlags, output: &mut Output) -> Result<(), Fault> {
+fn set_agent_token(flags: &AgentTokenFlags, output: &mut Output) -> Result<(), CliError> {
     let [kind, token] = flags.words.as_slice() else {
-        return Err(Fault::Advised {
-            text:
+        return Err(CliError::WithHint {
+            message:
                 "This command requires exactly two arguments: what the token is for, and the token"
                     .to_owned(),
             hint: "as in `lictor acl set-agent-token agent TOKEN`".to_owned(),
         });
     };
     let client = AgentClient::open(&flags.client, output)?;
-    let doing = format!("Failed to set ACL token {kind:?}");
+    let context = format!("Failed to set ACL token {kind:?}");
     let path = if kind == "recovery" { "agent_recovery" } else { kind.as_str() };
     let body = json!({ "Token": token }).to_string().into_bytes();
-    client.ask(&Request::put(&doing, format!("/v1/agent/token/{path}"), body))?;
-    output.line(&format!("ACL token {kind:?} set successfully"))
+    client.fetch(&ApiRequest::put(&context, format!("/v1/agent/token/{path}"), body))?;
+    output.print_line(&format!("ACL token {kind:?} set successfully"))
 }
 
-fn translate(flags: &TranslateFlags, output: &mut Output) -> Result<(), Fault> {
+fn translate_rules(flags: &TranslateFlags, output: &mut Output) -> Result<(), CliError> {
     let [rules] = flags.rules.as_slice() else {
-        return Err(too_many("1", flags.rules.len()));
+        return Err(too_many_args_error("1", flags.rules.len()));
     };
     let client = AgentClient::open(&flags.client, output)?;
-    let mut request = Request::put(
+    let mut request = ApiRequest::put(
         "Error translating the rules",
         "/v1/acl/rules/translate",
-        stated(rules)?.into_bytes(),
+        read_argument(rules)?.into_bytes(),
     );
     request.method = reqwest::Method::POST;
-    output.bytes(&client.ask(&request)?)
+    output.print_bytes(&client.fetch(&request)?)
 }
 
 /// Stores a policy, role or token, and returns it as it was stored.
-fn store(
+fn put_object(
     client: &AgentClient,
-    doing: &str,
+    context: &str,
     path: &str,
     object: Map<String, Value>,
-) -> Result<Value, Fault> {
-    client.ask_json(&Request::put(doing, path, Value::Object(object).to_string().into_bytes()))
+) -> Result<Value, CliError> {
+    client.fetch_json(&ApiRequest::put(
+        context,
+        path,
+        Value::Object(object).to_string().into_bytes(),
+    ))
 }
 
 /// What an update starts from: all that is there, unless the whole of it is replaced.
-fn kept(before: Value, is_replaced: bool) -> Map<String, Value> {
-    match before {
+fn base_for_update(existing: Value, is_replaced: bool) -> Map<String, Value> {
+    match existing {
         Value::Object(fields) if !is_replaced => fields,
         _ => Map::new(),
     }
@@ -269,53 +274,58 @@ fn kept(before: Value, is_replaced: bool) -> Map<String, Value> {
 
 /// The whole id of something that a flag names by its id or how that begins. `kind` is `token` or the like, `list` where
 /// all are.
-fn whole_id(
+fn resolve_id_prefix(
     client: &AgentClient,
     kind: &str,
-    list: &Request<'_>,
+    list: &ApiRequest<'_>,
     id: Option<&String>,
-) -> Result<String, Fault> {
+) -> Result<String, CliError> {
     // Everything begins with an empty text, as a variable that was never set leaves it.
     let id = id.filter(|id| !id.is_empty());
-    let id = id.ok_or_else(|| Fault::Refused("Must specify the -id parameter".to_owned()))?;
+    let id = id.ok_or_else(|| CliError::Message("Must specify the -id parameter".to_owned()))?;
     if id.len() == UUID_CHARS {
         return Ok(id.clone());
     }
-    let all: Value = client.ask_json(list)?;
+    let all: Value = client.fetch_json(list)?;
     let key = if kind == "token" { "AccessorID" } else { "ID" };
-    let ids = all.as_array().into_iter().flatten().map(|one| show::shown(one, key));
-    match ids.filter(|found| found.starts_with(id.as_str())).collect::<Vec<_>>()[..] {
-        [found] => Ok(found.to_owned()),
-        [] => Err(Fault::Refused(format!("no such {kind} ID with prefix: {id}"))),
-        _ => Err(Fault::Refused(format!("several {kind} IDs begin with {id}"))),
+    let ids = all.as_array().into_iter().flatten().map(|one| format::string_field(one, key));
+    match ids.filter(|object| object.starts_with(id.as_str())).collect::<Vec<_>>()[..] {
+        [object] => Ok(object.to_owned()),
+        [] => Err(CliError::Message(format!("no such {kind} ID with prefix: {id}"))),
+        _ => Err(CliError::Message(format!("several {kind} IDs begin with {id}"))),
     }
 }
 
 /// Deletes a `Policy`, `Role` or `Token`.
-fn delete(client: &AgentClient, kind: &str, id: &str, output: &mut Output) -> Result<(), Fault> {
-    let word = kind.to_lowercase();
-    let doing = format!("Error deleting {word} {id:?}");
-    client.ask(&Request::delete(&doing, format!("/v1/acl/{word}/{id}")))?;
-    output.line(&format!("{kind} {id:?} deleted successfully"))
+fn delete_object(
+    client: &AgentClient,
+    kind: &str,
+    id: &str,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let kind_lowercase = kind.to_lowercase();
+    let context = format!("Error deleting {kind_lowercase} {id:?}");
+    client.fetch(&ApiRequest::delete(&context, format!("/v1/acl/{kind_lowercase}/{id}")))?;
+    output.print_line(&format!("{kind} {id:?} deleted successfully"))
 }
 
 /// A text as it is, or that of `@CLUSTER_ID_FILE` or standard input.
-fn stated(text: &str) -> Result<String, Fault> {
+fn read_argument(text: &str) -> Result<String, CliError> {
     match text.strip_prefix('@') {
-        Some(path) => file::text(OsStr::new(path)),
-        None if text == "-" => file::text(OsStr::new(text)),
+        Some(path) => file::read_text(OsStr::new(path)),
+        None if text == "-" => file::read_text(OsStr::new(text)),
         None => Ok(text.to_owned()),
     }
 }
 
 /// Policies or roles by id and by name, as the API wants them.
-fn links(ids: &[String], names: &[String]) -> Vec<Value> {
+fn build_links(ids: &[String], names: &[String]) -> Vec<Value> {
     let ids = ids.iter().map(|id| json!({ "ID": id }));
     ids.chain(names.iter().map(|name| json!({ "Name": name }))).collect()
 }
 
 /// `web:dc1,dc2` → a service and the datacenters where it is one; everywhere, if there are none.
-fn service_identity(text: &str) -> Value {
+fn parse_service_identity(text: &str) -> Value {
     match text.split_once(':') {
         None => json!({ "ServiceName": text }),
         Some((name, datacenters)) => {
@@ -326,21 +336,21 @@ fn service_identity(text: &str) -> Value {
 }
 
 /// `n1:dc1` → a node and its datacenter.
-fn node_identity(text: &str) -> Value {
+fn parse_node_identity(text: &str) -> Value {
     let (name, datacenter) = text.split_once(':').unwrap_or((text, ""));
     json!({ "NodeName": name, "Datacenter": datacenter })
 }
 
 /// Changes a field, if something is stated.
-fn set(object: &mut Map<String, Value>, key: &str, stated: Option<impl Into<Value>>) {
-    if let Some(value) = stated {
+fn set_field(object: &mut Map<String, Value>, key: &str, new_value: Option<impl Into<Value>>) {
+    if let Some(value) = new_value {
         object.insert(key.to_owned(), value.into());
     }
 }
 
 /// The same of a list; an empty one states nothing.
-fn set_list(object: &mut Map<String, Value>, key: &str, stated: Vec<Value>) {
-    set(object, key, (!stated.is_empty()).then_some(stated));
+fn set_list_field(object: &mut Map<String, Value>, key: &str, new_value: Vec<Value>) {
+    set_field(object, key, (!new_value.is_empty()).then_some(new_value));
 }
 
 /// Characters of a UUID with its hyphens.

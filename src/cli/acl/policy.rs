@@ -3,43 +3,46 @@
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value};
 
-use crate::cli::acl::show::{policies_text, policy_text, shown};
-use crate::cli::acl::{Chosen, NamedEntry, ObjectFlags, delete, kept, set, stated, store};
-use crate::cli::client::{AgentClient, Request};
-use crate::cli::fault::Fault;
+use crate::cli::acl::format::{format_policies, format_policy, string_field};
+use crate::cli::acl::{
+    AclOutputFlags, AclSelectFlags, IdOrNameFlags, base_for_update, delete_object, put_object,
+    read_argument, set_field,
+};
+use crate::cli::client::{AgentClient, ApiRequest};
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
 #[derive(Subcommand)]
-pub(in crate::cli) enum Verb {
+pub(in crate::cli) enum PolicyCommand {
     /// Creates a policy
     #[command(
         after_help = "lictor acl policy create -name web -rules @web.hcl\nlictor acl policy create -name reader -rules 'key_prefix \"\" { policy = \"read\" }'"
     )]
-    Create(Stated),
+    Create(PolicyFlags),
     /// Deletes a policy
     #[command(
         after_help = "lictor acl policy delete -name web\nlictor acl policy delete -id 85cab7c7-348a-1a9f-535a-67f73964cab5"
     )]
-    Delete(Chosen),
+    Delete(AclSelectFlags),
     /// Lists policies
     #[command(after_help = "lictor acl policy list\nlictor acl policy list -format json")]
-    List(ObjectFlags),
+    List(AclOutputFlags),
     /// Shows a policy
     #[command(
         after_help = "lictor acl policy read -name web\nlictor acl policy read -id 85cab7c7-348a-1a9f-535a-67f73964cab5"
     )]
-    Read(Chosen),
+    Read(AclSelectFlags),
     /// Changes a policy; what is not named stays
     #[command(
         after_help = "lictor acl policy update -name web -rules @web.hcl\nlictor acl policy update -id 85cab7c7-348a-1a9f-535a-67f73964cab5 -name web2"
     )]
-    Update(Stated),
+    Update(PolicyFlags),
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct Stated {
+pub(in crate::cli) struct PolicyFlags {
     #[command(flatten)]
-    policy: NamedEntry,
+    policy: IdOrNameFlags,
     /// For people
     #[arg(long)]
     description: Option<String>,
@@ -53,68 +56,68 @@ pub(in crate::cli) struct Stated {
     #[arg(long)]
     no_merge: bool,
     #[command(flatten)]
-    listing: ObjectFlags,
+    listing: AclOutputFlags,
 }
 
-pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
-    match verb {
-        Verb::Create(flags) => create(flags, output),
-        Verb::Delete(flags) => {
-            let client = flags.listing.open(output)?;
-            let policy = find(&client, &flags.object)?;
-            delete(&client, "Policy", shown(&policy, "ID"), output)
+pub(super) fn run(command: &PolicyCommand, output: &mut Output) -> Result<(), CliError> {
+    match command {
+        PolicyCommand::Create(flags) => create(flags, output),
+        PolicyCommand::Delete(flags) => {
+            let client = flags.listing.open_client(output)?;
+            let policy = read_policy(&client, &flags.object)?;
+            delete_object(&client, "Policy", string_field(&policy, "ID"), output)
         }
-        Verb::List(flags) => {
-            let client = flags.open(output)?;
-            flags.print(&client.ask_json(&all())?, output, policies_text)
+        PolicyCommand::List(flags) => {
+            let client = flags.open_client(output)?;
+            flags.print(&client.fetch_json(&list_request())?, output, format_policies)
         }
-        Verb::Read(flags) => {
-            let client = flags.listing.open(output)?;
-            flags.listing.print(&find(&client, &flags.object)?, output, policy_text)
+        PolicyCommand::Read(flags) => {
+            let client = flags.listing.open_client(output)?;
+            flags.listing.print(&read_policy(&client, &flags.object)?, output, format_policy)
         }
-        Verb::Update(flags) => update(flags, output),
+        PolicyCommand::Update(flags) => update(flags, output),
     }
 }
 
-fn create(flags: &Stated, output: &mut Output) -> Result<(), Fault> {
+fn create(flags: &PolicyFlags, output: &mut Output) -> Result<(), CliError> {
     if flags.policy.name.is_none() {
-        return Err(Fault::Refused("Missing required '-name' flag".to_owned()));
+        return Err(CliError::Message("Missing required '-name' flag".to_owned()));
     }
-    let client = flags.listing.open(output)?;
+    let client = flags.listing.open_client(output)?;
     let mut policy = Map::new();
-    flags.lay_over(&mut policy)?;
-    let stored = store(&client, "Failed to create new policy", "/v1/acl/policy", policy)?;
-    flags.listing.print(&stored, output, policy_text)
+    flags.apply_to(&mut policy)?;
+    let stored = put_object(&client, "Failed to create new policy", "/v1/acl/policy", policy)?;
+    flags.listing.print(&stored, output, format_policy)
 }
 
-fn update(flags: &Stated, output: &mut Output) -> Result<(), Fault> {
-    let client = flags.listing.open(output)?;
-    let before = find(&client, &flags.policy)?;
-    let path = format!("/v1/acl/policy/{}", shown(&before, "ID"));
-    let mut policy = kept(before, flags.no_merge);
-    flags.lay_over(&mut policy)?;
-    let stored = store(&client, "Error updating policy", &path, policy)?;
-    flags.listing.print(&stored, output, policy_text)
+fn update(flags: &PolicyFlags, output: &mut Output) -> Result<(), CliError> {
+    let client = flags.listing.open_client(output)?;
+    let existing = read_policy(&client, &flags.policy)?;
+    let path = format!("/v1/acl/policy/{}", string_field(&existing, "ID"));
+    let mut policy = base_for_update(existing, flags.no_merge);
+    flags.apply_to(&mut policy)?;
+    let stored = put_object(&client, "Error updating policy", &path, policy)?;
+    flags.listing.print(&stored, output, format_policy)
 }
 
-impl Stated {
+impl PolicyFlags {
     /// Changes what the flags name.
-    fn lay_over(&self, policy: &mut Map<String, Value>) -> Result<(), Fault> {
-        set(policy, "Name", self.policy.name.clone());
-        set(policy, "Description", self.description.clone());
-        set(policy, "Rules", self.rules.as_deref().map(stated).transpose()?);
+    fn apply_to(&self, policy: &mut Map<String, Value>) -> Result<(), CliError> {
+        set_field(policy, "Name", self.policy.name.clone());
+        set_field(policy, "Description", self.description.clone());
+        set_field(policy, "Rules", self.rules.as_deref().map(read_argument).transpose()?);
         let datacenters =
             (!self.valid_datacenter.is_empty()).then(|| self.valid_datacenter.clone());
-        set(policy, "Datacenters", datacenters);
+        set_field(policy, "Datacenters", datacenters);
         Ok(())
     }
 }
 
-fn find(client: &AgentClient, policy: &NamedEntry) -> Result<Value, Fault> {
-    let (path, _) = policy.path(client, "policy", &all())?;
-    client.ask_json(&Request::get("Error reading policy", path))
+fn read_policy(client: &AgentClient, policy: &IdOrNameFlags) -> Result<Value, CliError> {
+    let (path, _) = policy.resolve_path(client, "policy", &list_request())?;
+    client.fetch_json(&ApiRequest::get("Error reading policy", path))
 }
 
-fn all() -> Request<'static> {
-    Request::get("Failed to retrieve the policy list", "/v1/acl/policies")
+fn list_request() -> ApiRequest<'static> {
+    ApiRequest::get("Failed to retrieve the policy list", "/v1/acl/policies")
 }

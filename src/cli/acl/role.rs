@@ -3,61 +3,61 @@
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-use crate::cli::acl::show::{role_text, roles_text, shown};
+use crate::cli::acl::format::{format_role, format_roles, string_field};
 use crate::cli::acl::{
-    Chosen, NamedEntry, ObjectFlags, delete, kept, links, node_identity, service_identity, set,
-    set_list, store,
+    AclOutputFlags, AclSelectFlags, IdOrNameFlags, base_for_update, build_links, delete_object,
+    parse_node_identity, parse_service_identity, put_object, set_field, set_list_field,
 };
-use crate::cli::client::{AgentClient, Request, decode};
-use crate::cli::fault::Fault;
+use crate::cli::client::{AgentClient, ApiRequest, decode_json};
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
 #[derive(Subcommand)]
-pub(in crate::cli) enum Verb {
+pub(in crate::cli) enum RoleCommand {
     /// Creates a role
     #[command(
         after_help = "lictor acl role create -name web -policy-name web -policy-name reader\nlictor acl role create -name db -service-identity db"
     )]
-    Create(Stated),
+    Create(RoleFlags),
     /// Deletes a role
     #[command(
         after_help = "lictor acl role delete -name web\nlictor acl role delete -id 4d6fd949-01a7-af81-8b82-a6bf2834bfa9"
     )]
-    Delete(Chosen),
+    Delete(AclSelectFlags),
     /// Lists roles
     #[command(after_help = "lictor acl role list\nlictor acl role list -format json")]
-    List(ObjectFlags),
+    List(AclOutputFlags),
     /// Shows a role
     #[command(
         after_help = "lictor acl role read -name web\nlictor acl role read -id 4d6fd949-01a7-af81-8b82-a6bf2834bfa9"
     )]
-    Read(Chosen),
+    Read(AclSelectFlags),
     /// Changes a role: what is named is added, and what is not stays
     #[command(
         after_help = "lictor acl role update -name web -policy-name writer\nlictor acl role update -id 4d6fd949-01a7-af81-8b82-a6bf2834bfa9 -description \"the web servers\""
     )]
-    Update(Stated),
+    Update(RoleFlags),
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct Stated {
+pub(in crate::cli) struct RoleFlags {
     #[command(flatten)]
-    role: NamedEntry,
+    role: IdOrNameFlags,
     /// For people
     #[arg(long)]
     description: Option<String>,
     #[command(flatten)]
-    grants: Granted,
+    grants: GrantFlags,
     /// Replaces the whole role
     #[arg(long)]
     no_merge: bool,
     #[command(flatten)]
-    listing: ObjectFlags,
+    listing: AclOutputFlags,
 }
 
 /// What a role or token has.
 #[derive(Args)]
-pub(super) struct Granted {
+pub(super) struct GrantFlags {
     /// A policy by its id; may be repeated
     #[arg(long, value_name = "ID")]
     policy_id: Vec<String>,
@@ -74,100 +74,115 @@ pub(super) struct Granted {
     #[arg(long, value_name = "TEMPLATE")]
     templated_policy: Option<String>,
     /// What the template needs, as in `name:web`
-    #[arg(long, value_name = "VARIABLE:VALUE", requires = "templated_policy", value_parser = variable)]
+    #[arg(long, value_name = "VARIABLE:VALUE", requires = "templated_policy", value_parser = parse_template_variable)]
     var: Vec<(String, String)>,
 }
 
-impl Granted {
+impl GrantFlags {
     /// Changes what the flags name.
-    pub(super) fn lay_over(&self, object: &mut Map<String, Value>) {
-        set_list(object, "Policies", links(&self.policy_id, &self.policy_name));
-        let services = self.service_identity.iter().map(|text| service_identity(text)).collect();
-        set_list(object, "ServiceIdentities", services);
-        let nodes = self.node_identity.iter().map(|text| node_identity(text)).collect();
-        set_list(object, "NodeIdentities", nodes);
+    pub(super) fn apply_to(&self, object: &mut Map<String, Value>) {
+        set_list_field(object, "Policies", build_links(&self.policy_id, &self.policy_name));
+        let services =
+            self.service_identity.iter().map(|text| parse_service_identity(text)).collect();
+        set_list_field(object, "ServiceIdentities", services);
+        let nodes = self.node_identity.iter().map(|text| parse_node_identity(text)).collect();
+        set_list_field(object, "NodeIdentities", nodes);
         let templated = self.templated_policy.iter().map(|name| {
             let variables = self.var.iter().map(|(name, value)| (name.clone(), json!(value)));
             let variables: Map<String, Value> = variables.collect();
             json!({ "TemplateName": name, "TemplateVariables": variables })
         });
-        set_list(object, "TemplatedPolicies", templated.collect());
+        set_list_field(object, "TemplatedPolicies", templated.collect());
     }
 }
 
-fn variable(text: &str) -> Result<(String, String), String> {
+fn parse_template_variable(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once(':').ok_or("it has no `:` between variable and value")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
-pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
-    match verb {
-        Verb::Create(flags) => {
-            let client = flags.listing.open(output)?;
-            put(&client, "Failed to create new role", "/v1/acl/role", Map::new(), flags, output)
+pub(super) fn run(command: &RoleCommand, output: &mut Output) -> Result<(), CliError> {
+    match command {
+        RoleCommand::Create(flags) => {
+            let client = flags.listing.open_client(output)?;
+            put_role(
+                &client,
+                "Failed to create new role",
+                "/v1/acl/role",
+                Map::new(),
+                flags,
+                output,
+            )
         }
-        Verb::Delete(flags) => {
-            let client = flags.listing.open(output)?;
-            let role = find(&client, &flags.object)?;
-            delete(&client, "Role", shown(&role, "ID"), output)
+        RoleCommand::Delete(flags) => {
+            let client = flags.listing.open_client(output)?;
+            let role = read_role(&client, &flags.object)?;
+            delete_object(&client, "Role", string_field(&role, "ID"), output)
         }
-        Verb::List(flags) => {
-            let client = flags.open(output)?;
-            flags.print(&client.ask_json(&all())?, output, roles_text)
+        RoleCommand::List(flags) => {
+            let client = flags.open_client(output)?;
+            flags.print(&client.fetch_json(&list_request())?, output, format_roles)
         }
-        Verb::Read(flags) => {
-            let client = flags.listing.open(output)?;
-            flags.listing.print(&find(&client, &flags.object)?, output, role_text)
+        RoleCommand::Read(flags) => {
+            let client = flags.listing.open_client(output)?;
+            flags.listing.print(&read_role(&client, &flags.object)?, output, format_role)
         }
-        Verb::Update(flags) => {
-            let client = flags.listing.open(output)?;
-            let role = find(&client, &flags.role)?;
-            let path = format!("/v1/acl/role/{}", shown(&role, "ID"));
-            let role = kept(role, flags.no_merge);
-            put(&client, "Error updating role", &path, role, flags, output)
+        RoleCommand::Update(flags) => {
+            let client = flags.listing.open_client(output)?;
+            let role = read_role(&client, &flags.role)?;
+            let path = format!("/v1/acl/role/{}", string_field(&role, "ID"));
+            let role = base_for_update(role, flags.no_merge);
+            put_role(&client, "Error updating role", &path, role, flags, output)
         }
     }
 }
 
-fn put(
+fn put_role(
     client: &AgentClient,
-    doing: &str,
+    context: &str,
     path: &str,
     mut role: Map<String, Value>,
-    flags: &Stated,
+    flags: &RoleFlags,
     output: &mut Output,
-) -> Result<(), Fault> {
-    let before = role.clone();
-    set(&mut role, "Name", flags.role.name.clone());
-    set(&mut role, "Description", flags.description.clone());
-    flags.grants.lay_over(&mut role);
+) -> Result<(), CliError> {
+    let existing = role.clone();
+    set_field(&mut role, "Name", flags.role.name.clone());
+    set_field(&mut role, "Description", flags.description.clone());
+    flags.grants.apply_to(&mut role);
     for key in ["Policies", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies"] {
-        merge(&before, &mut role, key);
+        merge_list_field(&existing, &mut role, key);
     }
-    flags.listing.print(&store(client, doing, path, role)?, output, role_text)
+    flags.listing.print(&put_object(client, context, path, role)?, output, format_role)
 }
 
 /// Puts back into a list what an object had there before; a service that is named again is as it is named now.
-pub(super) fn merge(before: &Map<String, Value>, object: &mut Map<String, Value>, key: &str) {
-    let kept = before.get(key).and_then(Value::as_array);
-    let (Some(kept), Some(Value::Array(list))) = (kept, object.get_mut(key)) else { return };
-    let service = |identity: &Value| identity.get("ServiceName").cloned();
-    let is_named = |one: &Value| {
-        list.contains(one)
-            || list.iter().any(|new| service(new).is_some_and(|it| Some(it) == service(one)))
+pub(super) fn merge_list_field(
+    existing: &Map<String, Value>,
+    object: &mut Map<String, Value>,
+    key: &str,
+) {
+    let retained = existing.get(key).and_then(Value::as_array);
+    let (Some(retained), Some(Value::Array(list))) = (retained, object.get_mut(key)) else {
+        return;
     };
-    let kept: Vec<Value> = kept.iter().filter(|one| !is_named(one)).cloned().collect();
-    list.splice(0..0, kept);
+    let service = |identity: &Value| identity.get("ServiceName").cloned();
+    let is_replaced = |entry: &Value| {
+        list.contains(entry)
+            || list.iter().any(|new| service(new).is_some_and(|it| Some(it) == service(entry)))
+    };
+    let retained: Vec<Value> =
+        retained.iter().filter(|entry| !is_replaced(entry)).cloned().collect();
+    list.splice(0..0, retained);
 }
 
-fn find(client: &AgentClient, role: &NamedEntry) -> Result<Value, Fault> {
-    let (path, stated) = role.path(client, "role", &all())?;
-    let doing = "Error reading role";
-    let found = client.ask_maybe(&Request::get(doing, path))?;
-    let found = found.ok_or_else(|| Fault::Refused(format!("Role not found: {stated}")))?;
-    decode(doing, &found)
+fn read_role(client: &AgentClient, role: &IdOrNameFlags) -> Result<Value, CliError> {
+    let (path, id_or_name) = role.resolve_path(client, "role", &list_request())?;
+    let context = "Error reading role";
+    let found = client.fetch_optional(&ApiRequest::get(context, path))?;
+    let found = found.ok_or_else(|| CliError::Message(format!("Role not found: {id_or_name}")))?;
+    decode_json(context, &found)
 }
 
-fn all() -> Request<'static> {
-    Request::get("Failed to retrieve the role list", "/v1/acl/roles")
+fn list_request() -> ApiRequest<'static> {
+    ApiRequest::get("Failed to retrieve the role list", "/v1/acl/roles")
 }

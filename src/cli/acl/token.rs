@@ -3,41 +3,44 @@
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value};
 
-use crate::cli::acl::role::{Granted, merge};
-use crate::cli::acl::show::{token_text, tokens_text};
-use crate::cli::acl::{ObjectFlags, delete, links, set, set_list, store, whole_id};
-use crate::cli::client::{AgentClient, Request, endpoint};
-use crate::cli::fault::Fault;
+use crate::cli::acl::format::{format_token, format_tokens};
+use crate::cli::acl::role::{GrantFlags, merge_list_field};
+use crate::cli::acl::{
+    AclOutputFlags, build_links, delete_object, put_object, resolve_id_prefix, set_field,
+    set_list_field,
+};
+use crate::cli::client::{AgentClient, ApiRequest, endpoint};
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
 #[derive(Subcommand)]
-pub(in crate::cli) enum Verb {
+pub(in crate::cli) enum TokenCommand {
     /// Makes another token that may do the same
     #[command(
         after_help = "lictor acl token clone -id 52335370\nlictor acl token clone -id 52335370 -description \"for the new host\""
     )]
-    Clone(Cloned),
+    Clone(TokenCloneFlags),
     /// Creates a token
     #[command(
         after_help = "lictor acl token create -description \"web servers\" -policy-name web\nlictor acl token create -service-identity web -expires-ttl 1h"
     )]
-    Create(CreatedToken),
+    Create(TokenCreateFlags),
     /// Deletes a token
     #[command(
         after_help = "lictor acl token delete -id 52335370\nlictor acl token delete -id 52335370-8a39-474a-6d80-8b77a9a9354c"
     )]
-    Delete(ChosenId),
+    Delete(AclIdFlags),
     /// Lists tokens, without their secrets
     #[command(after_help = "lictor acl token list\nlictor acl token list -format json")]
-    List(ObjectFlags),
+    List(AclOutputFlags),
     /// Shows a token
     #[command(after_help = "lictor acl token read -id 52335370\nlictor acl token read -self")]
-    Read(Read),
+    Read(TokenReadFlags),
     /// Changes a token; what is not named stays
     #[command(
         after_help = "lictor acl token update -id 52335370 -policy-name web\nlictor acl token update -id 00000000-0000-0000-0000-000000000002 -policy-name dns"
     )]
-    Update(Updated),
+    Update(TokenUpdateFlags),
 }
 
 #[derive(Args)]
@@ -52,20 +55,20 @@ struct TokenFlags {
     #[arg(long, value_name = "NAME")]
     role_name: Vec<String>,
     #[command(flatten)]
-    grants: Granted,
+    grants: GrantFlags,
 }
 
 impl TokenFlags {
     /// Changes what the flags name.
-    fn lay_over(&self, token: &mut Map<String, Value>) {
-        set(token, "Description", self.description.clone());
-        set_list(token, "Roles", links(&self.role_id, &self.role_name));
-        self.grants.lay_over(token);
+    fn apply_to(&self, token: &mut Map<String, Value>) {
+        set_field(token, "Description", self.description.clone());
+        set_list_field(token, "Roles", build_links(&self.role_id, &self.role_name));
+        self.grants.apply_to(token);
     }
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct CreatedToken {
+pub(in crate::cli) struct TokenCreateFlags {
     /// Its accessor, if not a random one
     #[arg(long, value_name = "UUID")]
     accessor: Option<String>,
@@ -81,11 +84,11 @@ pub(in crate::cli) struct CreatedToken {
     #[command(flatten)]
     token: TokenFlags,
     #[command(flatten)]
-    listing: ObjectFlags,
+    listing: AclOutputFlags,
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct Updated {
+pub(in crate::cli) struct TokenUpdateFlags {
     /// Its accessor, or how that begins
     #[arg(long)]
     id: Option<String>,
@@ -104,11 +107,11 @@ pub(in crate::cli) struct Updated {
     #[command(flatten)]
     token: TokenFlags,
     #[command(flatten)]
-    listing: ObjectFlags,
+    listing: AclOutputFlags,
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct Cloned {
+pub(in crate::cli) struct TokenCloneFlags {
     /// Its accessor, or how that begins
     #[arg(long)]
     id: Option<String>,
@@ -116,21 +119,21 @@ pub(in crate::cli) struct Cloned {
     #[arg(long)]
     description: Option<String>,
     #[command(flatten)]
-    listing: ObjectFlags,
+    listing: AclOutputFlags,
 }
 
 /// A token or binding rule to show or delete.
 #[derive(Args)]
-pub(in crate::cli) struct ChosenId {
+pub(in crate::cli) struct AclIdFlags {
     /// Its id, or how that begins
     #[arg(long)]
     pub(super) id: Option<String>,
     #[command(flatten)]
-    pub(super) listing: ObjectFlags,
+    pub(super) listing: AclOutputFlags,
 }
 
 #[derive(Args)]
-pub(in crate::cli) struct Read {
+pub(in crate::cli) struct TokenReadFlags {
     /// Its accessor, or how that begins
     #[arg(long)]
     id: Option<String>,
@@ -138,49 +141,57 @@ pub(in crate::cli) struct Read {
     #[arg(long = "self")]
     own: bool,
     #[command(flatten)]
-    listing: ObjectFlags,
+    listing: AclOutputFlags,
 }
 
-pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
-    match verb {
-        Verb::Clone(flags) => clone(flags, output),
-        Verb::Create(flags) => create(flags, output),
-        Verb::Delete(flags) => {
-            let client = flags.listing.open(output)?;
-            delete(&client, "Token", &find(&client, flags.id.as_ref())?, output)
+pub(super) fn run(command: &TokenCommand, output: &mut Output) -> Result<(), CliError> {
+    match command {
+        TokenCommand::Clone(flags) => clone_token(flags, output),
+        TokenCommand::Create(flags) => create(flags, output),
+        TokenCommand::Delete(flags) => {
+            let client = flags.listing.open_client(output)?;
+            delete_object(
+                &client,
+                "Token",
+                &resolve_accessor_id(&client, flags.id.as_ref())?,
+                output,
+            )
         }
-        Verb::List(flags) => {
-            let client = flags.open(output)?;
-            flags.print(&client.ask_json(&all())?, output, tokens_text)
+        TokenCommand::List(flags) => {
+            let client = flags.open_client(output)?;
+            flags.print(&client.fetch_json(&list_request())?, output, format_tokens)
         }
-        Verb::Read(flags) => {
-            let client = flags.listing.open(output)?;
-            let accessor =
-                if flags.own { "self".to_owned() } else { find(&client, flags.id.as_ref())? };
-            flags.listing.print(&read(&client, &accessor)?, output, token_text)
+        TokenCommand::Read(flags) => {
+            let client = flags.listing.open_client(output)?;
+            let accessor = if flags.own {
+                "self".to_owned()
+            } else {
+                resolve_accessor_id(&client, flags.id.as_ref())?
+            };
+            flags.listing.print(&read_token(&client, &accessor)?, output, format_token)
         }
-        Verb::Update(flags) => update(flags, output),
+        TokenCommand::Update(flags) => update(flags, output),
     }
 }
 
-fn create(flags: &CreatedToken, output: &mut Output) -> Result<(), Fault> {
-    let client = flags.listing.open(output)?;
+fn create(flags: &TokenCreateFlags, output: &mut Output) -> Result<(), CliError> {
+    let client = flags.listing.open_client(output)?;
     let mut token = Map::new();
-    flags.token.lay_over(&mut token);
-    set(&mut token, "AccessorID", flags.accessor.clone());
-    set(&mut token, "SecretID", flags.secret.clone());
-    set(&mut token, "Local", flags.local.then_some(true));
-    set(&mut token, "ExpirationTTL", flags.expires_ttl.clone());
-    let stored = store(&client, "Failed to create new token", "/v1/acl/token", token)?;
-    flags.listing.print(&stored, output, token_text)
+    flags.token.apply_to(&mut token);
+    set_field(&mut token, "AccessorID", flags.accessor.clone());
+    set_field(&mut token, "SecretID", flags.secret.clone());
+    set_field(&mut token, "Local", flags.local.then_some(true));
+    set_field(&mut token, "ExpirationTTL", flags.expires_ttl.clone());
+    let stored = put_object(&client, "Failed to create new token", "/v1/acl/token", token)?;
+    flags.listing.print(&stored, output, format_token)
 }
 
-fn update(flags: &Updated, output: &mut Output) -> Result<(), Fault> {
-    let client = flags.listing.open(output)?;
-    let accessor = find(&client, flags.id.as_ref())?;
-    let mut token = read(&client, &accessor)?.as_object().cloned().unwrap_or_default();
-    let before = token.clone();
-    flags.token.lay_over(&mut token);
+fn update(flags: &TokenUpdateFlags, output: &mut Output) -> Result<(), CliError> {
+    let client = flags.listing.open_client(output)?;
+    let accessor = resolve_accessor_id(&client, flags.id.as_ref())?;
+    let mut token = read_token(&client, &accessor)?.as_object().cloned().unwrap_or_default();
+    let existing = token.clone();
+    flags.token.apply_to(&mut token);
     let merged = [
         ("Policies", flags.merge_policies),
         ("Roles", flags.merge_roles),
@@ -188,38 +199,38 @@ fn update(flags: &Updated, output: &mut Output) -> Result<(), Fault> {
         ("NodeIdentities", flags.merge_node_identities),
     ];
     for (key, _) in merged.into_iter().filter(|(_, is_merged)| *is_merged) {
-        merge(&before, &mut token, key);
+        merge_list_field(&existing, &mut token, key);
     }
-    let doing = format!("Failed to update token {accessor}");
-    let stored = store(&client, &doing, &format!("/v1/acl/token/{accessor}"), token)?;
-    flags.listing.print(&stored, output, token_text)
+    let context = format!("Failed to update token {accessor}");
+    let stored = put_object(&client, &context, &format!("/v1/acl/token/{accessor}"), token)?;
+    flags.listing.print(&stored, output, format_token)
 }
 
-fn clone(flags: &Cloned, output: &mut Output) -> Result<(), Fault> {
-    let client = flags.listing.open(output)?;
-    let accessor = find(&client, flags.id.as_ref())?;
+fn clone_token(flags: &TokenCloneFlags, output: &mut Output) -> Result<(), CliError> {
+    let client = flags.listing.open_client(output)?;
+    let accessor = resolve_accessor_id(&client, flags.id.as_ref())?;
     let mut token = Map::new();
-    set(&mut token, "Description", flags.description.clone());
+    set_field(&mut token, "Description", flags.description.clone());
     let path = format!("/v1/acl/token/{accessor}/clone");
-    let stored = store(&client, "Error cloning token", &path, token)?;
-    flags.listing.print(&stored, output, token_text)
+    let stored = put_object(&client, "Error cloning token", &path, token)?;
+    flags.listing.print(&stored, output, format_token)
 }
 
-fn read(client: &AgentClient, accessor: &str) -> Result<Value, Fault> {
-    let path = format!("/v1/acl/token/{}", endpoint::encode(accessor));
-    client.ask_json(&Request::get("Error reading token", path))
+fn read_token(client: &AgentClient, accessor: &str) -> Result<Value, CliError> {
+    let path = format!("/v1/acl/token/{}", endpoint::percent_encode(accessor));
+    client.fetch_json(&ApiRequest::get("Error reading token", path))
 }
 
-fn all() -> Request<'static> {
-    Request::get("Failed to retrieve the token list", "/v1/acl/tokens")
+fn list_request() -> ApiRequest<'static> {
+    ApiRequest::get("Failed to retrieve the token list", "/v1/acl/tokens")
 }
 
 /// The accessor that a flag names, whole or by its beginning.
-fn find(client: &AgentClient, id: Option<&String>) -> Result<String, Fault> {
+fn resolve_accessor_id(client: &AgentClient, id: Option<&String>) -> Result<String, CliError> {
     if id.is_some_and(|id| id == "anonymous") {
         return Ok(ANONYMOUS_ACCESSOR.to_owned());
     }
-    whole_id(client, "token", &all(), id)
+    resolve_id_prefix(client, "token", &list_request(), id)
 }
 
 /// The token of clients that show none. Consul's guides call it `anonymous`.

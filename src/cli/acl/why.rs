@@ -3,11 +3,11 @@
 use clap::Args;
 
 use crate::cli::api::acl::AclExplanation;
-use crate::cli::arguments::too_many;
-use crate::cli::client::{AgentClient, ClientFlags, Request};
-use crate::cli::fault::Fault;
+use crate::cli::arguments::too_many_args_error;
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::table::Layout;
+use crate::cli::table::OutputFormat;
 
 #[derive(Args)]
 pub(in crate::cli) struct Flags {
@@ -16,34 +16,34 @@ pub(in crate::cli) struct Flags {
     words: Vec<String>,
     /// `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
-    format: Layout,
+    format: OutputFormat,
     #[command(flatten)]
     client: ClientFlags,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    let (what, name) = match flags.words.as_slice() {
-        [what] => (what.as_str(), ""),
-        [what, name] => (what.as_str(), name.as_str()),
-        words => return Err(too_many("1 or 2", words.len())),
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    let (permission, name) = match flags.words.as_slice() {
+        [permission] => (permission.as_str(), ""),
+        [permission, name] => (permission.as_str(), name.as_str()),
+        words => return Err(too_many_args_error("1 or 2", words.len())),
     };
-    let Some((resource, access)) = what.split_once(':') else {
-        return Err(Fault::Advised {
-            text: format!("`{what}` says nothing that a token may do"),
+    let Some((resource, access)) = permission.split_once(':') else {
+        return Err(CliError::WithHint {
+            message: format!("`{permission}` says nothing that a token may do"),
             hint: "write `service:write web`, `key:read app/config` or `operator:read`".to_owned(),
         });
     };
     let client = AgentClient::open(&flags.client, output)?;
-    let request = Request::get("Error looking for the rule", "/v1/acl/explain")
-        .with("resource", Some(resource.to_owned()))
-        .with("access", Some(access.to_owned()))
-        .with("segment", Some(name.to_owned()));
-    let ruling: AclExplanation = client.ask_json(&request)?;
+    let request = ApiRequest::get("Error looking for the rule", "/v1/acl/explain")
+        .with_param("resource", Some(resource.to_owned()))
+        .with_param("access", Some(access.to_owned()))
+        .with_param("segment", Some(name.to_owned()));
+    let explanation: AclExplanation = client.fetch_json(&request)?;
     match flags.format {
-        Layout::Json => output.json(&serde_json::json!(ruling)),
-        Layout::Pretty => output.people(&ruling, |ruling| {
-            let word = if ruling.allow { "allowed" } else { "denied" };
-            format!("{word}: {}", ruling.reason)
+        OutputFormat::Json => output.print_json(&serde_json::json!(explanation)),
+        OutputFormat::Pretty => output.print_pretty(&explanation, |explanation| {
+            let decision = if explanation.allow { "allowed" } else { "denied" };
+            format!("{decision}: {}", explanation.reason)
         }),
     }
 }

@@ -7,14 +7,14 @@ use clap::builder::OsStringValueParser;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use lictor_config::{ConfigSources, FlagSetting};
 
-use crate::cli::arguments::too_many;
-use crate::cli::fault::Fault;
-use crate::cli::validate::format_of;
+use crate::cli::arguments::too_many_args_error;
+use crate::cli::error::CliError;
+use crate::cli::validate::parse_config_format;
 use crate::server;
 
 mod flag;
 
-use crate::cli::agent::flag::{FLAGS, FlagUse, FlagValue};
+use crate::cli::agent::flag::{FLAGS, FlagEffect, FlagValueKind};
 
 /// `lictor agent`
 #[derive(Debug, Default)]
@@ -24,17 +24,17 @@ pub(super) struct Flags {
     /// The word of `-config-format`.
     format: Option<String>,
     /// What follows the flags: nothing may.
-    others: Vec<String>,
+    extra_args: Vec<String>,
 }
 
 /// Runs it until it is told to stop.
-pub(super) fn run(flags: Flags) -> Result<ExitCode, Fault> {
-    if !flags.others.is_empty() {
-        return Err(too_many("0", flags.others.len()));
+pub(super) fn run(flags: Flags) -> Result<ExitCode, CliError> {
+    if !flags.extra_args.is_empty() {
+        return Err(too_many_args_error("0", flags.extra_args.len()));
     }
     let mut sources = flags.sources;
-    sources.format = flags.format.as_deref().map(format_of).transpose()?;
-    server::run(&sources).map_err(Fault::Agent)
+    sources.format = flags.format.as_deref().map(parse_config_format).transpose()?;
+    server::run(&sources).map_err(CliError::Agent)
 }
 
 impl clap::Args for Flags {
@@ -43,17 +43,17 @@ impl clap::Args for Flags {
             let argument = Arg::new(flag.name).long(flag.name).help(flag.help);
             command.arg(match flag.value {
                 // Repeated ones are told in order; the loader lets the last one win.
-                FlagValue::Text(name) => argument.value_name(name).action(ArgAction::Append),
-                FlagValue::Path(name) => argument
+                FlagValueKind::Text(name) => argument.value_name(name).action(ArgAction::Append),
+                FlagValueKind::Path(name) => argument
                     .value_name(name)
                     .action(ArgAction::Append)
                     .value_parser(OsStringValueParser::new()),
-                FlagValue::Truth => {
+                FlagValueKind::Bool => {
                     argument.value_name("BOOL").num_args(0..=1).action(ArgAction::Append)
                 }
             })
         });
-        command.arg(Arg::new(OTHERS).hide(true).num_args(0..).action(ArgAction::Append))
+        command.arg(Arg::new(EXTRA_ARGS_ID).hide(true).num_args(0..).action(ArgAction::Append))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -64,33 +64,35 @@ impl clap::Args for Flags {
 impl clap::FromArgMatches for Flags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut flags = Self::default();
-        let mut placed: Vec<(usize, Placed)> = Vec::new();
+        let mut parsed: Vec<(usize, ParsedFlag)> = Vec::new();
         for flag in FLAGS {
             let positions = matches.indices_of(flag.name).into_iter().flatten();
             match flag.value {
-                FlagValue::Path(_) => {
+                FlagValueKind::Path(_) => {
                     let paths = matches.get_many::<std::ffi::OsString>(flag.name);
                     let paths = paths.into_iter().flatten();
-                    placed.extend(
-                        positions.zip(paths).map(|(at, path)| (at, Placed::Path(path.into()))),
+                    parsed.extend(
+                        positions
+                            .zip(paths)
+                            .map(|(position, path)| (position, ParsedFlag::Path(path.into()))),
                     );
                 }
-                FlagValue::Text(_) | FlagValue::Truth => {
+                FlagValueKind::Text(_) | FlagValueKind::Bool => {
                     let texts = matches.get_many::<String>(flag.name).into_iter().flatten();
-                    placed.extend(
-                        positions
-                            .zip(texts)
-                            .map(|(at, text)| (at, Placed::Text(flag, text.clone()))),
+                    parsed.extend(
+                        positions.zip(texts).map(|(position, text)| {
+                            (position, ParsedFlag::Text(flag, text.clone()))
+                        }),
                     );
                 }
             }
         }
-        placed.sort_by_key(|(at, _)| *at);
-        for (_, one) in placed {
-            flags.take(one);
+        parsed.sort_by_key(|(position, _)| *position);
+        for (_, parsed_flag) in parsed {
+            flags.apply_flag(parsed_flag);
         }
-        let others = matches.get_many::<String>(OTHERS).into_iter().flatten();
-        flags.others = others.cloned().collect();
+        let extra_args = matches.get_many::<String>(EXTRA_ARGS_ID).into_iter().flatten();
+        flags.extra_args = extra_args.cloned().collect();
         Ok(flags)
     }
 
@@ -101,43 +103,43 @@ impl clap::FromArgMatches for Flags {
 }
 
 /// A flag as it was found.
-enum Placed {
+enum ParsedFlag {
     /// A file or folder.
     Path(PathBuf),
     /// Any other with its text.
-    Text(&'static flag::Flag, String),
+    Text(&'static flag::AgentFlag, String),
 }
 
 impl Flags {
-    fn take(&mut self, placed: Placed) {
-        let (flag, text) = match placed {
-            Placed::Path(path) => return self.sources.paths.push(path),
-            Placed::Text(flag, text) => (flag, text),
+    fn apply_flag(&mut self, parsed: ParsedFlag) {
+        let (flag, text) = match parsed {
+            ParsedFlag::Path(path) => return self.sources.paths.push(path),
+            ParsedFlag::Text(flag, text) => (flag, text),
         };
-        match flag.meaning {
-            FlagUse::Dev => self.sources.dev = text == "true",
-            FlagUse::Source => {}
-            FlagUse::Language => self.format = Some(text),
-            FlagUse::Fragment => self.sources.fragments.push(text),
-            FlagUse::Key(key) => self.set(flag.name, key, text),
+        match flag.effect {
+            FlagEffect::Dev => self.sources.dev = text == "true",
+            FlagEffect::ConfigPath => {}
+            FlagEffect::ConfigFormat => self.format = Some(text),
+            FlagEffect::Fragment => self.sources.fragments.push(text),
+            FlagEffect::Key(key) => self.add_setting(flag.name, key, text),
             // `-node-meta rack:a` sets one key of a map.
-            FlagUse::Pair(map) => match text.split_once(':') {
+            FlagEffect::MapEntry(map) => match text.split_once(':') {
                 Some((key, value)) => {
-                    self.set(flag.name, &format!("{map}.{key}"), value.to_owned());
+                    self.add_setting(flag.name, &format!("{map}.{key}"), value.to_owned());
                 }
-                None => self.set(flag.name, &format!("{map}.{text}"), String::new()),
+                None => self.add_setting(flag.name, &format!("{map}.{text}"), String::new()),
             },
         }
     }
 
-    fn set(&mut self, flag: &str, key: &str, value: String) {
+    fn add_setting(&mut self, flag: &str, key: &str, value: String) {
         let setting = FlagSetting { flag: format!("-{flag}"), key: key.to_owned(), value };
         self.sources.flags.push(setting);
     }
 }
 
 /// The id of what follows the flags.
-const OTHERS: &str = "others";
+const EXTRA_ARGS_ID: &str = "others";
 
 #[cfg(test)]
 mod tests;

@@ -7,12 +7,12 @@ use expect_test::{Expect, expect};
 use lictor_config::is_supported_key;
 
 use crate::cli::agent::Flags;
-use crate::cli::agent::flag::{FLAGS, FlagUse};
-use crate::cli::arguments::{CommandLine, rewrite};
-use crate::cli::{Lictor, Noun, command_tree};
+use crate::cli::agent::flag::{FLAGS, FlagEffect};
+use crate::cli::arguments::{CommandLine, rewrite_for_clap};
+use crate::cli::{Cli, TopCommand, command_tree};
 
 #[test]
-fn a_flag_is_a_setting_of_its_key() {
+fn flag_sets_its_config_key() {
     check(
         "-dev -node n1 -dns-port=0 -http-port -1 -ui",
         &expect![[r#"
@@ -27,15 +27,15 @@ fn a_flag_is_a_setting_of_its_key() {
 
 /// Otherwise the help promises something.
 #[test]
-fn flags_without_effect_say_so() {
+fn ignored_flags_are_documented_as_ignored() {
     for flag in FLAGS {
-        let FlagUse::Key(key) = flag.meaning else { continue };
+        let FlagEffect::Key(key) = flag.effect else { continue };
         assert_eq!(is_supported_key(key), !flag.help.starts_with("Ignored;"), "-{}", flag.name);
     }
 }
 
 #[test]
-fn files_and_folders_keep_their_order() {
+fn files_and_dirs_keep_their_order() {
     check(
         "-config-file a.json -config-dir d -config-file b -config-format hcl",
         &expect![[r"
@@ -73,41 +73,43 @@ fn node_meta_sets_entries_of_a_map() {
 }
 
 #[test]
-fn hcl_is_taken_as_it_is() {
+fn hcl_fragment_is_passed_verbatim() {
     check("-hcl ports{dns=1}", &expect!["fragment ports{dns=1}\n"]);
 }
 
 #[test]
-fn a_dev_that_is_off_is_off() {
+fn dev_false_overrides_dev() {
     check("-dev -dev=false", &expect![""]);
 }
 
 #[test]
-fn no_flag_stands_twice_in_the_table() {
+fn flag_names_are_unique() {
     let mut names: Vec<&str> = FLAGS.iter().map(|flag| flag.name).collect();
     names.sort_unstable();
     let count = names.len();
     names.dedup();
     assert_eq!(names.len(), count);
-    Lictor::command().debug_assert();
+    Cli::command().debug_assert();
 }
 
 /// Reads flags and shows what they say.
-fn check(words: &str, said: &Expect) {
-    let arguments = ["lictor", "agent"].into_iter().chain(words.split_whitespace());
+fn check(command_line: &str, expected: &Expect) {
+    let arguments = ["lictor", "agent"].into_iter().chain(command_line.split_whitespace());
     let mut tree = command_tree();
-    let Ok(CommandLine::Run(arguments)) = rewrite(arguments.map(OsString::from).collect(), &tree)
+    let Ok(CommandLine::Run(arguments)) =
+        rewrite_for_clap(arguments.map(OsString::from).collect(), &tree)
     else {
-        panic!("`{words}` is no command")
+        panic!("`{command_line}` is no command")
     };
     let matches = tree.try_get_matches_from_mut(arguments).expect("clap takes it");
-    let Noun::Agent(flags) = Lictor::from_arg_matches(&matches).expect("it is whole").noun else {
-        panic!("`{words}` is for another command")
+    let TopCommand::Agent(flags) = Cli::from_arg_matches(&matches).expect("it is whole").noun
+    else {
+        panic!("`{command_line}` is for another command")
     };
-    said.assert_eq(&shown(&flags));
+    expected.assert_eq(&format_flags(&flags));
 }
 
-fn shown(flags: &Flags) -> String {
+fn format_flags(flags: &Flags) -> String {
     let sources = &flags.sources;
     let dev = sources.dev.then(|| "dev".to_owned());
     let paths = sources.paths.iter().map(|path| format!("path {}", path.display()));

@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
-use crate::cli::fault::Fault;
+use crate::cli::error::CliError;
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -22,10 +22,11 @@ pub(in crate::cli) struct KvPair {
 
 impl KvPair {
     /// Decodes the value. An error message begins with `doing`.
-    pub(in crate::cli) fn value(&self, doing: &str) -> Result<Vec<u8>, Fault> {
+    pub(in crate::cli) fn value(&self, context: &str) -> Result<Vec<u8>, CliError> {
         let text = self.value.as_deref().unwrap_or_default();
-        STANDARD
-            .decode(text)
-            .map_err(|error| Fault::Garbled { doing: doing.to_owned(), reason: error.to_string() })
+        STANDARD.decode(text).map_err(|error| CliError::InvalidResponse {
+            context: context.to_owned(),
+            reason: error.to_string(),
+        })
     }
 }

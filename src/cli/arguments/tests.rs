@@ -4,31 +4,31 @@ use std::ffi::OsString;
 
 use expect_test::{Expect, expect};
 
-use crate::cli::arguments::{CommandLine, rewrite};
+use crate::cli::arguments::{CommandLine, rewrite_for_clap};
 use crate::cli::command_tree;
 
 #[test]
-fn one_dash_is_two() {
+fn single_dash_becomes_double_dash() {
     check("members -detailed -status alive", &expect!["members --detailed --status=alive"]);
 }
 
 #[test]
-fn two_dashes_stay() {
+fn double_dash_flags_are_unchanged() {
     check("members --detailed --status=alive", &expect!["members --detailed --status=alive"]);
 }
 
 #[test]
-fn a_value_may_begin_with_a_dash_and_hold_an_equals_sign() {
+fn value_may_contain_leading_dash_and_equals() {
     check("kv get -separator - -token -a=b x", &expect!["kv get --separator=- --token=-a=b -- x"]);
 }
 
 #[test]
-fn an_empty_value_is_a_value() {
+fn empty_value_is_preserved() {
     check("kv get -separator= -keys", &expect!["kv get --separator= --keys"]);
 }
 
 #[test]
-fn the_first_other_argument_ends_the_flags() {
+fn first_positional_ends_the_flags() {
     check("kv put -cas key -1", &expect!["kv put --cas -- key -1"]);
 }
 
@@ -43,29 +43,29 @@ fn two_dashes_alone_end_the_flags() {
 }
 
 #[test]
-fn a_command_with_others_below_it_may_take_flags_itself() {
+fn parent_command_may_take_flags() {
     check("dev", &expect!["dev"]);
     check("dev -servers 5 -- -ui", &expect!["dev --servers=5 -- -ui"]);
     check("dev stop -kill s2", &expect!["dev stop --kill -- s2"]);
 }
 
 #[test]
-fn a_switch_may_be_said_to_be_off() {
+fn switch_can_be_set_to_false() {
     check("kv get -stale -keys=0 -stale=F x", &expect!["kv get -- x"]);
 }
 
 #[test]
-fn a_choice_of_the_agent_keeps_its_no() {
+fn agent_bool_flag_preserves_false() {
     check("agent -dev -ui=false -server=1", &expect!["agent --dev=true --ui=false --server=true"]);
 }
 
 #[test]
-fn a_switch_takes_no_word_after_it() {
+fn switch_does_not_consume_next_argument() {
     check("kv get -stale false", &expect!["kv get --stale -- false"]);
 }
 
 #[test]
-fn dig_takes_flags_anywhere_and_those_of_its_namesake() {
+fn dig_accepts_dig_syntax_and_flags_anywhere() {
     check(
         "dig @127.0.0.1 -p 8600 web.service.consul SRV +tcp +bufsize=4096 +nodnssec",
         &expect![
@@ -94,19 +94,19 @@ fn the_version_has_three_spellings() {
 }
 
 #[test]
-fn nothing_is_no_command() {
+fn missing_command_exits_127() {
     check("", &expect!["127 no command was given"]);
 }
 
 #[test]
-fn an_unknown_command_is_127_and_an_unknown_verb_is_1() {
+fn unknown_command_exits_127_and_subcommand_1() {
     check("membrs", &expect!["127 unknown command: membrs (did you mean `members`?)"]);
     check("kv exprot", &expect!["1 unknown command: exprot (did you mean `export`?)"]);
     check("kv", &expect!["1 no command was given"]);
 }
 
 #[test]
-fn flags_do_not_come_before_the_command() {
+fn flags_before_the_command_are_rejected() {
     check(
         "-token x kv get y",
         &expect![[r"
@@ -117,7 +117,7 @@ fn flags_do_not_come_before_the_command() {
 }
 
 #[test]
-fn an_unknown_flag_is_refused_with_the_nearest() {
+fn unknown_flag_suggests_closest_match() {
     check(
         "kv get -recurs x",
         &expect!["1 flag provided but not defined: -recurs (did you mean `-recurse`?)"],
@@ -127,12 +127,12 @@ fn an_unknown_flag_is_refused_with_the_nearest() {
 }
 
 #[test]
-fn a_flag_without_its_value_is_refused() {
+fn missing_flag_value_is_rejected() {
     check("kv get -token", &expect!["1 flag needs an argument: -token"]);
 }
 
 #[test]
-fn a_switch_is_on_or_off() {
+fn invalid_boolean_is_rejected() {
     check(
         "kv get -stale=maybe",
         &expect![[r#"1 invalid boolean value "maybe" for -stale: expected true or false"#]],
@@ -140,12 +140,14 @@ fn a_switch_is_on_or_off() {
 }
 
 #[test]
-fn bytes_that_are_no_text_pass_through_values_and_arguments() {
+fn non_utf8_arguments_pass_through() {
     use std::os::unix::ffi::OsStringExt;
     let bytes = |bytes: &[u8]| OsString::from_vec(bytes.to_vec());
-    let words = ["lictor", "kv", "put"].map(OsString::from);
-    let arguments = [words.to_vec(), vec![bytes(b"-token=\xFF"), bytes(b"k"), bytes(b"\xFE")]];
-    let Ok(CommandLine::Run(rewritten)) = rewrite(arguments.concat(), &command_tree()) else {
+    let command_line = ["lictor", "kv", "put"].map(OsString::from);
+    let arguments =
+        [command_line.to_vec(), vec![bytes(b"-token=\xFF"), bytes(b"k"), bytes(b"\xFE")]];
+    let Ok(CommandLine::Run(rewritten)) = rewrite_for_clap(arguments.concat(), &command_tree())
+    else {
         panic!("it is a command")
     };
     let rest = [bytes(b"--token=\xFF"), bytes(b"--"), bytes(b"k"), bytes(b"\xFE")];
@@ -153,18 +155,18 @@ fn bytes_that_are_no_text_pass_through_values_and_arguments() {
 }
 
 /// Rewrites words; empty arguments cannot be written so, and are not needed.
-fn check(words: &str, rewritten: &Expect) {
-    let arguments = ["lictor"].into_iter().chain(words.split_whitespace());
-    let line = match rewrite(arguments.map(OsString::from).collect(), &command_tree()) {
+fn check(command_line: &str, rewritten: &Expect) {
+    let arguments = ["lictor"].into_iter().chain(command_line.split_whitespace());
+    let line = match rewrite_for_clap(arguments.map(OsString::from).collect(), &command_tree()) {
         Ok(CommandLine::Run(rewritten)) => {
-            let words: Vec<_> =
+            let command_line: Vec<_> =
                 rewritten.iter().skip(1).map(|word| word.to_string_lossy()).collect();
-            words.join(" ")
+            command_line.join(" ")
         }
         Ok(other) => format!("{other:?}"),
-        Err(fault) => {
-            let hint = fault.hint().map(|hint| format!(" ({hint})")).unwrap_or_default();
-            format!("{} {fault}{hint}", fault.code())
+        Err(error) => {
+            let hint = error.hint().map(|hint| format!(" ({hint})")).unwrap_or_default();
+            format!("{} {error}{hint}", error.exit_code())
         }
     };
     rewritten.assert_eq(&line);

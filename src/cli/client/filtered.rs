@@ -3,28 +3,29 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::cli::client::{AgentClient, Request};
+use crate::cli::client::{AgentClient, ApiRequest};
 use crate::cli::output::Output;
 
 impl AgentClient {
-    pub(in crate::cli) fn note_filtered(&self, output: &mut Output) {
+    pub(in crate::cli) fn warn_if_filtered(&self, output: &mut Output) {
         if self.is_filtered.get() {
-            output.note(
+            output.print_diagnostic(
                 "note: this is not all: the token may not see some nodes or services; `lictor acl whoami` shows it",
             );
         } else if self.endpoint.token.is_none() && self.is_catalog_restricted() {
-            output.note("note: without a token, some nodes or services may be hidden");
+            output.print_diagnostic("note: without a token, some nodes or services may be hidden");
         }
     }
 
     /// Asks for the caller's rights, because responses to callers without a token do not report filtering.
     fn is_catalog_restricted(&self) -> bool {
-        let rights = ["node", "service"].map(|kind| json!({ "Resource": kind, "Access": "read" }));
-        let body = json!(rights).to_string().into_bytes();
-        let request = Request::put("Error checking rights", "/v1/internal/acl/authorize", body);
+        let permissions =
+            ["node", "service"].map(|kind| json!({ "Resource": kind, "Access": "read" }));
+        let body = json!(permissions).to_string().into_bytes();
+        let request = ApiRequest::put("Error checking rights", "/v1/internal/acl/authorize", body);
         // The request fails if ACLs are off.
-        let verdicts: Result<Vec<Value>, _> =
-            self.ask_json(&Request { method: Method::POST, ..request });
-        verdicts.is_ok_and(|all| all.iter().any(|it| it.get("Allow") == Some(&Value::Bool(false))))
+        let decisions: Result<Vec<Value>, _> =
+            self.fetch_json(&ApiRequest { method: Method::POST, ..request });
+        decisions.is_ok_and(|all| all.iter().any(|it| it.get("Allow") == Some(&Value::Bool(false))))
     }
 }

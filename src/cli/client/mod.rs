@@ -9,7 +9,7 @@ use lictor_base::model::limits;
 use lictor_base::model::redact::redact;
 use reqwest::Method;
 
-use crate::cli::fault::Fault;
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
 pub(super) mod endpoint;
@@ -58,9 +58,9 @@ pub(super) struct ClientFlags {
 }
 
 /// What is asked of an agent.
-pub(super) struct Request<'a> {
+pub(super) struct ApiRequest<'a> {
     /// Consul's words for it, with which an error begins: `Error retrieving members`.
-    pub(super) doing: &'a str,
+    pub(super) context: &'a str,
     pub(super) method: Method,
     /// The path, percent-encoded.
     pub(super) path: String,
@@ -69,24 +69,24 @@ pub(super) struct Request<'a> {
     pub(super) body: Vec<u8>,
 }
 
-impl<'a> Request<'a> {
+impl<'a> ApiRequest<'a> {
     /// A question without parameters.
-    pub(super) fn get(doing: &'a str, path: impl Into<String>) -> Self {
-        Self { doing, method: Method::GET, path: path.into(), query: vec![], body: vec![] }
+    pub(super) fn get(context: &'a str, path: impl Into<String>) -> Self {
+        Self { context, method: Method::GET, path: path.into(), query: vec![], body: vec![] }
     }
 
     /// An order without parameters.
-    pub(super) fn put(doing: &'a str, path: impl Into<String>, body: Vec<u8>) -> Self {
-        Self { doing, method: Method::PUT, path: path.into(), query: vec![], body }
+    pub(super) fn put(context: &'a str, path: impl Into<String>, body: Vec<u8>) -> Self {
+        Self { context, method: Method::PUT, path: path.into(), query: vec![], body }
     }
 
     /// An order to delete something.
-    pub(super) fn delete(doing: &'a str, path: impl Into<String>) -> Self {
-        Self { method: Method::DELETE, ..Self::get(doing, path) }
+    pub(super) fn delete(context: &'a str, path: impl Into<String>) -> Self {
+        Self { method: Method::DELETE, ..Self::get(context, path) }
     }
 
     /// The same with another parameter.
-    pub(super) fn with(mut self, name: &'a str, value: Option<String>) -> Self {
+    pub(super) fn with_param(mut self, name: &'a str, value: Option<String>) -> Self {
         self.query.push((name, value));
         self
     }
@@ -94,7 +94,7 @@ impl<'a> Request<'a> {
 
 /// What an agent said.
 pub(super) struct HttpResponse {
-    pub(super) code: u16,
+    pub(super) status: u16,
     /// `X-Consul-Index`; 0 where there is none.
     pub(super) index: u64,
     /// Whether `X-Consul-KnownLeader` says so.
@@ -104,16 +104,20 @@ pub(super) struct HttpResponse {
 
 impl HttpResponse {
     /// The body; anything but 200 is a fault.
-    pub(super) fn whole(self, doing: &str) -> Result<Vec<u8>, Fault> {
-        if self.code == 200 { Ok(self.body) } else { Err(answered(doing, self.code, &self.body)) }
+    pub(super) fn into_body(self, context: &str) -> Result<Vec<u8>, CliError> {
+        if self.status == 200 {
+            Ok(self.body)
+        } else {
+            Err(status_error(context, self.status, &self.body))
+        }
     }
 
     /// The body of something that may not be there: `None` for 404.
-    pub(super) fn maybe(self, doing: &str) -> Result<Option<Vec<u8>>, Fault> {
-        if self.code == 404 && self.body.is_empty() {
+    pub(super) fn into_optional_body(self, context: &str) -> Result<Option<Vec<u8>>, CliError> {
+        if self.status == 404 && self.body.is_empty() {
             return Ok(None);
         }
-        self.whole(doing).map(Some)
+        self.into_body(context).map(Some)
     }
 }
 
@@ -123,7 +127,7 @@ pub(super) struct AgentClient {
     runtime: tokio::runtime::Runtime,
     http: reqwest::Client,
     /// Where and as whom.
-    endpoint: endpoint::Endpoint,
+    endpoint: endpoint::AgentEndpoint,
     /// Asked of every request that reads.
     stale: bool,
     datacenter: Option<String>,
@@ -133,17 +137,23 @@ pub(super) struct AgentClient {
 
 impl AgentClient {
     /// Prepares to ask; nothing is sent yet.
-    pub(super) fn open(flags: &ClientFlags, output: &mut Output) -> Result<Self, Fault> {
+    pub(super) fn open(flags: &ClientFlags, output: &mut Output) -> Result<Self, CliError> {
         Self::open_with(flags, output, |builder| builder.read_timeout(READ_TIMEOUT))
     }
 
     /// Prepares to ask for something that may say nothing for as long as it likes.
-    pub(super) fn open_patient(flags: &ClientFlags, output: &mut Output) -> Result<Self, Fault> {
+    pub(super) fn open_without_timeout(
+        flags: &ClientFlags,
+        output: &mut Output,
+    ) -> Result<Self, CliError> {
         Self::open_with(flags, output, |builder| builder)
     }
 
     /// Prepares to ask blocking queries.
-    pub(super) fn open_waiting(flags: &ClientFlags, output: &mut Output) -> Result<Self, Fault> {
+    pub(super) fn open_for_blocking_queries(
+        flags: &ClientFlags,
+        output: &mut Output,
+    ) -> Result<Self, CliError> {
         Self::open_with(flags, output, |builder| builder.read_timeout(WAIT_MAX + READ_TIMEOUT))
     }
 
@@ -151,69 +161,74 @@ impl AgentClient {
         flags: &ClientFlags,
         output: &mut Output,
         set_timeout: impl FnOnce(reqwest::ClientBuilder) -> reqwest::ClientBuilder,
-    ) -> Result<Self, Fault> {
+    ) -> Result<Self, CliError> {
         if flags.rpc_addr.is_some() {
-            output.note("warning: -rpc-addr is ignored: agents are asked over HTTP (-http-addr)");
+            output.print_diagnostic(
+                "warning: -rpc-addr is ignored: agents are asked over HTTP (-http-addr)",
+            );
         }
         // A file of settings with the line ends of Windows leaves a `\r` behind each.
         let env = |name: &str| Some(std::env::var(name).ok()?.trim_end_matches('\r').to_owned());
-        let endpoint = endpoint::find(flags, &env)?;
+        let endpoint = endpoint::resolve_endpoint(flags, &env)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
-            .map_err(|source| Fault::System { doing: "start the HTTP client", source })?;
+            .map_err(|source| CliError::System { context: "start the HTTP client", source })?;
         let builder = reqwest::Client::builder()
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
             .connect_timeout(CONNECT_TIMEOUT);
-        let http = tls::connector(set_timeout(builder), &endpoint)?;
+        let http = tls::build_http_client(set_timeout(builder), &endpoint)?;
         let datacenter = flags.datacenter.clone();
         let (stale, is_filtered) = (flags.stale, Cell::new(false));
         Ok(Self { runtime, http, endpoint, stale, datacenter, is_filtered })
     }
 
     /// Asks; anything but 200 is a fault.
-    pub(super) fn ask(&self, request: &Request<'_>) -> Result<Vec<u8>, Fault> {
-        self.block_on(self.exchange(request))?.whole(request.doing)
+    pub(super) fn fetch(&self, request: &ApiRequest<'_>) -> Result<Vec<u8>, CliError> {
+        self.block_on(self.send(request))?.into_body(request.context)
     }
 
     /// Asks for something that may not be there: `None` for 404.
-    pub(super) fn ask_maybe(&self, request: &Request<'_>) -> Result<Option<Vec<u8>>, Fault> {
-        self.block_on(self.exchange(request))?.maybe(request.doing)
+    pub(super) fn fetch_optional(
+        &self,
+        request: &ApiRequest<'_>,
+    ) -> Result<Option<Vec<u8>>, CliError> {
+        self.block_on(self.send(request))?.into_optional_body(request.context)
     }
 
-    pub(super) fn ask_json<T: serde::de::DeserializeOwned>(
+    pub(super) fn fetch_json<T: serde::de::DeserializeOwned>(
         &self,
-        request: &Request<'_>,
-    ) -> Result<T, Fault> {
-        decode(request.doing, &self.ask(request)?)
+        request: &ApiRequest<'_>,
+    ) -> Result<T, CliError> {
+        decode_json(request.context, &self.fetch(request)?)
     }
 
     /// Hands on what an agent says, piece by piece as it comes, until it ends.
-    pub(super) fn follow(
+    pub(super) fn stream_blocking(
         &self,
-        request: &Request<'_>,
-        hand_on: impl FnMut(&[u8]) -> Result<(), Fault>,
-    ) -> Result<(), Fault> {
-        self.block_on(self.stream(request, hand_on))
+        request: &ApiRequest<'_>,
+        on_chunk: impl FnMut(&[u8]) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        self.block_on(self.stream(request, on_chunk))
     }
 
     /// The same from within [`AgentClient::block_on`].
     pub(super) async fn stream(
         &self,
-        request: &Request<'_>,
-        mut hand_on: impl FnMut(&[u8]) -> Result<(), Fault>,
-    ) -> Result<(), Fault> {
-        let unreachable = |fault: reqwest::Error| self.unreachable(request.doing, &fault);
-        let mut answer = self.prepare(request).send().await.map_err(unreachable)?;
-        self.note_headers(&answer);
-        let code = answer.status().as_u16();
-        if code != 200 {
-            let body = answer.bytes().await.map_err(unreachable)?;
-            return Err(answered(request.doing, code, &body));
+        request: &ApiRequest<'_>,
+        mut on_chunk: impl FnMut(&[u8]) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        let unreachable = |error: reqwest::Error| self.unreachable_error(request.context, &error);
+        let mut response = self.build_request(request).send().await.map_err(unreachable)?;
+        self.record_filtered_header(&response);
+        let status = response.status().as_u16();
+        if status != 200 {
+            let body = response.bytes().await.map_err(unreachable)?;
+            return Err(status_error(request.context, status, &body));
         }
-        while let Some(piece) = answer.chunk().await.map_err(unreachable)? {
-            hand_on(&piece)?;
+        while let Some(chunk) = response.chunk().await.map_err(unreachable)? {
+            on_chunk(&chunk)?;
         }
         Ok(())
     }
@@ -221,37 +236,43 @@ impl AgentClient {
     /// Keeps an answer in a file without a name, which only this process can read. `progress` hears how many bytes came.
     pub(super) fn download(
         &self,
-        request: &Request<'_>,
+        request: &ApiRequest<'_>,
         mut progress: impl FnMut(usize),
-    ) -> Result<std::fs::File, Fault> {
-        let fault = |source| Fault::System { doing: "write a temporary file (TMPDIR)", source };
-        let (mut file, mut bytes) = (tempfile::tempfile().map_err(fault)?, 0);
-        self.follow(request, |piece| {
-            bytes += piece.len();
+    ) -> Result<std::fs::File, CliError> {
+        let error =
+            |source| CliError::System { context: "write a temporary file (TMPDIR)", source };
+        let (mut file, mut bytes) = (tempfile::tempfile().map_err(error)?, 0);
+        self.stream_blocking(request, |chunk| {
+            bytes += chunk.len();
             progress(bytes);
-            file.write_all(piece).map_err(fault)
+            file.write_all(chunk).map_err(error)
         })?;
-        file.rewind().map_err(fault)?;
+        file.rewind().map_err(error)?;
         Ok(file)
     }
 
     /// Asks with a file as the body, which is read while it is sent.
     pub(super) fn upload(
         &self,
-        request: &Request<'_>,
+        request: &ApiRequest<'_>,
         file: std::fs::File,
-    ) -> Result<Vec<u8>, Fault> {
+    ) -> Result<Vec<u8>, CliError> {
         let body = tokio::fs::File::from_std(file);
-        let http = self.prepare_with(request, body.into());
-        self.block_on(self.gather(request, http))?.whole(request.doing)
+        let http = self.build_request_with_body(request, body.into());
+        self.block_on(self.send_and_collect(request, http))?.into_body(request.context)
     }
 
-    fn prepare(&self, request: &Request<'_>) -> reqwest::RequestBuilder {
-        self.prepare_with(request, request.body.clone().into())
+    fn build_request(&self, request: &ApiRequest<'_>) -> reqwest::RequestBuilder {
+        self.build_request_with_body(request, request.body.clone().into())
     }
 
-    fn prepare_with(&self, request: &Request<'_>, body: reqwest::Body) -> reqwest::RequestBuilder {
-        let url = format!("{}{}{}", self.endpoint.base, request.path, self.query_of(request));
+    fn build_request_with_body(
+        &self,
+        request: &ApiRequest<'_>,
+        body: reqwest::Body,
+    ) -> reqwest::RequestBuilder {
+        let url =
+            format!("{}{}{}", self.endpoint.base_url, request.path, self.query_string(request));
         let mut http = self.http.request(request.method.clone(), url).body(body);
         if let Some(token) = &self.endpoint.token {
             http = http.header("X-Consul-Token", token);
@@ -268,42 +289,42 @@ impl AgentClient {
     }
 
     /// Runs what asks several questions, or waits for something else meanwhile.
-    pub(super) fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
-        self.runtime.block_on(work)
+    pub(super) fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+        self.runtime.block_on(future)
     }
 
     /// Asks from within [`AgentClient::block_on`]; whatever the answer is.
-    pub(super) async fn exchange(&self, request: &Request<'_>) -> Result<HttpResponse, Fault> {
-        self.gather(request, self.prepare(request)).await
+    pub(super) async fn send(&self, request: &ApiRequest<'_>) -> Result<HttpResponse, CliError> {
+        self.send_and_collect(request, self.build_request(request)).await
     }
 
-    async fn gather(
+    async fn send_and_collect(
         &self,
-        request: &Request<'_>,
+        request: &ApiRequest<'_>,
         http: reqwest::RequestBuilder,
-    ) -> Result<HttpResponse, Fault> {
-        let unreachable = |error: reqwest::Error| self.unreachable(request.doing, &error);
-        let mut answer = http.send().await.map_err(unreachable)?;
-        let index = answer.headers().get("X-Consul-Index").and_then(|index| index.to_str().ok());
+    ) -> Result<HttpResponse, CliError> {
+        let unreachable = |error: reqwest::Error| self.unreachable_error(request.context, &error);
+        let mut response = http.send().await.map_err(unreachable)?;
+        let index = response.headers().get("X-Consul-Index").and_then(|index| index.to_str().ok());
         let index = index.and_then(|index| index.parse().ok()).unwrap_or_default();
-        self.note_headers(&answer);
+        self.record_filtered_header(&response);
         let has_leader =
-            answer.headers().get("X-Consul-KnownLeader").is_some_and(|it| it == "true");
+            response.headers().get("X-Consul-KnownLeader").is_some_and(|it| it == "true");
         let mut body = Vec::new();
-        while let Some(chunk) = answer.chunk().await.map_err(unreachable)? {
+        while let Some(chunk) = response.chunk().await.map_err(unreachable)? {
             if limits::CLIENT_BODY_BYTES_MAX < body.len().saturating_add(chunk.len()) {
-                return Err(Fault::Garbled {
-                    doing: request.doing.to_owned(),
+                return Err(CliError::InvalidResponse {
+                    context: request.context.to_owned(),
                     reason: format!("it is longer than {} bytes", limits::CLIENT_BODY_BYTES_MAX),
                 });
             }
             body.extend_from_slice(&chunk);
         }
-        Ok(HttpResponse { code: answer.status().as_u16(), index, has_leader, body })
+        Ok(HttpResponse { status: response.status().as_u16(), index, has_leader, body })
     }
 
-    fn note_headers(&self, answer: &reqwest::Response) {
-        if answer.headers().get(FILTERED).is_some_and(|filtered| filtered == "true") {
+    fn record_filtered_header(&self, response: &reqwest::Response) {
+        if response.headers().get(FILTERED_HEADER).is_some_and(|filtered| filtered == "true") {
             self.is_filtered.set(true);
         }
     }
@@ -313,51 +334,57 @@ impl AgentClient {
         self.is_filtered.get()
     }
 
-    fn query_of(&self, request: &Request<'_>) -> String {
+    fn query_string(&self, request: &ApiRequest<'_>) -> String {
         let stale = self.stale && request.method == Method::GET;
-        let asked = request.query.iter().map(|(name, value)| (*name, value.as_deref()));
+        let params = request.query.iter().map(|(name, value)| (*name, value.as_deref()));
         let common = [
             self.datacenter.as_deref().map(|datacenter| ("dc", Some(datacenter))),
             stale.then_some(("stale", None)),
         ];
-        let pairs = asked.chain(common.into_iter().flatten()).map(|(name, value)| {
-            let value = value.map(|value| format!("={}", endpoint::encode(value)));
+        let pairs = params.chain(common.into_iter().flatten()).map(|(name, value)| {
+            let value = value.map(|value| format!("={}", endpoint::percent_encode(value)));
             format!("{name}{}", value.unwrap_or_default())
         });
         let pairs: Vec<String> = pairs.collect();
         if pairs.is_empty() { String::new() } else { format!("?{}", pairs.join("&")) }
     }
 
-    fn unreachable(&self, doing: &str, error: &reqwest::Error) -> Fault {
-        let (doing, address) = (doing.to_owned(), redact(&self.endpoint.shown).into_owned());
+    fn unreachable_error(&self, context: &str, error: &reqwest::Error) -> CliError {
+        let (context, address) =
+            (context.to_owned(), redact(&self.endpoint.display_address).into_owned());
         if error.is_builder() {
-            let text = format!("{doing}: {address} is no address of an agent");
-            return Fault::Advised { text, hint: endpoint::FORMS.to_owned() };
+            let message = format!("{context}: {address} is no address of an agent");
+            return CliError::WithHint { message, hint: endpoint::ADDRESS_FORMS_HINT.to_owned() };
         }
         let reason =
-            if error.is_timeout() { "no answer in time".to_owned() } else { innermost(error) };
-        let known = tls::TLS_HINTS.iter().find(|(part, _)| reason.contains(part));
-        let hint = known.map_or(
+            if error.is_timeout() { "no answer in time".to_owned() } else { root_cause(error) };
+        let matching_hint = tls::TLS_HINTS.iter().find(|(part, _)| reason.contains(part));
+        let hint = matching_hint.map_or(
             "is the agent running? start one with `lictor agent -dev`, or say where it is with `-http-addr` or CONSUL_HTTP_ADDR",
             |(_, hint)| hint,
         );
-        Fault::Unreachable { doing, address, reason, hint }
+        CliError::Unreachable { context, address, reason, hint }
     }
 }
 
 /// Reads JSON from an answer.
-pub(super) fn decode<T: serde::de::DeserializeOwned>(doing: &str, body: &[u8]) -> Result<T, Fault> {
-    serde_json::from_slice(body)
-        .map_err(|error| Fault::Garbled { doing: doing.to_owned(), reason: error.to_string() })
+pub(super) fn decode_json<T: serde::de::DeserializeOwned>(
+    context: &str,
+    body: &[u8],
+) -> Result<T, CliError> {
+    serde_json::from_slice(body).map_err(|error| CliError::InvalidResponse {
+        context: context.to_owned(),
+        reason: error.to_string(),
+    })
 }
 
-fn answered(doing: &str, code: u16, body: &[u8]) -> Fault {
+fn status_error(context: &str, status: u16, body: &[u8]) -> CliError {
     let body = String::from_utf8_lossy(body).trim_end().to_owned();
-    Fault::Answered { doing: doing.to_owned(), code, body }
+    CliError::HttpStatus { context: context.to_owned(), code: status, body }
 }
 
 /// The last cause: those before it only say that something could not be sent.
-fn innermost(error: &reqwest::Error) -> String {
+fn root_cause(error: &reqwest::Error) -> String {
     let mut cause: &dyn std::error::Error = error;
     while let Some(next) = cause.source() {
         cause = next;
@@ -366,7 +393,7 @@ fn innermost(error: &reqwest::Error) -> String {
 }
 
 /// Says whether ACLs took something out of an answer.
-const FILTERED: &str = "X-Consul-Results-Filtered-By-ACLs";
+const FILTERED_HEADER: &str = "X-Consul-Results-Filtered-By-ACLs";
 
 /// The heading of the flags in [`ClientFlags`], by which the help knows them.
 pub(super) const CONNECTION_HEADING: &str = "HTTP API Options";

@@ -6,56 +6,59 @@ use std::path::Path;
 use lictor_base::tls::{TlsError, TrustRoots, client_config, read_ca_certificates, read_identity};
 use reqwest::ClientBuilder;
 
-use crate::cli::client::endpoint::{Endpoint, Tls};
-use crate::cli::fault::{Fault, chain};
+use crate::cli::client::endpoint::{AgentEndpoint, ClientTlsOptions};
+use crate::cli::error::{CliError, format_error_chain};
 
 /// Finishes a client for an endpoint.
-pub(super) fn connector(
+pub(super) fn build_http_client(
     mut builder: ClientBuilder,
-    endpoint: &Endpoint,
-) -> Result<reqwest::Client, Fault> {
+    endpoint: &AgentEndpoint,
+) -> Result<reqwest::Client, CliError> {
     // A second installation is refused, and the first one is the same.
     let _ = rustls::crypto::ring::default_provider().install_default();
     if let Some(path) = &endpoint.socket {
         builder = builder.unix_socket(path.clone());
     }
     builder = match &endpoint.tls {
-        Some(tls) => secure(builder, tls)?,
+        Some(tls) => configure_tls(builder, tls)?,
         // Without TLS no authority is needed, and loading the system's takes longer than the question.
         None => builder.tls_certs_only([]),
     };
-    builder
-        .build()
-        .map_err(|error| Fault::Refused(format!("cannot prepare TLS: {}", chain(&error))))
+    builder.build().map_err(|error| {
+        CliError::Message(format!("cannot prepare TLS: {}", format_error_chain(&error)))
+    })
 }
 
-fn secure(mut builder: ClientBuilder, tls: &Tls) -> Result<ClientBuilder, Fault> {
-    let refused = |fault: TlsError| Fault::Refused(chain(&fault));
+fn configure_tls(
+    mut builder: ClientBuilder,
+    tls: &ClientTlsOptions,
+) -> Result<ClientBuilder, CliError> {
+    let refused = |error: TlsError| CliError::Message(format_error_chain(&error));
     let trusted = if !tls.verify {
         TrustRoots::SkipVerify
     } else if tls.ca_file.is_some() || tls.ca_path.is_some() {
-        let (file, folder) = (tls.ca_file.as_deref(), tls.ca_path.as_deref());
-        let found = read_ca_certificates(file.map(Path::new), folder.map(Path::new));
+        let (file, dir) = (tls.ca_file.as_deref(), tls.ca_path.as_deref());
+        let found = read_ca_certificates(file.map(Path::new), dir.map(Path::new));
         TrustRoots::Custom(found.map_err(refused)?)
     } else {
         TrustRoots::System
     };
-    let own = match (&tls.client_cert, &tls.client_key) {
+    let identity = match (&tls.client_cert, &tls.client_key) {
         (Some(cert), Some(key)) => {
             Some(read_identity(Path::new(cert), Path::new(key)).map_err(refused)?)
         }
         (None, None) => None,
         (Some(_), None) | (None, Some(_)) => {
-            return Err(Fault::Refused(
+            return Err(CliError::Message(
                 "-client-cert and -client-key (or CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY) belong together".to_owned(),
             ));
         }
     };
-    builder = builder.tls_backend_preconfigured(client_config(trusted, own).map_err(refused)?);
+    builder = builder.tls_backend_preconfigured(client_config(trusted, identity).map_err(refused)?);
     // The name goes into the URL, so the address that it stands for must be told.
-    if let Some((name, address)) = &tls.stand_in {
+    if let Some((name, address)) = &tls.server_name_override {
         let found = address.to_socket_addrs().map_err(|source| {
-            Fault::Refused(format!("cannot find the address of {address}: {source}"))
+            CliError::Message(format!("cannot find the address of {address}: {source}"))
         })?;
         builder = builder.resolve_to_addrs(name, &found.collect::<Vec<_>>());
     }

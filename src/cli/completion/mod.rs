@@ -6,14 +6,14 @@
 
 use clap::Args;
 
-use crate::cli::arguments::{does_something_alone, find, flag_of, takes_value};
-use crate::cli::fault::Fault;
+use crate::cli::arguments::{find_command, runs_without_subcommand, split_flag, takes_value};
+use crate::cli::error::CliError;
 use crate::cli::manual;
 use crate::cli::output::Output;
 
 /// `lictor completion`
 #[derive(Args)]
-pub(super) struct ScriptFlags {
+pub(super) struct CompletionScriptFlags {
     /// The shell that shall complete
     #[arg(value_parser = ["bash", "zsh", "fish"])]
     shell: Vec<String>,
@@ -27,50 +27,57 @@ pub(super) struct Flags {
 }
 
 /// Prints a shell's script.
-pub(super) fn script(flags: &ScriptFlags, output: &mut Output) -> Result<(), Fault> {
+pub(super) fn print_script(
+    flags: &CompletionScriptFlags,
+    output: &mut Output,
+) -> Result<(), CliError> {
     let script = match flags.shell.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["bash"] => include_str!("lictor.bash"),
         ["zsh"] => include_str!("lictor.zsh"),
         ["fish"] => include_str!("lictor.fish"),
         _ => {
-            return Err(Fault::Advised {
-                text: "A single shell must be specified".to_owned(),
+            return Err(CliError::WithHint {
+                message: "A single shell must be specified".to_owned(),
                 hint: "one of bash, zsh and fish; `lictor completion -help` has examples"
                     .to_owned(),
             });
         }
     };
-    output.text(script.trim_end())
+    output.print_text(script.trim_end())
 }
 
 /// Prints what may come next, each with what it does behind a tab. Nothing stands for names of files.
-pub(super) fn run(flags: &Flags, tree: &clap::Command, output: &mut Output) -> Result<(), Fault> {
+pub(super) fn run(
+    flags: &Flags,
+    tree: &clap::Command,
+    output: &mut Output,
+) -> Result<(), CliError> {
     let lines: Vec<String> =
-        offers(&flags.words, tree).iter().map(|offer| offer.join("\t")).collect();
-    if lines.is_empty() { Ok(()) } else { output.bytes(lines.join("\n").as_bytes()) }
+        completions(&flags.words, tree).iter().map(|candidate| candidate.join("\t")).collect();
+    if lines.is_empty() { Ok(()) } else { output.print_bytes(lines.join("\n").as_bytes()) }
 }
 
 /// Each offer with what it does.
-fn offers(words: &[String], tree: &clap::Command) -> Vec<[String; 2]> {
-    let Some((typed, before)) = words.split_last() else { return commands(tree, "") };
+fn completions(words: &[String], tree: &clap::Command) -> Vec<[String; 2]> {
+    let Some((prefix, before)) = words.split_last() else { return complete_subcommands(tree, "") };
     let (mut command, mut before) = (tree, before.iter());
     while command.has_subcommands() {
-        let next = before.as_slice().first().unwrap_or(typed);
-        if next.starts_with('-') && does_something_alone(command) {
+        let next = before.as_slice().first().unwrap_or(prefix);
+        if next.starts_with('-') && runs_without_subcommand(command) {
             break;
         }
-        let Some(word) = before.next() else { return commands(command, typed) };
+        let Some(word) = before.next() else { return complete_subcommands(command, prefix) };
         let Some(found) = command.find_subcommand(word) else { return Vec::new() };
         command = found;
     }
     if command.get_name() == "help" {
-        return of_help(before.as_slice(), typed, tree);
+        return complete_help(before.as_slice(), prefix, tree);
     }
-    let mut waiting = None;
+    let mut pending_flag = None;
     let mut has_arguments = false;
     for word in before {
-        waiting = match flag_of(word.as_ref()) {
-            _ if waiting.take().is_some() => None,
+        pending_flag = match split_flag(word.as_ref()) {
+            _ if pending_flag.take().is_some() => None,
             Some((flag, None)) => {
                 Some(flag.to_string_lossy().into_owned()).filter(|flag| takes_value(flag, command))
             }
@@ -81,61 +88,77 @@ fn offers(words: &[String], tree: &clap::Command) -> Vec<[String; 2]> {
             }
         };
     }
-    if let Some(flag) = waiting {
-        return values(command, &flag, typed, "");
+    if let Some(flag) = pending_flag {
+        return complete_flag_values(command, &flag, prefix, "");
     }
-    if let Some((flag, value)) = typed.split_once('=')
+    if let Some((flag, value)) = prefix.split_once('=')
         && flag.starts_with('-')
     {
-        return values(command, flag.trim_start_matches('-'), value, &format!("{flag}="));
+        return complete_flag_values(
+            command,
+            flag.trim_start_matches('-'),
+            value,
+            &format!("{flag}="),
+        );
     }
     // `dig` alone takes flags anywhere.
-    if typed.starts_with('-') && (!has_arguments || command.get_name() == "dig") {
-        return flags_of(command, typed);
+    if prefix.starts_with('-') && (!has_arguments || command.get_name() == "dig") {
+        return complete_flags(command, prefix);
     }
     let positional = command.get_positionals().flat_map(clap::Arg::get_possible_values);
     let names = positional.map(|value| [value.get_name().to_owned(), String::new()]);
-    beginning_with(typed, names)
+    filter_by_prefix(prefix, names)
 }
 
 /// After `help`: commands at every level, and topics at the first.
-fn of_help(before: &[String], typed: &str, tree: &clap::Command) -> Vec<[String; 2]> {
-    let mut offers = find(tree, before).map(|command| commands(command, typed)).unwrap_or_default();
+fn complete_help(before: &[String], prefix: &str, tree: &clap::Command) -> Vec<[String; 2]> {
+    let mut candidates = find_command(tree, before)
+        .map(|command| complete_subcommands(command, prefix))
+        .unwrap_or_default();
     if before.is_empty() {
-        let topics = manual::topics().map(|topic| [topic.to_owned(), manual::title(topic)]);
-        offers.extend(beginning_with(typed, topics));
+        let topics = manual::topics().map(|topic| [topic.to_owned(), manual::page_title(topic)]);
+        candidates.extend(filter_by_prefix(prefix, topics));
     }
-    offers
+    candidates
 }
 
-fn commands(command: &clap::Command, typed: &str) -> Vec<[String; 2]> {
-    let shown = command.get_subcommands().filter(|command| !command.is_hide_set());
-    let names = shown.map(|command| [command.get_name().to_owned(), about(command.get_about())]);
-    beginning_with(typed, names)
+fn complete_subcommands(command: &clap::Command, prefix: &str) -> Vec<[String; 2]> {
+    let visible = command.get_subcommands().filter(|command| !command.is_hide_set());
+    let names =
+        visible.map(|command| [command.get_name().to_owned(), help_text(command.get_about())]);
+    filter_by_prefix(prefix, names)
 }
 
 /// With as many dashes as were typed.
-fn flags_of(command: &clap::Command, typed: &str) -> Vec<[String; 2]> {
-    let dashes = if typed.starts_with("--") { "--" } else { "-" };
-    let shown = command.get_arguments().filter(|flag| !flag.is_hide_set());
-    let flags = shown.filter_map(|flag| Some((flag.get_long()?, about(flag.get_help()))));
+fn complete_flags(command: &clap::Command, prefix: &str) -> Vec<[String; 2]> {
+    let dashes = if prefix.starts_with("--") { "--" } else { "-" };
+    let visible = command.get_arguments().filter(|flag| !flag.is_hide_set());
+    let flags = visible.filter_map(|flag| Some((flag.get_long()?, help_text(flag.get_help()))));
     let help = std::iter::once(("help", "Shows the help of the command".to_owned()));
-    beginning_with(typed, flags.chain(help).map(|(name, about)| [format!("{dashes}{name}"), about]))
+    filter_by_prefix(
+        prefix,
+        flags.chain(help).map(|(name, about)| [format!("{dashes}{name}"), about]),
+    )
 }
 
-fn values(command: &clap::Command, flag: &str, typed: &str, before: &str) -> Vec<[String; 2]> {
+fn complete_flag_values(
+    command: &clap::Command,
+    flag: &str,
+    prefix: &str,
+    before: &str,
+) -> Vec<[String; 2]> {
     let flag = command.get_arguments().find(|one| one.get_long() == Some(flag));
     let values = flag.into_iter().flat_map(clap::Arg::get_possible_values);
     let names = values.map(|value| [value.get_name().to_owned(), String::new()]);
-    let offers = beginning_with(typed, names).into_iter();
-    offers.map(|[name, about]| [format!("{before}{name}"), about]).collect()
+    let candidates = filter_by_prefix(prefix, names).into_iter();
+    candidates.map(|[name, about]| [format!("{before}{name}"), about]).collect()
 }
 
-fn beginning_with(typed: &str, names: impl Iterator<Item = [String; 2]>) -> Vec<[String; 2]> {
-    names.filter(|[name, _]| name.starts_with(typed)).collect()
+fn filter_by_prefix(prefix: &str, names: impl Iterator<Item = [String; 2]>) -> Vec<[String; 2]> {
+    names.filter(|[name, _]| name.starts_with(prefix)).collect()
 }
 
-fn about(text: Option<&clap::builder::StyledStr>) -> String {
+fn help_text(text: Option<&clap::builder::StyledStr>) -> String {
     text.map(ToString::to_string).unwrap_or_default()
 }
 

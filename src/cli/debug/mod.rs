@@ -12,13 +12,13 @@ use clap::{ArgAction, Args};
 use lictor_base::model::time::{GoDuration, parse_duration};
 use tokio::time::{sleep, timeout};
 
-use crate::cli::arguments::none_of;
-use crate::cli::client::{AgentClient, ClientFlags, Request, decode};
-use crate::cli::debug::bundle::Bundle;
-use crate::cli::fault::{self, Fault};
+use crate::cli::arguments::reject_extra_args;
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::cli::debug::bundle::DebugBundle;
+use crate::cli::error::{self, CliError};
 use crate::cli::output::Output;
-use crate::cli::signals::Signals;
-use crate::cli::tls::since_1970;
+use crate::cli::signals::SignalListener;
+use crate::cli::tls::unix_time;
 
 /// `lictor debug`
 #[derive(Args)]
@@ -45,134 +45,145 @@ pub(super) struct Flags {
     client: ClientFlags,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    none_of(&flags.others)?;
-    let client = AgentClient::open_patient(&flags.client, output)?;
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    reject_extra_args(&flags.others)?;
+    let client = AgentClient::open_without_timeout(&flags.client, output)?;
     let path = flags
         .output
         .clone()
-        .unwrap_or_else(|| format!("lictor-debug-{}", since_1970().as_secs()).into());
-    let bundle = Bundle::begin(&path, flags.archive)?;
-    let recording =
-        Recording { client: &client, flags, bundle: &bundle, missing: RefCell::default() };
-    client.block_on(recording.record(output))?;
-    let missing = recording.missing.into_inner();
+        .unwrap_or_else(|| format!("lictor-debug-{}", unix_time().as_secs()).into());
+    let bundle = DebugBundle::create(&path, flags.archive)?;
+    let capture =
+        DebugCapture { client: &client, flags, bundle: &bundle, missing: RefCell::default() };
+    client.block_on(capture.record(output))?;
+    let missing = capture.missing.into_inner();
     for line in &missing {
-        output.note(&format!("warning: {}", line.trim_end()));
+        output.print_diagnostic(&format!("warning: {}", line.trim_end()));
         bundle.append("missing.txt", line)?;
     }
-    output.line(&format!("Saved debug archive: {}", bundle.finish()?.display()))
+    output.print_line(&format!("Saved debug archive: {}", bundle.finish()?.display()))
 }
 
-struct Recording<'a> {
+struct DebugCapture<'a> {
     client: &'a AgentClient,
     flags: &'a Flags,
-    bundle: &'a Bundle,
+    bundle: &'a DebugBundle,
     /// What the agent did not give. The rest is needed most when the agent is not well.
     missing: RefCell<Vec<String>>,
 }
 
-impl Recording<'_> {
-    async fn record(&self, output: &mut Output) -> Result<(), Fault> {
-        let mut signals = Signals::catch()?;
+impl DebugCapture<'_> {
+    async fn record(&self, output: &mut Output) -> Result<(), CliError> {
+        let mut signals = SignalListener::install()?;
         // Without an agent or the right to read it, nothing is worth the wait.
-        self.ask("self").await?;
-        output.line(&format!("Recording for {}", GoDuration(self.flags.duration)))?;
+        self.fetch_agent_json("self").await?;
+        output.print_line(&format!("Recording for {}", GoDuration(self.flags.duration)))?;
         tokio::select! {
             // Whoever signals gets what there is so far.
             biased;
-            _ = signals.end() => Ok(()),
-            Err(fault) = self.record_log() => Err(fault),
-            ended = self.record_rounds() => ended,
+            _ = signals.recv_terminating() => Ok(()),
+            Err(error) = self.record_log() => Err(error),
+            ended = self.record_snapshots() => ended,
         }
     }
 
-    async fn record_rounds(&self) -> Result<(), Fault> {
+    async fn record_snapshots(&self) -> Result<(), CliError> {
         for (part, endpoint) in
             [("agent", "self"), ("host", "host"), ("members", "members"), ("history", "history")]
         {
-            self.keep(part, endpoint, &format!("{part}.json")).await?;
+            self.capture_endpoint(part, endpoint, &format!("{part}.json")).await?;
         }
-        let mut passed = Duration::ZERO;
+        let mut elapsed = Duration::ZERO;
         for round in 1.. {
             for part in ["metrics", "tasks"] {
-                self.keep(part, part, &format!("{part}-{round:03}.json")).await?;
+                self.capture_endpoint(part, part, &format!("{part}-{round:03}.json")).await?;
             }
             let pause = self
                 .flags
                 .interval
                 .max(INTERVAL_MIN)
-                .min(self.flags.duration.saturating_sub(passed));
+                .min(self.flags.duration.saturating_sub(elapsed));
             if pause.is_zero() {
                 break;
             }
             sleep(pause).await;
-            passed += pause;
+            elapsed += pause;
         }
         Ok(())
     }
 
-    async fn record_log(&self) -> Result<(), Fault> {
-        if !self.wants("logs") {
+    async fn record_log(&self) -> Result<(), CliError> {
+        if !self.should_capture("logs") {
             return Ok(());
         }
-        let request =
-            Request::get(DOING, "/v1/agent/monitor").with("loglevel", Some("debug".to_owned()));
+        let request = ApiRequest::get(ERROR_CONTEXT, "/v1/agent/monitor")
+            .with_param("loglevel", Some("debug".to_owned()));
         let mut rest = Vec::new();
-        let following = self.client.stream(&request, |piece| {
+        let streaming = self.client.stream(&request, |chunk| {
             // A secret is found only in a whole line.
-            rest.extend_from_slice(piece);
+            rest.extend_from_slice(chunk);
             let end = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
             self.bundle.append(
                 "agent.log",
-                &redact::lines(&String::from_utf8_lossy(rest.drain(..end).as_slice())),
+                &redact::redact_lines(&String::from_utf8_lossy(rest.drain(..end).as_slice())),
             )
         });
-        self.excuse("agent.log", following.await)
+        self.tolerate_agent_error("agent.log", streaming.await)
     }
 
-    async fn keep(&self, part: &str, endpoint: &str, file: &str) -> Result<(), Fault> {
-        if !self.wants(part) {
+    async fn capture_endpoint(
+        &self,
+        part: &str,
+        endpoint: &str,
+        file: &str,
+    ) -> Result<(), CliError> {
+        if !self.should_capture(part) {
             return Ok(());
         }
-        let kept = self
-            .ask(endpoint)
+        let result = self
+            .fetch_agent_json(endpoint)
             .await
-            .and_then(|value| self.bundle.append(file, &redact::json(value)));
-        self.excuse(file, kept)
+            .and_then(|value| self.bundle.append(file, &redact::redact_json(value)));
+        self.tolerate_agent_error(file, result)
     }
 
-    async fn ask(&self, endpoint: &str) -> Result<serde_json::Value, Fault> {
-        let request = Request::get(DOING, format!("/v1/agent/{endpoint}"));
-        let answer = timeout(ANSWER_TIMEOUT, self.client.exchange(&request)).await;
-        let answer = answer.map_err(|_| Fault::Refused(format!("{DOING}: no answer in time")))?;
-        decode(DOING, &answer?.whole(DOING)?)
+    async fn fetch_agent_json(&self, endpoint: &str) -> Result<serde_json::Value, CliError> {
+        let request = ApiRequest::get(ERROR_CONTEXT, format!("/v1/agent/{endpoint}"));
+        let response = timeout(RESPONSE_TIMEOUT, self.client.send(&request)).await;
+        let response = response
+            .map_err(|_| CliError::Message(format!("{ERROR_CONTEXT}: no answer in time")))?;
+        decode_json(ERROR_CONTEXT, &response?.into_body(ERROR_CONTEXT)?)
     }
 
     /// Notes a fault of the agent. One of the disk ends the recording.
-    fn excuse(&self, file: &str, result: Result<(), Fault>) -> Result<(), Fault> {
+    fn tolerate_agent_error(
+        &self,
+        file: &str,
+        result: Result<(), CliError>,
+    ) -> Result<(), CliError> {
         match result {
-            Ok(()) | Err(Fault::System { .. }) => result,
-            Err(fault) => {
-                self.missing
-                    .borrow_mut()
-                    .push(redact::lines(&format!("{file}: {}", fault::chain(&fault))));
+            Ok(()) | Err(CliError::System { .. }) => result,
+            Err(error) => {
+                self.missing.borrow_mut().push(redact::redact_lines(&format!(
+                    "{file}: {}",
+                    error::format_error_chain(&error)
+                )));
                 Ok(())
             }
         }
     }
 
-    fn wants(&self, part: &str) -> bool {
-        let is_meant = |word: &String| {
+    fn should_capture(&self, part: &str) -> bool {
+        let matches_part = |word: &String| {
             word == part
                 || matches!((word.as_str(), part), ("cluster", "members") | ("pprof", "tasks"))
         };
-        self.flags.capture.is_empty() || self.flags.capture.iter().any(is_meant)
+        self.flags.capture.is_empty() || self.flags.capture.iter().any(matches_part)
     }
 }
 
-const DOING: &str = "Error querying agent";
+const ERROR_CONTEXT: &str = "Error querying agent";
 
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);

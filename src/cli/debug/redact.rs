@@ -12,32 +12,35 @@ use regex::Regex;
 use serde_json::Value;
 
 /// Redacts each line by itself, so that an unterminated quote does not hide the lines after it.
-pub(super) fn lines(lines: &str) -> String {
-    lines.lines().map(|line| escape_for_terminal(text(line).as_bytes(), &[]) + "\n").collect()
+pub(super) fn redact_lines(lines: &str) -> String {
+    lines
+        .lines()
+        .map(|line| escape_for_terminal(redact_text(line).as_bytes(), &[]) + "\n")
+        .collect()
 }
 
 /// Returns the content of a JSON file.
-pub(super) fn json(mut value: Value) -> String {
-    hide(&mut value, false);
+pub(super) fn redact_json(mut value: Value) -> String {
+    redact_value(&mut value, false);
     escape_for_terminal(format!("{value:#}\n").as_bytes(), &['\n'])
 }
 
-fn hide(value: &mut Value, is_secret: bool) {
+fn redact_value(value: &mut Value, is_secret: bool) {
     match value {
         Value::String(string) if is_secret => HIDDEN.clone_into(string),
-        Value::String(string) => *string = text(string),
-        Value::Array(items) => items.iter_mut().for_each(|item| hide(item, is_secret)),
+        Value::String(string) => *string = redact_text(string),
+        Value::Array(items) => items.iter_mut().for_each(|item| redact_value(item, is_secret)),
         Value::Object(fields) => {
             for (key, value) in fields {
                 let is_header = key.ends_with("Header") || key.ends_with("Headers");
-                hide(value, is_secret || is_header || is_secret_name(key));
+                redact_value(value, is_secret || is_header || is_secret_name(key));
             }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }
 
-fn text(text: &str) -> String {
+fn redact_text(text: &str) -> String {
     let replacement = format!("${{1}}{HIDDEN}${{2}}");
     PATTERNS.iter().fold(redact(text).into_owned(), |text, pattern| {
         pattern.replace_all(&text, &replacement).into_owned()
@@ -45,7 +48,7 @@ fn text(text: &str) -> String {
 }
 
 #[expect(clippy::expect_used, reason = "the patterns are constants, and a test uses them all")]
-fn compile(pattern: &str) -> Regex {
+fn compile_pattern(pattern: &str) -> Regex {
     let pattern = pattern.replace("NAME", &SECRET_NAME_SUFFIXES.join("|"));
     Regex::new(&format!("(?i){pattern}")).expect("a valid pattern")
 }
@@ -60,7 +63,7 @@ static PATTERNS: LazyLock<[Regex; 4]> = LazyLock::new(|| {
         // A handler may have printed the value that it got.
         r"(Failed to run watch handler.* error=).*",
     ]
-    .map(compile)
+    .map(compile_pattern)
 });
 
 #[cfg(test)]
@@ -68,7 +71,7 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn secrets_are_hidden_and_the_rest_stays() {
+    fn only_secrets_are_redacted() {
         let with = |secret: &str| {
             json!([
                 { "db_Password": secret, "ACLTokenTTL": "30s", "Header": { "X-Any": [secret] } },
@@ -79,13 +82,13 @@ mod tests {
                 format!("Failed to run watch handler: watch=nodes error={secret}"),
             ])
         };
-        let file = super::json(with("a.b"));
+        let file = super::redact_json(with("a.b"));
         assert_eq!(serde_json::from_str::<Value>(&file).unwrap(), with("<hidden>"));
     }
 
     #[test]
     fn control_characters_are_escaped() {
-        assert_eq!(super::json(json!("\u{9b}\u{202e}")), "\"\\u009b\\u202e\"\n");
-        assert_eq!(super::lines("pass=\"a\n\u{1b}b"), "pass=\"<hidden>\n\\u001bb\n");
+        assert_eq!(super::redact_json(json!("\u{9b}\u{202e}")), "\"\\u009b\\u202e\"\n");
+        assert_eq!(super::redact_lines("pass=\"a\n\u{1b}b"), "pass=\"<hidden>\n\\u001bb\n");
     }
 }

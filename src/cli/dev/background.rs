@@ -6,17 +6,17 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use crate::cli::dev::control::{self, ControlOrder};
-use crate::cli::dev::folder::Folder;
-use crate::cli::dev::{Flags, foreground, servers, show};
-use crate::cli::fault::Fault;
+use crate::cli::dev::cluster_dir::ClusterDir;
+use crate::cli::dev::control::{self, ControlRequest};
+use crate::cli::dev::{Flags, foreground, format, servers};
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
 /// Starts it, and returns when the cluster is ready.
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    foreground::check(flags)?;
-    let folder = Folder::of(flags.place.dir.as_deref());
-    foreground::refuse_second(&folder)?;
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    foreground::validate_flags(flags)?;
+    let cluster_dir = ClusterDir::new(flags.place.dir.as_deref());
+    foreground::ensure_not_running(&cluster_dir)?;
     let mut command = Command::new("/proc/self/exe");
     command.arg("dev");
     let Flags { servers, clients, datacenters, .. } = *flags;
@@ -26,30 +26,31 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     }
     command.args(flags.secure.then_some("-secure"));
     if flags.place.dir.is_some() {
-        command.arg("-dir").arg(&folder.path);
+        command.arg("-dir").arg(&cluster_dir.path);
     }
     command.arg("--").args(&flags.for_agents).process_group(0);
     let command = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
-    let fault = |source| Fault::System { doing: "start the cluster", source };
-    let mut child = command.spawn().map_err(fault)?;
+    let error = |source| CliError::System { context: "start the cluster", source };
+    let mut child = command.spawn().map_err(error)?;
     loop {
-        if child.try_wait().map_err(fault)?.is_some() {
-            let mut said = String::new();
+        if child.try_wait().map_err(error)?.is_some() {
+            let mut message = String::new();
             if let Some(mut stderr) = child.stderr.take() {
-                stderr.read_to_string(&mut said).map_err(fault)?;
+                stderr.read_to_string(&mut message).map_err(error)?;
             }
-            return Err(Fault::Refused(said.trim_end().to_owned()));
+            return Err(CliError::Message(message.trim_end().to_owned()));
         }
         // Until it listens, nobody answers.
-        if let Ok(report) = control::send(&folder, &ControlOrder::Status)
-            && servers::are_ready(&report)
+        if let Ok(report) = control::send_request(&cluster_dir, &ControlRequest::Status)
+            && servers::is_cluster_ready(&report)
         {
-            let lines = show::lines_to_try(&report, &folder, flags.place.dir.as_deref());
-            return output.text(&format!("{}\n\n{lines}", show::table(&report)));
+            let lines =
+                format::format_example_commands(&report, &cluster_dir, flags.place.dir.as_deref());
+            return output.print_text(&format!("{}\n\n{lines}", format::format_table(&report)));
         }
-        thread::sleep(LOOK_PAUSE);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// Between two looks at the cluster.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -13,67 +13,68 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::cli::dev::control::{self, ControlOrder};
-use crate::cli::dev::folder::{Folder, WantedAgents};
-use crate::cli::dev::process::Change;
-use crate::cli::dev::secure::Protection;
-use crate::cli::dev::servers::{DevServers, Role, ServerReport};
-use crate::cli::dev::{Flags, place, servers, show};
-use crate::cli::fault::Fault;
+use crate::cli::dev::cluster_dir::{ClusterDir, RequestedSize};
+use crate::cli::dev::control::{self, ControlRequest};
+use crate::cli::dev::process::ProcessAction;
+use crate::cli::dev::secure::ClusterSecurity;
+use crate::cli::dev::servers::{AgentRole, DevCluster, ServerReport};
+use crate::cli::dev::{Flags, addresses, format, servers};
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::signals::Signals;
+use crate::cli::signals::SignalListener;
 
 /// Runs the cluster until a signal or an order ends it.
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    check(flags)?;
-    let folder = Folder::of(flags.place.dir.as_deref());
-    refuse_second(&folder)?;
-    let turn = Folder::take_turn()?;
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    validate_flags(flags)?;
+    let cluster_dir = ClusterDir::new(flags.place.dir.as_deref());
+    ensure_not_running(&cluster_dir)?;
+    let port_lock = ClusterDir::lock_port_allocation()?;
     let Flags { datacenters, servers, clients, .. } = *flags;
-    let places = folder.prepare(&WantedAgents { datacenters, servers, clients })?;
-    let protection = if flags.secure {
-        Some(Protection::prepare(&folder, &places)?)
+    let agents = cluster_dir.prepare(&RequestedSize { datacenters, servers, clients })?;
+    let security = if flags.secure {
+        Some(ClusterSecurity::load_or_create(&cluster_dir, &agents)?)
     } else {
-        Protection::of(&folder)
+        ClusterSecurity::load(&cluster_dir)
     };
-    let doing = "take the servers' addresses";
-    let _reserved = place::reserve(&places).map_err(|source| Fault::System { doing, source })?;
+    let context = "take the servers' addresses";
+    let _reserved = addresses::reserve_addresses(&agents)
+        .map_err(|source| CliError::System { context, source })?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|source| Fault::System { doing: "start", source })?;
+    let runtime = runtime.map_err(|source| CliError::System { context: "start", source })?;
     runtime.block_on(async {
-        let mut owner = JoinSet::new();
-        let signals = Signals::catch()?;
-        let listener = listen(&folder)?;
-        let servers = DevServers::start(
-            &places,
-            &folder,
-            protection.as_ref(),
+        let mut tasks = JoinSet::new();
+        let signals = SignalListener::install()?;
+        let listener = bind_control_socket(&cluster_dir)?;
+        let servers = DevCluster::start(
+            &agents,
+            &cluster_dir,
+            security.as_ref(),
             &flags.for_agents,
-            &mut owner,
+            &mut tasks,
         )?;
         let servers = Arc::new(servers);
         let dir = flags.place.dir.as_deref();
-        let mut watcher = ClusterReporter {
-            folder: &folder,
+        let mut reporter = ClusterReporter {
+            cluster_dir: &cluster_dir,
             dir,
             output,
             last: None,
-            since: Instant::now(),
-            is_missed: false,
-            turn: Some(turn),
+            leader_seen_at: Instant::now(),
+            has_reported_no_leader: false,
+            port_lock: Some(port_lock),
         };
-        let end = follow(&servers, listener, signals, &mut owner, &mut watcher).await;
+        let end = run_control_loop(&servers, listener, signals, &mut tasks, &mut reporter).await;
         servers.stop_clients().await;
         drop(servers);
         let mut done = Ok(());
         // Nobody can give orders any more: each server is ended.
-        while let Some(ended) = owner.join_next().await {
-            done = done.and(of_task(ended));
+        while let Some(ended) = tasks.join_next().await {
+            done = done.and(flatten_join_result(ended));
         }
-        let done = done.and(folder.end());
+        let done = done.and(cluster_dir.clean_up());
         if let Ok(Some(mut end)) = end {
             // A terminal that went away needs no answer.
-            let _ = control::answer(&mut end.terminal, &Ok(end.report)).await;
+            let _ = control::write_response(&mut end.connection, &Ok(end.report)).await;
             return done;
         }
         end.and(done)
@@ -82,161 +83,167 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
 
 /// The order to end the cluster, which is answered once nothing is left of that.
 struct StopRequest {
-    terminal: tokio::net::UnixStream,
+    connection: tokio::net::UnixStream,
     report: Vec<ServerReport>,
 }
 
 /// Refuses to start where a cluster runs.
-pub(super) fn refuse_second(folder: &Folder) -> Result<(), Fault> {
-    if UnixStream::connect(folder.socket()).is_err() {
+pub(super) fn ensure_not_running(cluster_dir: &ClusterDir) -> Result<(), CliError> {
+    if UnixStream::connect(cluster_dir.control_socket_path()).is_err() {
         return Ok(());
     }
-    let text = format!("a cluster runs in {} already", folder.path.display());
+    let message = format!("a cluster runs in {} already", cluster_dir.path.display());
     let hint = "`lictor dev stop` ends it; `-dir DIR` starts another one beside it".to_owned();
-    Err(Fault::Advised { text, hint })
+    Err(CliError::WithHint { message, hint })
 }
 
 /// Refuses a word that was meant for something else.
-pub(super) fn check(flags: &Flags) -> Result<(), Fault> {
+pub(super) fn validate_flags(flags: &Flags) -> Result<(), CliError> {
     let is_flag = |word: &OsString| word.as_encoded_bytes().starts_with(b"-");
     match flags.for_agents.first().filter(|word| !is_flag(word)) {
         None => Ok(()),
-        Some(word) => Err(Fault::Advised {
-            text: format!("unexpected argument: {}", word.display()),
+        Some(word) => Err(CliError::WithHint {
+            message: format!("unexpected argument: {}", word.display()),
             hint: "`status`, `start` and `stop` come before all flags; after `--` stand flags for every agent".to_owned(),
         }),
     }
 }
 
-fn listen(folder: &Folder) -> Result<UnixListener, Fault> {
-    let socket = folder.socket();
-    if fs_err::exists(&socket).map_err(Fault::File)? {
-        fs_err::remove_file(&socket).map_err(Fault::File)?;
+fn bind_control_socket(cluster_dir: &ClusterDir) -> Result<UnixListener, CliError> {
+    let socket = cluster_dir.control_socket_path();
+    if fs_err::exists(&socket).map_err(CliError::File)? {
+        fs_err::remove_file(&socket).map_err(CliError::File)?;
     }
-    UnixListener::bind(&socket).map_err(|source| Fault::System { doing: "take orders", source })
+    UnixListener::bind(&socket)
+        .map_err(|source| CliError::System { context: "take orders", source })
 }
 
 /// Follows orders, and says what changes, until the end is asked for.
-async fn follow(
-    servers: &Arc<DevServers>,
+async fn run_control_loop(
+    servers: &Arc<DevCluster>,
     listener: UnixListener,
-    mut signals: Signals,
-    owner: &mut JoinSet<Result<(), Fault>>,
-    watcher: &mut ClusterReporter<'_>,
-) -> Result<Option<StopRequest>, Fault> {
+    mut signals: SignalListener,
+    tasks: &mut JoinSet<Result<(), CliError>>,
+    reporter: &mut ClusterReporter<'_>,
+) -> Result<Option<StopRequest>, CliError> {
     let (end, mut ended) = mpsc::channel(1);
-    let mut ticks = tokio::time::interval(LOOK_PAUSE);
+    let mut ticks = tokio::time::interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             // The end first: after it nothing else counts.
             biased;
-            _ = signals.end() => return Ok(None),
+            _ = signals.recv_terminating() => return Ok(None),
             end = ended.recv() => return Ok(end),
-            Some(ended) = owner.join_next() => of_task(ended)?,
+            Some(ended) = tasks.join_next() => flatten_join_result(ended)?,
             accepted = listener.accept() => {
                 if let Ok((stream, _)) = accepted {
-                    owner.spawn(serve(stream, Arc::clone(servers), end.clone()));
+                    tasks.spawn(handle_control_connection(stream, Arc::clone(servers), end.clone()));
                 }
             }
             _ = ticks.tick() => {
                 let report = servers.report().await;
-                watcher.look(report, servers.is_commanded())?;
+                reporter.print_changes(report, servers.was_controlled())?;
             }
         }
     }
 }
 
 /// The result of a task, whose panic is a fault too.
-fn of_task(ended: Result<Result<(), Fault>, JoinError>) -> Result<(), Fault> {
-    ended.unwrap_or_else(|error| Err(Fault::Refused(error.to_string())))
+fn flatten_join_result(ended: Result<Result<(), CliError>, JoinError>) -> Result<(), CliError> {
+    ended.unwrap_or_else(|error| Err(CliError::Message(error.to_string())))
 }
 
 /// Follows the order of one connection. A terminal that went away needs no answer.
-async fn serve(
+async fn handle_control_connection(
     mut stream: tokio::net::UnixStream,
-    servers: Arc<DevServers>,
+    servers: Arc<DevCluster>,
     end: mpsc::Sender<StopRequest>,
-) -> Result<(), Fault> {
-    let Ok(order) = control::receive(&mut stream).await else { return Ok(()) };
-    let done = match &order {
-        ControlOrder::Status => Ok(()),
-        ControlOrder::Start(names) if names.is_empty() => {
-            servers.change(&servers.names(), Change::Start).await
+) -> Result<(), CliError> {
+    let Ok(request) = control::read_request(&mut stream).await else { return Ok(()) };
+    let done = match &request {
+        ControlRequest::Status => Ok(()),
+        ControlRequest::Start(names) if names.is_empty() => {
+            servers.apply_action(&servers.names(), ProcessAction::Start).await
         }
-        ControlOrder::Start(names) => servers.change(names, Change::Start).await,
-        ControlOrder::Stop { servers: names, kill } => {
-            let change = if *kill { Change::Kill } else { Change::Stop };
+        ControlRequest::Start(names) => servers.apply_action(names, ProcessAction::Start).await,
+        ControlRequest::Stop { servers: names, kill } => {
+            let action = if *kill { ProcessAction::Kill } else { ProcessAction::Stop };
             if names.is_empty() {
-                let _ = servers.change(&servers.names(), change).await;
+                let _ = servers.apply_action(&servers.names(), action).await;
                 // Where the end was asked for twice, the second terminal gets no answer.
-                let _ =
-                    end.try_send(StopRequest { terminal: stream, report: servers.report().await });
+                let _ = end
+                    .try_send(StopRequest { connection: stream, report: servers.report().await });
                 return Ok(());
             }
-            servers.change(names, change).await
+            servers.apply_action(names, action).await
         }
     };
     let answer = match done {
-        Ok(()) => Ok(servers.settled().await),
+        Ok(()) => Ok(servers.wait_until_settled().await),
         Err(reason) => Err(reason),
     };
-    let _ = control::answer(&mut stream, &answer).await;
+    let _ = control::write_response(&mut stream, &answer).await;
     Ok(())
 }
 
 /// Says what happens to the cluster.
 struct ClusterReporter<'a> {
-    folder: &'a Folder,
+    cluster_dir: &'a ClusterDir,
     /// As the user wrote it.
     dir: Option<&'a Path>,
     output: &'a mut Output,
     /// What each server did last that was settled, once the cluster was ready.
     last: Option<Vec<ServerReport>>,
     /// When a leader was last seen, or the start.
-    since: Instant,
+    leader_seen_at: Instant,
     /// Whether it was said that there is none.
-    is_missed: bool,
+    has_reported_no_leader: bool,
     /// Keeps other clusters from looking for ports, until the servers have theirs.
-    turn: Option<File>,
+    port_lock: Option<File>,
 }
 
 impl ClusterReporter<'_> {
     /// Looks at the servers. Those that somebody ended have not failed to start.
-    fn look(&mut self, report: Vec<ServerReport>, is_commanded: bool) -> Result<(), Fault> {
+    fn print_changes(
+        &mut self,
+        report: Vec<ServerReport>,
+        was_controlled: bool,
+    ) -> Result<(), CliError> {
         let has_leader = servers::has_leaders(&report);
-        let without = self.since.elapsed();
-        let have_ports = report.iter().all(|server| server.role != Role::Silent);
-        if have_ports || ELECTION_MAX < without {
-            self.turn = None;
+        let leaderless_for = self.leader_seen_at.elapsed();
+        let have_ports = report.iter().all(|server| server.role != AgentRole::Silent);
+        if have_ports || ELECTION_TIME_MAX < leaderless_for {
+            self.port_lock = None;
         }
         if has_leader {
-            self.since = Instant::now();
+            self.leader_seen_at = Instant::now();
         }
         match &mut self.last {
             Some(last) => {
-                for line in show::changes(last, &report, without) {
-                    self.output.line(&line)?;
+                for line in format::describe_changes(last, &report, leaderless_for) {
+                    self.output.print_line(&line)?;
                 }
-                let is_missed = !has_leader && ELECTION_MAX < without;
-                if is_missed && !self.is_missed {
-                    self.output.line(&show::no_leader(&report))?;
+                let is_leader_missing = !has_leader && ELECTION_TIME_MAX < leaderless_for;
+                if is_leader_missing && !self.has_reported_no_leader {
+                    self.output.print_line(&format::describe_no_leader(&report))?;
                 }
-                self.is_missed = is_missed;
+                self.has_reported_no_leader = is_leader_missing;
                 let settled = last.iter_mut().zip(report).filter(|(_, now)| now.role.is_settled());
                 settled.for_each(|(last, now)| *last = now);
             }
             None => {
-                let has_ended = |server: &&ServerReport| matches!(server.role, Role::Ended(_));
-                if let Some(server) = report.iter().find(has_ended).filter(|_| !is_commanded) {
-                    return Err(show::failed(server));
+                let has_ended = |server: &&ServerReport| matches!(server.role, AgentRole::Ended(_));
+                if let Some(server) = report.iter().find(has_ended).filter(|_| !was_controlled) {
+                    return Err(format::startup_error(server));
                 }
-                if !servers::are_ready(&report) && !is_commanded {
+                if !servers::is_cluster_ready(&report) && !was_controlled {
                     return Ok(());
                 }
-                let lines = show::lines_to_try(&report, self.folder, self.dir);
-                self.output.text(&format!("{}\n\n{lines}\n", show::table(&report)))?;
-                self.output.line("Ctrl-C ends the cluster.")?;
+                let lines = format::format_example_commands(&report, self.cluster_dir, self.dir);
+                self.output
+                    .print_text(&format!("{}\n\n{lines}\n", format::format_table(&report)))?;
+                self.output.print_line("Ctrl-C ends the cluster.")?;
                 self.last = Some(report);
             }
         }
@@ -245,7 +252,7 @@ impl ClusterReporter<'_> {
 }
 
 /// Between two looks at the servers.
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An election takes less.
-const ELECTION_MAX: Duration = Duration::from_secs(3);
+const ELECTION_TIME_MAX: Duration = Duration::from_secs(3);

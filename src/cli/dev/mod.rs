@@ -18,13 +18,13 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::cli::dev::control::ControlOrder;
-use crate::cli::dev::folder::Folder;
-use crate::cli::fault::Fault;
+use crate::cli::dev::cluster_dir::ClusterDir;
+use crate::cli::dev::control::ControlRequest;
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::table::Layout;
+use crate::cli::table::OutputFormat;
 
-mod place;
+mod addresses;
 
 mod process;
 
@@ -36,11 +36,11 @@ mod foreground;
 
 mod background;
 
-mod folder;
+mod cluster_dir;
 
 mod secure;
 
-mod show;
+mod format;
 
 /// `lictor dev`
 #[derive(Args)]
@@ -69,7 +69,7 @@ pub(super) struct Flags {
     for_agents: Vec<OsString>,
     /// What to do with a cluster that runs.
     #[command(subcommand)]
-    verb: Option<Verb>,
+    verb: Option<DevCommand>,
 }
 
 /// The flag by which clusters of one user are told apart.
@@ -82,24 +82,24 @@ struct DirFlag {
 
 /// What to do with a cluster that runs.
 #[derive(Subcommand)]
-enum Verb {
+enum DevCommand {
     /// Shows the servers, and which one leads
     #[command(after_help = "lictor dev status\nlictor dev status -format json")]
-    Status(StatusFlags),
+    Status(DevStatusFlags),
     /// Starts servers again, all that are stopped by default
     #[command(after_help = "lictor dev start\nlictor dev start s2")]
     Start(DevStartFlags),
     /// Stops servers, or the whole cluster by default
     #[command(after_help = "lictor dev stop s2\nlictor dev stop -kill leader")]
-    Stop(StopFlags),
+    Stop(DevStopFlags),
 }
 
 /// `lictor dev status`
 #[derive(Args)]
-struct StatusFlags {
+struct DevStatusFlags {
     /// `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
-    format: Layout,
+    format: OutputFormat,
     /// Where the cluster is.
     #[command(flatten)]
     place: DirFlag,
@@ -121,7 +121,7 @@ struct DevStartFlags {
 
 /// `lictor dev stop`
 #[derive(Args)]
-struct StopFlags {
+struct DevStopFlags {
     /// Kills them, as a crash would
     #[arg(long)]
     kill: bool,
@@ -133,25 +133,25 @@ struct StopFlags {
     servers: Vec<String>,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    let (place, order, format) = match &flags.verb {
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    let (dir_flag, request, format) = match &flags.verb {
         None if flags.detach => return background::run(flags, output),
         None => return foreground::run(flags, output),
-        Some(Verb::Status(flags)) => {
-            crate::cli::arguments::none_of(&flags.others)?;
-            (&flags.place, ControlOrder::Status, flags.format)
+        Some(DevCommand::Status(flags)) => {
+            crate::cli::arguments::reject_extra_args(&flags.others)?;
+            (&flags.place, ControlRequest::Status, flags.format)
         }
-        Some(Verb::Start(flags)) => {
-            (&flags.place, ControlOrder::Start(flags.servers.clone()), Layout::Pretty)
+        Some(DevCommand::Start(flags)) => {
+            (&flags.place, ControlRequest::Start(flags.servers.clone()), OutputFormat::Pretty)
         }
-        Some(Verb::Stop(flags)) => {
+        Some(DevCommand::Stop(flags)) => {
             let (servers, kill) = (flags.servers.clone(), flags.kill);
-            (&flags.place, ControlOrder::Stop { servers, kill }, Layout::Pretty)
+            (&flags.place, ControlRequest::Stop { servers, kill }, OutputFormat::Pretty)
         }
     };
-    let report = control::send(&Folder::of(place.dir.as_deref()), &order)?;
+    let report = control::send_request(&ClusterDir::new(dir_flag.dir.as_deref()), &request)?;
     match format {
-        Layout::Json => output.json(&serde_json::json!(report)),
-        Layout::Pretty => output.people(&report, |report| show::table(report)),
+        OutputFormat::Json => output.print_json(&serde_json::json!(report)),
+        OutputFormat::Pretty => output.print_pretty(&report, |report| format::format_table(report)),
     }
 }

@@ -10,81 +10,87 @@ use fs_err as fs;
 use lictor_base::tls::create::{self, CertificateAuthority, CertificateSubject};
 use uuid::Uuid;
 
-use crate::cli::dev::folder::Folder;
-use crate::cli::dev::place::{ListenAddresses, USUAL_HTTP};
-use crate::cli::fault::Fault;
+use crate::cli::dev::addresses::{DEFAULT_HTTP_PORT, ListenAddresses};
+use crate::cli::dev::cluster_dir::ClusterDir;
+use crate::cli::error::CliError;
 use crate::cli::keygen;
-use crate::cli::tls::{refused, term, write};
+use crate::cli::tls::{tls_to_cli_error, validity_from_now, write_pem_files};
 
 /// What protects a cluster.
-pub(super) struct Protection {
-    folder: PathBuf,
+pub(super) struct ClusterSecurity {
+    dir: PathBuf,
     /// Its owner may do everything.
     pub(super) token: String,
 }
 
-impl Protection {
+impl ClusterSecurity {
     /// The one of a cluster that was started with it.
-    pub(super) fn of(folder: &Folder) -> Option<Self> {
-        let folder = folder.data("secure");
-        let token = fs::read_to_string(folder.join("token")).ok()?;
-        Some(Self { folder, token })
+    pub(super) fn load(dir: &ClusterDir) -> Option<Self> {
+        let dir = dir.data_dir("secure");
+        let token = fs::read_to_string(dir.join("token")).ok()?;
+        Some(Self { dir, token })
     }
 
     /// Makes it for these agents, unless it is there.
-    pub(super) fn prepare(folder: &Folder, places: &[ListenAddresses]) -> Result<Self, Fault> {
-        if let Some(known) = Self::of(folder) {
-            return Ok(known);
+    pub(super) fn load_or_create(
+        dir: &ClusterDir,
+        agents: &[ListenAddresses],
+    ) -> Result<Self, CliError> {
+        if let Some(existing) = Self::load(dir) {
+            return Ok(existing);
         }
-        let path = folder.data("secure");
+        let path = dir.data_dir("secure");
         if path.exists() {
             // A start that was interrupted left it.
-            fs::remove_dir_all(&path).map_err(Fault::File)?;
+            fs::remove_dir_all(&path).map_err(CliError::File)?;
         }
         // Whatever the cluster's folder allows: nobody else may read what is in here.
-        std::fs::DirBuilder::new().mode(0o700).create(&path).map_err(Fault::File)?;
-        let at = |name: &str| path.join(name);
-        let (ca, ca_key) = (at(CA_FILE), at("consul-agent-ca-key.pem"));
-        let created = create::create_ca("lictor dev", &[], term(DAYS)).map_err(refused)?;
-        write(&created, &ca, &ca_key)?;
-        let authority = CertificateAuthority::read(&ca, &ca_key).map_err(refused)?;
-        let protection = Self { folder: path.clone(), token: Uuid::new_v4().to_string() };
-        let key = keygen::key();
-        for place in places {
-            let ListenAddresses { name, datacenter, address, .. } = place;
-            let role = if place.is_client { "client" } else { "server" };
+        std::fs::DirBuilder::new().mode(0o700).create(&path).map_err(CliError::File)?;
+        let path_to = |name: &str| path.join(name);
+        let (ca, ca_key) = (path_to(CA_FILE), path_to("consul-agent-ca-key.pem"));
+        let created = create::create_ca("lictor dev", &[], validity_from_now(CERT_VALIDITY_DAYS))
+            .map_err(tls_to_cli_error)?;
+        write_pem_files(&created, &ca, &ca_key)?;
+        let authority = CertificateAuthority::read(&ca, &ca_key).map_err(tls_to_cli_error)?;
+        let security = Self { dir: path.clone(), token: Uuid::new_v4().to_string() };
+        let key = keygen::generate_key();
+        for agent in agents {
+            let ListenAddresses { name, datacenter, address, .. } = agent;
+            let role = if agent.is_client { "client" } else { "server" };
             let subject = CertificateSubject {
                 names: vec![format!("{role}.{datacenter}.consul"), "localhost".to_owned()],
                 addresses: vec![(*address).into(), Ipv4Addr::LOCALHOST.into()],
                 is_server: true,
             };
-            let created = authority.issue(subject, term(DAYS)).map_err(refused)?;
-            let (certificate, own_key) =
-                (at(&format!("{name}.pem")), at(&format!("{name}-key.pem")));
-            write(&created, &certificate, &own_key)?;
-            let text = protection.config(place, &key, [&ca, &certificate, &own_key]);
-            fs::write(at(&format!("{name}.hcl")), text).map_err(Fault::File)?;
+            let created = authority
+                .issue(subject, validity_from_now(CERT_VALIDITY_DAYS))
+                .map_err(tls_to_cli_error)?;
+            let (certificate, key_file) =
+                (path_to(&format!("{name}.pem")), path_to(&format!("{name}-key.pem")));
+            write_pem_files(&created, &certificate, &key_file)?;
+            let text = security.render_agent_config(agent, &key, [&ca, &certificate, &key_file]);
+            fs::write(path_to(&format!("{name}.hcl")), text).map_err(CliError::File)?;
         }
         // The last file: without it the next start begins anew.
-        fs::write(at("token"), &protection.token).map_err(Fault::File)?;
-        Ok(protection)
+        fs::write(path_to("token"), &security.token).map_err(CliError::File)?;
+        Ok(security)
     }
 
-    fn config(
+    fn render_agent_config(
         &self,
-        place: &ListenAddresses,
+        agent: &ListenAddresses,
         key: &str,
-        [ca, certificate, own_key]: [&Path; 3],
+        [ca, certificate, key_file]: [&Path; 3],
     ) -> String {
-        let https = https_port(place.http).map_or(-1, i32::from);
-        let shown = |path: &Path| path.display().to_string();
-        let (ca, certificate, own_key) = (shown(ca), shown(certificate), shown(own_key));
+        let https = https_port(agent.http).map_or(-1, i32::from);
+        let display = |path: &Path| path.display().to_string();
+        let (ca, certificate, key_file) = (display(ca), display(certificate), display(key_file));
         let token = &self.token;
         format!(
             "encrypt = {key:?}\n\
              ca_file = {ca:?}\n\
              cert_file = {certificate:?}\n\
-             key_file = {own_key:?}\n\
+             key_file = {key_file:?}\n\
              verify_incoming_rpc = true\n\
              verify_server_hostname = true\n\
              ports {{ https = {https} }}\n\
@@ -98,13 +104,13 @@ impl Protection {
     }
 
     /// The file that an agent starts with.
-    pub(super) fn file(&self, agent: &str) -> PathBuf {
-        self.folder.join(format!("{agent}.hcl"))
+    pub(super) fn agent_config_path(&self, agent: &str) -> PathBuf {
+        self.dir.join(format!("{agent}.hcl"))
     }
 
     /// What a terminal needs to use the cluster whose first agent answers at this port.
-    pub(super) fn lines_to_export(&self, address: Ipv4Addr, http: u16) -> String {
-        let ca = self.folder.join(CA_FILE);
+    pub(super) fn format_env_exports(&self, address: Ipv4Addr, http: u16) -> String {
+        let ca = self.dir.join(CA_FILE);
         let mut lines = vec![
             format!("  export CONSUL_HTTP_TOKEN={}", self.token),
             format!("  export CONSUL_CACERT={}", ca.display()),
@@ -118,10 +124,10 @@ impl Protection {
 
 /// An agent with the usual ports has an address of its own, where the usual port of HTTPS is free too.
 fn https_port(http: u16) -> Option<u16> {
-    (http == USUAL_HTTP).then_some(8501)
+    (http == DEFAULT_HTTP_PORT).then_some(8501)
 }
 
 const CA_FILE: &str = "consul-agent-ca.pem";
 
 /// Days that the certificates are valid.
-const DAYS: u32 = 365;
+const CERT_VALIDITY_DAYS: u32 = 365;

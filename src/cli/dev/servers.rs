@@ -13,16 +13,16 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::cli::dev::folder::Folder;
-use crate::cli::dev::place::ListenAddresses;
-use crate::cli::dev::process::{self, Change, ProcessState, Start};
-use crate::cli::dev::secure::Protection;
-use crate::cli::fault::Fault;
+use crate::cli::dev::addresses::ListenAddresses;
+use crate::cli::dev::cluster_dir::ClusterDir;
+use crate::cli::dev::process::{self, LaunchSpec, ProcessAction, ProcessState};
+use crate::cli::dev::secure::ClusterSecurity;
+use crate::cli::error::CliError;
 
 /// What a server is doing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Role {
+pub(super) enum AgentRole {
     Leader,
     /// It follows a leader.
     Follower,
@@ -36,7 +36,7 @@ pub(super) enum Role {
     Ended(String),
 }
 
-impl Role {
+impl AgentRole {
     /// Whether it lasts until something happens.
     pub(super) fn is_settled(&self) -> bool {
         matches!(self, Self::Leader | Self::Follower | Self::Client | Self::Ended(_))
@@ -59,72 +59,77 @@ pub(super) struct ServerReport {
     /// Its process id, while it runs.
     pub(super) pid: Option<u32>,
     /// What it is doing.
-    pub(super) role: Role,
+    pub(super) role: AgentRole,
     pub(super) log: PathBuf,
 }
 
 /// The servers of a cluster, with their processes.
-pub(super) struct DevServers {
-    all: Vec<DevServer>,
+pub(super) struct DevCluster {
+    agents: Vec<DevAgent>,
     /// Whether somebody had one of them started or ended.
-    is_commanded: AtomicBool,
+    was_controlled: AtomicBool,
     http: reqwest::Client,
     /// What opens them, where they ask for it.
     token: Option<String>,
 }
 
-struct DevServer {
-    place: ListenAddresses,
+struct DevAgent {
+    addresses: ListenAddresses,
     log: PathBuf,
-    changes: mpsc::Sender<Change>,
+    actions: mpsc::Sender<ProcessAction>,
     state: watch::Receiver<ProcessState>,
 }
 
-impl DevServers {
+impl DevCluster {
     /// Starts them. The processes belong to `owner`, and end when the returned value is dropped.
     pub(super) fn start(
-        places: &[ListenAddresses],
-        folder: &Folder,
-        protection: Option<&Protection>,
+        all_addresses: &[ListenAddresses],
+        cluster_dir: &ClusterDir,
+        security: Option<&ClusterSecurity>,
         flags: &[OsString],
-        owner: &mut JoinSet<Result<(), Fault>>,
-    ) -> Result<Self, Fault> {
+        tasks: &mut JoinSet<Result<(), CliError>>,
+    ) -> Result<Self, CliError> {
         // A second installation is refused, and the first one is the same.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let http = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(ANSWER_MAX);
-        let http = http.build().map_err(|error| Fault::Refused(error.to_string()))?;
-        let servers = places.iter().map(|place| {
-            let (changes, orders) = mpsc::channel(1);
+        let http =
+            reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(RESPONSE_TIMEOUT);
+        let http = http.build().map_err(|error| CliError::Message(error.to_string()))?;
+        let servers = all_addresses.iter().map(|addresses| {
+            let (actions, receiver) = mpsc::channel(1);
             let (sender, state) = watch::channel(ProcessState::Starting);
-            let log = folder.log(&place.name);
-            let mut arguments = arguments(place, places, folder);
-            let file = protection.map(|protection| protection.file(&place.name));
+            let log = cluster_dir.log_path(&addresses.name);
+            let mut arguments = agent_arguments(addresses, all_addresses, cluster_dir);
+            let file = security.map(|security| security.agent_config_path(&addresses.name));
             arguments
                 .extend(file.into_iter().flat_map(|file| ["-config-file".into(), file.into()]));
             arguments.extend(flags.iter().cloned());
-            owner.spawn(process::keep(Start { arguments, log: log.clone() }, orders, sender));
-            DevServer { place: place.clone(), log, changes, state }
+            tasks.spawn(process::supervise(
+                LaunchSpec { arguments, log: log.clone() },
+                receiver,
+                sender,
+            ));
+            DevAgent { addresses: addresses.clone(), log, actions, state }
         });
-        let (all, is_commanded) = (servers.collect(), AtomicBool::new(false));
-        let token = protection.map(|protection| protection.token.clone());
-        Ok(Self { all, is_commanded, http, token })
+        let (all, was_controlled) = (servers.collect(), AtomicBool::new(false));
+        let token = security.map(|security| security.token.clone());
+        Ok(Self { agents: all, was_controlled, http, token })
     }
 
     /// What they are doing, in the order of their names.
     pub(super) async fn report(&self) -> Vec<ServerReport> {
-        join_all(self.all.iter().map(|server| async {
+        join_all(self.agents.iter().map(|server| async {
             let state = server.state.borrow().clone();
             let (pid, role) = match state {
-                ProcessState::Starting => (None, Role::Silent),
-                ProcessState::Running(pid) => (Some(pid), self.role(server).await),
-                ProcessState::Ended(how) => (None, Role::Ended(how)),
+                ProcessState::Starting => (None, AgentRole::Silent),
+                ProcessState::Running(pid) => (Some(pid), self.query_role(server).await),
+                ProcessState::Exited(reason) => (None, AgentRole::Ended(reason)),
             };
             ServerReport {
-                name: server.place.name.clone(),
-                is_client: server.place.is_client,
-                datacenter: server.place.datacenter.clone(),
-                http: server.place.http(),
-                dns: server.place.dns(),
+                name: server.addresses.name.clone(),
+                is_client: server.addresses.is_client,
+                datacenter: server.addresses.datacenter.clone(),
+                http: server.addresses.http(),
+                dns: server.addresses.dns(),
                 pid,
                 role,
                 log: server.log.clone(),
@@ -134,13 +139,18 @@ impl DevServers {
     }
 
     /// Changes those with these names, and waits until their processes have started or ended. `leader` is a name, too.
-    pub(super) async fn change(&self, names: &[String], change: Change) -> Result<(), String> {
+    pub(super) async fn apply_action(
+        &self,
+        names: &[String],
+        action: ProcessAction,
+    ) -> Result<(), String> {
         let report = self.report().await;
         let mut chosen = Vec::new();
         for name in names {
-            let known = self.all.iter().zip(&report);
-            let mut found = known.filter(|(server, report)| {
-                server.place.name == *name || (name == "leader" && report.role == Role::Leader)
+            let candidates = self.agents.iter().zip(&report);
+            let mut found = candidates.filter(|(server, report)| {
+                server.addresses.name == *name
+                    || (name == "leader" && report.role == AgentRole::Leader)
             });
             let missing = || match name.as_str() {
                 "leader" => "there is no leader at the moment".to_owned(),
@@ -148,138 +158,145 @@ impl DevServers {
             };
             chosen.push(found.next().ok_or_else(missing)?.0);
         }
-        self.is_commanded.store(true, Ordering::Relaxed);
+        self.was_controlled.store(true, Ordering::Relaxed);
         for server in chosen {
-            alter(server, change).await;
+            apply_and_wait(server, action).await;
         }
         Ok(())
     }
 
     /// Ends the agents that are no servers, which still find some to say goodbye to.
     pub(super) async fn stop_clients(&self) {
-        let clients = self.all.iter().filter(|agent| agent.place.is_client);
-        join_all(clients.map(|client| alter(client, Change::Stop))).await;
+        let clients = self.agents.iter().filter(|agent| agent.addresses.is_client);
+        join_all(clients.map(|client| apply_and_wait(client, ProcessAction::Stop))).await;
     }
 
     /// Whether somebody had one of them started or ended: then it was seen that they run.
-    pub(super) fn is_commanded(&self) -> bool {
-        self.is_commanded.load(Ordering::Relaxed)
+    pub(super) fn was_controlled(&self) -> bool {
+        self.was_controlled.load(Ordering::Relaxed)
     }
 
     /// The names of all.
     pub(super) fn names(&self) -> Vec<String> {
-        self.all.iter().map(|server| server.place.name.clone()).collect()
+        self.agents.iter().map(|server| server.addresses.name.clone()).collect()
     }
 
     /// The report as soon as all that run answer, with a leader if they can have one; or some time later.
-    pub(super) async fn settled(&self) -> Vec<ServerReport> {
-        let deadline = Instant::now() + SETTLE_MAX;
+    pub(super) async fn wait_until_settled(&self) -> Vec<ServerReport> {
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
             let report = self.report().await;
             let servers = report.iter().filter(|agent| !agent.is_client);
             let running = servers.clone().filter(|server| server.pid.is_some()).count();
-            let can_agree = servers.count() < running * 2;
-            let is_settled =
-                if can_agree { are_ready(&report) } else { self.all_answer(&report).await };
+            let has_quorum = servers.count() < running * 2;
+            let is_settled = if has_quorum {
+                is_cluster_ready(&report)
+            } else {
+                self.are_all_responding(&report).await
+            };
             if is_settled || deadline < Instant::now() {
                 return report;
             }
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Whether all that run answer what they can without a leader.
-    async fn all_answer(&self, report: &[ServerReport]) -> bool {
+    async fn are_all_responding(&self, report: &[ServerReport]) -> bool {
         let running = report.iter().filter(|agent| agent.pid.is_some());
         let urls = running.map(|agent| format!("http://{}/v1/agent/self", agent.http));
         join_all(urls.map(|url| self.http.get(url).send())).await.iter().all(Result::is_ok)
     }
 
     /// Asks a server who leads.
-    async fn role(&self, server: &DevServer) -> Role {
-        let url = format!("http://{}/v1/status/leader", server.place.http());
-        let Ok(answer) = self.http.get(url).send().await else { return Role::Silent };
-        let Ok(text) = answer.text().await else { return Role::Silent };
+    async fn query_role(&self, server: &DevAgent) -> AgentRole {
+        let url = format!("http://{}/v1/status/leader", server.addresses.http());
+        let Ok(response) = self.http.get(url).send().await else { return AgentRole::Silent };
+        let Ok(text) = response.text().await else { return AgentRole::Silent };
         let leader = text.trim().trim_matches('"').parse::<SocketAddr>();
         match leader {
             // The first leader stores the token a moment after its election, and others hear of it later.
-            Ok(_) if !self.takes_token(server).await => Role::Leaderless,
-            Ok(_) if server.place.is_client => Role::Client,
-            Ok(leader) if leader == server.place.rpc() => Role::Leader,
-            Ok(_) => Role::Follower,
-            Err(_) => Role::Leaderless,
+            Ok(_) if !self.accepts_token(server).await => AgentRole::Leaderless,
+            Ok(_) if server.addresses.is_client => AgentRole::Client,
+            Ok(leader) if leader == server.addresses.rpc() => AgentRole::Leader,
+            Ok(_) => AgentRole::Follower,
+            Err(_) => AgentRole::Leaderless,
         }
     }
 
     /// Whether a server knows the token that opens the cluster, if there is one.
-    async fn takes_token(&self, server: &DevServer) -> bool {
+    async fn accepts_token(&self, server: &DevAgent) -> bool {
         let Some(token) = &self.token else { return true };
-        let url = format!("http://{}/v1/acl/token/self", server.place.http());
-        let answer = self.http.get(url).header("X-Consul-Token", token).send().await;
-        answer.is_ok_and(|answer| answer.status().is_success())
+        let url = format!("http://{}/v1/acl/token/self", server.addresses.http());
+        let response = self.http.get(url).header("X-Consul-Token", token).send().await;
+        response.is_ok_and(|response| response.status().is_success())
     }
 }
 
 /// Changes one, and waits until its process has started or ended.
-async fn alter(server: &DevServer, change: Change) {
+async fn apply_and_wait(server: &DevAgent, action: ProcessAction) {
     // A process that cannot be started any more has no receiver; its fault ends the command.
-    let _ = server.changes.send(change).await;
-    let should_run = change == Change::Start;
+    let _ = server.actions.send(action).await;
+    let should_run = action == ProcessAction::Start;
     let mut state = server.state.clone();
     let _ = state.wait_for(|state| matches!(state, ProcessState::Running(_)) == should_run).await;
 }
 
 /// Whether all that run agree with a leader that runs.
-pub(super) fn are_ready(report: &[ServerReport]) -> bool {
+pub(super) fn is_cluster_ready(report: &[ServerReport]) -> bool {
     let mut running = report.iter().filter(|server| server.pid.is_some());
     has_leaders(report) && running.all(|agent| agent.role.is_settled())
 }
 
 /// Whether a server leads in each datacenter.
 pub(super) fn has_leaders(report: &[ServerReport]) -> bool {
-    let leaders = report.iter().filter(|server| server.role == Role::Leader);
+    let leaders = report.iter().filter(|server| server.role == AgentRole::Leader);
     let led: BTreeSet<&str> = leaders.map(|leader| leader.datacenter.as_str()).collect();
     report.iter().all(|server| led.contains(server.datacenter.as_str()))
 }
 
 /// The command line of an agent that finds the servers.
-fn arguments(place: &ListenAddresses, all: &[ListenAddresses], folder: &Folder) -> Vec<OsString> {
+fn agent_arguments(
+    addresses: &ListenAddresses,
+    all: &[ListenAddresses],
+    cluster_dir: &ClusterDir,
+) -> Vec<OsString> {
     let mut data = OsString::from("-data-dir=");
-    data.push(folder.data(&place.name));
-    let is_here = |other: &&ListenAddresses| other.datacenter == place.datacenter;
+    data.push(cluster_dir.data_dir(&addresses.name));
+    let is_local = |other: &&ListenAddresses| other.datacenter == addresses.datacenter;
     let servers = all.iter().filter(|other| !other.is_client);
-    let elsewhere = servers.clone().filter(|other| !is_here(other));
-    let wan = elsewhere.filter_map(|other| Some(format!("{}:{}", other.address, other.wan?)));
+    let remote = servers.clone().filter(|other| !is_local(other));
+    let wan = remote.filter_map(|other| Some(format!("{}:{}", other.address, other.wan?)));
     let wan = wan.map(|address| format!("-retry-join-wan={address}"));
-    let servers = servers.filter(is_here);
+    let servers = servers.filter(is_local);
     let for_servers = [
         "-server".to_owned(),
         format!("-bootstrap-expect={}", servers.clone().count()),
-        format!("-server-port={}", place.rpc),
+        format!("-server-port={}", addresses.rpc),
     ];
-    let others = servers.filter(|other| other.name != place.name);
-    let words = [
-        format!("-node={}", place.name),
-        format!("-bind={}", place.address),
-        format!("-client={}", place.address),
-        format!("-http-port={}", place.http),
-        format!("-dns-port={}", place.dns),
-        format!("-serf-lan-port={}", place.gossip),
-        format!("-datacenter={}", place.datacenter),
-        format!("-serf-wan-port={}", place.wan.map_or(-1, i32::from)),
+    let others = servers.filter(|other| other.name != addresses.name);
+    let args = [
+        format!("-node={}", addresses.name),
+        format!("-bind={}", addresses.address),
+        format!("-client={}", addresses.address),
+        format!("-http-port={}", addresses.http),
+        format!("-dns-port={}", addresses.dns),
+        format!("-serf-lan-port={}", addresses.gossip),
+        format!("-datacenter={}", addresses.datacenter),
+        format!("-serf-wan-port={}", addresses.wan.map_or(-1, i32::from)),
         "-retry-interval=1s".to_owned(),
     ];
-    let words = words.into_iter().chain(others.map(|o| format!("-retry-join={}", o.gossip())));
-    let words = words.chain(for_servers.into_iter().chain(wan).filter(|_| !place.is_client));
-    let words = std::iter::once("agent".to_owned()).chain(words);
-    words.map(OsString::from).chain([data]).collect()
+    let args = args.into_iter().chain(others.map(|o| format!("-retry-join={}", o.gossip())));
+    let args = args.chain(for_servers.into_iter().chain(wan).filter(|_| !addresses.is_client));
+    let args = std::iter::once("agent".to_owned()).chain(args);
+    args.map(OsString::from).chain([data]).collect()
 }
 
 /// How long a server may take to say who leads.
-const ANSWER_MAX: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long an order waits for a leader.
-const SETTLE_MAX: Duration = Duration::from_secs(15);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Between two looks for one.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);

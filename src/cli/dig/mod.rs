@@ -10,9 +10,9 @@ use lictor_dns::responder::query::{self, EdnsOptions, QueryOptions};
 use lictor_dns::responder::text;
 
 use crate::cli::client::ClientFlags;
-use crate::cli::fault::Fault;
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::table::Layout;
+use crate::cli::table::OutputFormat;
 
 mod explain;
 
@@ -50,7 +50,7 @@ pub(super) struct Flags {
     client: Option<IpAddr>,
     /// With `-explain`: `pretty` or `json`
     #[arg(long, value_name = "FORMAT")]
-    format: Option<Layout>,
+    format: Option<OutputFormat>,
     /// Whom `-explain` asks.
     #[command(flatten)]
     http: ClientFlags,
@@ -59,14 +59,14 @@ pub(super) struct Flags {
     question: Vec<String>,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let (name, rtype) = match flags.question.as_slice() {
         [name] => (name.as_str(), "A"),
         [name, rtype] => (name.as_str(), rtype.as_str()),
-        [] => return Err(Fault::Refused("Error! Missing NAME argument".to_owned())),
+        [] => return Err(CliError::Message("Error! Missing NAME argument".to_owned())),
         more => {
             let count = more.len();
-            return Err(Fault::Refused(format!(
+            return Err(CliError::Message(format!(
                 "Too many arguments (expected 1 or 2, got {count})"
             )));
         }
@@ -75,10 +75,10 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
         return explain::run(flags, name, rtype, output);
     }
     if flags.client.is_some() || flags.format.is_some() {
-        let text = "-client and -format are for -explain: DNS has no such thing".to_owned();
-        return Err(Fault::Refused(text));
+        let message = "-client and -format are for -explain: DNS has no such thing".to_owned();
+        return Err(CliError::Message(message));
     }
-    let server = server::find(flags, output)?;
+    let server = server::find_dns_server(flags, output)?;
     let edns =
         EdnsOptions { udp_size: flags.bufsize, dnssec_ok: flags.dnssec, ..EdnsOptions::default() };
     let edns = (!flags.noedns).then_some(edns);
@@ -89,28 +89,33 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     )]
     let id = fastrand::u16(..);
     let query = query::build_query(name, rtype, &options, id)
-        .map_err(|error| Fault::Refused(error.to_string()))?;
+        .map_err(|error| CliError::Message(error.to_string()))?;
     let mut over_tcp = flags.tcp;
     let mut answer = Vec::new();
     if !over_tcp {
-        answer = ask_udp(server, &query).map_err(|error| unreachable(server, "UDP", &error))?;
+        answer =
+            query_udp(server, &query).map_err(|error| unreachable_error(server, "UDP", &error))?;
         if is_truncated(&answer) && !flags.ignore {
-            output.note(&format!("truncated over UDP ({} bytes): asking over TCP", answer.len()));
+            output.print_diagnostic(&format!(
+                "truncated over UDP ({} bytes): asking over TCP",
+                answer.len()
+            ));
             over_tcp = true;
         }
     }
     if over_tcp {
-        answer = ask_tcp(server, &query).map_err(|error| unreachable(server, "TCP", &error))?;
+        answer =
+            query_tcp(server, &query).map_err(|error| unreachable_error(server, "TCP", &error))?;
     }
-    output.text(text::format_message(&answer).trim_end())?;
+    output.print_text(text::format_message(&answer).trim_end())?;
     if is_refused(&answer) && !name.contains('.') {
-        output.note(&format!("hint: `{name}.service.consul` is the name of a service"));
+        output.print_diagnostic(&format!("hint: `{name}.service.consul` is the name of a service"));
     }
     Ok(())
 }
 
 /// Asks over UDP, again when nothing comes. Answers to other questions are passed over.
-pub(super) fn ask_udp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
+pub(super) fn query_udp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
     let socket = UdpSocket::bind(wildcard_bind_address(server))?;
     // Connected, so that only this server's answers come in, and a closed port is heard of.
     socket.connect(server)?;
@@ -134,11 +139,11 @@ pub(super) fn ask_udp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u
     Err(ErrorKind::TimedOut.into())
 }
 
-pub(super) fn ask_tcp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
-    exchange(&mut connect(server)?, query)
+pub(super) fn query_tcp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
+    exchange_tcp(&mut connect_tcp(server)?, query)
 }
 
-pub(super) fn connect(server: SocketAddr) -> std::io::Result<TcpStream> {
+pub(super) fn connect_tcp(server: SocketAddr) -> std::io::Result<TcpStream> {
     let stream = TcpStream::connect_timeout(&server, TCP_TIMEOUT)?;
     stream.set_read_timeout(Some(TCP_TIMEOUT))?;
     stream.set_write_timeout(Some(TCP_TIMEOUT))?;
@@ -146,7 +151,7 @@ pub(super) fn connect(server: SocketAddr) -> std::io::Result<TcpStream> {
 }
 
 /// Asks over TCP: RFC 1035 §4.2.2, two bytes of length before the message.
-pub(super) fn exchange(stream: &mut TcpStream, query: &[u8]) -> std::io::Result<Vec<u8>> {
+pub(super) fn exchange_tcp(stream: &mut TcpStream, query: &[u8]) -> std::io::Result<Vec<u8>> {
     let length = u16::try_from(query.len()).map_err(|_| ErrorKind::InvalidInput)?;
     // In one write: some servers take the length only together with the message.
     stream.write_all(&[&length.to_be_bytes(), query].concat())?;
@@ -176,15 +181,15 @@ fn is_timeout(error: &std::io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
 }
 
-fn unreachable(server: SocketAddr, transport: &str, error: &std::io::Error) -> Fault {
+fn unreachable_error(server: SocketAddr, transport: &str, error: &std::io::Error) -> CliError {
     let reason = match error.kind() {
         ErrorKind::WouldBlock | ErrorKind::TimedOut => "no answer in time".to_owned(),
         ErrorKind::InvalidData => "it answered another question".to_owned(),
         ErrorKind::UnexpectedEof => "it closed the connection without an answer".to_owned(),
         _ => error.to_string(),
     };
-    Fault::Unreachable {
-        doing: format!("Error asking over {transport}"),
+    CliError::Unreachable {
+        context: format!("Error asking over {transport}"),
         address: server.to_string(),
         reason,
         hint: "is the agent running? start one with `lictor agent -dev`, or say where its DNS is with `-dns-addr` or LICTOR_DNS_ADDR",

@@ -4,57 +4,57 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::thread::JoinHandle;
 
-use crate::cli::dig::{ask_tcp, ask_udp, is_reply, is_truncated};
+use crate::cli::dig::{is_reply, is_truncated, query_tcp, query_udp};
 
 #[test]
-fn answers_to_other_questions_are_passed_over() {
+fn udp_replies_to_other_queries_are_ignored() {
     let (server, thread) = serve_udp(|query| {
         let stray = [&[!query[0], query[1], 0x80][..], &query[3..]].concat();
         vec![stray, query.to_vec(), reply(query, 0x80)]
     });
-    let answer = ask_udp(server, QUERY).expect("it answers");
+    let answer = query_udp(server, QUERY).expect("it answers");
     assert_eq!(answer, reply(QUERY, 0x80));
     thread.join().expect("the server is well");
 }
 
 #[test]
-fn a_truncated_answer_is_seen_as_one() {
+fn truncated_reply_is_detected() {
     let (server, thread) = serve_udp(|query| vec![reply(query, 0x82)]);
-    let answer = ask_udp(server, QUERY).expect("it answers");
+    let answer = query_udp(server, QUERY).expect("it answers");
     assert!(is_truncated(&answer));
     assert!(!is_truncated(&reply(QUERY, 0x80)));
     thread.join().expect("the server is well");
 }
 
 #[test]
-fn tcp_has_the_length_before_the_message() {
+fn tcp_messages_are_length_prefixed() {
     let (server, thread) = serve_tcp(|query| framed(&reply(query, 0x80)));
-    assert_eq!(ask_tcp(server, QUERY).expect("it answers"), reply(QUERY, 0x80));
+    assert_eq!(query_tcp(server, QUERY).expect("it answers"), reply(QUERY, 0x80));
     thread.join().expect("the server is well");
 }
 
 #[test]
-fn an_answer_that_ends_too_early_is_none() {
+fn short_tcp_reply_is_an_error() {
     let (server, thread) = serve_tcp(|query| {
         let mut bytes = framed(&reply(query, 0x80));
         bytes.pop();
         bytes
     });
-    let fault = ask_tcp(server, QUERY).expect_err("it is cut");
-    assert_eq!(fault.kind(), ErrorKind::UnexpectedEof);
+    let error = query_tcp(server, QUERY).expect_err("it is cut");
+    assert_eq!(error.kind(), ErrorKind::UnexpectedEof);
     thread.join().expect("the server is well");
 }
 
 #[test]
-fn an_answer_to_another_question_over_tcp_is_none() {
+fn tcp_reply_to_another_query_is_an_error() {
     let (server, thread) = serve_tcp(framed);
-    let fault = ask_tcp(server, QUERY).expect_err("it is the query itself");
-    assert_eq!(fault.kind(), ErrorKind::InvalidData);
+    let error = query_tcp(server, QUERY).expect_err("it is the query itself");
+    assert_eq!(error.kind(), ErrorKind::InvalidData);
     thread.join().expect("the server is well");
 }
 
 #[test]
-fn few_bytes_are_no_reply() {
+fn partial_header_is_not_a_reply() {
     assert!(!is_reply(b"", QUERY));
     assert!(!is_reply(&QUERY[..2], QUERY));
 }

@@ -2,9 +2,9 @@
 
 use clap::Args;
 
-use crate::cli::arguments::unknown;
+use crate::cli::arguments::unknown_command_error;
 use crate::cli::client::CONNECTION_HEADING;
-use crate::cli::fault::Fault;
+use crate::cli::error::CliError;
 use crate::cli::manual;
 use crate::cli::output::Output;
 
@@ -16,24 +16,29 @@ pub(super) struct Flags {
     words: Vec<String>,
 }
 
-pub(super) fn run(flags: &Flags, tree: &clap::Command, output: &mut Output) -> Result<(), Fault> {
+pub(super) fn run(
+    flags: &Flags,
+    tree: &clap::Command,
+    output: &mut Output,
+) -> Result<(), CliError> {
     if let [topic] = flags.words.as_slice()
-        && let Some(page) = manual::page(topic)
+        && let Some(page) = manual::find_page(topic)
     {
-        return manual::show(page, output);
+        return manual::show_page(page, output);
     }
-    output.text(render(find(tree, &flags.words)?).trim_end())
+    output.print_text(render(resolve_command(tree, &flags.words)?).trim_end())
 }
 
 /// The command that words name.
-pub(super) fn find<'a>(
+pub(super) fn resolve_command<'a>(
     tree: &'a clap::Command,
     words: &[String],
-) -> Result<&'a clap::Command, Fault> {
+) -> Result<&'a clap::Command, CliError> {
     let mut command = tree;
     for (depth, word) in words.iter().enumerate() {
         let found = command.find_subcommand(word);
-        command = found.ok_or_else(|| unknown(command, depth, Some(word.as_ref())))?;
+        command =
+            found.ok_or_else(|| unknown_command_error(command, depth, Some(word.as_ref())))?;
     }
     Ok(command)
 }
@@ -57,12 +62,12 @@ pub(super) fn without_shared_flags(command: &clap::Command) -> clap::Command {
 
 /// Makes a command's `after_help`, which has an example a line and then notes, into a text, and adds what holds for flags
 /// in general.
-pub(super) fn with_notes(command: clap::Command) -> clap::Command {
-    let own = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-    let (examples, own): (Vec<&str>, Vec<&str>) =
-        own.lines().partition(|line| line.contains("lictor "));
+pub(super) fn with_examples_and_notes(command: clap::Command) -> clap::Command {
+    let command_notes = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let (examples, command_notes): (Vec<&str>, Vec<&str>) =
+        command_notes.lines().partition(|line| line.contains("lictor "));
     let examples = examples.join("\n  ");
-    let mut notes = own;
+    let mut notes = command_notes;
     let head = if examples.is_empty() { examples } else { format!("Examples:\n  {examples}\n\n") };
     if command.get_arguments().any(is_connection_flag) {
         notes.push(CONNECTION_NOTE);

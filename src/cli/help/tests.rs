@@ -1,14 +1,14 @@
 //! Examples can be typed as they stand.
 
-use crate::cli::arguments::{CommandLine, rewrite};
+use crate::cli::arguments::{CommandLine, rewrite_for_clap};
 use crate::cli::command_tree;
 
 #[test]
-fn every_command_has_two_examples_that_it_takes() {
+fn every_command_has_two_valid_examples() {
     let tree = command_tree();
     let mut commands = vec![&tree];
     while let Some(command) = commands.pop() {
-        commands.extend(command.get_subcommands().filter(|below| !below.is_hide_set()));
+        commands.extend(command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()));
         if command.has_subcommands() {
             continue;
         }
@@ -24,11 +24,11 @@ fn every_command_has_two_examples_that_it_takes() {
             let words = words.take(1).flat_map(str::split_whitespace);
             let words = words.map(|word| word.trim_matches('"').into());
             let words = std::iter::once("lictor".into()).chain(words).collect();
-            let Ok(CommandLine::Run(taken)) = rewrite(words, &tree) else {
+            let Ok(CommandLine::Run(parsed)) = rewrite_for_clap(words, &tree) else {
                 panic!("{example} is refused")
             };
-            let taken = tree.clone().try_get_matches_from(taken);
-            assert!(taken.is_ok(), "{example}: {}", taken.unwrap_err());
+            let parsed = tree.clone().try_get_matches_from(parsed);
+            assert!(parsed.is_ok(), "{example}: {}", parsed.unwrap_err());
         }
     }
 }

@@ -2,9 +2,9 @@
 
 use clap::Args;
 
-use crate::cli::client::{AgentClient, ClientFlags, Request, decode};
-use crate::cli::fault::Fault;
-use crate::cli::kv::{key_or_prefix, missing_key, path_of};
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::cli::error::CliError;
+use crate::cli::kv::{key_url_path, missing_key_error, parse_key_or_prefix};
 use crate::cli::output::Output;
 
 /// `lictor kv delete`
@@ -27,12 +27,12 @@ pub(in crate::cli) struct Flags {
     client: ClientFlags,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    let key = key_or_prefix(&flags.others)?;
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    let key = parse_key_or_prefix(&flags.others)?;
     if key.is_empty() && !flags.recurse {
-        return Err(missing_key());
+        return Err(missing_key_error());
     }
-    let refused = |text: &str| Err(Fault::Refused(text.to_owned()));
+    let refused = |message: &str| Err(CliError::Message(message.to_owned()));
     match (flags.cas, flags.modify_index, flags.recurse) {
         (true, 0, _) => return refused("Must specify -modify-index with -cas!"),
         (false, 1.., _) => return refused("Cannot specify -modify-index without -cas!"),
@@ -40,22 +40,22 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
         (true, _, false) | (false, 0, _) => {}
     }
     let client = AgentClient::open(&flags.client, output)?;
-    let doing = if flags.recurse {
+    let context = if flags.recurse {
         format!("Error! Did not delete prefix {key}")
     } else {
         format!("Error! Did not delete key {key}")
     };
-    let mut request = Request::delete(&doing, path_of(key)?);
+    let mut request = ApiRequest::delete(&context, key_url_path(key)?);
     if flags.recurse {
-        request = request.with("recurse", None);
+        request = request.with_param("recurse", None);
     }
     if flags.cas {
-        request = request.with("cas", Some(flags.modify_index.to_string()));
+        request = request.with_param("cas", Some(flags.modify_index.to_string()));
     }
-    if !decode::<bool>(&doing, &client.ask(&request)?)? {
-        return Err(Fault::Refused(format!("{doing}: CAS failed")));
+    if !decode_json::<bool>(&context, &client.fetch(&request)?)? {
+        return Err(CliError::Message(format!("{context}: CAS failed")));
     }
-    output.line(&if flags.recurse {
+    output.print_line(&if flags.recurse {
         format!("Success! Deleted keys with prefix: {key}")
     } else {
         format!("Success! Deleted key: {key}")

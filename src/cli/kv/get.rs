@@ -5,11 +5,11 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 
 use crate::cli::api::kv::KvPair;
-use crate::cli::client::{AgentClient, ClientFlags, Request, decode};
-use crate::cli::fault::Fault;
-use crate::cli::kv::{key_or_prefix, missing_key, path_of};
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::cli::error::CliError;
+use crate::cli::kv::{key_url_path, missing_key_error, parse_key_or_prefix};
 use crate::cli::output::Output;
-use crate::cli::table::Layout;
+use crate::cli::table::OutputFormat;
 
 /// `lictor kv get`
 #[derive(Args)]
@@ -31,7 +31,7 @@ pub(in crate::cli) struct Flags {
     separator: String,
     /// `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
-    format: Layout,
+    format: OutputFormat,
     /// Key, or prefix with `-keys` and `-recurse`
     #[arg(value_name = "KEY_OR_PREFIX")]
     others: Vec<String>,
@@ -40,69 +40,70 @@ pub(in crate::cli) struct Flags {
     client: ClientFlags,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    let key = key_or_prefix(&flags.others)?;
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    let key = parse_key_or_prefix(&flags.others)?;
     if key.is_empty() && !flags.keys && !flags.recurse {
-        return Err(missing_key());
+        return Err(missing_key_error());
     }
     let client = AgentClient::open(&flags.client, output)?;
-    let request = Request::get(DOING, path_of(key)?);
+    let request = ApiRequest::get(ERROR_CONTEXT, key_url_path(key)?);
     if flags.keys {
         let separator = Some(flags.separator.clone());
-        let body = client.ask_maybe(&request.with("keys", None).with("separator", separator))?;
+        let body = client
+            .fetch_optional(&request.with_param("keys", None).with_param("separator", separator))?;
         let keys: Vec<String> = match body {
-            Some(body) => decode(DOING, &body)?,
+            Some(body) => decode_json(ERROR_CONTEXT, &body)?,
             None => Vec::new(),
         };
         return match flags.format {
-            Layout::Json => output.json(&serde_json::json!(keys)),
-            Layout::Pretty if keys.is_empty() => Ok(()),
-            Layout::Pretty => output.lines(&keys),
+            OutputFormat::Json => output.print_json(&serde_json::json!(keys)),
+            OutputFormat::Pretty if keys.is_empty() => Ok(()),
+            OutputFormat::Pretty => output.print_lines(&keys),
         };
     }
-    let request = if flags.recurse { request.with("recurse", None) } else { request };
-    let body = client.ask_maybe(&request)?;
+    let request = if flags.recurse { request.with_param("recurse", None) } else { request };
+    let body = client.fetch_optional(&request)?;
     let entries: Vec<KvPair> = match &body {
-        Some(body) => decode(DOING, body)?,
+        Some(body) => decode_json(ERROR_CONTEXT, body)?,
         None if flags.recurse => Vec::new(),
-        None => return Err(Fault::Refused(format!("Error! No key exists at: {key}"))),
+        None => return Err(CliError::Message(format!("Error! No key exists at: {key}"))),
     };
-    if flags.format == Layout::Json {
-        return output.json(&serde_json::json!(entries));
+    if flags.format == OutputFormat::Json {
+        return output.print_json(&serde_json::json!(entries));
     }
     for (position, entry) in entries.iter().enumerate() {
         if flags.detailed && 0 < position {
-            output.text("")?;
+            output.print_text("")?;
         }
-        show(entry, flags, output)?;
+        print_entry(entry, flags, output)?;
     }
     Ok(())
 }
 
-fn show(entry: &KvPair, flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    let mut value = entry.value(DOING)?;
+fn print_entry(entry: &KvPair, flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    let mut value = entry.value(ERROR_CONTEXT)?;
     if flags.base64 {
         value = STANDARD.encode(&value).into_bytes();
     }
     if flags.detailed {
         let session = entry.session.as_deref().unwrap_or("-");
-        let before_value = if value.is_empty() { "Value" } else { "Value            " };
-        return output.lines(&[
+        let value_label = if value.is_empty() { "Value" } else { "Value            " };
+        return output.print_lines(&[
             format!("CreateIndex      {}", entry.create_index).into_bytes(),
             format!("Flags            {}", entry.flags).into_bytes(),
             format!("Key              {}", entry.key).into_bytes(),
             format!("LockIndex        {}", entry.lock_index).into_bytes(),
             format!("ModifyIndex      {}", entry.modify_index).into_bytes(),
             format!("Session          {session}").into_bytes(),
-            [before_value.as_bytes(), &value].concat(),
+            [value_label.as_bytes(), &value].concat(),
         ]);
     }
     if flags.recurse {
-        return output.lines(&[[entry.key.as_bytes(), b":", &value].concat()]);
+        return output.print_lines(&[[entry.key.as_bytes(), b":", &value].concat()]);
     }
     // Alone, a value may have lines.
-    output.bytes(&value)
+    output.print_bytes(&value)
 }
 
 /// Consul's words for it.
-const DOING: &str = "Error querying agent";
+const ERROR_CONTEXT: &str = "Error querying agent";

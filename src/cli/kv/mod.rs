@@ -2,9 +2,9 @@
 
 use clap::Subcommand;
 
-use crate::cli::arguments::too_many;
+use crate::cli::arguments::too_many_args_error;
 use crate::cli::client::endpoint;
-use crate::cli::fault::Fault;
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
 mod get;
@@ -17,7 +17,7 @@ mod transfer;
 
 /// What to do.
 #[derive(Subcommand)]
-pub(super) enum Verb {
+pub(super) enum KvCommand {
     /// Reads a value, or lists keys
     #[command(after_help = "lictor kv get app/name\nlictor kv get -recurse app/")]
     Get(get::Flags),
@@ -35,36 +35,36 @@ pub(super) enum Verb {
     Import(transfer::ImportFlags),
 }
 
-pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
-    match verb {
-        Verb::Get(flags) => get::run(flags, output),
-        Verb::Put(flags) => put::run(flags, output),
-        Verb::Delete(flags) => delete::run(flags, output),
-        Verb::Export(flags) => transfer::export(flags, output),
-        Verb::Import(flags) => transfer::import(flags, output),
+pub(super) fn run(command: &KvCommand, output: &mut Output) -> Result<(), CliError> {
+    match command {
+        KvCommand::Get(flags) => get::run(flags, output),
+        KvCommand::Put(flags) => put::run(flags, output),
+        KvCommand::Delete(flags) => delete::run(flags, output),
+        KvCommand::Export(flags) => transfer::export(flags, output),
+        KvCommand::Import(flags) => transfer::import(flags, output),
     }
 }
 
 /// The path of a key. Slashes stay, except where a step is `.` or `..`, which URLs would swallow.
-pub(super) fn path_of(key: &str) -> Result<String, Fault> {
-    let is_dots = |step: &str| matches!(step, "." | "..");
+pub(super) fn key_url_path(key: &str) -> Result<String, CliError> {
+    let is_dots = |segment: &str| matches!(segment, "." | "..");
     if is_dots(key) {
-        return Err(Fault::Refused(format!("Error! The key {key} cannot be told over HTTP")));
+        return Err(CliError::Message(format!("Error! The key {key} cannot be told over HTTP")));
     }
     let slash = if key.split('/').any(is_dots) { "%2F" } else { "/" };
-    let steps: Vec<String> = key.split('/').map(endpoint::encode).collect();
-    Ok(format!("/v1/kv/{}", steps.join(slash)))
+    let segments: Vec<String> = key.split('/').map(endpoint::percent_encode).collect();
+    Ok(format!("/v1/kv/{}", segments.join(slash)))
 }
 
 /// The one key or prefix among the arguments, without the slash that Consul's clients drop.
-fn key_or_prefix(others: &[String]) -> Result<&str, Fault> {
-    match others {
+fn parse_key_or_prefix(args: &[String]) -> Result<&str, CliError> {
+    match args {
         [] => Ok(""),
         [key] => Ok(key.strip_prefix('/').unwrap_or(key)),
-        more => Err(too_many("1", more.len())),
+        more => Err(too_many_args_error("1", more.len())),
     }
 }
 
-fn missing_key() -> Fault {
-    Fault::Refused("Error! Missing KEY argument".to_owned())
+fn missing_key_error() -> CliError {
+    CliError::Message("Error! Missing KEY argument".to_owned())
 }

@@ -8,11 +8,11 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use lictor_base::model::text;
 
-use crate::cli::arguments::FLAGS_FIRST;
-use crate::cli::client::{AgentClient, ClientFlags, Request, decode};
-use crate::cli::fault::Fault;
+use crate::cli::arguments::FLAGS_FIRST_HINT;
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::cli::error::CliError;
 use crate::cli::file;
-use crate::cli::kv::{missing_key, path_of};
+use crate::cli::kv::{key_url_path, missing_key_error};
 use crate::cli::output::Output;
 
 /// `lictor kv put`
@@ -47,68 +47,74 @@ pub(in crate::cli) struct Flags {
     client: ClientFlags,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let (key, value) = match flags.others.as_slice() {
-        [] => return Err(missing_key()),
+        [] => return Err(missing_key_error()),
         [key] => (key, Vec::new()),
-        [key, value] => (key, value_of(value)?),
+        [key, value] => (key, read_value_arg(value)?),
         more => {
             let text = format!("Error! Too many arguments (expected 1 or 2, got {})", more.len());
-            return Err(Fault::Advised { text, hint: FLAGS_FIRST.to_owned() });
+            return Err(CliError::WithHint { message: text, hint: FLAGS_FIRST_HINT.to_owned() });
         }
     };
-    let key = key
-        .to_str()
-        .ok_or_else(|| Fault::Refused(format!("Error! The key is not UTF-8: {}", key.display())))?;
+    let key = key.to_str().ok_or_else(|| {
+        CliError::Message(format!("Error! The key is not UTF-8: {}", key.display()))
+    })?;
     if key.starts_with('/') {
-        return Err(Fault::Refused(format!(
+        return Err(CliError::Message(format!(
             "Error! Failed writing data: Invalid key. Key must not begin with a '/': {key}"
         )));
     }
-    let value = if flags.base64 { decoded(&value)? } else { value };
+    let value = if flags.base64 { decode_base64(&value)? } else { value };
     // Consul takes 0 for "not stated" here, and so cannot write "only if there is none".
     if flags.cas && flags.modify_index.is_none() {
-        return Err(Fault::Refused("Must specify -modify-index with -cas!".to_owned()));
+        return Err(CliError::Message("Must specify -modify-index with -cas!".to_owned()));
     }
     if (flags.acquire || flags.release) && flags.session.is_empty() {
-        return Err(Fault::Refused(
+        return Err(CliError::Message(
             "Error! Missing -session (required with -acquire and -release)".to_owned(),
         ));
     }
     let client = AgentClient::open(&flags.client, output)?;
-    let mut request = Request::put(DOING, path_of(key)?, value);
+    let mut request = ApiRequest::put(ERROR_CONTEXT, key_url_path(key)?, value);
     if let Some(number) = flags.number {
-        request = request.with("flags", Some(number.to_string()));
+        request = request.with_param("flags", Some(number.to_string()));
     }
-    let way = Way::of(flags);
-    match way {
-        Way::Cas => {
+    let condition = WriteCondition::from_flags(flags);
+    match condition {
+        WriteCondition::Cas => {
             let index = flags.modify_index.unwrap_or_default().to_string();
-            request = request.with("cas", Some(index));
+            request = request.with_param("cas", Some(index));
         }
-        Way::Acquire => request = request.with("acquire", Some(flags.session.clone())),
-        Way::Release => request = request.with("release", Some(flags.session.clone())),
-        Way::Plain => {}
+        WriteCondition::Acquire => {
+            request = request.with_param("acquire", Some(flags.session.clone()))
+        }
+        WriteCondition::Release => {
+            request = request.with_param("release", Some(flags.session.clone()))
+        }
+        WriteCondition::Unconditional => {}
     }
-    if decode::<bool>(DOING, &client.ask(&request)?)? {
-        return output.line(&match way {
-            Way::Plain | Way::Cas => format!("Success! Data written to: {key}"),
-            Way::Acquire => format!("Success! Lock acquired on: {key}"),
-            Way::Release => format!("Success! Lock released on: {key}"),
+    if decode_json::<bool>(ERROR_CONTEXT, &client.fetch(&request)?)? {
+        return output.print_line(&match condition {
+            WriteCondition::Unconditional | WriteCondition::Cas => {
+                format!("Success! Data written to: {key}")
+            }
+            WriteCondition::Acquire => format!("Success! Lock acquired on: {key}"),
+            WriteCondition::Release => format!("Success! Lock released on: {key}"),
         });
     }
-    Err(Fault::Refused(match way {
-        Way::Plain => format!("Error! Did not write to {key}"),
-        Way::Cas => format!("Error! Did not write to {key}: CAS failed"),
-        Way::Acquire => "Error! Did not acquire lock".to_owned(),
-        Way::Release => "Error! Did not release lock".to_owned(),
+    Err(CliError::Message(match condition {
+        WriteCondition::Unconditional => format!("Error! Did not write to {key}"),
+        WriteCondition::Cas => format!("Error! Did not write to {key}: CAS failed"),
+        WriteCondition::Acquire => "Error! Did not acquire lock".to_owned(),
+        WriteCondition::Release => "Error! Did not release lock".to_owned(),
     }))
 }
 
 /// On what condition to write.
 #[derive(Clone, Copy)]
-enum Way {
-    Plain,
+enum WriteCondition {
+    Unconditional,
     /// Nobody else wrote.
     Cas,
     /// Nobody holds the lock.
@@ -117,34 +123,34 @@ enum Way {
     Release,
 }
 
-impl Way {
+impl WriteCondition {
     /// Where several are asked for, the first in Consul's order counts.
-    fn of(flags: &Flags) -> Self {
+    fn from_flags(flags: &Flags) -> Self {
         match (flags.cas, flags.acquire, flags.release) {
             (true, _, _) => Self::Cas,
             (_, true, _) => Self::Acquire,
             (_, _, true) => Self::Release,
-            (false, false, false) => Self::Plain,
+            (false, false, false) => Self::Unconditional,
         }
     }
 }
 
 /// The bytes of a value: stdin for `-`, a file for `@file`, itself else.
-fn value_of(text: &OsStr) -> Result<Vec<u8>, Fault> {
+fn read_value_arg(text: &OsStr) -> Result<Vec<u8>, CliError> {
     let bytes = text.as_bytes();
     match bytes.strip_prefix(b"@") {
-        Some(file) => file::bytes(OsStr::from_bytes(file)),
-        None if bytes == b"-" => file::bytes(text),
+        Some(file) => file::read_bytes(OsStr::from_bytes(file)),
+        None if bytes == b"-" => file::read_bytes(text),
         None => Ok(bytes.to_vec()),
     }
 }
 
-fn decoded(value: &[u8]) -> Result<Vec<u8>, Fault> {
+fn decode_base64(value: &[u8]) -> Result<Vec<u8>, CliError> {
     // Files end in a line end, and may be UTF-16.
     STANDARD
         .decode(text::decode_lossy(value).trim())
-        .map_err(|error| Fault::Refused(format!("Error! Cannot base 64 decode data: {error}")))
+        .map_err(|error| CliError::Message(format!("Error! Cannot base 64 decode data: {error}")))
 }
 
 /// Consul's words for it.
-const DOING: &str = "Error! Failed writing data";
+const ERROR_CONTEXT: &str = "Error! Failed writing data";

@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::cli::api::kv::KvPair;
 use crate::cli::api::null_is_default;
-use crate::cli::arguments::too_many;
-use crate::cli::client::{AgentClient, ClientFlags, Request, decode};
-use crate::cli::fault::Fault;
+use crate::cli::arguments::too_many_args_error;
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::cli::error::CliError;
 use crate::cli::file;
-use crate::cli::kv::{key_or_prefix, path_of};
+use crate::cli::kv::{key_url_path, parse_key_or_prefix};
 use crate::cli::output::Output;
 
 /// `lictor kv export`
@@ -43,7 +43,7 @@ pub(in crate::cli) struct ImportFlags {
 
 /// An entry in the file, in our words or in those of `GET /v1/kv/PREFIX?recurse`, where an empty value is `null`.
 #[derive(Deserialize, Serialize)]
-struct Exported {
+struct ExportedEntry {
     #[serde(alias = "Key")]
     key: String,
     /// A number for its owner.
@@ -55,59 +55,61 @@ struct Exported {
 }
 
 /// Writes a tree to stdout.
-pub(super) fn export(flags: &ExportFlags, output: &mut Output) -> Result<(), Fault> {
-    let prefix = key_or_prefix(&flags.others)?;
+pub(super) fn export(flags: &ExportFlags, output: &mut Output) -> Result<(), CliError> {
+    let prefix = parse_key_or_prefix(&flags.others)?;
     let client = AgentClient::open(&flags.client, output)?;
-    let doing = "Error querying agent";
-    let request = Request::get(doing, path_of(prefix)?).with("recurse", None);
-    let entries: Vec<KvPair> = match client.ask_maybe(&request)? {
-        Some(body) => decode(doing, &body)?,
+    let context = "Error querying agent";
+    let request = ApiRequest::get(context, key_url_path(prefix)?).with_param("recurse", None);
+    let entries: Vec<KvPair> = match client.fetch_optional(&request)? {
+        Some(body) => decode_json(context, &body)?,
         None => Vec::new(),
     };
-    let exported = entries.into_iter().map(|entry| Exported {
+    let exported = entries.into_iter().map(|entry| ExportedEntry {
         key: entry.key,
         flags: entry.flags,
         value: entry.value.unwrap_or_default(),
     });
-    let exported: Vec<Exported> = exported.collect();
-    output.json_with(&exported, "\t")
+    let exported: Vec<ExportedEntry> = exported.collect();
+    output.print_json_indented(&exported, "\t")
 }
 
 /// Reads a tree and writes every entry of it; nothing is written unless all of it can be read.
-pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), Fault> {
+pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), CliError> {
     let data = match flags.others.as_slice() {
-        [] => return Err(Fault::Refused("Error! Missing DATA argument".to_owned())),
+        [] => return Err(CliError::Message("Error! Missing DATA argument".to_owned())),
         [data] => match data.strip_prefix('@') {
-            Some(file) => file::text(OsStr::new(file))?,
-            None if data == "-" => file::text(OsStr::new(data))?,
+            Some(file) => file::read_text(OsStr::new(file))?,
+            None if data == "-" => file::read_text(OsStr::new(data))?,
             None => data.clone(),
         },
-        more => return Err(too_many("1", more.len())),
+        more => return Err(too_many_args_error("1", more.len())),
     };
-    let entries: Vec<Exported> = serde_json::from_str(&data).map_err(|error| Fault::Advised {
-        text: format!("Cannot unmarshal data: {error}"),
-        hint: "expected what `lictor kv export` or `/v1/kv/?recurse` prints; `@file` reads a file"
-            .to_owned(),
-    })?;
+    let entries: Vec<ExportedEntry> =
+        serde_json::from_str(&data).map_err(|error| CliError::WithHint {
+            message: format!("Cannot unmarshal data: {error}"),
+            hint:
+                "expected what `lictor kv export` or `/v1/kv/?recurse` prints; `@file` reads a file"
+                    .to_owned(),
+        })?;
     let mut decoded = Vec::with_capacity(entries.len());
     for entry in entries {
         let key = format!("{}{}", flags.prefix, entry.key);
         let value = STANDARD.decode(&entry.value).map_err(|error| {
-            Fault::Refused(format!("Error base 64 decoding value for key {key}: {error}"))
+            CliError::Message(format!("Error base 64 decoding value for key {key}: {error}"))
         })?;
         decoded.push((key, entry.flags, value));
     }
     let client = AgentClient::open(&flags.client, output)?;
-    for (key, number, value) in decoded {
-        let doing = format!("Error! Failed writing data for key {key}");
-        let mut request = Request::put(&doing, path_of(&key)?, value);
-        if number != 0 {
-            request = request.with("flags", Some(number.to_string()));
+    for (key, entry_flags, value) in decoded {
+        let context = format!("Error! Failed writing data for key {key}");
+        let mut request = ApiRequest::put(&context, key_url_path(&key)?, value);
+        if entry_flags != 0 {
+            request = request.with_param("flags", Some(entry_flags.to_string()));
         }
-        if !decode::<bool>(&doing, &client.ask(&request)?)? {
-            return Err(Fault::Refused(format!("{doing}: it was refused")));
+        if !decode_json::<bool>(&context, &client.fetch(&request)?)? {
+            return Err(CliError::Message(format!("{context}: it was refused")));
         }
-        output.line(&format!("Imported: {key}"))?;
+        output.print_line(&format!("Imported: {key}"))?;
     }
     Ok(())
 }

@@ -15,15 +15,15 @@ use lictor_base::model::session::SessionBehavior;
 use lictor_base::model::time::parse_duration;
 use nix::sys::signal::Signal;
 
-use crate::cli::child::{self, ChildProgram, StartFlags};
+use crate::cli::child::{self, ChildProcess, ShellFlags};
 use crate::cli::client::{AgentClient, ClientFlags};
-use crate::cli::fault::{self, Fault};
-use crate::cli::lock::claim::Claim;
+use crate::cli::error::{self, CliError};
+use crate::cli::lock::prefix_lock::PrefixLock;
 use crate::cli::output::Output;
-use crate::cli::session::OwnSession;
-use crate::cli::signals::Signals;
+use crate::cli::session::CliSession;
+use crate::cli::signals::SignalListener;
 
-mod claim;
+mod prefix_lock;
 
 mod mutex;
 
@@ -55,7 +55,7 @@ pub(super) struct Flags {
     pass_stdin: bool,
     /// How the program is started.
     #[command(flatten)]
-    start: StartFlags,
+    start: ShellFlags,
     /// Prints each step
     #[arg(long)]
     verbose: bool,
@@ -67,13 +67,13 @@ pub(super) struct Flags {
     client: ClientFlags,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    let refused = |text: &str| Err(Fault::Refused(text.to_owned()));
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    let refused = |message: &str| Err(CliError::Message(message.to_owned()));
     let (prefix, program) = match flags.words.as_slice() {
         [prefix, program @ ..] if !program.is_empty() => (prefix.to_string_lossy(), program),
         _ => {
-            return Err(Fault::Advised {
-                text: "Key prefix and child command must be specified".to_owned(),
+            return Err(CliError::WithHint {
+                message: "Key prefix and child command must be specified".to_owned(),
                 hint: "`lictor lock jobs/backup ./backup` runs `./backup`".to_owned(),
             });
         }
@@ -86,43 +86,43 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
     };
     // What another server knew a moment ago says nothing about a lock.
     let client = ClientFlags { stale: false, ..flags.client.clone() };
-    let client = AgentClient::open_waiting(&client, output)?;
+    let client = AgentClient::open_for_blocking_queries(&client, output)?;
     let prefix = &clean_path(&prefix);
     client.block_on(async {
         // Caught before anything is taken that would have to be given back.
-        let signals = Signals::catch()?;
+        let signals = SignalListener::install()?;
         let mut job = LockedJob { program, flags, signals, output };
-        let name = job.name(prefix);
+        let name = job.session_name(prefix);
         let session = tokio::select! {
             // A session that is being created meanwhile expires.
             biased;
-            _ = job.signals.end() => {
-                return Err(Fault::Refused(INTERRUPTED.to_owned()));
+            _ = job.signals.recv_terminating() => {
+                return Err(CliError::Message(INTERRUPTED_MESSAGE.to_owned()));
             }
             session = create_session(&client, &name, limit) => session?,
         };
         let (client, session_id) = (&client, &session.id);
-        let doing = "Lock acquisition failed";
-        let claim = Claim { client, doing, prefix, limit, session: session_id, retries_max };
-        let done = hold(&claim, &session, &mut job).await;
-        let claim = Claim { doing: "Lock release failed", ..claim };
-        let ended = tokio::time::timeout(GIVE_BACK_MAX, async {
-            let ended = claim.give_back().await;
-            let cleaned = claim.clean_up().await;
+        let context = "Lock acquisition failed";
+        let lock = PrefixLock { client, context, prefix, limit, session: session_id, retries_max };
+        let outcome = acquire_and_run(&lock, &session, &mut job).await;
+        let lock = PrefixLock { context: "Lock release failed", ..lock };
+        let released = tokio::time::timeout(RELEASE_TIMEOUT, async {
+            let released = lock.release().await;
+            let cleaned = lock.clean_up().await;
             session.destroy().await;
-            ended.and(cleaned)
+            released.and(cleaned)
         });
-        let ended = ended.await.unwrap_or_else(|_| {
-            let text = "Lock release failed: no answer in time; it expires by itself";
-            Err(Fault::Refused(text.to_owned()))
+        let released = released.await.unwrap_or_else(|_| {
+            let message = "Lock release failed: no answer in time; it expires by itself";
+            Err(CliError::Message(message.to_owned()))
         });
-        match ended {
-            Ok(true) => job.tell("Cleanup succeeded"),
-            Ok(false) => job.tell("Cleanup aborted, lock in use"),
+        match released {
+            Ok(true) => job.print_verbose("Cleanup succeeded"),
+            Ok(false) => job.print_verbose("Cleanup aborted, lock in use"),
             // What went wrong first is why.
-            Err(fault) => return done.and(Err(fault)),
+            Err(error) => return outcome.and(Err(error)),
         }
-        done
+        outcome
     })
 }
 
@@ -132,10 +132,10 @@ async fn create_session<'a>(
     client: &'a AgentClient,
     name: &str,
     limit: u64,
-) -> Result<OwnSession<'a>, Fault> {
+) -> Result<CliSession<'a>, CliError> {
     let behavior = if limit == 1 { SessionBehavior::Release } else { SessionBehavior::Delete };
-    let doing = "Lock acquisition failed: failed to create session";
-    OwnSession::create(client, doing, name, behavior).await
+    let context = "Lock acquisition failed: failed to create session";
+    CliSession::create(client, context, name, behavior).await
 }
 
 /// What is to be run, and who hears of it.
@@ -144,14 +144,14 @@ struct LockedJob<'a> {
     program: &'a [OsString],
     /// How to run it.
     flags: &'a Flags,
-    signals: Signals,
+    signals: SignalListener,
     /// Where to say what is going on.
     output: &'a mut Output,
 }
 
 impl LockedJob<'_> {
     /// What the session is called.
-    fn name(&self, prefix: &str) -> String {
+    fn session_name(&self, prefix: &str) -> String {
         if !self.flags.name.is_empty() {
             return self.flags.name.clone();
         }
@@ -160,101 +160,107 @@ impl LockedJob<'_> {
     }
 
     /// For those who want to know what is going on.
-    fn tell(&mut self, text: &str) {
+    fn print_verbose(&mut self, message: &str) {
         if self.flags.verbose {
             // Whoever closed stdout does not: no reason to leave the program without its lock.
-            let _ = self.output.line(text);
+            let _ = self.output.print_line(message);
         }
     }
 }
 
 /// Waits for the lock, and runs the program under it.
-async fn hold(
-    claim: &Claim<'_>,
-    session: &OwnSession<'_>,
+async fn acquire_and_run(
+    lock: &PrefixLock<'_>,
+    session: &CliSession<'_>,
     job: &mut LockedJob<'_>,
-) -> Result<(), Fault> {
-    job.tell(&claim.described());
-    job.tell("Attempting lock acquisition");
-    let mut expired = pin!(session.keep_until_it_expires());
-    let refused = |text: &str| Err(Fault::Refused(text.to_owned()));
+) -> Result<(), CliError> {
+    job.print_verbose(&lock.describe());
+    job.print_verbose("Attempting lock acquisition");
+    let mut expired = pin!(session.renew_until_expired());
+    let refused = |message: &str| Err(CliError::Message(message.to_owned()));
     tokio::select! {
         // What ends the wait comes before what it is for: nobody is there for the lock any more.
         biased;
-        _ = job.signals.end() => return refused(INTERRUPTED),
-        () = pass(job.flags.timeout.max(job.flags.attempt)) => return refused(LATE),
+        _ = job.signals.recv_terminating() => return refused(INTERRUPTED_MESSAGE),
+        () = sleep_or_pend(job.flags.timeout.max(job.flags.attempt)) => return refused(TIMEOUT_MESSAGE),
         () = &mut expired => return refused("Lock acquisition failed: the session expired"),
-        taken = claim.take() => taken?,
+        taken = lock.acquire() => taken?,
     }
-    job.tell("Starting handler");
-    let (failure, is_own) = match execute(claim, expired, job).await {
-        Ok((status, is_own)) => {
-            (child::failure(status).map(|how| format!("Error running handler: {how}")), is_own)
-        }
-        Err(fault) => (Some(fault::chain(&fault)), true),
+    job.print_verbose("Starting handler");
+    let (failure, has_exited_itself) = match run_child(lock, expired, job).await {
+        Ok((status, has_exited_itself)) => (
+            child::describe_failure(status)
+                .map(|reason| format!("Error running handler: {reason}")),
+            has_exited_itself,
+        ),
+        Err(error) => (Some(error::format_error_chain(&error)), true),
     };
     let Some(failure) = failure else { return Ok(()) };
-    job.output.note(&failure);
-    if job.flags.child_exit_code && is_own { Err(Fault::Silent(CHILD_FAILED)) } else { Ok(()) }
+    job.output.print_diagnostic(&failure);
+    if job.flags.child_exit_code && has_exited_itself {
+        Err(CliError::Silent(EXIT_CHILD_FAILED))
+    } else {
+        Ok(())
+    }
 }
 
 /// Runs the program until it ends, or until we must end it. Returns whether it ended by itself, too.
-async fn execute(
-    claim: &Claim<'_>,
+async fn run_child(
+    lock: &PrefixLock<'_>,
     mut expired: Pin<&mut impl Future<Output = ()>>,
     job: &mut LockedJob<'_>,
-) -> Result<(ExitStatus, bool), Fault> {
-    let mut command = job.flags.start.command(job.program);
+) -> Result<(ExitStatus, bool), CliError> {
+    let mut command = job.flags.start.build_command(job.program);
     command.env("CONSUL_LOCK_HELD", "true");
     let stdin = if job.flags.pass_stdin { Stdio::inherit() } else { Stdio::null() };
-    let mut running = ChildProgram::start(&mut command, stdin)?;
-    let mut lock_lost = pin!(claim.watch_until_it_is_lost());
+    let mut running = ChildProcess::spawn(&mut command, stdin)?;
+    let mut lock_lost = pin!(lock.wait_until_lost());
     loop {
         tokio::select! {
             // A program that has ended needs no signal.
             biased;
             status = running.wait() => {
-                job.tell("Child terminated, releasing lock");
+                job.print_verbose("Child terminated, releasing lock");
                 return Ok((status?, true));
             }
-            signal = job.signals.next() => match signal {
+            signal = job.signals.recv() => match signal {
                 Signal::SIGINT | Signal::SIGTERM => {
-                    job.tell("Shutdown triggered, killing child");
+                    job.print_verbose("Shutdown triggered, killing child");
                     break;
                 }
                 // What it means is the program's business. While it runs, it has the lock.
-                signal => running.pass_on(signal),
+                signal => running.forward_signal(signal),
             },
-            () = &mut expired => { lost(job); break }
-            () = &mut lock_lost => { lost(job); break }
+            () = &mut expired => { report_lock_lost(job); break }
+            () = &mut lock_lost => { report_lock_lost(job); break }
         }
     }
-    let status = running.end().await?;
-    job.tell("Child terminated");
+    let status = running.terminate().await?;
+    job.print_verbose("Child terminated");
     Ok((status, false))
 }
 
 /// Says that somebody else may hold the lock now.
-fn lost(job: &mut LockedJob<'_>) {
-    job.output.note("Lock lost, killing child");
+fn report_lock_lost(job: &mut LockedJob<'_>) {
+    job.output.print_diagnostic("Lock lost, killing child");
 }
 
 /// Waits for some time; for ever where that is none.
-async fn pass(time: Duration) {
-    if time.is_zero() {
+async fn sleep_or_pend(timeout: Duration) {
+    if timeout.is_zero() {
         return std::future::pending().await;
     }
-    tokio::time::sleep(time).await;
+    tokio::time::sleep(timeout).await;
 }
 
 /// What is said where a signal ends the wait. The program never ran: `lock … && next` must not go on.
-const INTERRUPTED: &str = "Shutdown triggered during lock acquisition";
+const INTERRUPTED_MESSAGE: &str = "Shutdown triggered during lock acquisition";
 
 /// What is said where the wait takes too long.
-const LATE: &str = "Shutdown triggered or timeout during lock acquisition";
+const TIMEOUT_MESSAGE: &str = "Shutdown triggered or timeout during lock acquisition";
 
 /// How long giving it back may take; by then it is about to expire.
-const GIVE_BACK_MAX: Duration = Duration::from_secs(15);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The exit code of `-child-exit-code`, whatever the program's own was.
-const CHILD_FAILED: u8 = 2;
+const EXIT_CHILD_FAILED: u8 = 2;

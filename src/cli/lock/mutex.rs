@@ -3,58 +3,58 @@
 use reqwest::Method;
 
 use crate::cli::api::kv::KvPair;
-use crate::cli::fault::Fault;
-use crate::cli::lock::claim::{Claim, LOCK, Unused, WAIT};
+use crate::cli::error::CliError;
+use crate::cli::lock::prefix_lock::{BLOCKING_WAIT, LOCK_KEY, LockKeyState, PrefixLock};
 
 /// Waits until nobody holds it, and takes it.
-pub(super) async fn take(claim: &Claim<'_>) -> Result<(), Fault> {
-    let (mut index, mut wait) = (0, WAIT);
+pub(super) async fn acquire(lock: &PrefixLock<'_>) -> Result<(), CliError> {
+    let (mut index, mut wait) = (0, BLOCKING_WAIT);
     loop {
-        let found = claim.read(index, wait).await?;
+        let found = lock.read_entries(index, wait).await?;
         index = found.index;
         let entry = found.entries.first();
-        if entry.is_some_and(|entry| entry.flags != FLAGS) {
-            let text = format!("{}: Existing key does not match lock use", claim.doing);
-            return Err(Fault::Refused(text));
+        if entry.is_some_and(|entry| entry.flags != MUTEX_FLAGS) {
+            let message = format!("{}: Existing key does not match lock use", lock.context);
+            return Err(CliError::Message(message));
         }
         if entry.is_some_and(|entry| entry.session.is_some()) {
-            wait = WAIT;
+            wait = BLOCKING_WAIT;
             continue;
         }
-        let query = [("acquire", claim.session), ("flags", &FLAGS.to_string())];
-        if claim.change(Method::PUT, LOCK, &query, vec![]).await? {
+        let query = [("acquire", lock.session), ("flags", &MUTEX_FLAGS.to_string())];
+        if lock.modify_key(Method::PUT, LOCK_KEY, &query, vec![]).await? {
             return Ok(());
         }
         // Somebody was faster, which is a change, or the lock is held back since its last session was lost,
         // of whose end nobody tells.
-        wait = HELD_BACK_WAIT;
+        wait = LOCK_DELAY_WAIT;
     }
 }
 
 /// Whether we hold it.
-pub(super) fn is_held(claim: &Claim<'_>, entries: &[KvPair]) -> bool {
+pub(super) fn is_held(lock: &PrefixLock<'_>, entries: &[KvPair]) -> bool {
     let session = entries.first().and_then(|entry| entry.session.as_deref());
-    session == Some(claim.session)
+    session == Some(lock.session)
 }
 
 /// Gives it back; changes nothing where it is another's.
-pub(super) async fn give_back(claim: &Claim<'_>) -> Result<(), Fault> {
+pub(super) async fn release(lock: &PrefixLock<'_>) -> Result<(), CliError> {
     // A write sets the flags, by which others know what the key is.
-    let query = [("release", claim.session), ("flags", &FLAGS.to_string())];
-    claim.change(Method::PUT, LOCK, &query, vec![]).await.map(|_| ())
+    let query = [("release", lock.session), ("flags", &MUTEX_FLAGS.to_string())];
+    lock.modify_key(Method::PUT, LOCK_KEY, &query, vec![]).await.map(|_| ())
 }
 
 /// Whether its key can go.
-pub(super) fn unused(entries: &[KvPair]) -> Unused {
+pub(super) fn lock_key_state(entries: &[KvPair]) -> LockKeyState {
     match entries.first() {
-        None => Unused::Gone,
-        Some(entry) if entry.flags != FLAGS || entry.session.is_some() => Unused::No,
-        Some(entry) => Unused::Since(entry.modify_index),
+        None => LockKeyState::Absent,
+        Some(entry) if entry.flags != MUTEX_FLAGS || entry.session.is_some() => LockKeyState::InUse,
+        Some(entry) => LockKeyState::UnusedSince(entry.modify_index),
     }
 }
 
 /// By which Consul's clients know the key of such a lock.
-const FLAGS: u64 = 3_304_740_253_564_472_344;
+const MUTEX_FLAGS: u64 = 3_304_740_253_564_472_344;
 
 /// How long to wait for a change before trying again.
-const HELD_BACK_WAIT: &str = "5s";
+const LOCK_DELAY_WAIT: &str = "5s";

@@ -8,8 +8,8 @@ use clap::Args;
 use lictor_base::model::drain::DrainReport;
 use lictor_base::model::time::{GoDuration, parse_duration};
 
-use crate::cli::client::{AgentClient, Request};
-use crate::cli::fault::Fault;
+use crate::cli::client::{AgentClient, ApiRequest};
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
 #[derive(Args)]
@@ -27,69 +27,70 @@ pub(super) struct DrainFlags {
 
 impl DrainFlags {
     /// Whether a script may believe that it drains, and does not.
-    pub(super) fn lack_drain(&self) -> bool {
+    pub(super) fn is_drain_missing(&self) -> bool {
         !self.drain && (self.grace.is_some() || self.force)
     }
 }
 
 /// Asks before a service loses its last healthy instance. A script is refused, since nobody would answer.
-pub(super) fn confirm(
+pub(super) fn confirm_last_instance(
     client: &AgentClient,
     id: &str,
     flags: &DrainFlags,
     output: &mut Output,
-) -> Result<(), Fault> {
+) -> Result<(), CliError> {
     let names: Vec<String> =
-        ask(client, id)?.last_of.iter().map(|name| format!("`{name}`")).collect();
+        fetch_report(client, id)?.last_of.iter().map(|name| format!("`{name}`")).collect();
     if names.is_empty() || flags.force {
         return Ok(());
     }
     let text = format!("This takes the last healthy instance of {} out of DNS.", names.join(", "));
-    if io::stdin().is_terminal() && output.is_agreed(&format!("{text} Go on? [y/N]"))? {
+    if io::stdin().is_terminal() && output.confirm(&format!("{text} Go on? [y/N]"))? {
         return Ok(());
     }
-    Err(Fault::Advised {
-        text: format!("{text} Nothing was changed."),
+    Err(CliError::WithHint {
+        message: format!("{text} Nothing was changed."),
         hint: "start another instance first, or add `-force`".to_owned(),
     })
 }
 
 /// Waits until the catalog has the maintenance, since DNS names the instances until then, and then for the caches.
-pub(super) fn wait(
+pub(super) fn wait_until_drained(
     client: &AgentClient,
     id: &str,
     flags: &DrainFlags,
     output: &mut Output,
-) -> Result<(), Fault> {
-    for _ in 0..LOOKS_MAX {
-        let report = ask(client, id)?;
+) -> Result<(), CliError> {
+    for _ in 0..POLLS_MAX {
+        let report = fetch_report(client, id)?;
         if report.is_out {
             let ttl = Duration::from_secs(report.ttl.into());
-            let [all, ttl] = [ttl + flags.grace.unwrap_or(GRACE), ttl].map(GoDuration);
-            output.line(&format!("Waiting {all}: the longest TTL is {ttl}"))?;
-            sleep(all.0);
+            let [total, ttl] = [ttl + flags.grace.unwrap_or(GRACE_DEFAULT), ttl].map(GoDuration);
+            output.print_line(&format!("Waiting {total}: the longest TTL is {ttl}"))?;
+            sleep(total.0);
             // Somebody may have ended the maintenance meanwhile.
-            if ask(client, id)?.is_out {
-                return output.line("Drained: the process may be stopped now");
+            if fetch_report(client, id)?.is_out {
+                return output.print_line("Drained: the process may be stopped now");
             }
             break;
         }
-        sleep(LOOK_INTERVAL);
+        sleep(POLL_INTERVAL);
     }
-    Err(Fault::Advised {
-        text: "Not drained: the catalog does not show the maintenance".to_owned(),
+    Err(CliError::WithHint {
+        message: "Not drained: the catalog does not show the maintenance".to_owned(),
         hint: "leave the process running; the agent's log says what became of it".to_owned(),
     })
 }
 
-fn ask(client: &AgentClient, id: &str) -> Result<DrainReport, Fault> {
-    client.ask_json(
-        &Request::get("Error draining", "/v1/dns/drain").with("service", Some(id.to_owned())),
+fn fetch_report(client: &AgentClient, id: &str) -> Result<DrainReport, CliError> {
+    client.fetch_json(
+        &ApiRequest::get("Error draining", "/v1/dns/drain")
+            .with_param("service", Some(id.to_owned())),
     )
 }
 
-const GRACE: Duration = Duration::from_secs(5);
+const GRACE_DEFAULT: Duration = Duration::from_secs(5);
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-const LOOKS_MAX: usize = 150;
+const POLLS_MAX: usize = 150;

@@ -8,9 +8,9 @@ use clap::Args;
 use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 
 use crate::cli::api::catalog::HealthCheck;
-use crate::cli::arguments::pass_over;
-use crate::cli::client::{AgentClient, ClientFlags, Request, endpoint};
-use crate::cli::fault::Fault;
+use crate::cli::arguments::warn_ignored_args;
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
 /// `lictor maint`; without flags it shows what is out
@@ -38,14 +38,14 @@ pub(super) struct Flags {
     client: ClientFlags,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    pass_over(&flags.others, output);
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    warn_ignored_args(&flags.others, output);
     if let (true, [id, ..]) = (flags.service.is_empty() && flags.enable, flags.others.as_slice()) {
-        output.note(&format!(
+        output.print_diagnostic(&format!(
             "hint: this takes out the whole node; `-service {id}` takes out one service"
         ));
     }
-    let refused = |text: &str| Err(Fault::Refused(text.to_owned()));
+    let refused = |message: &str| Err(CliError::Message(message.to_owned()));
     let is_enabled = match (flags.enable, flags.disable) {
         (true, true) => return refused("Only one of -enable or -disable may be provided"),
         (false, _) if !flags.reason.is_empty() => {
@@ -54,13 +54,13 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
         (false, _) if flags.drain.drain => {
             return refused("-drain may only be provided with -enable");
         }
-        _ if flags.drain.lack_drain() => {
+        _ if flags.drain.is_drain_missing() => {
             return refused("-grace and -force may only be provided with -drain");
         }
         (false, false) if !flags.service.is_empty() => {
             return refused("Service requires either -enable or -disable");
         }
-        (false, false) => return show(&AgentClient::open(&flags.client, output)?, output),
+        (false, false) => return print_status(&AgentClient::open(&flags.client, output)?, output),
         (is_enabled, _) => is_enabled,
     };
     let client = AgentClient::open(&flags.client, output)?;
@@ -70,43 +70,44 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
         let doing = format!("Error {doing} node maintenance");
         (doing, "/v1/agent/maintenance".to_owned(), format!("Node maintenance is now {done}"))
     } else {
-        let path = format!("/v1/agent/service/maintenance/{}", endpoint::encode(&flags.service));
+        let path =
+            format!("/v1/agent/service/maintenance/{}", endpoint::percent_encode(&flags.service));
         let done = format!("Service maintenance is now {done} for {:?}", flags.service);
         (format!("Error {doing} service maintenance"), path, done)
     };
     let mut request =
-        Request::put(&doing, path, vec![]).with("enable", Some(is_enabled.to_string()));
+        ApiRequest::put(&doing, path, vec![]).with_param("enable", Some(is_enabled.to_string()));
     if !flags.reason.is_empty() {
-        request = request.with("reason", Some(flags.reason.clone()));
+        request = request.with_param("reason", Some(flags.reason.clone()));
     }
     if flags.drain.drain {
-        drain::confirm(&client, &flags.service, &flags.drain, output)?;
+        drain::confirm_last_instance(&client, &flags.service, &flags.drain, output)?;
     }
-    client.ask(&request)?;
-    output.line(&done)?;
+    client.fetch(&request)?;
+    output.print_line(&done)?;
     if flags.drain.drain {
-        drain::wait(&client, &flags.service, &flags.drain, output)
+        drain::wait_until_drained(&client, &flags.service, &flags.drain, output)
     } else {
         Ok(())
     }
 }
 
 /// What is out, the node before its services; nothing where nothing is.
-fn show(client: &AgentClient, output: &mut Output) -> Result<(), Fault> {
-    let request = Request::get("Error querying Consul agent", "/v1/agent/checks");
-    let mut checks: BTreeMap<String, HealthCheck<Option<String>>> = client.ask_json(&request)?;
+fn print_status(client: &AgentClient, output: &mut Output) -> Result<(), CliError> {
+    let request = ApiRequest::get("Error querying Consul agent", "/v1/agent/checks");
+    let mut checks: BTreeMap<String, HealthCheck<Option<String>>> = client.fetch_json(&request)?;
     checks.retain(|id, _| id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX));
     if checks.is_empty() {
         return Ok(());
     }
-    output.people(&checks, |checks| {
-        let shown = checks.iter().map(|(id, HealthCheck { node, service_id, notes, .. })| {
+    output.print_pretty(&checks, |checks| {
+        let blocks = checks.iter().map(|(id, HealthCheck { node, service_id, notes, .. })| {
             if id == NODE_MAINTENANCE {
                 format!("Node:\n  Name:   {node}\n  Reason: {notes}\n")
             } else {
                 format!("Service:\n  ID:     {service_id}\n  Reason: {notes}\n")
             }
         });
-        shown.collect::<Vec<_>>().join("\n")
+        blocks.collect::<Vec<_>>().join("\n")
     })
 }

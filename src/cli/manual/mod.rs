@@ -2,9 +2,9 @@
 //!
 //! A terminal gets a page laid out ([`layout`]) in the user's pager ([`pager`]); a pipe gets the file as it is.
 
-use crate::cli::fault::Fault;
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::screen;
+use crate::cli::terminal;
 
 mod layout;
 
@@ -44,30 +44,30 @@ pub(super) fn topics<'a>() -> impl Iterator<Item = &'a str> {
 }
 
 /// The text of a page.
-pub(super) fn page(topic: &str) -> Option<&'static str> {
+pub(super) fn find_page(topic: &str) -> Option<&'static str> {
     PAGES.iter().find(|(name, _)| *name == topic).map(|(_, page)| *page)
 }
 
-pub(super) fn show(page: &str, output: &mut Output) -> Result<(), Fault> {
+pub(super) fn show_page(page: &str, output: &mut Output) -> Result<(), CliError> {
     let page = page.trim_end();
-    if !output.is_terminal() {
-        return output.text(page);
+    if !output.is_stdout_terminal() {
+        return output.print_text(page);
     }
-    let shown = layout::lay_out(page, screen::width().unwrap_or(usize::MAX));
-    pager::show(&shown);
-    output.text(&shown)
+    let rendered = layout::render_markdown(page, terminal::width().unwrap_or(usize::MAX));
+    pager::exec_pager(&rendered);
+    output.print_text(&rendered)
 }
 
 /// What a page is about: its first line. Empty where there is no such page.
-pub(super) fn title(topic: &str) -> String {
-    let first = page(topic).and_then(|page| page.lines().next()).unwrap_or_default();
+pub(super) fn page_title(topic: &str) -> String {
+    let first = find_page(topic).and_then(|page| page.lines().next()).unwrap_or_default();
     first.trim_start_matches("# ").to_owned()
 }
 
 /// Every page with its title, for the help of `lictor` itself.
-pub(super) fn contents() -> String {
+pub(super) fn table_of_contents() -> String {
     let width = topics().map(str::len).max().unwrap_or_default();
-    let lines = topics().map(|topic| format!("  {topic:width$}  {}", title(topic)));
+    let lines = topics().map(|topic| format!("  {topic:width$}  {}", page_title(topic)));
     format!(
         "Pages of the manual, with `lictor help PAGE`:\n{}",
         lines.collect::<Vec<_>>().join("\n")

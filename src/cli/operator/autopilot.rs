@@ -7,35 +7,35 @@ use lictor_base::model::time::parse_duration;
 use serde_json::{Map, Value};
 
 use crate::cli::api::operator::AutopilotState;
-use crate::cli::arguments::pass_over;
-use crate::cli::client::{AgentClient, ClientFlags, Request, decode};
-use crate::cli::fault::Fault;
+use crate::cli::arguments::warn_ignored_args;
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::cli::error::CliError;
 use crate::cli::listing::ListingFlags;
 use crate::cli::output::Output;
 
 /// What to do.
 #[derive(Subcommand)]
-pub(in crate::cli) enum Verb {
+pub(in crate::cli) enum AutopilotCommand {
     /// Shows the settings
     #[command(
         after_help = "lictor operator autopilot get-config\nlictor operator autopilot get-config -format json"
     )]
-    GetConfig(GetFlags),
+    GetConfig(GetConfigFlags),
     /// Changes settings; what is not named stays
     #[command(
         after_help = "lictor operator autopilot set-config -cleanup-dead-servers=false\nlictor operator autopilot set-config -last-contact-threshold 500ms"
     )]
-    SetConfig(SetFlags),
+    SetConfig(SetConfigFlags),
     /// Shows how the servers are
     #[command(
         after_help = "lictor operator autopilot state\nlictor operator autopilot state -format json"
     )]
-    State(StateFlags),
+    State(AutopilotStateFlags),
 }
 
 /// `lictor operator autopilot get-config`
 #[derive(Args)]
-pub(in crate::cli) struct GetFlags {
+pub(in crate::cli) struct GetConfigFlags {
     /// Whom to ask, and for whom.
     #[command(flatten)]
     listing: ListingFlags,
@@ -43,7 +43,7 @@ pub(in crate::cli) struct GetFlags {
 
 /// `lictor operator autopilot state`
 #[derive(Args)]
-pub(in crate::cli) struct StateFlags {
+pub(in crate::cli) struct AutopilotStateFlags {
     /// Whom to ask, and for whom.
     #[command(flatten)]
     listing: ListingFlags,
@@ -51,12 +51,12 @@ pub(in crate::cli) struct StateFlags {
 
 /// `lictor operator autopilot set-config`
 #[derive(Args)]
-pub(in crate::cli) struct SetFlags {
+pub(in crate::cli) struct SetConfigFlags {
     /// Whether a dead server is removed once a new one took its place
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     cleanup_dead_servers: Option<bool>,
     /// How long a healthy server may not have heard the leader: `200ms`
-    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", value_parser = validate_duration)]
     last_contact_threshold: Option<String>,
     /// How many log entries a healthy server may be behind
     #[arg(long, value_name = "NUMBER")]
@@ -65,7 +65,7 @@ pub(in crate::cli) struct SetFlags {
     #[arg(long, value_name = "NUMBER")]
     min_quorum: Option<u64>,
     /// How long a new server has to be healthy before it may vote: `10s`
-    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", value_parser = validate_duration)]
     server_stabilization_time: Option<String>,
     /// Kept for scripts
     #[arg(long, hide = true)]
@@ -84,37 +84,37 @@ pub(in crate::cli) struct SetFlags {
     client: ClientFlags,
 }
 
-pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
-    match verb {
-        Verb::GetConfig(flags) => get(flags, output),
-        Verb::SetConfig(flags) => set(flags, output),
-        Verb::State(flags) => state(flags, output),
+pub(super) fn run(command: &AutopilotCommand, output: &mut Output) -> Result<(), CliError> {
+    match command {
+        AutopilotCommand::GetConfig(flags) => get_config(flags, output),
+        AutopilotCommand::SetConfig(flags) => set_config(flags, output),
+        AutopilotCommand::State(flags) => show_state(flags, output),
     }
 }
 
-fn get(flags: &GetFlags, output: &mut Output) -> Result<(), Fault> {
-    let client = flags.listing.open(output)?;
-    let request = Request::get("Error querying Autopilot configuration", CONFIGURATION);
-    let found: Map<String, Value> = client.ask_json(&request)?;
-    flags.listing.print(&found, output, |found| {
-        let shown = found.iter().filter(|(name, _)| !name.ends_with("Index"));
+fn get_config(flags: &GetConfigFlags, output: &mut Output) -> Result<(), CliError> {
+    let client = flags.listing.open_client(output)?;
+    let request = ApiRequest::get("Error querying Autopilot configuration", CONFIGURATION_PATH);
+    let response: Map<String, Value> = client.fetch_json(&request)?;
+    flags.listing.print(&response, output, |response| {
+        let fields = response.iter().filter(|(name, _)| !name.ends_with("Index"));
         let line = |(name, value): (&String, &Value)| match value {
             // Consul prints names in quotes and durations without.
             Value::String(text) if name.ends_with("Tag") => format!("{name} = {text:?}"),
             Value::String(text) => format!("{name} = {text}"),
             other => format!("{name} = {other}"),
         };
-        shown.map(line).collect::<Vec<_>>().join("\n")
+        fields.map(line).collect::<Vec<_>>().join("\n")
     })
 }
 
 /// Changes what is named, if nobody else changed anything meanwhile.
-fn set(flags: &SetFlags, output: &mut Output) -> Result<(), Fault> {
-    pass_over(&flags.others, output);
+fn set_config(flags: &SetConfigFlags, output: &mut Output) -> Result<(), CliError> {
+    warn_ignored_args(&flags.others, output);
     let client = AgentClient::open(&flags.client, output)?;
-    let request = Request::get("Error querying Autopilot configuration", CONFIGURATION);
-    let mut settings: Map<String, Value> = client.ask_json(&request)?;
-    let stated = [
+    let request = ApiRequest::get("Error querying Autopilot configuration", CONFIGURATION_PATH);
+    let mut settings: Map<String, Value> = client.fetch_json(&request)?;
+    let overrides = [
         ("CleanupDeadServers", flags.cleanup_dead_servers.map(Value::from)),
         ("LastContactThreshold", flags.last_contact_threshold.clone().map(Value::from)),
         ("MaxTrailingLogs", flags.max_trailing_logs.map(Value::from)),
@@ -124,30 +124,31 @@ fn set(flags: &SetFlags, output: &mut Output) -> Result<(), Fault> {
         ("DisableUpgradeMigration", flags.disable_upgrade_migration.map(Value::from)),
         ("UpgradeVersionTag", flags.upgrade_version_tag.clone().map(Value::from)),
     ];
-    for (name, value) in stated {
+    for (name, value) in overrides {
         if let Some(value) = value {
             settings.insert(name.to_owned(), value);
         }
     }
     let index = settings.get("ModifyIndex").and_then(Value::as_u64).unwrap_or(0);
-    let doing = "Error setting Autopilot configuration";
+    let context = "Error setting Autopilot configuration";
     let body = Value::Object(settings).to_string().into_bytes();
-    let request = Request::put(doing, CONFIGURATION, body).with("cas", Some(index.to_string()));
-    if !decode::<bool>(doing, &client.ask(&request)?)? {
+    let request = ApiRequest::put(context, CONFIGURATION_PATH, body)
+        .with_param("cas", Some(index.to_string()));
+    if !decode_json::<bool>(context, &client.fetch(&request)?)? {
         let text = "Configuration could not be atomically updated, please try again";
-        return Err(Fault::Refused(text.to_owned()));
+        return Err(CliError::Message(text.to_owned()));
     }
-    output.text("Configuration updated!")
+    output.print_text("Configuration updated!")
 }
 
-fn state(flags: &StateFlags, output: &mut Output) -> Result<(), Fault> {
-    let client = flags.listing.open(output)?;
-    let request = Request::get("Error getting Autopilot state", "/v1/operator/autopilot/state");
-    let found: AutopilotState = client.ask_json(&request)?;
-    flags.listing.print(&found, output, pretty)
+fn show_state(flags: &AutopilotStateFlags, output: &mut Output) -> Result<(), CliError> {
+    let client = flags.listing.open_client(output)?;
+    let request = ApiRequest::get("Error getting Autopilot state", "/v1/operator/autopilot/state");
+    let response: AutopilotState = client.fetch_json(&request)?;
+    flags.listing.print(&response, output, render_state)
 }
 
-fn pretty(state: &AutopilotState) -> String {
+fn render_state(state: &AutopilotState) -> String {
     let mut text = String::new();
     let head: [(&str, &dyn Display); 4] = [
         ("Healthy", &state.healthy),
@@ -165,7 +166,7 @@ fn pretty(state: &AutopilotState) -> String {
     text.push_str("Servers:\n");
     for (id, server) in &state.servers {
         let _ = writeln!(text, "   {id}");
-        let shown: [(&str, &dyn Display); 10] = [
+        let fields: [(&str, &dyn Display); 10] = [
             ("Name", &server.name),
             ("Address", &server.address),
             ("Version", &server.version),
@@ -177,7 +178,7 @@ fn pretty(state: &AutopilotState) -> String {
             ("Last Term", &server.last_term),
             ("Last Index", &server.last_index),
         ];
-        for (name, value) in shown {
+        for (name, value) in fields {
             let _ = writeln!(text, "      {:17}{value}", format!("{name}:"));
         }
     }
@@ -185,9 +186,9 @@ fn pretty(state: &AutopilotState) -> String {
 }
 
 /// Checks a duration, which stays the text that the API takes.
-pub(in crate::cli) fn duration(text: &str) -> Result<String, String> {
-    parse_duration(text).map(|_| text.to_owned()).map_err(|fault| fault.to_string())
+pub(in crate::cli) fn validate_duration(text: &str) -> Result<String, String> {
+    parse_duration(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
 }
 
 /// Where the settings are.
-const CONFIGURATION: &str = "/v1/operator/autopilot/configuration";
+const CONFIGURATION_PATH: &str = "/v1/operator/autopilot/configuration";

@@ -12,23 +12,23 @@ mod start_over;
 
 use clap::Subcommand;
 
-pub(super) use self::autopilot::duration;
-use crate::cli::fault::Fault;
+pub(super) use self::autopilot::validate_duration;
+use crate::cli::error::CliError;
 use crate::cli::leave;
 use crate::cli::output::Output;
 
 /// About what.
 #[derive(Subcommand)]
-pub(super) enum Verb {
+pub(super) enum OperatorCommand {
     /// Lists servers, removes one, transfers leadership
     #[command(subcommand)]
-    Raft(raft::Verb),
+    Raft(raft::RaftCommand),
     /// Shows and changes autopilot's settings
     #[command(subcommand)]
-    Autopilot(autopilot::Verb),
+    Autopilot(autopilot::AutopilotCommand),
     /// Counts services and their instances
     #[command(subcommand)]
-    Usage(usage::Verb),
+    Usage(usage::UsageCommand),
     /// Goes on with one server after a majority is gone for good
     #[command(
         after_help = "lictor operator recover /var/lib/lictor\nlictor operator recover /mnt/s1 /mnt/s2"
@@ -41,12 +41,12 @@ pub(super) enum Verb {
     StartOver(leave::Flags),
 }
 
-pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
-    match verb {
-        Verb::Raft(verb) => raft::run(verb, output),
-        Verb::Autopilot(verb) => autopilot::run(verb, output),
-        Verb::Usage(verb) => usage::run(verb, output),
-        Verb::Recover(flags) => recover::run(flags, output),
-        Verb::StartOver(flags) => start_over::run(flags, output),
+pub(super) fn run(command: &OperatorCommand, output: &mut Output) -> Result<(), CliError> {
+    match command {
+        OperatorCommand::Raft(command) => raft::run(command, output),
+        OperatorCommand::Autopilot(command) => autopilot::run(command, output),
+        OperatorCommand::Usage(command) => usage::run(command, output),
+        OperatorCommand::Recover(flags) => recover::run(flags, output),
+        OperatorCommand::StartOver(flags) => start_over::run(flags, output),
     }
 }

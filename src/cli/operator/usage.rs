@@ -3,15 +3,15 @@
 use clap::{Args, Subcommand};
 
 use crate::cli::api::operator::OperatorUsage;
-use crate::cli::client::Request;
-use crate::cli::fault::Fault;
+use crate::cli::client::ApiRequest;
+use crate::cli::error::CliError;
 use crate::cli::listing::ListingFlags;
 use crate::cli::output::Output;
-use crate::cli::table::show_under;
+use crate::cli::table::render_with_header;
 
 /// What to count.
 #[derive(Subcommand)]
-pub(in crate::cli) enum Verb {
+pub(in crate::cli) enum UsageCommand {
     /// Counts nodes, services and instances
     #[command(
         after_help = "lictor operator usage instances\nlictor operator usage instances -format json"
@@ -27,13 +27,13 @@ pub(in crate::cli) struct Flags {
     listing: ListingFlags,
 }
 
-pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
-    let Verb::Instances(flags) = verb;
-    let client = flags.listing.open(output)?;
-    let request = Request::get("Error fetching usage information", "/v1/operator/usage");
-    let found: OperatorUsage = client.ask_json(&request)?;
-    flags.listing.print(&found, output, |found| {
-        let rows = found.usage.iter().map(|(datacenter, counts)| {
+pub(super) fn run(command: &UsageCommand, output: &mut Output) -> Result<(), CliError> {
+    let UsageCommand::Instances(flags) = command;
+    let client = flags.listing.open_client(output)?;
+    let request = ApiRequest::get("Error fetching usage information", "/v1/operator/usage");
+    let usage: OperatorUsage = client.fetch_json(&request)?;
+    flags.listing.print(&usage, output, |usage| {
+        let rows = usage.usage.iter().map(|(datacenter, counts)| {
             let numbers = [
                 counts.nodes,
                 counts.services,
@@ -45,6 +45,6 @@ pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
                 .collect()
         });
         let heading = ["DC", "Nodes", "Services", "Instances", "Without servers"];
-        show_under(&heading, rows)
+        render_with_header(&heading, rows)
     })
 }

@@ -14,7 +14,7 @@ use crate::cli::resolver::setup::ResolverKind;
 
 /// The result of looking a name up.
 #[derive(PartialEq, Eq)]
-pub(super) enum Lookup {
+pub(super) enum AddressLookupResult {
     /// At least one address.
     Found(BTreeSet<IpAddr>),
     /// An answer without an address.
@@ -23,8 +23,8 @@ pub(super) enum Lookup {
     Failed(io::ErrorKind),
 }
 
-impl Lookup {
-    fn of(addresses: BTreeSet<IpAddr>, rcode: ResponseCode) -> Self {
+impl AddressLookupResult {
+    fn from_answer(addresses: BTreeSet<IpAddr>, rcode: ResponseCode) -> Self {
         // systemd-resolved leaves records that fail validation in its SERVFAIL.
         let is_found = rcode == ResponseCode::NoError && !addresses.is_empty();
         if is_found { Self::Found(addresses) } else { Self::Empty(rcode) }
@@ -40,14 +40,14 @@ impl Lookup {
     }
 }
 
-impl fmt::Display for Lookup {
+impl fmt::Display for AddressLookupResult {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Found(addresses) => {
-                let shown: Vec<_> =
-                    addresses.iter().take(SHOWN_MAX).map(IpAddr::to_string).collect();
-                let more = if shown.len() < addresses.len() { " and more" } else { "" };
-                write!(out, "answers {}{more}", shown.join(", "))
+                let listed: Vec<_> =
+                    addresses.iter().take(ADDRESSES_PRINTED_MAX).map(IpAddr::to_string).collect();
+                let more = if listed.len() < addresses.len() { " and more" } else { "" };
+                write!(out, "answers {}{more}", listed.join(", "))
             }
             Self::Empty(ResponseCode::NoError) => write!(out, "finds no address"),
             Self::Empty(rcode) => write!(out, "answers {}", format!("{rcode:?}").to_uppercase()),
@@ -57,15 +57,15 @@ impl fmt::Display for Lookup {
 }
 
 /// Asks a server for IPv4 addresses, and for IPv6 addresses if the name has none.
-pub(super) fn ask(server: SocketAddr, name: &str) -> Lookup {
-    ask_with(server, name, &QueryOptions::default())
+pub(super) fn query_addresses(server: SocketAddr, name: &str) -> AddressLookupResult {
+    query_with_options(server, name, &QueryOptions::default())
 }
 
-/// As [`ask`], with DNSSEC validation turned off (RFC 4035 §3.2.2).
-pub(super) fn ask_unvalidated(server: SocketAddr, name: &str) -> Lookup {
+/// As [`query_addresses`], with DNSSEC validation turned off (RFC 4035 §3.2.2).
+pub(super) fn query_unvalidated(server: SocketAddr, name: &str) -> AddressLookupResult {
     // systemd-resolved obeys CD only together with DO.
     let edns = Some(EdnsOptions { dnssec_ok: true, ..EdnsOptions::default() });
-    ask_with(
+    query_with_options(
         server,
         name,
         &QueryOptions { checking_disabled: true, edns, ..QueryOptions::default() },
@@ -75,20 +75,20 @@ pub(super) fn ask_unvalidated(server: SocketAddr, name: &str) -> Lookup {
 /// Asks the C library, through one source of nsswitch.conf or through all.
 ///
 /// `getent` uses the machine's library even if this program is linked with another one.
-pub(super) fn getent(source: Option<&str>, name: &str) -> Lookup {
+pub(super) fn getent(source: Option<&str>, name: &str) -> AddressLookupResult {
     let source = source.map(|source| format!("--service={source}"));
     match Command::new("getent").args(source).args(["ahosts", name]).output() {
-        Ok(printed) => {
-            let text = String::from_utf8_lossy(&printed.stdout);
+        Ok(output) => {
+            let text = String::from_utf8_lossy(&output.stdout);
             let addresses = text.split_whitespace().filter_map(|word| word.parse().ok());
-            Lookup::of(addresses.collect(), ResponseCode::NoError)
+            AddressLookupResult::from_answer(addresses.collect(), ResponseCode::NoError)
         }
-        Err(error) => Lookup::Failed(error.kind()),
+        Err(error) => AddressLookupResult::Failed(error.kind()),
     }
 }
 
 /// Recognizes a server by its address or its `version.bind`, which it may hide.
-pub(super) fn identify(server: SocketAddr) -> Option<ResolverKind> {
+pub(super) fn identify_resolver(server: SocketAddr) -> Option<ResolverKind> {
     if server == RESOLVED_STUB {
         return Some(ResolverKind::SystemdResolved);
     }
@@ -103,16 +103,20 @@ pub(super) fn identify(server: SocketAddr) -> Option<ResolverKind> {
     }
 }
 
-fn ask_with(server: SocketAddr, name: &str, options: &QueryOptions) -> Lookup {
-    let ask = |rtype| match exchange(server, name, rtype, options) {
+fn query_with_options(
+    server: SocketAddr,
+    name: &str,
+    options: &QueryOptions,
+) -> AddressLookupResult {
+    let query_type = |rtype| match exchange(server, name, rtype, options) {
         Ok(answer) => {
             let addresses = answer.answers.iter().filter_map(|record| record.data.ip_addr());
-            Lookup::of(addresses.collect(), answer.metadata.response_code)
+            AddressLookupResult::from_answer(addresses.collect(), answer.metadata.response_code)
         }
-        Err(error) => Lookup::Failed(error.kind()),
+        Err(error) => AddressLookupResult::Failed(error.kind()),
     };
-    match ask("A") {
-        Lookup::Empty(ResponseCode::NoError) => ask("AAAA"),
+    match query_type("A") {
+        AddressLookupResult::Empty(ResponseCode::NoError) => query_type("AAAA"),
         lookup => lookup,
     }
 }
@@ -126,9 +130,9 @@ fn exchange(
     #[expect(clippy::disallowed_methods, reason = "nothing replays a command")]
     let id = fastrand::u16(..);
     let query = build_query(name, rtype, options, id).map_err(|_| io::ErrorKind::InvalidInput)?;
-    let mut answer = dig::ask_udp(server, &query)?;
+    let mut answer = dig::query_udp(server, &query)?;
     if dig::is_truncated(&answer) {
-        answer = dig::ask_tcp(server, &query)?;
+        answer = dig::query_tcp(server, &query)?;
     }
     Message::from_vec(&answer).map_err(|_| io::ErrorKind::InvalidData.into())
 }
@@ -144,4 +148,4 @@ pub(super) const LOCALHOST: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LO
 const CLASS_CHAOS: u16 = 3;
 
 /// Addresses in a line of the report.
-const SHOWN_MAX: usize = 3;
+const ADDRESSES_PRINTED_MAX: usize = 3;

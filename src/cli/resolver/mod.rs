@@ -22,23 +22,23 @@ use std::net::SocketAddr;
 use clap::{Args, Subcommand};
 
 use crate::cli::api::agent::AgentSelf;
-use crate::cli::client::{AgentClient, ClientFlags, Request};
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::cli::dig::server;
-use crate::cli::fault::Fault;
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::resolver::setup::ResolverKind;
 
 #[derive(Subcommand)]
-pub(super) enum Verb {
+pub(super) enum ResolverCommand {
     /// Follows a name from the C library to the agent, and says where it ends and how to mend that
     #[command(after_help = "lictor resolver check\nlictor resolver check web.service.consul\n\
         The exit code is 1 if a hop is wrong.")]
     Check {
         /// A name in the agent's domain; that of the service `consul` by default
-        #[arg(value_name = "NAME", value_parser = host_name)]
+        #[arg(value_name = "NAME", value_parser = parse_host_name)]
         name: Option<String>,
         #[command(flatten)]
-        agent: AgentFlags,
+        agent: AgentDnsFlags,
     },
     /// Prints the lines that make a resolver forward the agent's domain to the agent
     #[command(
@@ -49,33 +49,33 @@ pub(super) enum Verb {
         #[arg(value_name = "KIND")]
         kind: Option<ResolverKind>,
         #[command(flatten)]
-        agent: AgentFlags,
+        agent: AgentDnsFlags,
     },
 }
 
 #[derive(Args)]
-pub(super) struct AgentFlags {
+pub(super) struct AgentDnsFlags {
     /// The agent's DNS address; by default the agent is asked for it [env: LICTOR_DNS_ADDR]
     #[arg(long, value_name = "ADDRESS")]
     dns_addr: Option<String>,
     /// The agent's domain; by default the agent is asked for it
-    #[arg(long, value_name = "DOMAIN", value_parser = host_name)]
+    #[arg(long, value_name = "DOMAIN", value_parser = parse_host_name)]
     domain: Option<String>,
     #[command(flatten)]
     http: ClientFlags,
 }
 
-pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
-    match verb {
-        Verb::Check { name, agent } => {
-            check::run(&AgentDns::find(agent, output)?, name.as_deref(), output)
+pub(super) fn run(command: &ResolverCommand, output: &mut Output) -> Result<(), CliError> {
+    match command {
+        ResolverCommand::Check { name, agent } => {
+            check::run(&AgentDns::discover(agent, output)?, name.as_deref(), output)
         }
-        Verb::Setup { kind: Some(kind), agent } => {
-            let agent = AgentDns::find(agent, output)?;
-            output.text(&kind.setup(&agent))
+        ResolverCommand::Setup { kind: Some(kind), agent } => {
+            let agent = AgentDns::discover(agent, output)?;
+            output.print_text(&kind.setup_instructions(&agent))
         }
-        Verb::Setup { kind: None, .. } => Err(Fault::Advised {
-            text: "Error! Missing KIND argument".to_owned(),
+        ResolverCommand::Setup { kind: None, .. } => Err(CliError::WithHint {
+            message: "Error! Missing KIND argument".to_owned(),
             hint: "`lictor resolver check` finds out which resolver this machine uses".to_owned(),
         }),
     }
@@ -90,35 +90,36 @@ struct AgentDns {
 
 impl AgentDns {
     /// Takes each value from the flags, else from the agent, else the default with a warning.
-    fn find(flags: &AgentFlags, output: &mut Output) -> Result<Self, Fault> {
-        let stated = server::stated(flags.dns_addr.as_deref());
-        let stated = stated.map(|text| server::resolve(&text, server::DNS_PORT)).transpose()?;
-        if let (Some(address), Some(domain)) = (stated, flags.domain.clone()) {
+    fn discover(flags: &AgentDnsFlags, output: &mut Output) -> Result<Self, CliError> {
+        let explicit = server::configured_address(flags.dns_addr.as_deref());
+        let explicit =
+            explicit.map(|text| server::resolve_address(&text, server::DNS_PORT)).transpose()?;
+        if let (Some(address), Some(domain)) = (explicit, flags.domain.clone()) {
             return Ok(Self { address, domain });
         }
         let client = AgentClient::open(&flags.http, output)?;
-        let address = stated.map_or_else(|| server::of_agent(&client), Ok)?;
-        let settings = client.ask_json::<AgentSelf>(&Request::get("", "/v1/agent/self"));
-        let configured = settings
-            .as_ref()
-            .ok()
-            .and_then(|settings| host_name(settings.debug_config.dns_domain.as_deref()?).ok());
+        let address = explicit.map_or_else(|| server::agent_dns_address(&client), Ok)?;
+        let settings = client.fetch_json::<AgentSelf>(&ApiRequest::get("", "/v1/agent/self"));
+        let configured = settings.as_ref().ok().and_then(|settings| {
+            parse_host_name(settings.debug_config.dns_domain.as_deref()?).ok()
+        });
         let domain = flags.domain.clone().or(configured).unwrap_or_else(|| "consul".to_owned());
-        if let Err(fault) = settings {
-            let reason = if matches!(fault, Fault::Answered { code: 403, .. }) {
+        if let Err(error) = settings {
+            let reason = if matches!(error, CliError::HttpStatus { code: 403, .. }) {
                 "the agent shows its settings only to a token with `agent:read`"
             } else {
                 "no agent answers over HTTP"
             };
-            output
-                .note(&format!("warning: {reason}; assuming -domain {domain} -dns-addr {address}"));
+            output.print_diagnostic(&format!(
+                "warning: {reason}; assuming -domain {domain} -dns-addr {address}"
+            ));
         }
         Ok(Self { address, domain })
     }
 }
 
 /// Reads a name that needs no quoting in any resolver's configuration.
-fn host_name(text: &str) -> Result<String, &'static str> {
+fn parse_host_name(text: &str) -> Result<String, &'static str> {
     let name = text.trim_matches('.').to_ascii_lowercase();
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     // RFC 1035 §2.3.4: the sizes of labels and names.
@@ -128,7 +129,7 @@ fn host_name(text: &str) -> Result<String, &'static str> {
 }
 
 /// Reads a file of the C library. A byte order mark and carriage returns stay, because the library sees them too.
-fn read(path: &str) -> std::io::Result<String> {
+fn read_lossy(path: &str) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&fs_err::read(path)?).into_owned())
 }
 

@@ -11,22 +11,22 @@ pub(super) struct ResolvConf {
     /// In the order in which they are asked; never empty.
     pub(super) servers: Vec<SocketAddr>,
     /// The servers of the skipped lines.
-    pub(super) unused: Vec<SocketAddr>,
+    pub(super) skipped: Vec<SocketAddr>,
     /// A sentence for each skipped `nameserver` line.
     pub(super) warnings: Vec<String>,
 }
 
 impl ResolvConf {
     pub(super) fn parse(text: &str) -> Self {
-        let (mut servers, mut unused, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut servers, mut skipped, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
         for (index, line) in text.split('\n').enumerate() {
-            let meant = line.trim_start_matches(['\u{feff}', ' ', '\t']);
-            let Some(rest) = meant.strip_prefix("nameserver") else { continue };
+            let trimmed = line.trim_start_matches(['\u{feff}', ' ', '\t']);
+            let Some(rest) = trimmed.strip_prefix("nameserver") else { continue };
             let word = rest.split([' ', '\t']).find(|word| !word.is_empty()).unwrap_or_default();
-            let server = name_servers(meant, |interface| if_nametoindex(interface).ok());
-            let flaw = if server.is_empty() {
+            let server = name_servers(trimmed, |interface| if_nametoindex(interface).ok());
+            let reason = if server.is_empty() {
                 "it needs an IP address, without a port"
-            } else if meant != line {
+            } else if trimmed != line {
                 "it begins with a blank or a byte order mark"
             } else if word.ends_with('\r') {
                 "it ends with CR LF"
@@ -36,13 +36,13 @@ impl ResolvConf {
                 servers.extend(server);
                 continue;
             };
-            unused.extend(server);
-            warnings.push(format!("the C library skips line {}: {flaw}", index + 1));
+            skipped.extend(server);
+            warnings.push(format!("the C library skips line {}: {reason}", index + 1));
         }
         if servers.is_empty() {
             servers.push(LOCALHOST);
         }
-        Self { servers, unused, warnings }
+        Self { servers, skipped, warnings }
     }
 }
 

@@ -21,7 +21,7 @@ pub(in crate::cli) enum ResolverKind {
 
 impl ResolverKind {
     /// The program that answers the C library.
-    pub(super) fn program(self) -> &'static str {
+    pub(super) fn program_name(self) -> &'static str {
         match self {
             Self::SystemdResolved => "systemd-resolved",
             Self::Dnsmasq => "dnsmasq",
@@ -31,16 +31,16 @@ impl ResolverKind {
         }
     }
 
-    /// [`Self::lines`] between comments that say what to do with them. The resolver can read the whole text.
-    pub(super) fn setup(self, agent: &AgentDns) -> String {
-        let place = match self {
+    /// [`Self::config_lines`] between comments that say what to do with them. The resolver can read the whole text.
+    pub(super) fn setup_instructions(self, agent: &AgentDns) -> String {
+        let location = match self {
             Self::SystemdResolved => "Write into /etc/systemd/resolved.conf.d/lictor.conf",
             Self::Dnsmasq => "Write into /etc/dnsmasq.d/lictor.conf",
             Self::Unbound => "Write into /etc/unbound/unbound.conf.d/lictor.conf",
             Self::Bind => "Add to /etc/bind/named.conf.local, or replace the zone there",
             Self::Direct => "Write into /etc/resolv.conf",
         };
-        let restart = self.restart();
+        let restart = self.restart_hint();
         let rest = match self {
             Self::SystemdResolved => {
                 format!(
@@ -48,17 +48,17 @@ impl ResolverKind {
                 )
             }
             Self::Dnsmasq | Self::Unbound => restart,
-            Self::Bind => self.unsigned(agent),
-            Self::Direct if agent.address.port() == DNS_PORT => RECURSORS.to_owned(),
+            Self::Bind => self.dnssec_remedy(agent),
+            Self::Direct if agent.address.port() == DNS_PORT => RECURSORS_HINT.to_owned(),
             Self::Direct => format!(
-                "# Start the agent with `-dns-port 53` first: this file cannot name a port.\n{RECURSORS}"
+                "# Start the agent with `-dns-port 53` first: this file cannot name a port.\n{RECURSORS_HINT}"
             ),
         };
-        format!("# {place}:\n{}\n{rest}", self.lines(agent))
+        format!("# {location}:\n{}\n{rest}", self.config_lines(agent))
     }
 
     /// The lines that forward the domain, as the manual shows them.
-    pub(super) fn lines(self, AgentDns { address, domain }: &AgentDns) -> String {
+    pub(super) fn config_lines(self, AgentDns { address, domain }: &AgentDns) -> String {
         let (ip, port) = (address.ip(), address.port());
         match self {
             Self::SystemdResolved => format!("[Resolve]\nDNS={address}\nDomains=~{domain}"),
@@ -85,8 +85,8 @@ stub-zone:
     }
 
     /// The remedy for a resolver that wants DNSSEC signatures from the agent.
-    pub(super) fn unsigned(self, agent: &AgentDns) -> String {
-        let (domain, restart) = (&agent.domain, self.restart());
+    pub(super) fn dnssec_remedy(self, agent: &AgentDns) -> String {
+        let (domain, restart) = (&agent.domain, self.restart_hint());
         match self {
             Self::SystemdResolved => format!(
                 "# Write into /etc/dnssec-trust-anchors.d/lictor.negative:\n{domain}\n{restart}"
@@ -94,13 +94,13 @@ stub-zone:
             Self::Bind => format!(
                 "# Add to `options` in /etc/bind/named.conf.options: validate-except {{ \"{domain}\"; }};\n{restart}"
             ),
-            Self::Dnsmasq | Self::Unbound | Self::Direct => self.setup(agent),
+            Self::Dnsmasq | Self::Unbound | Self::Direct => self.setup_instructions(agent),
         }
     }
 
     /// The remedy for a resolver that drops private addresses, as a defence against DNS rebinding.
-    pub(super) fn private(self, agent: &AgentDns) -> Option<String> {
-        let (domain, restart) = (&agent.domain, self.restart());
+    pub(super) fn rebinding_remedy(self, agent: &AgentDns) -> Option<String> {
+        let (domain, restart) = (&agent.domain, self.restart_hint());
         match self {
             Self::Dnsmasq => Some(format!(
                 "# Add to /etc/dnsmasq.d/lictor.conf:\nrebind-domain-ok=/{domain}/\n{restart}"
@@ -112,9 +112,9 @@ stub-zone:
         }
     }
 
-    fn restart(self) -> String {
-        format!("# Then run: systemctl restart {}", self.program())
+    fn restart_hint(self) -> String {
+        format!("# Then run: systemctl restart {}", self.program_name())
     }
 }
 
-const RECURSORS: &str = "# The agent needs `recursors` to answer for all other names.";
+const RECURSORS_HINT: &str = "# The agent needs `recursors` to answer for all other names.";

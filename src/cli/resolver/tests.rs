@@ -2,21 +2,21 @@
 
 use clap::ValueEnum;
 
-use super::nsswitch::HostSources;
+use super::nsswitch::NssHostSources;
 use super::resolv_conf::ResolvConf;
 use super::{AgentDns, ResolverKind};
 
 #[test]
-fn the_manual_shows_the_lines_of_setup() {
+fn manual_matches_setup_output() {
     let agent = AgentDns { address: "127.0.0.1:8600".parse().unwrap(), domain: "consul".into() };
     for kind in ResolverKind::value_variants() {
-        let quote = format!("```conf\n{}\n", kind.lines(&agent));
+        let quote = format!("```conf\n{}\n", kind.config_lines(&agent));
         assert!(include_str!("../../manual/resolvers.md").contains(&quote), "{quote}");
     }
 }
 
 #[test]
-fn the_search_ends_at_dns_or_at_an_action() {
+fn nsswitch_search_stops_at_dns_or_return_action() {
     for (text, reached) in [
         ("", "files dns"),
         ("hosts:", ""),
@@ -30,9 +30,9 @@ fn the_search_ends_at_dns_or_at_an_action() {
         ("hosts: mdns4_minimal [NOTFOUND=return] dns", "mdns4_minimal dns"),
         ("hosts: resolve [!UNAVAIL=return] dns", "resolve dns"),
     ] {
-        let sources = HostSources::parse(text);
-        assert_eq!(sources.reached().join(" "), reached, "{text}");
-        assert_eq!(sources.mended().reached().last(), Some(&"dns"), "{text}");
+        let sources = NssHostSources::parse(text);
+        assert_eq!(sources.reachable_sources().join(" "), reached, "{text}");
+        assert_eq!(sources.with_dns_reachable().reachable_sources().last(), Some(&"dns"), "{text}");
     }
 }
 

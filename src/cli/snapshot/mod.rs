@@ -1,6 +1,6 @@
 //! The whole state ⇄ a file.
 
-mod folder;
+mod consul_dir;
 
 use std::fs::File;
 use std::io::Write;
@@ -14,20 +14,20 @@ use lictor_config::RULE_PARSER;
 use lictor_state::catalog::archive::{self, Archive, ArchiveProvenance, TableStats};
 use serde_json::json;
 
-use crate::cli::arguments::too_many;
-use crate::cli::client::{AgentClient, ClientFlags, Request};
-use crate::cli::fault::Fault;
+use crate::cli::arguments::too_many_args_error;
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::table::{Layout, row, show, show_under};
+use crate::cli::table::{OutputFormat, render_rows, render_with_header, row};
 
 /// What to do.
 #[derive(Subcommand)]
-pub(super) enum Verb {
+pub(super) enum SnapshotCommand {
     /// Saves the state to a file
     #[command(
         after_help = "lictor snapshot save backup.snap\nlictor snapshot save -stale backup.snap"
     )]
-    Save(TransferFlags),
+    Save(SnapshotFileFlags),
     /// Replaces the whole state by a snapshot of lictor's or Consul's
     #[command(
         after_help = "lictor snapshot restore backup.snap\nlictor snapshot restore -http-addr 10.0.0.6:8500 backup.snap"
@@ -42,7 +42,7 @@ pub(super) enum Verb {
 
 /// `lictor snapshot save`, `lictor snapshot restore`
 #[derive(Args)]
-pub(super) struct TransferFlags {
+pub(super) struct SnapshotFileFlags {
     /// The file
     #[arg(value_name = "FILE")]
     others: Vec<String>,
@@ -57,7 +57,7 @@ pub(super) struct RestoreFlags {
     #[command(flatten)]
     options: RestoreOptions,
     #[command(flatten)]
-    transfer: TransferFlags,
+    transfer: SnapshotFileFlags,
 }
 
 /// The flags of all commands that restore.
@@ -76,37 +76,38 @@ pub(super) struct RestoreOptions {
 pub(super) struct InspectFlags {
     /// `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
-    format: Layout,
+    format: OutputFormat,
     /// The file
     #[arg(value_name = "FILE")]
     others: Vec<String>,
 }
 
-pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
-    match verb {
-        Verb::Save(flags) => save(flags, output),
-        Verb::Restore(flags) => restore(flags, output),
-        Verb::Inspect(flags) => inspect(flags, output),
+pub(super) fn run(command: &SnapshotCommand, output: &mut Output) -> Result<(), CliError> {
+    match command {
+        SnapshotCommand::Save(flags) => save(flags, output),
+        SnapshotCommand::Restore(flags) => restore(flags, output),
+        SnapshotCommand::Inspect(flags) => inspect(flags, output),
     }
 }
 
 /// Saves under another name first: what stands under the right one was verified.
-fn save(flags: &TransferFlags, output: &mut Output) -> Result<(), Fault> {
-    let file = file_of(&flags.others)?;
-    let client = AgentClient::open_patient(&flags.client, output)?;
+fn save(flags: &SnapshotFileFlags, output: &mut Output) -> Result<(), CliError> {
+    let file = parse_file_arg(&flags.others)?;
+    let client = AgentClient::open_without_timeout(&flags.client, output)?;
     let unverified = PathBuf::from(format!("{file}.unverified.tmp{}", std::process::id()));
-    let saved = save_as(&client, &unverified).and_then(|archive| {
-        fs_err::rename(&unverified, file).map_err(refused("Error renaming snapshot file"))?;
+    let saved = download_and_verify(&client, &unverified).and_then(|archive| {
+        fs_err::rename(&unverified, file)
+            .map_err(io_error_with_context("Error renaming snapshot file"))?;
         Ok(archive.meta.index)
     });
     if saved.is_err() {
         // It may never have been there.
         let _ = fs_err::remove_file(&unverified);
     }
-    output.text(&format!("Saved and verified snapshot to index {}", saved?))
+    output.print_text(&format!("Saved and verified snapshot to index {}", saved?))
 }
 
-fn save_as(client: &AgentClient, path: &Path) -> Result<Archive, Fault> {
+fn download_and_verify(client: &AgentClient, path: &Path) -> Result<Archive, CliError> {
     // The secrets of all tokens are in it.
     let mut unverified = fs_err::OpenOptions::new()
         .write(true)
@@ -114,58 +115,59 @@ fn save_as(client: &AgentClient, path: &Path) -> Result<Archive, Fault> {
         .truncate(true)
         .mode(0o600)
         .open(path)
-        .map_err(refused("Error writing unverified snapshot file"))?;
-    let request = Request::get("Error saving snapshot", "/v1/snapshot");
-    client.follow(&request, |piece| unverified.write_all(piece).map_err(Fault::File))?;
+        .map_err(io_error_with_context("Error writing unverified snapshot file"))?;
+    let request = ApiRequest::get("Error saving snapshot", "/v1/snapshot");
+    client
+        .stream_blocking(&request, |chunk| unverified.write_all(chunk).map_err(CliError::File))?;
     unverified
         .flush()
         .and_then(|()| unverified.sync_all())
-        .map_err(refused("Error writing unverified snapshot file"))?;
-    verify(open_file(path)?, "Error verifying snapshot file")
+        .map_err(io_error_with_context("Error writing unverified snapshot file"))?;
+    read_and_verify(open_file(path)?, "Error verifying snapshot file")
 }
 
-fn restore(flags: &RestoreFlags, output: &mut Output) -> Result<(), Fault> {
-    let file = file_of(&flags.transfer.others)?;
-    let client = AgentClient::open_patient(&flags.transfer.client, output)?;
-    upload(&client, open(Path::new(file), output)?, &flags.options, output)
+fn restore(flags: &RestoreFlags, output: &mut Output) -> Result<(), CliError> {
+    let file = parse_file_arg(&flags.transfer.others)?;
+    let client = AgentClient::open_without_timeout(&flags.transfer.client, output)?;
+    upload_snapshot(&client, open_snapshot(Path::new(file), output)?, &flags.options, output)
 }
 
 /// Has the servers restore a snapshot, and says what they left out.
-pub(super) fn upload(
+pub(super) fn upload_snapshot(
     client: &AgentClient,
     snapshot: File,
     options: &RestoreOptions,
     output: &mut Output,
-) -> Result<(), Fault> {
-    let mut request = Request::put("Error restoring snapshot", "/v1/snapshot", vec![]);
+) -> Result<(), CliError> {
+    let mut request = ApiRequest::put("Error restoring snapshot", "/v1/snapshot", vec![]);
     request.query.extend(options.force.then_some(("force", None)));
     request.query.extend(options.grace.map(|time| ("grace", Some(GoDuration(time).to_string()))));
-    let left_out = client.upload(&request, snapshot)?;
-    String::from_utf8_lossy(&left_out).lines().for_each(|line| output.note(line));
-    output.text("Restored snapshot")
+    let skipped = client.upload(&request, snapshot)?;
+    String::from_utf8_lossy(&skipped).lines().for_each(|line| output.print_diagnostic(line));
+    output.print_text("Restored snapshot")
 }
 
-fn inspect(flags: &InspectFlags, output: &mut Output) -> Result<(), Fault> {
-    let file = file_of(&flags.others)?;
+fn inspect(flags: &InspectFlags, output: &mut Output) -> Result<(), CliError> {
+    let file = parse_file_arg(&flags.others)?;
     let Archive { meta: description, catalog, provenance } =
-        verify(open(Path::new(file), output)?, "Error verifying snapshot")?;
-    let kinds = archive::table_stats(&catalog);
-    if flags.format == Layout::Json {
-        let kinds = kinds
+        read_and_verify(open_snapshot(Path::new(file), output)?, "Error verifying snapshot")?;
+    let tables = archive::table_stats(&catalog);
+    if flags.format == OutputFormat::Json {
+        let tables = tables
             .iter()
-            .map(|kind| json!({ "Name": kind.name, "Count": kind.count, "Size": kind.bytes }));
-        let left_out = provenance.skipped.iter().map(|left| {
-            json!({ "Name": left.kind, "Count": left.count, "Reason": left.reason, "Examples": left.names })
+            .map(|table| json!({ "Name": table.name, "Count": table.count, "Size": table.bytes }));
+        let skipped = provenance.skipped.iter().map(|records| {
+            json!({ "Name": records.kind, "Count": records.count, "Reason": records.reason, "Examples": records.names })
         });
-        return output.json(&json!({
+        return output.print_json(&json!({
             "Meta": {
                 "ID": description.id, "Size": description.size, "Index": description.index,
                 "Term": description.term, "Version": description.version,
             },
-            "Stats": kinds.collect::<Vec<_>>(),
+            "Stats": tables.collect::<Vec<_>>(),
             "WrittenBy": if provenance.is_from_consul { "Consul" } else { "lictor" },
             "Datacenter": provenance.datacenter,
-            "LeftOut": left_out.collect::<Vec<_>>(),
+            "LeftOut": skipped.collect::<Vec<_>>(),
         }));
     }
     let pair = |name: &str, value: &dyn std::fmt::Display| row(&[name, &value.to_string()]);
@@ -176,67 +178,72 @@ fn inspect(flags: &InspectFlags, output: &mut Output) -> Result<(), Fault> {
         pair("Term", &description.term),
         pair("Version", &description.version),
     ];
-    output.people(&meta.to_vec(), |meta| format!("{}\n\n{}", show(meta), show_kinds(&kinds)))?;
-    if provenance.is_from_consul { show_provenance(&provenance, output) } else { Ok(()) }
+    output.print_pretty(&meta.to_vec(), |meta| {
+        format!("{}\n\n{}", render_rows(meta), render_table_stats(&tables))
+    })?;
+    if provenance.is_from_consul { print_provenance(&provenance, output) } else { Ok(()) }
 }
 
-fn show_provenance(provenance: &ArchiveProvenance, output: &mut Output) -> Result<(), Fault> {
+fn print_provenance(provenance: &ArchiveProvenance, output: &mut Output) -> Result<(), CliError> {
     let edition = if provenance.is_enterprise { " Enterprise" } else { "" };
-    let place = provenance
+    let location = provenance
         .datacenter
         .as_ref()
         .map(|name| format!(" in the datacenter {name:?}"))
         .unwrap_or_default();
-    output.text(&format!(
-        "\nConsul{edition} wrote this snapshot{place}. lictor takes all of the above."
+    output.print_text(&format!(
+        "\nConsul{edition} wrote this snapshot{location}. lictor takes all of the above."
     ))?;
     let rows = provenance
         .skipped
         .iter()
-        .map(|left| row(&[&left.kind, &left.count.to_string(), &left.explanation()]));
+        .map(|records| row(&[&records.kind, &records.count.to_string(), &records.explanation()]));
     let rows: Vec<_> = rows.collect();
     if rows.is_empty() {
         return Ok(());
     }
-    output.people(&rows, |rows| {
-        format!("\n{}", show_under(&["Left out", "Count", "Why"], rows.iter().cloned()))
+    output.print_pretty(&rows, |rows| {
+        format!("\n{}", render_with_header(&["Left out", "Count", "Why"], rows.iter().cloned()))
     })
 }
 
-fn show_kinds(kinds: &[TableStats]) -> String {
-    let rows = kinds
+fn render_table_stats(tables: &[TableStats]) -> String {
+    let rows = tables
         .iter()
-        .map(|kind| row(&[kind.name, &kind.count.to_string(), &kind.bytes.to_string()]));
-    show_under(&["Kind", "Count", "Bytes"], rows)
+        .map(|table| row(&[table.name, &table.count.to_string(), &table.bytes.to_string()]));
+    render_with_header(&["Kind", "Count", "Bytes"], rows)
 }
 
 /// Opens a snapshot, or makes one of a folder of a Consul server.
-fn open(path: &Path, output: &mut Output) -> Result<File, Fault> {
+fn open_snapshot(path: &Path, output: &mut Output) -> Result<File, CliError> {
     if path.is_dir() {
-        folder::pack_newest(path, output).map_err(refused(OPENING))
+        consul_dir::pack_newest(path, output).map_err(io_error_with_context(OPEN_ERROR_CONTEXT))
     } else {
         open_file(path)
     }
 }
 
-fn open_file(path: &Path) -> Result<File, Fault> {
-    fs_err::File::open(path).map(fs_err::File::into_file).map_err(refused(OPENING))
+fn open_file(path: &Path) -> Result<File, CliError> {
+    fs_err::File::open(path)
+        .map(fs_err::File::into_file)
+        .map_err(io_error_with_context(OPEN_ERROR_CONTEXT))
 }
 
-fn verify(file: File, doing: &str) -> Result<Archive, Fault> {
-    archive::read(file, RULE_PARSER).map_err(|fault| Fault::Refused(format!("{doing}: {fault}")))
+fn read_and_verify(file: File, context: &str) -> Result<Archive, CliError> {
+    archive::read(file, RULE_PARSER)
+        .map_err(|error| CliError::Message(format!("{context}: {error}")))
 }
 
-fn file_of(others: &[String]) -> Result<&str, Fault> {
-    match others {
-        [] => Err(Fault::Refused("Missing FILE argument".to_owned())),
+fn parse_file_arg(args: &[String]) -> Result<&str, CliError> {
+    match args {
+        [] => Err(CliError::Message("Missing FILE argument".to_owned())),
         [file] => Ok(file),
-        more => Err(too_many("1", more.len())),
+        more => Err(too_many_args_error("1", more.len())),
     }
 }
 
-fn refused(doing: &str) -> impl Fn(std::io::Error) -> Fault {
-    move |fault| Fault::Refused(format!("{doing}: {fault}"))
+fn io_error_with_context(context: &str) -> impl Fn(std::io::Error) -> CliError {
+    move |error| CliError::Message(format!("{context}: {error}"))
 }
 
-const OPENING: &str = "Error opening snapshot file";
+const OPEN_ERROR_CONTEXT: &str = "Error opening snapshot file";

@@ -10,17 +10,17 @@ use serde::de::DeserializeOwned;
 
 use crate::cli::api::agent::AgentSelf;
 use crate::cli::api::operator::{OperatorHealth, OperatorServerHealth};
-use crate::cli::arguments::none_of;
-use crate::cli::client::{AgentClient, ClientFlags, Request, decode};
-use crate::cli::fault::Fault;
+use crate::cli::arguments::reject_extra_args;
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::screen;
-use crate::cli::status::report::{AgentAnswers, Report};
-use crate::cli::table::Layout;
+use crate::cli::status::report::{StatusData, StatusReport};
+use crate::cli::table::OutputFormat;
+use crate::cli::terminal;
 
 mod report;
 
-mod show;
+mod render;
 
 mod history;
 
@@ -35,7 +35,7 @@ pub(super) struct Flags {
     since: Option<Duration>,
     /// `pretty` or `json`
     #[arg(long, value_name = "FORMAT", default_value_t)]
-    format: Layout,
+    format: OutputFormat,
     /// Nothing more is taken.
     #[arg(hide = true)]
     others: Vec<String>,
@@ -44,69 +44,76 @@ pub(super) struct Flags {
     client: ClientFlags,
 }
 
-pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    none_of(&flags.others)?;
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    reject_extra_args(&flags.others)?;
     // Without a leader only stale answers come, and then this command is needed most.
     let client = AgentClient::open(&ClientFlags { stale: true, ..flags.client.clone() }, output)?;
     if let Some(span) = flags.since {
         return history::run(&client, span, flags, output);
     }
     let notices = client.block_on(fetch_notices(&client))?;
-    let report = match client.block_on(gather(&client, notices.clone())) {
-        Ok(answers) => Report::of(answers),
-        Err(fault) => {
+    let report = match client.block_on(fetch_status_data(&client, notices.clone())) {
+        Ok(data) => StatusReport::from_data(data),
+        Err(error) => {
             // They may explain why the agent has no catalog.
-            for notice in notices.iter().filter(|_| matches!(flags.format, Layout::Pretty)) {
-                output.text(&format!("Notice     {notice}"))?;
+            for notice in notices.iter().filter(|_| matches!(flags.format, OutputFormat::Pretty)) {
+                output.print_text(&format!("Notice     {notice}"))?;
             }
-            return Err(fault);
+            return Err(error);
         }
     };
-    client.note_filtered(output);
+    client.warn_if_filtered(output);
     match flags.format {
-        Layout::Json => output.json(&serde_json::json!(report)),
-        Layout::Pretty => {
-            output.people(&report.brief(), |report| show::show(report, screen::width(), flags.all))
-        }
+        OutputFormat::Json => output.print_json(&serde_json::json!(report)),
+        OutputFormat::Pretty => output.print_pretty(&report.with_summarized_checks(), |report| {
+            render::render_report(report, terminal::width(), flags.all)
+        }),
     }
 }
 
-async fn gather(client: &AgentClient, notices: Vec<String>) -> Result<AgentAnswers, Fault> {
-    let leader = ask(client, "/v1/status/leader").await?;
+async fn fetch_status_data(
+    client: &AgentClient,
+    notices: Vec<String>,
+) -> Result<StatusData, CliError> {
+    let leader = get_or_default(client, "/v1/status/leader").await?;
     // The overview of the web page has only what fails, and `-format json` lists every instance.
-    let nodes = ask(client, "/v1/internal/ui/nodes").await?;
-    let servers = ask_servers(client).await?;
-    Ok(AgentAnswers { leader, servers, nodes, notices })
+    let nodes = get_or_default(client, "/v1/internal/ui/nodes").await?;
+    let servers = fetch_server_health(client).await?;
+    Ok(StatusData { leader, servers, nodes, notices })
 }
 
 /// The agent's notices about itself; none if the token lacks `agent:read`.
-async fn fetch_notices(client: &AgentClient) -> Result<Vec<String>, Fault> {
-    let answer = client.exchange(&Request::get(DOING, "/v1/agent/self")).await?;
-    match answer.code {
-        200 => Ok(decode::<AgentSelf>(DOING, &answer.body)?.into_notices()),
+async fn fetch_notices(client: &AgentClient) -> Result<Vec<String>, CliError> {
+    let response = client.send(&ApiRequest::get(ERROR_CONTEXT, "/v1/agent/self")).await?;
+    match response.status {
+        200 => Ok(decode_json::<AgentSelf>(ERROR_CONTEXT, &response.body)?.into_notices()),
         _ => Ok(Vec::new()),
     }
 }
 
 /// How the servers are; nothing where the token does not allow to ask.
-async fn ask_servers(client: &AgentClient) -> Result<Vec<OperatorServerHealth>, Fault> {
-    let asked = Request::get(DOING, "/v1/operator/autopilot/health");
-    let answer = client.exchange(&asked).await?;
+async fn fetch_server_health(client: &AgentClient) -> Result<Vec<OperatorServerHealth>, CliError> {
+    let request = ApiRequest::get(ERROR_CONTEXT, "/v1/operator/autopilot/health");
+    let response = client.send(&request).await?;
     // 429 says that one of them is not well.
-    match answer.code {
-        200 | 429 => Ok(decode::<OperatorHealth>(DOING, &answer.body)?.servers),
+    match response.status {
+        200 | 429 => Ok(decode_json::<OperatorHealth>(ERROR_CONTEXT, &response.body)?.servers),
         _ => Ok(Vec::new()),
     }
 }
 
 /// One answer; `null` is an empty one.
-async fn ask<T: DeserializeOwned + Default>(client: &AgentClient, path: &str) -> Result<T, Fault> {
-    let body = client.exchange(&Request::get(DOING, path)).await?.whole(DOING)?;
-    Ok(decode::<Option<T>>(DOING, &body)?.unwrap_or_default())
+async fn get_or_default<T: DeserializeOwned + Default>(
+    client: &AgentClient,
+    path: &str,
+) -> Result<T, CliError> {
+    let body =
+        client.send(&ApiRequest::get(ERROR_CONTEXT, path)).await?.into_body(ERROR_CONTEXT)?;
+    Ok(decode_json::<Option<T>>(ERROR_CONTEXT, &body)?.unwrap_or_default())
 }
 
 /// What an error begins with.
-const DOING: &str = "Error querying agent";
+const ERROR_CONTEXT: &str = "Error querying agent";
 
 #[cfg(test)]
 mod tests;

@@ -9,7 +9,7 @@ use crate::cli::api::catalog::{AgentService, HealthCheck, NodeInfo};
 use crate::cli::api::operator::OperatorServerHealth;
 
 /// What an agent answered.
-pub(super) struct AgentAnswers {
+pub(super) struct StatusData {
     /// `ip:port`; empty without one.
     pub(super) leader: String,
     /// All servers; empty where the agent does not say how they are.
@@ -20,7 +20,7 @@ pub(super) struct AgentAnswers {
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Report {
+pub(super) struct StatusReport {
     /// The leader's address; empty without one.
     pub(super) leader: String,
     /// The leader's node; empty where no node has its address.
@@ -32,13 +32,13 @@ pub(super) struct Report {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) notices: Vec<String>,
     /// The most urgent first, then by name.
-    pub(super) nodes: Vec<NodeReport>,
-    pub(super) services: Vec<ServiceReport>,
+    pub(super) nodes: Vec<NodeStatusReport>,
+    pub(super) services: Vec<ServiceStatusReport>,
 }
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct NodeReport {
+pub(super) struct NodeStatusReport {
     pub(super) node: String,
     pub(super) address: String,
     pub(super) status: HealthSeverity,
@@ -48,17 +48,17 @@ pub(super) struct NodeReport {
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct ServiceReport {
+pub(super) struct ServiceStatusReport {
     pub(super) service: String,
     /// How its worst instance is.
     pub(super) status: HealthSeverity,
     /// The most urgent first, then by node and id.
-    pub(super) instances: Vec<InstanceLine>,
+    pub(super) instances: Vec<InstanceStatusReport>,
 }
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct InstanceLine {
+pub(super) struct InstanceStatusReport {
     #[serde(rename = "ID")]
     pub(super) id: String,
     pub(super) node: String,
@@ -71,41 +71,55 @@ pub(super) struct InstanceLine {
     pub(super) checks: Vec<HealthCheck>,
 }
 
-impl AgentAnswers {
+impl StatusData {
     /// Nodes may share an address. Where the servers cannot be asked, the port of the service `consul` tells them apart.
     fn leader_node(&self) -> Option<&str> {
         let (host, port) = self.leader.rsplit_once(':')?;
         if let Some(server) = self.servers.iter().find(|server| server.leader) {
             return Some(&server.name);
         }
-        let serves = |it: &AgentService| it.service == "consul" && port.parse() == Ok(it.port);
+        let is_leader_service =
+            |it: &AgentService| it.service == "consul" && port.parse() == Ok(it.port);
         let mut nodes: Vec<_> =
             self.nodes.iter().filter(|it| it.address == host.trim_matches(['[', ']'])).collect();
         if 1 < nodes.len() {
-            nodes.retain(|node| node.services.iter().flatten().any(serves));
+            nodes.retain(|node| node.services.iter().flatten().any(is_leader_service));
         }
         nodes.first().map(|node| node.node.as_str())
     }
 }
 
-impl Report {
-    pub(super) fn of(found: AgentAnswers) -> Self {
-        let leader_node = found.leader_node().unwrap_or_default().to_owned();
+impl StatusReport {
+    pub(super) fn from_data(data: StatusData) -> Self {
+        let leader_node = data.leader_node().unwrap_or_default().to_owned();
         let mut nodes = Vec::new();
         // By the name in small letters, as in the catalog.
-        let mut by_name: HashMap<String, (String, Vec<InstanceLine>)> = HashMap::new();
-        for NodeInfo { node, address: node_address, services, checks } in found.nodes {
+        let mut by_name: HashMap<String, (String, Vec<InstanceStatusReport>)> = HashMap::new();
+        for NodeInfo { node, address: node_address, services, checks } in data.nodes {
             let mut failing = failing_by_instance(checks.unwrap_or_default());
-            let (node_checks, status) = sorted(failing.remove("").unwrap_or_default());
+            let (node_checks, status) = sort_by_severity(failing.remove("").unwrap_or_default());
             for AgentService { id, service, address, port, .. } in services.unwrap_or_default() {
-                let own = failing.remove(&id).unwrap_or_default();
-                let (checks, status) = sorted([own, node_checks.clone()].concat());
+                let instance_checks = failing.remove(&id).unwrap_or_default();
+                let (checks, status) =
+                    sort_by_severity([instance_checks, node_checks.clone()].concat());
                 let address = if address.is_empty() { node_address.clone() } else { address };
                 let (_, lines) =
                     by_name.entry(service.to_lowercase()).or_insert((service, Vec::new()));
-                lines.push(InstanceLine { id, node: node.clone(), address, port, status, checks });
+                lines.push(InstanceStatusReport {
+                    id,
+                    node: node.clone(),
+                    address,
+                    port,
+                    status,
+                    checks,
+                });
             }
-            nodes.push(NodeReport { node, address: node_address, status, checks: node_checks });
+            nodes.push(NodeStatusReport {
+                node,
+                address: node_address,
+                status,
+                checks: node_checks,
+            });
         }
         nodes.sort_by(|one, other| (one.status, &one.node).cmp(&(other.status, &other.node)));
         let services = by_name.into_values().map(|(service, mut instances)| {
@@ -113,19 +127,19 @@ impl Report {
                 (one.status, &one.node, &one.id).cmp(&(other.status, &other.node, &other.id))
             });
             let status = instances.first().map_or(HealthSeverity::Passing, |first| first.status);
-            ServiceReport { service, status, instances }
+            ServiceStatusReport { service, status, instances }
         });
-        let mut services: Vec<ServiceReport> = services.collect();
+        let mut services: Vec<ServiceStatusReport> = services.collect();
         services
             .sort_by(|one, other| (one.status, &one.service).cmp(&(other.status, &other.service)));
-        let full = found.servers.into_iter().filter(|server| server.disk_full);
+        let full = data.servers.into_iter().filter(|server| server.disk_full);
         let full_disks = full.map(|server| server.name).collect();
-        let notices = found.notices;
-        Self { leader: found.leader, leader_node, full_disks, notices, nodes, services }
+        let notices = data.notices;
+        Self { leader: data.leader, leader_node, full_disks, notices, nodes, services }
     }
 
     /// The same with what checks say in a line each.
-    pub(super) fn brief(mut self) -> Self {
+    pub(super) fn with_summarized_checks(mut self) -> Self {
         let instances = self.services.iter_mut().flat_map(|service| &mut service.instances);
         let checks = instances.flat_map(|instance| &mut instance.checks);
         for check in checks.chain(self.nodes.iter_mut().flat_map(|node| &mut node.checks)) {
@@ -147,7 +161,7 @@ fn failing_by_instance(checks: Vec<HealthCheck>) -> HashMap<String, Vec<HealthCh
 }
 
 /// The most urgent first, with how urgent that is. Those about the instance itself say more than its node's.
-fn sorted(mut checks: Vec<HealthCheck>) -> (Vec<HealthCheck>, HealthSeverity) {
+fn sort_by_severity(mut checks: Vec<HealthCheck>) -> (Vec<HealthCheck>, HealthSeverity) {
     checks.sort_by_key(|check| (check.status, check.service_id.is_empty()));
     let status = checks.first().map_or(HealthSeverity::Passing, |check| check.status);
     (checks, status)

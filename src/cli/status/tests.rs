@@ -4,25 +4,29 @@ use expect_test::{Expect, expect};
 use serde_json::{Value, json};
 
 use crate::cli::api::agent::AgentSelf;
-use crate::cli::status::report::{AgentAnswers, Report};
-use crate::cli::status::show::show;
+use crate::cli::status::render::render_report;
+use crate::cli::status::report::{StatusData, StatusReport};
 
 #[test]
-fn what_fails_comes_first_with_its_reason() {
+fn failures_are_listed_first_with_reasons() {
     let checks = json!([
-        check("n2", "serfHealth", "", "critical", "Agent not live or unreachable"),
-        check("n1", "c1", "web-1", "warning", "\n  slow: 2 s\nand more"),
-        check(
+        check_json("n2", "serfHealth", "", "critical", "Agent not live or unreachable"),
+        check_json("n1", "c1", "web-1", "warning", "\n  slow: 2 s\nand more"),
+        check_json(
             "n1",
             "c2",
             "web-1",
             "critical",
             "HTTP GET http://10.0.0.1:8080/: 500 Internal Server Error"
         ),
-        check("n1", "_service_maintenance:db", "db", "critical", "new disk"),
+        check_json("n1", "_service_maintenance:db", "db", "critical", "new disk"),
     ]);
-    let services = [("api", instances("n3", 2)), ("db", instances("n1", 1)), ("web", web())];
-    check_text(
+    let services = [
+        ("api", instances_json("n3", 2)),
+        ("db", instances_json("n1", 1)),
+        ("web", web_instances()),
+    ];
+    check_rendered(
         checks,
         &services,
         Some(80),
@@ -44,38 +48,38 @@ fn what_fails_comes_first_with_its_reason() {
 }
 
 #[test]
-fn many_are_summed_up() {
+fn long_lists_are_truncated() {
     let names: Vec<String> = (0..100).map(|number| format!("service-{number:03}")).collect();
     let services: Vec<(&str, Value)> =
-        names.iter().map(|name| (name.as_str(), instances("n2", 100))).collect();
-    let checks = json!([check("n2", "serfHealth", "", "critical", "gone")]);
-    let text = text(checks, &services, Some(60), false);
+        names.iter().map(|name| (name.as_str(), instances_json("n2", 100))).collect();
+    let checks = json!([check_json("n2", "serfHealth", "", "critical", "gone")]);
+    let text = render_status(checks, &services, Some(60), false);
     assert!(text.lines().count() < 100, "{text}");
     assert!(text.lines().all(|line| line.chars().count() <= 60), "{text}");
-    let text = text_of_all(&services);
+    let text = render_all(&services);
     assert!(10_000 < text.lines().count(), "{text}");
 }
 
 #[test]
-fn a_cluster_without_a_leader_says_so() {
-    let found =
-        AgentAnswers { leader: String::new(), servers: vec![], nodes: vec![], notices: vec![] };
+fn missing_leader_is_reported() {
+    let data =
+        StatusData { leader: String::new(), servers: vec![], nodes: vec![], notices: vec![] };
     expect![[r#"
         Leader     none: nothing can be written, and answers may be old
         Nodes      0
         Services   0
         Instances  0"#]]
-    .assert_eq(&show(&Report::of(found), None, false));
+    .assert_eq(&render_report(&StatusReport::from_data(data), None, false));
 }
 
 #[test]
-fn servers_whose_disks_are_full_are_named() {
+fn servers_with_full_disks_are_listed() {
     let servers = json!([
         { "Name": "s1" },
         { "Name": "s2", "DiskFull": true },
         { "Name": "s3", "DiskFull": true },
     ]);
-    let found = AgentAnswers {
+    let data = StatusData {
         leader: "10.0.0.1:8300".to_owned(),
         servers: serde_json::from_value(servers).unwrap(),
         nodes: vec![],
@@ -87,16 +91,16 @@ fn servers_whose_disks_are_full_are_named() {
         Nodes      0
         Services   0
         Instances  0"#]]
-    .assert_eq(&show(&Report::of(found), None, false));
+    .assert_eq(&render_report(&StatusReport::from_data(data), None, false));
 }
 
 #[test]
-fn notices_of_the_agent_are_printed() {
+fn agent_notices_are_printed() {
     let stats = json!({ "Stats": {
         "agent": { "checks": "0" },
         "notices": { "serf_lan_udp": "port 8301 is blocked", "serf_wan_udp": "port 8302 is blocked" },
     }});
-    let found = AgentAnswers {
+    let data = StatusData {
         leader: "10.0.0.1:8300".to_owned(),
         servers: vec![],
         nodes: vec![],
@@ -109,44 +113,53 @@ fn notices_of_the_agent_are_printed() {
         Nodes      0
         Services   0
         Instances  0"#]]
-    .assert_eq(&show(&Report::of(found), None, false));
+    .assert_eq(&render_report(&StatusReport::from_data(data), None, false));
 }
 
 #[test]
-fn leader_is_told_from_another_node_at_its_address() {
+fn leader_is_identified_among_nodes_sharing_an_address() {
     let node = |name, port| {
         let services = json!([{ "ID": "consul", "Service": "consul", "Port": port }]);
         json!({ "Node": name, "Address": "::1", "Services": services })
     };
     for (servers, port) in [(json!([]), 8300), (json!([{ "Name": "b", "Leader": true }]), 0)] {
-        let found = AgentAnswers {
+        let data = StatusData {
             leader: "[::1]:8300".to_owned(),
             servers: serde_json::from_value(servers).unwrap(),
             nodes: serde_json::from_value(json!([node("a", 9300), node("b", port)])).unwrap(),
             notices: vec![],
         };
-        assert_eq!(Report::of(found).leader_node, "b");
+        assert_eq!(StatusReport::from_data(data).leader_node, "b");
     }
 }
 
-fn text_of_all(services: &[(&str, Value)]) -> String {
-    text(json!([check("n2", "serfHealth", "", "critical", "gone")]), services, None, true)
+fn render_all(services: &[(&str, Value)]) -> String {
+    render_status(
+        json!([check_json("n2", "serfHealth", "", "critical", "gone")]),
+        services,
+        None,
+        true,
+    )
 }
 
-fn web() -> Value {
-    json!([instance("n1", "web-1"), instance("n2", "web-2"), instance("n3", "web-3")])
+fn web_instances() -> Value {
+    json!([
+        instance_json("n1", "web-1"),
+        instance_json("n2", "web-2"),
+        instance_json("n3", "web-3")
+    ])
 }
 
-fn instances(node: &str, count: usize) -> Value {
+fn instances_json(node: &str, count: usize) -> Value {
     let id = |number: usize| if count == 1 { "db".to_owned() } else { format!("i{number}") };
-    (0..count).map(|number| instance(node, &id(number))).collect()
+    (0..count).map(|number| instance_json(node, &id(number))).collect()
 }
 
-fn instance(node: &str, id: &str) -> Value {
+fn instance_json(node: &str, id: &str) -> Value {
     json!({ "Node": node, "ID": id, "Port": 80 })
 }
 
-fn check(node: &str, id: &str, service: &str, status: &str, output: &str) -> Value {
+fn check_json(node: &str, id: &str, service: &str, status: &str, output: &str) -> Value {
     let notes = if id.starts_with('_') { output } else { "" };
     json!({
         "Node": node, "CheckID": id, "Name": "a check", "Status": status, "Notes": notes,
@@ -154,29 +167,39 @@ fn check(node: &str, id: &str, service: &str, status: &str, output: &str) -> Val
     })
 }
 
-fn text(checks: Value, services: &[(&str, Value)], width: Option<usize>, all: bool) -> String {
+fn render_status(
+    checks: Value,
+    services: &[(&str, Value)],
+    width: Option<usize>,
+    all: bool,
+) -> String {
     let checks: Vec<Value> = serde_json::from_value(checks).unwrap();
     let mut instances = Vec::new();
-    for (name, found) in services {
-        for mut instance in found.as_array().unwrap().clone() {
+    for (name, data) in services {
+        for mut instance in data.as_array().unwrap().clone() {
             instance["Service"] = json!(name);
             instances.push(instance);
         }
     }
     let nodes = (1..=3).map(|number| {
         let (name, address) = (format!("n{number}"), format!("10.0.0.{number}"));
-        let own = |all: &[Value]| all.iter().filter(|it| it["Node"] == name).cloned().collect::<Value>();
-        json!({ "Node": name, "Address": address, "Services": own(&instances), "Checks": own(&checks) })
+        let of_node = |all: &[Value]| all.iter().filter(|it| it["Node"] == name).cloned().collect::<Value>();
+        json!({ "Node": name, "Address": address, "Services": of_node(&instances), "Checks": of_node(&checks) })
     });
-    let found = AgentAnswers {
+    let data = StatusData {
         leader: "10.0.0.1:8300".to_owned(),
         servers: vec![],
         nodes: serde_json::from_value(nodes.collect()).unwrap(),
         notices: vec![],
     };
-    show(&Report::of(found), width, all)
+    render_report(&StatusReport::from_data(data), width, all)
 }
 
-fn check_text(checks: Value, services: &[(&str, Value)], width: Option<usize>, shown: &Expect) {
-    shown.assert_eq(&text(checks, services, width, false));
+fn check_rendered(
+    checks: Value,
+    services: &[(&str, Value)],
+    width: Option<usize>,
+    expected: &Expect,
+) {
+    expected.assert_eq(&render_status(checks, services, width, false));
 }

@@ -2,10 +2,10 @@
 
 use expect_test::{Expect, expect};
 
-use crate::cli::table::{row, show};
+use crate::cli::table::{render_rows, row};
 
 #[test]
-fn columns_are_as_wide_as_their_widest_cell_and_lines_end_without_blanks() {
+fn columns_fit_widest_cell_without_trailing_spaces() {
     check(
         &[&["Node", "ID", "DC"], &["a-long-name", "1", "dc1"], &["b", "22", ""]],
         &expect![[r"
@@ -16,20 +16,20 @@ fn columns_are_as_wide_as_their_widest_cell_and_lines_end_without_blanks() {
 }
 
 #[test]
-fn rows_may_be_of_different_lengths() {
+fn rows_may_differ_in_length() {
     check(&[&["a"], &["bb", "c"], &[]], &expect!["a\nbb  c\n"]);
 }
 
 #[test]
-fn letters_count_not_bytes() {
+fn width_counts_chars_not_bytes() {
     check(&[&["ééé", "x"], &["abcd", "y"]], &expect!["ééé   x\nabcd  y"]);
 }
 
 #[test]
-fn no_rows_are_no_text() {
+fn empty_table_renders_empty_string() {
     check(&[], &expect![""]);
 }
 
-fn check(rows: &[&[&str]], shown: &Expect) {
-    shown.assert_eq(&show(&rows.iter().map(|cells| row(cells)).collect::<Vec<_>>()));
+fn check(rows: &[&[&str]], expected: &Expect) {
+    expected.assert_eq(&render_rows(&rows.iter().map(|cells| row(cells)).collect::<Vec<_>>()));
 }

@@ -9,7 +9,7 @@ use lictor_base::tls::ServerCertNames;
 use lictor_base::tls::diagnose::{self, TlsFinding};
 use lictor_config::ConfigSources;
 
-use crate::cli::fault::Fault;
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::table;
 
@@ -38,36 +38,38 @@ pub(in crate::cli) struct Flags {
     tls_server_name: Option<String>,
 }
 
-pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), Fault> {
-    let (files, name) = settings(flags)?;
+pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    let (files, name) = load_tls_settings(flags)?;
     let mut rows = Vec::new();
-    let mut is_fine = true;
-    let mut add = |whose: &str, findings: Vec<TlsFinding>| {
+    let mut is_ok = true;
+    let mut add = |peer: &str, findings: Vec<TlsFinding>| {
         for finding in findings {
-            is_fine &= finding.is_ok;
-            let verdict = if finding.is_ok { "ok" } else { "WRONG" };
-            rows.push(table::row(&[verdict, whose, finding.subject, &finding.message]));
+            is_ok &= finding.is_ok;
+            let label = if finding.is_ok { "ok" } else { "WRONG" };
+            rows.push(table::row(&[label, peer, finding.subject, &finding.message]));
         }
     };
     add("this agent", diagnose::check_local(&files));
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Fault::File)?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(CliError::File)?;
     for host in &flags.hosts {
-        let address = resolve(host)?;
+        let address = resolve_host(host)?;
         let findings = runtime.block_on(diagnose::check_peer(&files, address, name.as_deref()));
-        add(host, findings.map_err(super::refused)?);
+        add(host, findings.map_err(super::tls_to_cli_error)?);
     }
-    output.lines(&table::show(&rows).lines().collect::<Vec<_>>())?;
-    if is_fine { Ok(()) } else { Err(Fault::Refused("these agents cannot use TLS".to_owned())) }
+    output.print_lines(&table::render_rows(&rows).lines().collect::<Vec<_>>())?;
+    if is_ok { Ok(()) } else { Err(CliError::Message("these agents cannot use TLS".to_owned())) }
 }
 
 /// The files, and the name that a server has to have.
-fn settings(flags: &Flags) -> Result<(TlsFiles, Option<String>), Fault> {
+fn load_tls_settings(flags: &Flags) -> Result<(TlsFiles, Option<String>), CliError> {
     let paths: Vec<PathBuf> = flags.config_file.iter().chain(&flags.config_dir).cloned().collect();
     let (mut files, mut name) = (TlsFiles::default(), None);
     if !paths.is_empty() {
         let sources = ConfigSources { paths, ..ConfigSources::default() };
-        let config = lictor_config::validate(&sources).map_err(Fault::Load)?.loaded.config;
+        let config = lictor_config::validate(&sources).map_err(CliError::Config)?.loaded.config;
         let names = ServerCertNames {
             datacenter: config.datacenter.clone(),
             domain: config.domain.clone(),
@@ -79,8 +81,8 @@ fn settings(flags: &Flags) -> Result<(TlsFiles, Option<String>), Fault> {
     files.cert_file = flags.client_cert.clone().or(files.cert_file);
     files.key_file = flags.client_key.clone().or(files.key_file);
     if !files.has_ca() {
-        return Err(Fault::Advised {
-            text: "nobody says who issues certificates".to_owned(),
+        return Err(CliError::WithHint {
+            message: "nobody says who issues certificates".to_owned(),
             hint: "name the agent's configuration with -config-dir, or the authority with -ca-file"
                 .to_owned(),
         });
@@ -88,14 +90,15 @@ fn settings(flags: &Flags) -> Result<(TlsFiles, Option<String>), Fault> {
     Ok((files, flags.tls_server_name.clone().or(name)))
 }
 
-fn resolve(host: &str) -> Result<SocketAddr, Fault> {
+fn resolve_host(host: &str) -> Result<SocketAddr, CliError> {
     if let Ok(address) = host.parse::<IpAddr>() {
         return Ok(SocketAddr::new(address, RPC_PORT));
     }
-    let found = host.to_socket_addrs().or_else(|_| (host, RPC_PORT).to_socket_addrs());
-    let mut found = found
-        .map_err(|fault| Fault::Refused(format!("cannot find the address of {host}: {fault}")))?;
-    found.next().ok_or_else(|| Fault::Refused(format!("{host} has no address")))
+    let addresses = host.to_socket_addrs().or_else(|_| (host, RPC_PORT).to_socket_addrs());
+    let mut addresses = addresses.map_err(|error| {
+        CliError::Message(format!("cannot find the address of {host}: {error}"))
+    })?;
+    addresses.next().ok_or_else(|| CliError::Message(format!("{host} has no address")))
 }
 
 const RPC_PORT: u16 = 8300;

@@ -17,18 +17,18 @@ use lictor_base::tls::create::{
 use lictor_base::tls::{AgentTls, ServerCertNames, TlsError};
 use lictor_config::Config;
 
-use crate::cli::fault::Fault;
+use crate::cli::error::CliError;
 use crate::cli::output::Output;
 
 /// What to do.
 #[derive(Subcommand)]
-pub(super) enum Verb {
+pub(super) enum TlsCommand {
     /// Creates an authority, which issues certificates
     #[command(subcommand)]
-    Ca(CaVerb),
+    Ca(TlsCaCommand),
     /// Creates certificates
     #[command(subcommand)]
-    Cert(CertVerb),
+    Cert(TlsCertCommand),
     /// Says what is right and wrong between the certificates of two agents
     #[command(
         after_help = "lictor tls check -config-dir /etc/lictor.d 10.0.0.5\nlictor tls check -ca-file consul-agent-ca.pem 10.0.0.5:8501"
@@ -37,14 +37,14 @@ pub(super) enum Verb {
 }
 
 #[derive(Subcommand)]
-pub(super) enum CaVerb {
+pub(super) enum TlsCaCommand {
     /// Creates an authority: its certificate, and the key that issues others
     #[command(after_help = "lictor tls ca create\nlictor tls ca create -days 3650")]
     Create(CaFlags),
 }
 
 #[derive(Subcommand)]
-pub(super) enum CertVerb {
+pub(super) enum TlsCertCommand {
     /// Creates a certificate with its key
     #[command(
         after_help = "lictor tls cert create -server -dc dc1\nlictor tls cert create -client"
@@ -105,49 +105,56 @@ pub(super) struct CertFlags {
     additional_ipaddress: Vec<IpAddr>,
 }
 
-pub(super) fn run(verb: &Verb, output: &mut Output) -> Result<(), Fault> {
-    match verb {
-        Verb::Ca(CaVerb::Create(flags)) => create_authority(flags, output),
-        Verb::Cert(CertVerb::Create(flags)) => create_certificate(flags, output),
-        Verb::Check(flags) => check::run(flags, output),
+pub(super) fn run(command: &TlsCommand, output: &mut Output) -> Result<(), CliError> {
+    match command {
+        TlsCommand::Ca(TlsCaCommand::Create(flags)) => create_ca(flags, output),
+        TlsCommand::Cert(TlsCertCommand::Create(flags)) => create_certificate(flags, output),
+        TlsCommand::Check(flags) => check::run(flags, output),
     }
 }
 
-fn create_authority(flags: &CaFlags, output: &mut Output) -> Result<(), Fault> {
+fn create_ca(flags: &CaFlags, output: &mut Output) -> Result<(), CliError> {
     let mut domains = Vec::new();
     if flags.name_constraint {
         domains.extend([flags.domain.clone(), "localhost".to_owned()]);
         domains.extend(flags.additional_name_constraint.iter().cloned());
     } else if !flags.additional_name_constraint.is_empty() {
         let text = "-additional-name-constraint needs -name-constraint";
-        return Err(Fault::Refused(text.to_owned()));
+        return Err(CliError::Message(text.to_owned()));
     }
-    let [certificate, key] = authority_files(&flags.domain);
+    let [certificate, key] = ca_file_paths(&flags.domain);
     let number: u64 = rand::random();
     let name = format!("lictor agent CA {number}");
-    let created = create::create_ca(&name, &domains, term(flags.days)).map_err(refused)?;
-    save(&created, &certificate, &key, output)
+    let pem = create::create_ca(&name, &domains, validity_from_now(flags.days))
+        .map_err(tls_to_cli_error)?;
+    save_new_certificate(&pem, &certificate, &key, output)
 }
 
-fn create_certificate(flags: &CertFlags, output: &mut Output) -> Result<(), Fault> {
+fn create_certificate(flags: &CertFlags, output: &mut Output) -> Result<(), CliError> {
     let role = match (flags.server, flags.client, flags.cli) {
         (true, false, false) => "server",
         (false, true, false) => "client",
         (false, false, true) => "cli",
         (false, false, false) => {
             let text = "Please provide either -server, -client, or -cli";
-            return Err(Fault::Refused(text.to_owned()));
+            return Err(CliError::Message(text.to_owned()));
         }
-        _ => return Err(Fault::Refused("-server, -client and -cli exclude each other".to_owned())),
+        _ => {
+            return Err(CliError::Message(
+                "-server, -client and -cli exclude each other".to_owned(),
+            ));
+        }
     };
-    let [ca, key] = authority_files(&flags.domain);
+    let [ca, key] = ca_file_paths(&flags.domain);
     let (ca, key) = (flags.ca.clone().unwrap_or(ca), flags.key.clone().unwrap_or(key));
-    let authority = CertificateAuthority::read(&ca, &key).map_err(|fault| match fault {
-        TlsError::File(fault) if fault.kind() == std::io::ErrorKind::NotFound => Fault::Advised {
-            text: fault.to_string(),
-            hint: "`lictor tls ca create` creates an authority in this folder".to_owned(),
-        },
-        fault => refused(fault),
+    let authority = CertificateAuthority::read(&ca, &key).map_err(|error| match error {
+        TlsError::File(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            CliError::WithHint {
+                message: error.to_string(),
+                hint: "`lictor tls ca create` creates an authority in this folder".to_owned(),
+            }
+        }
+        error => tls_to_cli_error(error),
     })?;
     let (dc, domain) = (&flags.dc, &flags.domain);
     let mut names = vec![format!("{role}.{dc}.{domain}")];
@@ -155,30 +162,30 @@ fn create_certificate(flags: &CertFlags, output: &mut Output) -> Result<(), Faul
     names.extend(flags.additional_dnsname.iter().cloned());
     names.push("localhost".to_owned());
     let mut addresses = flags.additional_ipaddress.clone();
-    let answers = !flags.cli;
-    if answers {
+    let is_server = !flags.cli;
+    if is_server {
         addresses.push(Ipv4Addr::LOCALHOST.into());
     }
-    let subject = CertificateSubject { names, addresses, is_server: answers };
-    let created = authority.issue(subject, term(flags.days)).map_err(refused)?;
+    let subject = CertificateSubject { names, addresses, is_server };
+    let pem = authority.issue(subject, validity_from_now(flags.days)).map_err(tls_to_cli_error)?;
     if flags.server {
-        output.note(
+        output.print_diagnostic(
             "==> WARNING: whoever has the key of a server can become a server, and read everything that the cluster \
              stores. Copy it to that server only.",
         );
     }
-    output.line(&format!("==> Using {} and {}", ca.display(), key.display()))?;
-    let (certificate, key) = free_files(dc, role, domain);
-    save(&created, &certificate, &key, output)
+    output.print_line(&format!("==> Using {} and {}", ca.display(), key.display()))?;
+    let (certificate, key) = next_unused_paths(dc, role, domain);
+    save_new_certificate(&pem, &certificate, &key, output)
 }
 
 /// Where an authority's certificate and key are; the names are Consul's.
-fn authority_files(domain: &str) -> [PathBuf; 2] {
-    ["", "-key"].map(|end| format!("{domain}-agent-ca{end}.pem").into())
+fn ca_file_paths(domain: &str) -> [PathBuf; 2] {
+    ["", "-key"].map(|suffix| format!("{domain}-agent-ca{suffix}.pem").into())
 }
 
 /// The first number of which there is no certificate yet.
-fn free_files(dc: &str, role: &str, domain: &str) -> (PathBuf, PathBuf) {
+fn next_unused_paths(dc: &str, role: &str, domain: &str) -> (PathBuf, PathBuf) {
     let names = (0_u32..).map(|number| format!("{dc}-{role}-{domain}-{number}"));
     let mut files = names.map(|name| {
         (PathBuf::from(format!("{name}.pem")), PathBuf::from(format!("{name}-key.pem")))
@@ -188,44 +195,48 @@ fn free_files(dc: &str, role: &str, domain: &str) -> (PathBuf, PathBuf) {
 }
 
 /// Writes both, and overwrites nothing: a lost key cannot be had again.
-fn save(
-    created: &PemCertificate,
+fn save_new_certificate(
+    pem: &PemCertificate,
     certificate: &Path,
     key: &Path,
     output: &mut Output,
-) -> Result<(), Fault> {
+) -> Result<(), CliError> {
     for path in [certificate, key] {
         if path.exists() {
-            return Err(Fault::Refused(format!("{} already exists.", path.display())));
+            return Err(CliError::Message(format!("{} already exists.", path.display())));
         }
     }
-    write(created, certificate, key)?;
+    write_pem_files(pem, certificate, key)?;
     for path in [certificate, key] {
-        output.line(&format!("==> Saved {}", path.display()))?;
+        output.print_line(&format!("==> Saved {}", path.display()))?;
     }
     Ok(())
 }
 
 /// Writes two files that are not there yet.
-pub(super) fn write(created: &PemCertificate, certificate: &Path, key: &Path) -> Result<(), Fault> {
-    let files = [(certificate, &created.certificate, 0o644), (key, &created.key, 0o600)];
+pub(super) fn write_pem_files(
+    pem: &PemCertificate,
+    certificate: &Path,
+    key: &Path,
+) -> Result<(), CliError> {
+    let files = [(certificate, &pem.certificate, 0o644), (key, &pem.key, 0o600)];
     for (path, text, mode) in files {
         let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
         let written = file.and_then(|mut file| {
             file.write_all(text.as_bytes())?;
             file.sync_all()
         });
-        written.map_err(Fault::File)?;
+        written.map_err(CliError::File)?;
     }
     Ok(())
 }
 
-pub(super) fn term(days: u32) -> ValidityPeriod {
-    ValidityPeriod { now: since_1970(), days }
+pub(super) fn validity_from_now(days: u32) -> ValidityPeriod {
+    ValidityPeriod { now: unix_time(), days }
 }
 
 #[expect(clippy::disallowed_methods, reason = "a certificate says when it begins and ends")]
-pub(super) fn since_1970() -> Duration {
+pub(super) fn unix_time() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
@@ -233,16 +244,16 @@ pub(super) fn since_1970() -> Duration {
 ///
 /// # Errors
 /// [`TlsError`], for files that no agent starts with.
-pub(in crate::cli) fn examine(config: &Config) -> Result<Vec<String>, TlsError> {
+pub(in crate::cli) fn expiry_warnings(config: &Config) -> Result<Vec<String>, TlsError> {
     let names =
         ServerCertNames { datacenter: config.datacenter.clone(), domain: config.domain.clone() };
-    Ok(AgentTls::new(&config.tls, names)?.expiry_warnings(Now::default().after(since_1970())))
+    Ok(AgentTls::new(&config.tls, names)?.expiry_warnings(Now::default().after(unix_time())))
 }
 
-pub(super) fn refused(fault: TlsError) -> Fault {
-    match fault {
-        TlsError::File(fault) => Fault::File(fault),
-        fault => Fault::Refused(fault.to_string()),
+pub(super) fn tls_to_cli_error(error: TlsError) -> CliError {
+    match error {
+        TlsError::File(error) => CliError::File(error),
+        error => CliError::Message(error.to_string()),
     }
 }
 

@@ -5,22 +5,22 @@ use std::fmt::Write;
 use expect_test::{Expect, expect};
 
 use crate::cli::client::ClientFlags;
-use crate::cli::client::endpoint::{Endpoint, find};
+use crate::cli::client::endpoint::{AgentEndpoint, resolve_endpoint};
 
 #[test]
-fn without_a_word_it_is_this_machines_agent() {
+fn default_is_the_local_agent() {
     check("", "", &expect!["http://127.0.0.1:8500"]);
 }
 
 #[test]
-fn the_environment_names_another_and_a_flag_wins() {
+fn address_flag_overrides_environment() {
     check("", "CONSUL_HTTP_ADDR=10.0.0.1:80", &expect!["http://10.0.0.1:80"]);
     check("addr=a:1", "CONSUL_HTTP_ADDR=b:2", &expect!["http://a:1"]);
     check("", "CONSUL_HTTP_ADDR=", &expect!["http://127.0.0.1:8500"]);
 }
 
 #[test]
-fn ports_have_defaults_where_no_scheme_is_stated() {
+fn port_defaults_only_without_scheme() {
     check("addr=consul.example.com", "", &expect!["http://consul.example.com:8500"]);
     check("addr=[::1]", "", &expect!["http://[::1]:8500"]);
     check("addr=:8600", "", &expect!["http://127.0.0.1:8600"]);
@@ -28,7 +28,7 @@ fn ports_have_defaults_where_no_scheme_is_stated() {
 }
 
 #[test]
-fn a_socket_is_an_address() {
+fn unix_socket_address_is_accepted() {
     check("addr=unix:///run/l.sock", "", &expect!["http://localhost socket=/run/l.sock"]);
 }
 
@@ -44,7 +44,7 @@ fn https_comes_from_the_scheme_or_the_environment() {
 }
 
 #[test]
-fn the_expected_name_stands_in_the_url() {
+fn tls_server_name_replaces_host_in_url() {
     check(
         "addr=https://10.0.0.1:8501",
         "CONSUL_TLS_SERVER_NAME=server.dc1.consul",
@@ -53,7 +53,7 @@ fn the_expected_name_stands_in_the_url() {
 }
 
 #[test]
-fn a_tokens_flag_wins_over_the_environment() {
+fn token_flag_overrides_environment() {
     check("", "CONSUL_HTTP_TOKEN=e", &expect!["http://127.0.0.1:8500 token=e"]);
     check("token=f", "CONSUL_HTTP_TOKEN=e", &expect!["http://127.0.0.1:8500 token=f"]);
 }
@@ -65,14 +65,14 @@ fn a_password_may_be_missing() {
 }
 
 #[test]
-fn nonsense_is_refused() {
+fn invalid_address_or_boolean_is_rejected() {
     check("addr=ftp://a", "", &expect!["unknown scheme ftp:// in the agent's address ftp://a"]);
     check("addr=http:///x", "", &expect!["the agent's address http:///x names no host"]);
     check("", "CONSUL_HTTP_SSL=yes", &expect!["CONSUL_HTTP_SSL is `yes`: expected true or false"]);
 }
 
 #[test]
-fn a_tokens_file_is_read_without_its_line_end() {
+fn token_file_is_trimmed() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     fs_err::write(file.path(), "secret\n").expect("it is ours");
     let env = format!("CONSUL_HTTP_TOKEN_FILE={}", file.path().display());
@@ -80,7 +80,7 @@ fn a_tokens_file_is_read_without_its_line_end() {
 }
 
 /// Finds an endpoint; `flags` are `addr=` and `token=`, `env` are variables.
-fn check(flags: &str, env: &str, found: &Expect) {
+fn check(flags: &str, env: &str, expected: &Expect) {
     let value = |text: &str, name: &str| {
         let mut pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
         pairs.find(|(key, _)| *key == name).map(|(_, value)| value.to_owned())
@@ -90,14 +90,14 @@ fn check(flags: &str, env: &str, found: &Expect) {
         token: value(flags, "token"),
         ..ClientFlags::default()
     };
-    found.assert_eq(&match find(&flags, &|name| value(env, name)) {
-        Ok(endpoint) => shown(&endpoint),
-        Err(fault) => fault.to_string(),
+    expected.assert_eq(&match resolve_endpoint(&flags, &|name| value(env, name)) {
+        Ok(endpoint) => format_endpoint(&endpoint),
+        Err(error) => error.to_string(),
     });
 }
 
-fn shown(endpoint: &Endpoint) -> String {
-    let mut text = endpoint.base.clone();
+fn format_endpoint(endpoint: &AgentEndpoint) -> String {
+    let mut text = endpoint.base_url.clone();
     let mut add = |word: String| write!(text, " {word}").expect("a String takes all");
     if let Some(socket) = &endpoint.socket {
         add(format!("socket={}", socket.display()));
@@ -113,7 +113,7 @@ fn shown(endpoint: &Endpoint) -> String {
         if let Some(file) = &tls.ca_file {
             add(format!("ca={file}"));
         }
-        if let Some((_, at)) = &tls.stand_in {
+        if let Some((_, at)) = &tls.server_name_override {
             add(format!("at={at}"));
         }
     }

@@ -2,15 +2,15 @@
 
 use expect_test::{Expect, expect};
 
-use crate::cli::manual::layout::lay_out;
+use crate::cli::manual::layout::render_markdown;
 use crate::cli::manual::{PAGES, topics};
 
-fn check(page: &str, shown: &Expect) {
-    shown.assert_eq(&lay_out(page, 60));
+fn check(page: &str, expected: &Expect) {
+    expected.assert_eq(&render_markdown(page, 60));
 }
 
 #[test]
-fn headings_paragraphs_lists_and_code_can_be_told_apart() {
+fn renders_headings_paragraphs_lists_and_code() {
     check(
         "# A page\n\nWords that are in\ntwo lines, with **strong** ones, a [list](log.md) and [a file](../x.rs).\n\n\
          ## Part\n\n- one\n- two, which is longer than the sixty columns\n  of this terminal\n\n1. first\n2. second\n\n```sh\necho  a\n\necho b\n```\n\n    as is\n",
@@ -54,7 +54,7 @@ fn tables_are_aligned_and_fit() {
 }
 
 #[test]
-fn brackets_that_are_no_links_stay() {
+fn brackets_outside_links_are_preserved() {
     check(
         "`[tag.]NAME.service[.DC]` and [one](log.md)\n",
         &expect!["`[tag.]NAME.service[.DC]` and one (`lictor help log`)"],
@@ -62,7 +62,7 @@ fn brackets_that_are_no_links_stay() {
 }
 
 #[test]
-fn no_line_of_any_page_is_wider_than_the_terminal() {
+fn every_page_fits_terminal_width() {
     assert!(2 < topics().count());
     for (topic, page) in PAGES {
         let mut is_code = false;
@@ -72,7 +72,7 @@ fn no_line_of_any_page_is_wider_than_the_terminal() {
             is_code || line.starts_with("    ")
         });
         let code: Vec<&str> = code.map(str::trim).collect();
-        for line in lay_out(page, 100).lines() {
+        for line in render_markdown(page, 100).lines() {
             let fits = line.chars().count() <= 100 || code.contains(&line.trim());
             assert!(fits, "{topic}: {line}");
         }

@@ -5,23 +5,23 @@ use std::path::Path;
 
 use crate::cli::client::CONNECTION_HEADING;
 use crate::cli::command_tree;
-use crate::cli::manual::{PAGES, page, topics};
+use crate::cli::manual::{PAGES, find_page, topics};
 
 mod limits;
 
 #[test]
 fn every_page_is_listed_linked_and_well_formed() {
-    let faults = faults(&files(), PAGES, &read("README.md"));
-    assert!(faults.is_empty(), "\n{}\n", faults.join("\n"));
+    let errors = lint_pages(&page_file_names(), PAGES, &read_repo_file("README.md"));
+    assert!(errors.is_empty(), "\n{}\n", errors.join("\n"));
 }
 
 #[test]
-fn a_page_that_nobody_finds_is_found() {
+fn lint_reports_unlisted_and_malformed_pages() {
     let long = format!("no title\n{}\n", "x".repeat(121));
     let files = ["a", "b", "c"].map(str::to_owned).into();
     let pages = [("a", "# A\n[b](b.md)\n"), ("b", long.as_str()), ("kv", "# Kv\n")];
     assert_eq!(
-        faults(&files, &pages, "[a](src/manual/a.md)"),
+        lint_pages(&files, &pages, "[a](src/manual/a.md)"),
         [
             "manual/b.md: the first line is no `# ` with a title",
             "manual/b.md:2: 121 characters, 120 at most",
@@ -34,14 +34,14 @@ fn a_page_that_nobody_finds_is_found() {
 }
 
 #[test]
-fn the_page_of_connections_has_every_flag() {
+fn connection_page_lists_every_flag() {
     let tree = command_tree();
     let reload = tree.find_subcommand("reload").expect("it is a command");
-    let is_ours = |flag: &&clap::Arg| {
+    let is_connection_flag = |flag: &&clap::Arg| {
         flag.get_help_heading() == Some(CONNECTION_HEADING) && !flag.is_hide_set()
     };
-    let page = page("connection").expect("there is such a page");
-    let flags: Vec<_> = reload.get_arguments().filter(is_ours).collect();
+    let page = find_page("connection").expect("there is such a page");
+    let flags: Vec<_> = reload.get_arguments().filter(is_connection_flag).collect();
     assert_eq!(flags.len(), 10);
     for flag in flags {
         let (name, help) = (flag.get_long().unwrap_or_default(), flag.get_help().expect("a help"));
@@ -55,49 +55,49 @@ fn the_page_of_connections_has_every_flag() {
 }
 
 /// What is wrong with pages, given the names of the files that there are, and the README.
-fn faults(files: &BTreeSet<String>, pages: &[(&str, &str)], readme: &str) -> Vec<String> {
+fn lint_pages(files: &BTreeSet<String>, pages: &[(&str, &str)], readme: &str) -> Vec<String> {
     let tree = command_tree();
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for (topic, page) in pages {
         if !page.starts_with("# ") {
-            faults.push(format!("manual/{topic}.md: the first line is no `# ` with a title"));
+            errors.push(format!("manual/{topic}.md: the first line is no `# ` with a title"));
         }
         for (index, line) in page.lines().enumerate() {
             let (number, length) = (index + 1, line.chars().count());
             let is_text = !line.starts_with(['|', ' ']);
-            let most = if is_text { LINE_CHARACTERS_MAX } else { ROW_CHARACTERS_MAX };
-            if most < length {
-                faults.push(format!(
-                    "manual/{topic}.md:{number}: {length} characters, {most} at most"
+            let length_max = if is_text { LINE_CHARACTERS_MAX } else { ROW_CHARACTERS_MAX };
+            if length_max < length {
+                errors.push(format!(
+                    "manual/{topic}.md:{number}: {length} characters, {length_max} at most"
                 ));
             }
         }
         if tree.find_subcommand(topic).is_some() {
-            faults.push(format!("manual/{topic}.md: `{topic}` is a command too"));
+            errors.push(format!("manual/{topic}.md: `{topic}` is a command too"));
         }
         let mut others = pages.iter().filter(|(other, _)| other != topic);
         let is_linked = readme.contains(&format!("](src/manual/{topic}.md"))
             || others.any(|(_, page)| page.contains(&format!("]({topic}.md")));
         if !is_linked {
-            faults.push(format!(
+            errors.push(format!(
                 "manual/{topic}.md: neither the README nor another page links to it"
             ));
         }
     }
     let listed: BTreeSet<String> = pages.iter().map(|(topic, _)| (*topic).to_owned()).collect();
-    faults.extend(
+    errors.extend(
         files.difference(&listed).map(|name| format!("manual/{name}.md: it is not in PAGES")),
     );
-    faults.extend(
+    errors.extend(
         listed.difference(files).map(|name| format!("manual/{name}.md: there is no such file")),
     );
-    faults
+    errors
 }
 
 /// The names of the pages in the folder.
-fn files() -> BTreeSet<String> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/manual");
-    let entries = fs_err::read_dir(folder).expect("the folder of the manual is there");
+fn page_file_names() -> BTreeSet<String> {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/manual");
+    let entries = fs_err::read_dir(dir).expect("the folder of the manual is there");
     let names = entries.map(|entry| entry.expect("it can be read").file_name());
     let names: BTreeSet<String> = names
         .filter_map(|name| name.to_string_lossy().strip_suffix(".md").map(str::to_owned))
@@ -106,7 +106,7 @@ fn files() -> BTreeSet<String> {
     names
 }
 
-fn read(path: &str) -> String {
+fn read_repo_file(path: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
     fs_err::read_to_string(path).expect("it is there")
 }

@@ -7,7 +7,7 @@ use lictor_config::probe_to_json;
 use serde_json::{Map, Value, json};
 
 /// A service with its checks.
-pub(super) fn service(service: &ServiceDefinition) -> Value {
+pub(super) fn service_to_json(service: &ServiceDefinition) -> Value {
     let tags: Vec<&str> = service.tags.iter().map(Tag::as_str).collect();
     let tagged: Map<String, Value> = service
         .tagged_addresses
@@ -27,7 +27,7 @@ pub(super) fn service(service: &ServiceDefinition) -> Value {
         "Port": service.port,
         "Weights": { "Passing": service.weights.passing, "Warning": service.weights.warning },
         "EnableTagOverride": service.enable_tag_override,
-        "Checks": service.checks.iter().map(check).collect::<Vec<_>>(),
+        "Checks": service.checks.iter().map(check_to_json).collect::<Vec<_>>(),
         "Token": service.token,
     });
     if let (Value::Object(body), Some(mesh)) = (&mut body, &service.mesh) {
@@ -39,7 +39,7 @@ pub(super) fn service(service: &ServiceDefinition) -> Value {
     body
 }
 
-fn check(check: &CheckDefinition) -> Value {
+fn check_to_json(check: &CheckDefinition) -> Value {
     let mut body = json!({
         "CheckID": check.id.as_str(),
         "Name": check.name,
@@ -48,7 +48,7 @@ fn check(check: &CheckDefinition) -> Value {
         "FailuresBeforeCritical": check.failures_before_critical,
     });
     // Stated only where they are, since older agents do not know them or refuse empty ones.
-    let stated = [
+    let optional_fields = [
         ("Status", check.initial_status.map(|status| json!(status.as_str()))),
         (
             "FailuresBeforeWarning",
@@ -63,7 +63,7 @@ fn check(check: &CheckDefinition) -> Value {
     let probe = probe_to_json(&check.probe);
     if let (Value::Object(body), Value::Object(probe)) = (&mut body, probe) {
         body.extend(probe);
-        for (key, value) in stated {
+        for (key, value) in optional_fields {
             if let Some(value) = value {
                 body.insert(key.to_owned(), value);
             }

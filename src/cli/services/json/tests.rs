@@ -11,10 +11,10 @@ use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, ServiceId, ServiceName, Tag};
 use lictor_base::model::number::Weights;
 
-use crate::cli::services::json::service;
+use crate::cli::services::json::service_to_json;
 
 #[test]
-fn a_definition_is_told_in_consuls_spelling() {
+fn definition_serializes_with_consul_field_names() {
     let timing =
         ProbeTiming { interval: Duration::from_secs(90), timeout: Duration::from_millis(1_500) };
     let definition = ServiceDefinition {
@@ -29,33 +29,33 @@ fn a_definition_is_told_in_consuls_spelling() {
         enable_tag_override: true,
         mesh: None,
         checks: vec![
-            check(Probe::Ttl { ttl: Duration::from_secs(5) }),
-            check(Probe::Tcp { address: "a:1".to_owned(), tls: None, timing }),
-            check(Probe::Script { args: vec!["true".to_owned()], timing }),
-            check(Probe::Grpc {
+            check_definition(Probe::Ttl { ttl: Duration::from_secs(5) }),
+            check_definition(Probe::Tcp { address: "a:1".to_owned(), tls: None, timing }),
+            check_definition(Probe::Script { args: vec!["true".to_owned()], timing }),
+            check_definition(Probe::Grpc {
                 address: "a:1".to_owned(),
                 service: "s".to_owned(),
                 tls: Some(ProbeTls { skip_verify: true, server_name: Some("b".to_owned()) }),
                 timing,
             }),
-            check(Probe::Grpc {
+            check_definition(Probe::Grpc {
                 address: "a:1".to_owned(),
                 service: String::new(),
                 tls: None,
                 timing,
             }),
-            check(Probe::H2Ping { address: "a:1".to_owned(), tls: None, timing }),
-            check(Probe::Docker {
+            check_definition(Probe::H2Ping { address: "a:1".to_owned(), tls: None, timing }),
+            check_definition(Probe::Docker {
                 container: "d".to_owned(),
                 args: vec!["true".to_owned()],
                 timing,
             }),
-            check(Probe::OsService { name: "nginx".to_owned(), timing }),
-            check(Probe::Alias { node: None, service: None }),
+            check_definition(Probe::OsService { name: "nginx".to_owned(), timing }),
+            check_definition(Probe::Alias { node: None, service: None }),
         ],
         token: String::new(),
     };
-    let mut body = service(&definition);
+    let mut body = service_to_json(&definition);
     // What all checks have alike is looked at once.
     let checks = body["Checks"].as_array_mut().expect("it is a list");
     for check in checks.iter_mut().skip(1) {
@@ -69,7 +69,7 @@ fn a_definition_is_told_in_consuls_spelling() {
     expect![[r#"{"ID":"web1","Name":"web","Tags":["v1"],"Address":"","TaggedAddresses":{},"Meta":{"rack":"a"},"Port":80,"Weights":{"Passing":3,"Warning":0},"EnableTagOverride":true,"Checks":[{"CheckID":"c","Name":"C","Notes":"","SuccessBeforePassing":0,"FailuresBeforeCritical":2,"TTL":"5s","Status":"passing","DeregisterCriticalServiceAfter":"1m0s"},{"TCP":"a:1","Interval":"1m30s","Timeout":"1.5s"},{"Args":["true"],"Interval":"1m30s","Timeout":"1.5s"},{"GRPC":"a:1/s","GRPCUseTLS":true,"TLSSkipVerify":true,"TLSServerName":"b","Interval":"1m30s","Timeout":"1.5s"},{"GRPC":"a:1","GRPCUseTLS":false,"Interval":"1m30s","Timeout":"1.5s"},{"H2PING":"a:1","H2PingUseTLS":false,"Interval":"1m30s","Timeout":"1.5s"},{"DockerContainerID":"d","Args":["true"],"Interval":"1m30s","Timeout":"1.5s"},{"OSService":"nginx","Interval":"1m30s","Timeout":"1.5s"},{"AliasNode":"","AliasService":""}],"Token":""}"#]].assert_eq(&body.to_string());
 }
 
-fn check(probe: Probe) -> CheckDefinition {
+fn check_definition(probe: Probe) -> CheckDefinition {
     CheckDefinition {
         id: CheckId::new("c").expect("legal"),
         name: "C".to_owned(),

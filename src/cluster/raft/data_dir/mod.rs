@@ -2,7 +2,7 @@
 //!
 //! | file | holds |
 //! |---|---|
-//! | `LOCK` | the owner's lock and pid |
+//! | `LOCK_KEY` | the owner's lock and pid |
 //! | `format` | the version of everything beside it |
 //! | `cluster` | the cluster that the server belongs to |
 //! | `watermark` | how far the log was durable |

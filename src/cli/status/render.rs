@@ -5,54 +5,68 @@ use std::fmt::Write;
 use lictor_base::model::health::HealthSeverity;
 
 use crate::cli::api::catalog::HealthCheck;
-use crate::cli::status::report::{InstanceLine, NodeReport, Report, ServiceReport};
-use crate::cli::table::show_under;
+use crate::cli::status::report::{
+    InstanceStatusReport, NodeStatusReport, ServiceStatusReport, StatusReport,
+};
+use crate::cli::table::render_with_header;
 
 /// The text. `width` is that of the terminal; with `all` nothing is left out.
-pub(super) fn show(report: &Report, width: Option<usize>, all: bool) -> String {
+pub(super) fn render_report(report: &StatusReport, width: Option<usize>, all: bool) -> String {
     let width = width.unwrap_or(usize::MAX);
-    let mut text = format!("{}\n", summary(report));
-    let most = if all { usize::MAX } else { ROWS_MAX };
-    let troubled = report.nodes.iter().filter(|node| node.status != HealthSeverity::Passing);
-    let rows: Vec<Vec<String>> = troubled.map(node_row).collect();
+    let mut text = format!("{}\n", render_summary(report));
+    let limit = if all { usize::MAX } else { ROWS_MAX };
+    let unhealthy = report.nodes.iter().filter(|node| node.status != HealthSeverity::Passing);
+    let rows: Vec<Vec<String>> = unhealthy.map(node_row).collect();
     if !rows.is_empty() {
         text.push('\n');
-        text.push_str(&table(&["Node", "Status", "Reason"], rows, most, "nodes", width));
+        text.push_str(&render_fitted_table(
+            &["Node", "Status", "Reason"],
+            rows,
+            limit,
+            "nodes",
+            width,
+        ));
     }
     if report.services.is_empty() {
         return text.trim_end().to_owned();
     }
-    let is_passing = |service: &&ServiceReport| service.status == HealthSeverity::Passing;
+    let is_passing = |service: &&ServiceStatusReport| service.status == HealthSeverity::Passing;
     let (passing, failing): (Vec<_>, Vec<_>) = report.services.iter().partition(is_passing);
     let mut rows: Vec<Vec<String>> = Vec::new();
-    for service in failing.iter().take(most) {
+    for service in failing.iter().take(limit) {
         rows.extend(service_rows(service, if all { usize::MAX } else { INSTANCES_MAX }));
     }
-    let left_out = failing.len().saturating_sub(most);
-    if 0 < left_out {
-        rows.push(vec![format!("{left_out} more"), String::new(), "`-all` shows them".to_owned()]);
+    let omitted = failing.len().saturating_sub(limit);
+    if 0 < omitted {
+        rows.push(vec![format!("{omitted} more"), String::new(), "`-all` shows them".to_owned()]);
     }
-    rows.extend(passing.iter().take(most).flat_map(|service| service_rows(service, 0)));
-    let left_out = passing.len().saturating_sub(most);
-    if 0 < left_out {
+    rows.extend(passing.iter().take(limit).flat_map(|service| service_rows(service, 0)));
+    let omitted = passing.len().saturating_sub(limit);
+    if 0 < omitted {
         let note = "all of their instances pass; `-all` shows them";
-        rows.push(vec![format!("{left_out} more"), String::new(), note.to_owned()]);
+        rows.push(vec![format!("{omitted} more"), String::new(), note.to_owned()]);
     }
     text.push('\n');
-    text.push_str(&table(&["Service", "Passing", "Reason"], rows, usize::MAX, "", width));
+    text.push_str(&render_fitted_table(
+        &["Service", "Passing", "Reason"],
+        rows,
+        usize::MAX,
+        "",
+        width,
+    ));
     text.trim_end().to_owned()
 }
 
 /// The first lines: how it is as a whole.
-fn summary(report: &Report) -> String {
+fn render_summary(report: &StatusReport) -> String {
     let leader = match (report.leader.as_str(), report.leader_node.as_str()) {
         ("", _) => "none: nothing can be written, and answers may be old".to_owned(),
         (address, "") => address.to_owned(),
         (address, node) => format!("{node} at {address}"),
     };
-    let nodes = counts(report.nodes.iter().map(|node| node.status));
+    let nodes = format_status_counts(report.nodes.iter().map(|node| node.status));
     let instances = report.services.iter().flat_map(|service| &service.instances);
-    let instances = counts(instances.map(|instance| instance.status));
+    let instances = format_status_counts(instances.map(|instance| instance.status));
     let services = report.services.len();
     let servers = match report.full_disks.join(", ") {
         names if names.is_empty() => String::new(),
@@ -66,42 +80,42 @@ fn summary(report: &Report) -> String {
 }
 
 /// `12: 1 critical, 11 passing`.
-fn counts(states: impl Iterator<Item = HealthSeverity>) -> String {
+fn format_status_counts(states: impl Iterator<Item = HealthSeverity>) -> String {
     let states: Vec<HealthSeverity> = states.collect();
     let mut text = states.len().to_string();
-    let mut mark = ": ";
+    let mut separator = ": ";
     for state in [
         HealthSeverity::Critical,
         HealthSeverity::Warning,
         HealthSeverity::Maintenance,
         HealthSeverity::Passing,
     ] {
-        let count = states.iter().filter(|one| **one == state).count();
+        let count = states.iter().filter(|item| **item == state).count();
         if 0 < count {
             // Writing to a String cannot fail.
-            let _ = write!(text, "{mark}{count} {}", state.as_str());
-            mark = ", ";
+            let _ = write!(text, "{separator}{count} {}", state.as_str());
+            separator = ", ";
         }
     }
     text
 }
 
-fn node_row(node: &NodeReport) -> Vec<String> {
+fn node_row(node: &NodeStatusReport) -> Vec<String> {
     let reason = node.checks.first().map(HealthCheck::summary).unwrap_or_default();
     vec![node.node.clone(), node.status.as_str().to_owned(), reason.to_owned()]
 }
 
 /// A service with the first of its instances that fail, each in a line.
-fn service_rows(service: &ServiceReport, instances_max: usize) -> Vec<Vec<String>> {
+fn service_rows(service: &ServiceStatusReport, instances_max: usize) -> Vec<Vec<String>> {
     let failing: Vec<_> =
-        service.instances.iter().filter(|one| one.status != HealthSeverity::Passing).collect();
+        service.instances.iter().filter(|item| item.status != HealthSeverity::Passing).collect();
     let total = service.instances.len();
     let passing = format!("{} of {total}", total - failing.len());
     let mut reasons: Vec<String> =
-        failing.iter().take(instances_max).map(|one| reason(one)).collect();
-    let left_out = failing.len().saturating_sub(instances_max);
-    if 0 < left_out {
-        reasons.push(format!("{left_out} more; `-all` shows them"));
+        failing.iter().take(instances_max).map(|item| format_failure_reason(item)).collect();
+    let omitted = failing.len().saturating_sub(instances_max);
+    if 0 < omitted {
+        reasons.push(format!("{omitted} more; `-all` shows them"));
     }
     let mut reasons = reasons.into_iter();
     let first = vec![service.service.clone(), passing, reasons.next().unwrap_or_default()];
@@ -109,8 +123,8 @@ fn service_rows(service: &ServiceReport, instances_max: usize) -> Vec<Vec<String
     std::iter::once(first).chain(others).collect()
 }
 
-fn reason(instance: &InstanceLine) -> String {
-    let InstanceLine { id, node, status, checks, .. } = instance;
+fn format_failure_reason(instance: &InstanceStatusReport) -> String {
+    let InstanceStatusReport { id, node, status, checks, .. } = instance;
     let status = status.as_str();
     match checks.first() {
         Some(check) if !check.service_id.is_empty() => {
@@ -121,37 +135,37 @@ fn reason(instance: &InstanceLine) -> String {
 }
 
 /// Lays out rows of three columns; the last one takes what is left of the width, the first a third at most.
-fn table(
+fn render_fitted_table(
     heading: &[&str; 3],
     mut rows: Vec<Vec<String>>,
     rows_max: usize,
-    what: &str,
+    label: &str,
     width: usize,
 ) -> String {
-    let left_out = rows.len().saturating_sub(rows_max);
+    let omitted = rows.len().saturating_sub(rows_max);
     rows.truncate(rows_max);
-    let cut = |text: &str, most: usize| {
-        if text.chars().count() <= most {
+    let truncate = |text: &str, limit: usize| {
+        if text.chars().count() <= limit {
             return text.to_owned();
         }
-        text.chars().take(most.saturating_sub(1)).chain(['…']).collect()
+        text.chars().take(limit.saturating_sub(1)).chain(['…']).collect()
     };
     let widest = |column: usize, rows: &[Vec<String>]| {
         let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
         cells.chain(heading.get(column).map(|head| head.len())).max().unwrap_or_default()
     };
     for cell in rows.iter_mut().filter_map(|row| row.first_mut()) {
-        *cell = cut(cell, (width / 3).max(NAME_WIDTH_MIN));
+        *cell = truncate(cell, (width / 3).max(NAME_WIDTH_MIN));
     }
     // Two blanks stand between columns.
-    let taken = widest(0, &rows) + widest(1, &rows) + 4;
+    let used_width = widest(0, &rows) + widest(1, &rows) + 4;
     for cell in rows.iter_mut().filter_map(|row| row.get_mut(2)) {
-        *cell = cut(cell, width.saturating_sub(taken).max(REASON_WIDTH_MIN));
+        *cell = truncate(cell, width.saturating_sub(used_width).max(REASON_WIDTH_MIN));
     }
-    let mut text = show_under(heading, rows.into_iter());
+    let mut text = render_with_header(heading, rows.into_iter());
     text.push('\n');
-    if 0 < left_out {
-        let _ = writeln!(text, "{left_out} more {what}; `-all` shows them");
+    if 0 < omitted {
+        let _ = writeln!(text, "{omitted} more {label}; `-all` shows them");
     }
     text
 }

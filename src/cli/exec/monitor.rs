@@ -7,13 +7,13 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use lictor_base::model::remote_job::{RemoteJobKeys, RemoteJobUpdate};
 use tokio::time::{Instant, timeout_at};
 
-use crate::cli::client::{AgentClient, Request, decode};
-use crate::cli::fault::Fault;
-use crate::cli::kv::path_of;
+use crate::cli::client::{AgentClient, ApiRequest, decode_json};
+use crate::cli::error::CliError;
+use crate::cli::kv::key_url_path;
 use crate::cli::output::Output;
 
 /// Shows what becomes of a job.
-pub(super) struct Follower<'a> {
+pub(super) struct JobMonitor<'a> {
     client: &'a AgentClient,
     keys: RemoteJobKeys,
     /// How long to wait for news.
@@ -24,20 +24,20 @@ pub(super) struct Follower<'a> {
     /// The index of the last answer.
     index: u64,
     /// What each node printed after its last line end.
-    unfinished: BTreeMap<String, Vec<u8>>,
+    partial_lines: BTreeMap<String, Vec<u8>>,
     acknowledged: usize,
     exited: usize,
     failed: usize,
 }
 
 /// What a key says that was not shown yet.
-struct Unseen {
+struct NodeUpdate {
     node: String,
-    news: RemoteJobUpdate,
+    update: RemoteJobUpdate,
     value: Vec<u8>,
 }
 
-impl<'a> Follower<'a> {
+impl<'a> JobMonitor<'a> {
     /// Nothing was shown yet.
     pub(super) fn new(
         client: &'a AgentClient,
@@ -52,7 +52,7 @@ impl<'a> Follower<'a> {
             is_verbose,
             seen: BTreeSet::new(),
             index: 0,
-            unfinished: BTreeMap::new(),
+            partial_lines: BTreeMap::new(),
             acknowledged: 0,
             exited: 0,
             failed: 0,
@@ -60,49 +60,60 @@ impl<'a> Follower<'a> {
     }
 
     /// Shows what agents write until they say nothing more. How many there are, nobody knows.
-    pub(super) async fn follow(mut self, output: &mut Output) -> Result<(), Fault> {
-        let begun = Instant::now();
-        let mut last = begun;
+    pub(super) async fn run(mut self, output: &mut Output) -> Result<(), CliError> {
+        let started = Instant::now();
+        let mut last = started;
         loop {
             // A program that runs has its agent write about as often as `wait`.
-            let patience = if self.exited < self.acknowledged { self.wait * 2 } else { self.wait };
-            let Ok(keys) = timeout_at(last + patience, self.look(patience)).await else { break };
+            let wait_max = if self.exited < self.acknowledged { self.wait * 2 } else { self.wait };
+            let Ok(keys) = timeout_at(last + wait_max, self.poll_new_keys(wait_max)).await else {
+                break;
+            };
             let keys = keys?;
             if keys.is_empty() {
                 continue;
             }
-            for news in self.read(&keys).await? {
-                self.show(news, output)?;
+            for update in self.fetch_updates(&keys).await? {
+                self.print_update(update, output)?;
             }
             last = Instant::now();
         }
-        for (node, rest) in std::mem::take(&mut self.unfinished) {
-            print(&node, &rest, output)?;
+        for (node, rest) in std::mem::take(&mut self.partial_lines) {
+            print_node_output(&node, &rest, output)?;
         }
         let (exited, acknowledged) = (self.exited, self.acknowledged);
-        output.line(&format!("{exited} / {acknowledged} node(s) completed / acknowledged"))?;
+        output
+            .print_line(&format!("{exited} / {acknowledged} node(s) completed / acknowledged"))?;
         if self.is_verbose {
-            output.line(&format!("Completed in {:.2} seconds", begun.elapsed().as_secs_f64()))?;
+            output.print_line(&format!(
+                "Completed in {:.2} seconds",
+                started.elapsed().as_secs_f64()
+            ))?;
         }
         if acknowledged == 0 {
-            output.note(NOBODY);
+            output.print_diagnostic(NO_AGENTS_HINT);
         }
-        if exited < acknowledged || 0 < self.failed { Err(Fault::Silent(FAILED)) } else { Ok(()) }
+        if exited < acknowledged || 0 < self.failed {
+            Err(CliError::Silent(EXIT_FAILED))
+        } else {
+            Ok(())
+        }
     }
 
     /// Waits until the keys change, and returns those that were not shown yet.
-    async fn look(&mut self, patience: Duration) -> Result<Vec<String>, Fault> {
-        let wait = format!("{}ms", patience.as_millis().max(1));
-        let mut request = Request::get(DOING, path_of(&self.keys.prefix())?).with("keys", None);
+    async fn poll_new_keys(&mut self, wait_max: Duration) -> Result<Vec<String>, CliError> {
+        let wait = format!("{}ms", wait_max.as_millis().max(1));
+        let mut request = ApiRequest::get(ERROR_CONTEXT, key_url_path(&self.keys.prefix())?)
+            .with_param("keys", None);
         if 0 < self.index {
             let index = Some(self.index.to_string());
-            request = request.with("index", index).with("wait", Some(wait));
+            request = request.with_param("index", index).with_param("wait", Some(wait));
         }
-        let answer = self.client.exchange(&request).await?;
+        let response = self.client.send(&request).await?;
         // An index that goes back is one of a state that was restored.
-        self.index = if answer.index < self.index { 0 } else { answer.index.max(1) };
-        let mut keys: Vec<String> = match answer.maybe(DOING)? {
-            Some(body) => decode(DOING, &body)?,
+        self.index = if response.index < self.index { 0 } else { response.index.max(1) };
+        let mut keys: Vec<String> = match response.into_optional_body(ERROR_CONTEXT)? {
+            Some(body) => decode_json(ERROR_CONTEXT, &body)?,
             None => Vec::new(),
         };
         keys.retain(|key| self.seen.insert(key.clone()) && self.keys.parse(key).is_some());
@@ -110,84 +121,95 @@ impl<'a> Follower<'a> {
     }
 
     /// Reads keys: acknowledgements first, then output, then exit codes, since each node writes them so.
-    async fn read(&self, keys: &[String]) -> Result<Vec<Unseen>, Fault> {
+    async fn fetch_updates(&self, keys: &[String]) -> Result<Vec<NodeUpdate>, CliError> {
         let mut keys: Vec<_> =
             keys.iter().filter_map(|key| Some((self.keys.parse(key)?, key))).collect();
-        keys.sort_by_key(|((_, news), _)| *news);
-        let values = keys.into_iter().map(|((node, news), key)| self.fetch(node, news, key));
+        keys.sort_by_key(|((_, update), _)| *update);
+        let values =
+            keys.into_iter().map(|((node, update), key)| self.fetch_update(node, update, key));
         stream::iter(values).buffered(FETCHES_MAX).try_collect().await
     }
 
-    async fn fetch(&self, node: &str, news: RemoteJobUpdate, key: &str) -> Result<Unseen, Fault> {
-        let value = match news {
+    async fn fetch_update(
+        &self,
+        node: &str,
+        update: RemoteJobUpdate,
+        key: &str,
+    ) -> Result<NodeUpdate, CliError> {
+        let value = match update {
             RemoteJobUpdate::Acknowledged => Vec::new(),
             RemoteJobUpdate::Output(_) | RemoteJobUpdate::Exited => {
-                let request = Request::get(DOING, path_of(key)?).with("raw", None);
+                let request =
+                    ApiRequest::get(ERROR_CONTEXT, key_url_path(key)?).with_param("raw", None);
                 // A key that is gone went with the session, whose end is told elsewhere.
-                self.client.exchange(&request).await?.maybe(DOING)?.unwrap_or_default()
+                self.client
+                    .send(&request)
+                    .await?
+                    .into_optional_body(ERROR_CONTEXT)?
+                    .unwrap_or_default()
             }
         };
-        Ok(Unseen { node: node.to_owned(), news, value })
+        Ok(NodeUpdate { node: node.to_owned(), update, value })
     }
 
-    fn show(
+    fn print_update(
         &mut self,
-        Unseen { node, news, value }: Unseen,
+        NodeUpdate { node, update, value }: NodeUpdate,
         output: &mut Output,
-    ) -> Result<(), Fault> {
-        match news {
+    ) -> Result<(), CliError> {
+        match update {
             RemoteJobUpdate::Acknowledged => {
                 self.acknowledged += 1;
-                if self.is_verbose { tell(&node, "acknowledged", output) } else { Ok(()) }
+                if self.is_verbose { print_status(&node, "acknowledged", output) } else { Ok(()) }
             }
             RemoteJobUpdate::Output(_) if value.is_empty() => {
                 if self.is_verbose {
-                    tell(&node, "heartbeat received", output)
+                    print_status(&node, "heartbeat received", output)
                 } else {
                     Ok(())
                 }
             }
             RemoteJobUpdate::Output(_) => {
-                let mut text = self.unfinished.remove(&node).unwrap_or_default();
+                let mut text = self.partial_lines.remove(&node).unwrap_or_default();
                 text.extend(value);
                 // A line that is cut where a piece ends would look like two.
                 let end = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
                 let rest =
                     text.split_off(if text.len() < LINE_BYTES_MAX { end } else { text.len() });
                 if !rest.is_empty() {
-                    self.unfinished.insert(node.clone(), rest);
+                    self.partial_lines.insert(node.clone(), rest);
                 }
-                print(&node, &text, output)
+                print_node_output(&node, &text, output)
             }
             RemoteJobUpdate::Exited => {
-                let rest = self.unfinished.remove(&node).unwrap_or_default();
-                print(&node, &rest, output)?;
+                let rest = self.partial_lines.remove(&node).unwrap_or_default();
+                print_node_output(&node, &rest, output)?;
                 self.exited += 1;
                 let code = String::from_utf8_lossy(&value);
                 self.failed += usize::from(code != "0");
-                tell(&node, &format!("finished with exit code {code}"), output)
+                print_status(&node, &format!("finished with exit code {code}"), output)
             }
         }
     }
 }
 
 /// Says something about a node.
-fn tell(node: &str, text: &str, output: &mut Output) -> Result<(), Fault> {
-    output.line(&format!("==> {node}: {text}"))
+fn print_status(node: &str, text: &str, output: &mut Output) -> Result<(), CliError> {
+    output.print_line(&format!("==> {node}: {text}"))
 }
 
 /// Prints what a program printed, each line behind the name of its node.
-fn print(node: &str, text: &[u8], output: &mut Output) -> Result<(), Fault> {
+fn print_node_output(node: &str, text: &[u8], output: &mut Output) -> Result<(), CliError> {
     if text.is_empty() {
         return Ok(());
     }
     let lines = text.strip_suffix(b"\n").unwrap_or(text).split(|byte| *byte == b'\n');
     let lines = lines.map(|line| [b"    ", node.as_bytes(), b": ", line].concat());
-    output.lines(&lines.collect::<Vec<_>>())
+    output.print_lines(&lines.collect::<Vec<_>>())
 }
 
 /// What begins an error.
-const DOING: &str = "Failed to read the results";
+const ERROR_CONTEXT: &str = "Failed to read the results";
 
 /// Values that are asked for at one time.
 const FETCHES_MAX: usize = 16;
@@ -196,8 +218,8 @@ const FETCHES_MAX: usize = 16;
 const LINE_BYTES_MAX: usize = 64 * 1024;
 
 /// The exit code where a program failed, or an agent did not say how it ended.
-const FAILED: u8 = 2;
+const EXIT_FAILED: u8 = 2;
 
 /// What is said where nobody ran anything.
-const NOBODY: &str = "hint: agents run programs only where their configuration says `disable_remote_exec = false`, and \
+const NO_AGENTS_HINT: &str = "hint: agents run programs only where their configuration says `disable_remote_exec = false`, and \
                       where -node, -service and -tag match";

@@ -30,7 +30,7 @@ pub(super) struct ListenAddresses {
 
 /// How many agents there are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Size {
+pub(super) struct ClusterSize {
     pub(super) datacenters: usize,
     /// In each of them.
     pub(super) servers: usize,
@@ -38,11 +38,12 @@ pub(super) struct Size {
     pub(super) clients: usize,
 }
 
-impl Size {
+impl ClusterSize {
     /// How many these are.
-    pub(super) fn of(places: &[ListenAddresses]) -> Self {
-        let count = |is_client| places.iter().filter(|place| place.is_client == is_client).count();
-        let datacenters = places.iter().map(|place| &place.datacenter).collect::<BTreeSet<_>>();
+    pub(super) fn from_agents(allocated: &[ListenAddresses]) -> Self {
+        let count =
+            |is_client| allocated.iter().filter(|agent| agent.is_client == is_client).count();
+        let datacenters = allocated.iter().map(|agent| &agent.datacenter).collect::<BTreeSet<_>>();
         let datacenters = datacenters.len().max(1);
         Self {
             datacenters,
@@ -80,14 +81,15 @@ impl ListenAddresses {
 /// Places for so many agents: 127.0.0.1, 127.0.0.2, … with an agent's usual ports, where those are
 /// free. Where too few such addresses are, as on systems that have only the first one, servers share 127.0.0.1 and get
 /// ports of their own.
-pub(super) fn find(size: Size) -> io::Result<Vec<ListenAddresses>> {
-    let Size { datacenters, servers, clients } = size;
+pub(super) fn allocate_addresses(size: ClusterSize) -> io::Result<Vec<ListenAddresses>> {
+    let ClusterSize { datacenters, servers, clients } = size;
     let count = datacenters * (servers + clients);
-    let addresses = (1..=ADDRESSES).map(|last| Ipv4Addr::new(127, 0, 0, last));
-    let usual =
-        addresses.filter_map(|address| ReservedSockets::bind_usual(address).ok()).take(count);
+    let addresses = (1..=LOOPBACK_ADDRESSES_MAX).map(|last| Ipv4Addr::new(127, 0, 0, last));
+    let on_default_ports = addresses
+        .filter_map(|address| ReservedSockets::bind_default_ports(address).ok())
+        .take(count);
     // All stay bound until the last one is found, or two servers would get the same ports.
-    let mut sockets: Vec<ReservedSockets> = usual.collect();
+    let mut sockets: Vec<ReservedSockets> = on_default_ports.collect();
     while sockets.len() < count {
         sockets.push(ReservedSockets::bind(Ipv4Addr::LOCALHOST, [0; 5])?);
     }
@@ -99,20 +101,20 @@ pub(super) fn find(size: Size) -> io::Result<Vec<ListenAddresses>> {
         let names = (1..=servers).map(server).chain((1..=clients).map(client));
         names.map(move |(name, is_client)| (name, is_client, datacenter.clone()))
     });
-    let places = sockets.iter().zip(agents);
-    let places = places.map(|(sockets, (name, is_client, datacenter))| {
-        let place = sockets.place()?;
-        let wan = place.wan.filter(|_| 1 < datacenters && !is_client);
-        Ok(ListenAddresses { name, is_client, datacenter, wan, ..place })
+    let allocated = sockets.iter().zip(agents);
+    let allocated = allocated.map(|(sockets, (name, is_client, datacenter))| {
+        let agent = sockets.listen_addresses()?;
+        let wan = agent.wan.filter(|_| 1 < datacenters && !is_client);
+        Ok(ListenAddresses { name, is_client, datacenter, wan, ..agent })
     });
-    places.collect()
+    allocated.collect()
 }
 
 /// Keeps other clusters from the addresses of this one, also while some of its servers are stopped, until the returned
 /// sockets are closed.
-pub(super) fn reserve(places: &[ListenAddresses]) -> io::Result<Vec<UdpSocket>> {
-    let alone = places.iter().filter(|place| place.http == USUAL_HTTP);
-    alone.map(|place| UdpSocket::bind((place.address, RESERVED))).collect()
+pub(super) fn reserve_addresses(allocated: &[ListenAddresses]) -> io::Result<Vec<UdpSocket>> {
+    let dedicated = allocated.iter().filter(|agent| agent.http == DEFAULT_HTTP_PORT);
+    dedicated.map(|agent| UdpSocket::bind((agent.address, RESERVATION_PORT))).collect()
 }
 
 /// The sockets that a server will want: each port with TCP, and those of DNS and of the gossip with UDP too.
@@ -127,9 +129,9 @@ struct ReservedSockets {
 
 impl ReservedSockets {
     /// Binds an agent's usual ports of an address that no other cluster has.
-    fn bind_usual(address: Ipv4Addr) -> io::Result<Self> {
-        UdpSocket::bind((address, RESERVED))?;
-        Self::bind(address, USUAL)
+    fn bind_default_ports(address: Ipv4Addr) -> io::Result<Self> {
+        UdpSocket::bind((address, RESERVATION_PORT))?;
+        Self::bind(address, DEFAULT_PORTS)
     }
 
     /// Binds them; port 0 is any free one.
@@ -151,7 +153,7 @@ impl ReservedSockets {
     }
 
     /// Where they are, for an agent that has no name yet.
-    fn place(&self) -> io::Result<ListenAddresses> {
+    fn listen_addresses(&self) -> io::Result<ListenAddresses> {
         let port = |tcp: &TcpListener| tcp.local_addr().map(|address| address.port());
         Ok(ListenAddresses {
             name: String::new(),
@@ -168,39 +170,43 @@ impl ReservedSockets {
 }
 
 /// An agent's usual port for HTTP.
-pub(super) const USUAL_HTTP: u16 = 8500;
+pub(super) const DEFAULT_HTTP_PORT: u16 = 8500;
 
 /// An agent's usual ports for HTTP, DNS, RPC and the two pools.
-const USUAL: [u16; 5] = [USUAL_HTTP, 8600, 8300, 8301, 8302];
+const DEFAULT_PORTS: [u16; 5] = [DEFAULT_HTTP_PORT, 8600, 8300, 8301, 8302];
 
 /// The port by which a cluster holds an address: no agent listens there.
-const RESERVED: u16 = 8399;
+const RESERVATION_PORT: u16 = 8399;
 
 /// How many addresses are tried.
-const ADDRESSES: u8 = 250;
+const LOOPBACK_ADDRESSES_MAX: u8 = 250;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn every_server_has_sockets_of_its_own_even_while_it_is_stopped() {
-        let size = Size { datacenters: 2, servers: 9, clients: 1 };
-        let places = find(size).unwrap();
-        assert_eq!(Size::of(&places), size);
-        let named = |place: &ListenAddresses| format!("{} in {}", place.name, place.datacenter);
-        let ends = [&places[0], &places[9], &places[10], &places[19]].map(named);
+    fn reserved_addresses_are_unique_across_clusters() {
+        let size = ClusterSize { datacenters: 2, servers: 9, clients: 1 };
+        let allocated = allocate_addresses(size).unwrap();
+        assert_eq!(ClusterSize::from_agents(&allocated), size);
+        let named = |agent: &ListenAddresses| format!("{} in {}", agent.name, agent.datacenter);
+        let ends = [&allocated[0], &allocated[9], &allocated[10], &allocated[19]].map(named);
         assert_eq!(ends, ["s1 in dc1", "c1 in dc1", "s10 in dc2", "c2 in dc2"]);
-        let all = places.iter().flat_map(|p| [p.http(), p.dns(), p.rpc(), p.gossip()]);
+        let all = allocated.iter().flat_map(|p| [p.http(), p.dns(), p.rpc(), p.gossip()]);
         assert_eq!(all.collect::<BTreeSet<_>>().len(), 80);
 
-        let _reserved = reserve(&places).unwrap();
-        let of_others = find(Size { datacenters: 1, servers: 1, clients: 0 }).unwrap();
-        assert!(places.iter().all(|place| place.http() != of_others[0].http()), "{of_others:?}");
+        let _reserved = reserve_addresses(&allocated).unwrap();
+        let second_cluster =
+            allocate_addresses(ClusterSize { datacenters: 1, servers: 1, clients: 0 }).unwrap();
+        assert!(
+            allocated.iter().all(|agent| agent.http() != second_cluster[0].http()),
+            "{second_cluster:?}"
+        );
     }
 
     #[test]
-    fn an_address_whose_port_is_taken_is_passed_over() {
+    fn bind_fails_if_any_port_is_in_use() {
         let taken = ReservedSockets::bind(Ipv4Addr::LOCALHOST, [0; 5]).unwrap();
         let port = taken.dns.1.local_addr().unwrap().port();
         assert!(ReservedSockets::bind(Ipv4Addr::LOCALHOST, [0, port, 0, 0, 0]).is_err());

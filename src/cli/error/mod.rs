@@ -8,45 +8,45 @@ use clap::error::{ContextKind, ContextValue};
 use lictor_base::model::terminal::escape_for_terminal;
 use lictor_config::ConfigLoadError;
 
-use crate::cli::arguments::ArgumentFault;
+use crate::cli::arguments::ArgumentError;
 use crate::cli::output::Output;
 use crate::server::ServerError;
 
 /// Why a command did not do what was asked.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Fault {
+pub(super) enum CliError {
     /// The arguments make no command.
     #[error(transparent)]
-    Arguments(#[from] ArgumentFault),
+    Arguments(#[from] ArgumentError),
     /// The arguments make a command that cannot be done, or the agent said no: the whole text.
     #[error("{0}")]
-    Refused(String),
-    /// As [`Fault::Refused`], and what to do about it.
-    #[error("{text}")]
-    Advised { text: String, hint: String },
+    Message(String),
+    /// As [`CliError::Message`], and what to do about it.
+    #[error("{message}")]
+    WithHint { message: String, hint: String },
     /// No answer came.
-    #[error("{doing}: cannot reach {address}: {reason}")]
+    #[error("{context}: cannot reach {address}: {reason}")]
     Unreachable {
         /// Consul's words for what was being done.
-        doing: String,
+        context: String,
         address: String,
         reason: String,
         hint: &'static str,
     },
     /// An answer came, and it is an error.
-    #[error("{doing}: Unexpected response code: {code}{}", in_brackets(body))]
-    Answered {
+    #[error("{context}: Unexpected response code: {code}{}", parenthesize(body))]
+    HttpStatus {
         /// Consul's words for what was being done.
-        doing: String,
+        context: String,
         code: u16,
         /// What the agent said about it.
         body: String,
     },
     /// An answer came that is not what such an answer looks like.
-    #[error("{doing}: the answer cannot be understood: {reason}")]
-    Garbled {
+    #[error("{context}: the answer cannot be understood: {reason}")]
+    InvalidResponse {
         /// Consul's words for what was being done.
-        doing: String,
+        context: String,
         /// What is odd about it.
         reason: String,
     },
@@ -55,7 +55,7 @@ pub(super) enum Fault {
     File(io::Error),
     /// The configuration is wrong.
     #[error(transparent)]
-    Load(#[from] ConfigLoadError),
+    Config(#[from] ConfigLoadError),
     /// The agent could not start or broke.
     #[error("==> {0}")]
     Agent(#[source] ServerError),
@@ -66,48 +66,48 @@ pub(super) enum Fault {
     #[error("cannot write to standard output: {0}")]
     Output(io::Error),
     /// The system did not give what a command needs.
-    #[error("cannot {doing}: {source}")]
+    #[error("cannot {context}: {source}")]
     System {
         /// What was being done.
-        doing: &'static str,
+        context: &'static str,
         source: io::Error,
     },
 }
 
 /// Prints a fault, once, and says what to exit with.
-pub(super) fn report(fault: &Fault, output: &mut Output) -> ExitCode {
-    let code = ExitCode::from(fault.code());
-    if fault.is_quiet() {
+pub(super) fn print_error(error: &CliError, output: &mut Output) -> ExitCode {
+    let code = ExitCode::from(error.exit_code());
+    if error.is_quiet() {
         return code;
     }
-    match fault {
-        Fault::Load(load) if output.tells_a_terminal() => {
-            output.aside(&with_plain_names(load).to_string());
+    match error {
+        CliError::Config(load) if output.is_stderr_terminal() => {
+            output.print_stderr(&escape_file_names(load).to_string());
         }
-        Fault::Load(_) => output.aside(&chain(fault)),
-        _ => output.note(&chain(fault)),
+        CliError::Config(_) => output.print_stderr(&format_error_chain(error)),
+        _ => output.print_diagnostic(&format_error_chain(error)),
     }
-    if let Fault::Arguments(arguments) = fault
+    if let CliError::Arguments(arguments) = error
         && let Some(usage) = arguments.usage()
     {
-        output.aside(&format!("\n{}\n", usage.trim_end()));
+        output.print_stderr(&format!("\n{}\n", usage.trim_end()));
     }
     // Last, where a terminal shows it however long the rest is.
-    if let Some(hint) = fault.hint() {
-        output.note(&format!("hint: {hint}"));
+    if let Some(hint) = error.hint() {
+        output.print_diagnostic(&format!("hint: {hint}"));
     }
     code
 }
 
-impl Fault {
+impl CliError {
     /// A value that clap did not take, in Consul's words. Everything else was found before clap.
     pub(super) fn from_clap(error: &clap::Error) -> Self {
-        let word = |kind| match error.get(kind) {
+        let context_string = |kind| match error.get(kind) {
             Some(ContextValue::String(text)) => Some(text.clone()),
             _ => None,
         };
         let reason = error.source().map(|source| format!(": {source}")).unwrap_or_default();
-        match (word(ContextKind::InvalidValue), word(ContextKind::InvalidArg)) {
+        match (context_string(ContextKind::InvalidValue), context_string(ContextKind::InvalidArg)) {
             (Some(value), Some(argument)) => {
                 let flag = argument.split([' ', '=']).next().unwrap_or_default();
                 let flag = if flag.starts_with('-') {
@@ -115,31 +115,31 @@ impl Fault {
                 } else {
                     flag.trim_matches(['[', ']', '<', '>', '.']).to_owned()
                 };
-                let known = match error.get(ContextKind::ValidValue) {
-                    Some(ContextValue::Strings(known)) if !known.is_empty() => {
-                        format!(": expected {}", known.join(" or "))
+                let valid_values = match error.get(ContextKind::ValidValue) {
+                    Some(ContextValue::Strings(valid_values)) if !valid_values.is_empty() => {
+                        format!(": expected {}", valid_values.join(" or "))
                     }
                     _ => String::new(),
                 };
-                Self::Refused(format!("invalid value \"{value}\" for {flag}{reason}{known}"))
+                Self::Message(format!("invalid value \"{value}\" for {flag}{reason}{valid_values}"))
             }
-            _ => Self::Refused(error.to_string().trim_start_matches("error: ").trim().to_owned()),
+            _ => Self::Message(error.to_string().trim_start_matches("error: ").trim().to_owned()),
         }
     }
 
-    fn code(&self) -> u8 {
+    fn exit_code(&self) -> u8 {
         match self {
-            Self::Arguments(fault) => fault.code(),
+            Self::Arguments(fault) => fault.exit_code(),
             Self::Silent(code) => *code,
             // What a shell shows for a program that SIGPIPE ended.
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => 141,
-            Self::Refused(_)
-            | Self::Advised { .. }
+            Self::Message(_)
+            | Self::WithHint { .. }
             | Self::Unreachable { .. }
-            | Self::Answered { .. }
-            | Self::Garbled { .. }
+            | Self::HttpStatus { .. }
+            | Self::InvalidResponse { .. }
             | Self::File(_)
-            | Self::Load(_)
+            | Self::Config(_)
             | Self::Agent(_)
             | Self::Output(_)
             | Self::System { .. } => 1,
@@ -158,17 +158,17 @@ impl Fault {
     /// What the user can do about it.
     fn hint(&self) -> Option<String> {
         match self {
-            Self::Arguments(fault) => fault.hint(),
-            Self::Advised { hint, .. } => Some(hint.clone()),
+            Self::Arguments(error) => error.hint(),
+            Self::WithHint { hint, .. } => Some(hint.clone()),
             Self::Unreachable { hint, .. } => Some((*hint).to_owned()),
-            Self::Answered { code, body, .. } => hint_of_answer(*code, body).map(str::to_owned),
-            Self::Agent(fault) => fault.hint().map(str::to_owned),
-            Self::Garbled { .. } => Some(
+            Self::HttpStatus { code, body, .. } => hint_for_status(*code, body).map(str::to_owned),
+            Self::Agent(error) => error.hint().map(str::to_owned),
+            Self::InvalidResponse { .. } => Some(
                 "is that the HTTP port of an agent? `-http-addr` says which is asked".to_owned(),
             ),
-            Self::Refused(_)
+            Self::Message(_)
             | Self::File(_)
-            | Self::Load(_)
+            | Self::Config(_)
             | Self::Silent(_)
             | Self::Output(_)
             | Self::System { .. } => None,
@@ -177,38 +177,38 @@ impl Fault {
 }
 
 /// The faults of a configuration with names of files that make no lines of their own: each line is a fault.
-fn with_plain_names(load: &ConfigLoadError) -> ConfigLoadError {
-    let faults = load.errors.iter().map(|fault| {
-        let mut fault = fault.clone();
-        fault.message = fault.message.replace('\n', "\n    ");
-        if let Some(place) = &mut fault.location {
-            place.source = escape_for_terminal(place.source.as_bytes(), &[]).into();
+fn escape_file_names(load: &ConfigLoadError) -> ConfigLoadError {
+    let errors = load.errors.iter().map(|error| {
+        let mut error = error.clone();
+        error.message = error.message.replace('\n', "\n    ");
+        if let Some(location) = &mut error.location {
+            location.source = escape_for_terminal(location.source.as_bytes(), &[]).into();
         }
-        fault
+        error
     });
-    ConfigLoadError { errors: faults.collect() }
+    ConfigLoadError { errors: errors.collect() }
 }
 
 /// The text of an error and of its causes, each once: many errors repeat their source in their own text.
-pub(super) fn chain(error: &dyn Error) -> String {
+pub(super) fn format_error_chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(next) = cause {
-        let said = next.to_string();
-        if !text.contains(&said) {
+        let cause_message = next.to_string();
+        if !text.contains(&cause_message) {
             text.push_str(": ");
-            text.push_str(&said);
+            text.push_str(&cause_message);
         }
         cause = next.source();
     }
     text
 }
 
-fn in_brackets(body: &str) -> String {
+fn parenthesize(body: &str) -> String {
     if body.is_empty() { String::new() } else { format!(" ({body})") }
 }
 
-fn hint_of_answer(code: u16, body: &str) -> Option<&'static str> {
+fn hint_for_status(code: u16, body: &str) -> Option<&'static str> {
     match code {
         403 if body.contains("ACL bootstrap no longer allowed") => Some(
             "the first token was made before; if it is lost, write the reset index to `acl-bootstrap-reset` in the data \

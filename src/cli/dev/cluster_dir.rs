@@ -8,20 +8,20 @@ use std::path::{Path, PathBuf};
 use fs_err::os::unix::fs::OpenOptionsExt as _;
 use nix::unistd::Uid;
 
-use crate::cli::dev::place::{self, ListenAddresses, Size};
-use crate::cli::fault::Fault;
+use crate::cli::dev::addresses::{self, ClusterSize, ListenAddresses};
+use crate::cli::error::CliError;
 
 /// The folder of a cluster.
 #[derive(Clone, Debug)]
-pub(super) struct Folder {
+pub(super) struct ClusterDir {
     pub(super) path: PathBuf,
     /// Whether it is removed when the cluster ends.
     is_temporary: bool,
 }
 
-impl Folder {
+impl ClusterDir {
     /// The folder that a user names, or the one of all clusters that have no name.
-    pub(super) fn of(named: Option<&Path>) -> Self {
+    pub(super) fn new(named: Option<&Path>) -> Self {
         let default = || std::env::temp_dir().join(format!("lictor-dev-{}", Uid::current()));
         let path = named.map_or_else(default, Path::to_path_buf);
         // Servers are started from here, and other terminals may stand elsewhere.
@@ -31,65 +31,75 @@ impl Folder {
 
     /// Waits until no other cluster of this user looks for free ports, and keeps others from it as long as the file is
     /// open.
-    pub(super) fn take_turn() -> Result<File, Fault> {
+    pub(super) fn lock_port_allocation() -> Result<File, CliError> {
         let path = std::env::temp_dir().join(format!("lictor-dev-{}.lock", Uid::current()));
         let mut options = fs_err::OpenOptions::new();
         // Others may write to the folder for temporary files, too.
         options.write(true).create(true).mode(0o600).custom_flags(nix::libc::O_NOFOLLOW);
-        let file = options.open(path).map_err(Fault::File)?.into_file();
-        file.lock().map_err(Fault::File)?;
+        let file = options.open(path).map_err(CliError::File)?.into_file();
+        file.lock().map_err(CliError::File)?;
         Ok(file)
     }
 
     /// The socket that takes orders.
-    pub(super) fn socket(&self) -> PathBuf {
+    pub(super) fn control_socket_path(&self) -> PathBuf {
         self.path.join("control")
     }
 
     /// The data dir of a server.
-    pub(super) fn data(&self, server: &str) -> PathBuf {
+    pub(super) fn data_dir(&self, server: &str) -> PathBuf {
         self.path.join(server)
     }
 
     /// The log of a server.
-    pub(super) fn log(&self, server: &str) -> PathBuf {
+    pub(super) fn log_path(&self, server: &str) -> PathBuf {
         self.path.join(format!("{server}.log"))
     }
 
     /// Prepares it for so many servers and client agents, and returns where they listen. Those that have data keep their
     /// places, since the others know them by those.
-    pub(super) fn prepare(&self, wanted: &WantedAgents) -> Result<Vec<ListenAddresses>, Fault> {
-        self.create().map_err(Fault::File)?;
+    pub(super) fn prepare(
+        &self,
+        requested: &RequestedSize,
+    ) -> Result<Vec<ListenAddresses>, CliError> {
+        self.create().map_err(CliError::File)?;
         if self.is_temporary {
             // What a cluster left that was killed.
-            self.clear().map_err(Fault::File)?;
+            self.clear().map_err(CliError::File)?;
         }
         let file = self.path.join("servers.json");
-        if fs_err::exists(&file).map_err(Fault::File)? {
-            let text = fs_err::read(&file).map_err(Fault::File)?;
-            let places: Vec<ListenAddresses> = serde_json::from_slice(&text).map_err(|error| {
-                Fault::Refused(format!("{} cannot be understood: {error}", file.display()))
+        if fs_err::exists(&file).map_err(CliError::File)? {
+            let text = fs_err::read(&file).map_err(CliError::File)?;
+            let agents: Vec<ListenAddresses> = serde_json::from_slice(&text).map_err(|error| {
+                CliError::Message(format!("{} cannot be understood: {error}", file.display()))
             })?;
-            self.check_known(wanted, Size::of(&places))?;
-            return Ok(places);
+            self.check_size_matches(requested, ClusterSize::from_agents(&agents))?;
+            return Ok(agents);
         }
-        let size = wanted.size()?;
-        let doing = "find free ports";
-        let places = place::find(size).map_err(|source| Fault::System { doing, source })?;
-        fs_err::write(&file, serde_json::json!(places).to_string()).map_err(Fault::File)?;
-        Ok(places)
+        let size = requested.resolve()?;
+        let context = "find free ports";
+        let agents = addresses::allocate_addresses(size)
+            .map_err(|source| CliError::System { context, source })?;
+        fs_err::write(&file, serde_json::json!(agents).to_string()).map_err(CliError::File)?;
+        Ok(agents)
     }
 
     /// Refuses to start another number of agents than there is data of.
-    fn check_known(&self, wanted: &WantedAgents, known: Size) -> Result<(), Fault> {
-        let is_other = |wanted: Option<usize>, known| wanted.is_some_and(|wanted| wanted != known);
-        if !is_other(wanted.servers, known.servers)
-            && !is_other(wanted.clients, known.clients)
-            && !is_other(wanted.datacenters, known.datacenters)
+    fn check_size_matches(
+        &self,
+        requested: &RequestedSize,
+        stored: ClusterSize,
+    ) -> Result<(), CliError> {
+        let differs = |requested: Option<usize>, stored| {
+            requested.is_some_and(|requested| requested != stored)
+        };
+        if !differs(requested.servers, stored.servers)
+            && !differs(requested.clients, stored.clients)
+            && !differs(requested.datacenters, stored.datacenters)
         {
             return Ok(());
         }
-        let (dir, Size { datacenters, servers, clients }) = (self.path.display(), known);
+        let (dir, ClusterSize { datacenters, servers, clients }) = (self.path.display(), stored);
         let text = match (datacenters, clients) {
             (1, 0) => format!("{dir} has the data of a cluster of {servers}"),
             (1, _) => format!("{dir} has the data of {servers} servers and {clients} clients"),
@@ -99,22 +109,22 @@ impl Folder {
             ),
         };
         let hint = "leave out `-servers` and `-clients`, or name another folder with `-dir`";
-        Err(Fault::Advised { text, hint: hint.to_owned() })
+        Err(CliError::WithHint { message: text, hint: hint.to_owned() })
     }
 
     /// Removes it, unless the user named it.
-    pub(super) fn end(&self) -> Result<(), Fault> {
+    pub(super) fn clean_up(&self) -> Result<(), CliError> {
         let removed = if self.is_temporary {
             fs_err::remove_dir_all(&self.path)
         } else {
-            fs_err::remove_file(self.socket())
+            fs_err::remove_file(self.control_socket_path())
         };
-        removed.map_err(Fault::File)
+        removed.map_err(CliError::File)
     }
 
     fn create(&self) -> io::Result<()> {
-        let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.path);
-        made.map_err(|error| {
+        let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.path);
+        created.map_err(|error| {
             io::Error::new(error.kind(), format!("cannot create {}: {error}", self.path.display()))
         })?;
         // Others may write to the folder for temporary files: one of theirs would have them control our servers.
@@ -141,20 +151,23 @@ impl Folder {
 
 /// How many agents a user asks for, as far as that was said.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct WantedAgents {
+pub(super) struct RequestedSize {
     pub(super) datacenters: Option<usize>,
     pub(super) servers: Option<usize>,
     pub(super) clients: Option<usize>,
 }
 
-impl WantedAgents {
-    fn size(self) -> Result<Size, Fault> {
-        let within = |flag: &str, wanted: usize, min: usize, max: usize| {
-            let text = || format!("-{flag} is {wanted}: expected {min} to {max}");
-            (min..=max).contains(&wanted).then_some(wanted).ok_or_else(|| Fault::Refused(text()))
+impl RequestedSize {
+    fn resolve(self) -> Result<ClusterSize, CliError> {
+        let within = |flag: &str, requested: usize, min: usize, max: usize| {
+            let text = || format!("-{flag} is {requested}: expected {min} to {max}");
+            (min..=max)
+                .contains(&requested)
+                .then_some(requested)
+                .ok_or_else(|| CliError::Message(text()))
         };
-        Ok(Size {
-            servers: within("servers", self.servers.unwrap_or(SERVERS), 1, SERVERS_MAX)?,
+        Ok(ClusterSize {
+            servers: within("servers", self.servers.unwrap_or(SERVERS_DEFAULT), 1, SERVERS_MAX)?,
             clients: within("clients", self.clients.unwrap_or(0), 0, CLIENTS_MAX)?,
             datacenters: within("datacenters", self.datacenters.unwrap_or(1), 1, DATACENTERS_MAX)?,
         })
@@ -162,7 +175,7 @@ impl WantedAgents {
 }
 
 /// As many as can lose one.
-const SERVERS: usize = 3;
+const SERVERS_DEFAULT: usize = 3;
 
 /// More would only make each other slower.
 const SERVERS_MAX: usize = 9;

@@ -11,37 +11,41 @@ use lictor_dns::responder::query::{QueryOptions, build_query};
 use serde_json::{Number, Value};
 
 use crate::cli::api::agent::AgentSelf;
-use crate::cli::client::{AgentClient, Request};
+use crate::cli::client::{AgentClient, ApiRequest};
 use crate::cli::dig::{self, server};
-use crate::cli::fault::Fault;
-use crate::cli::moving::compare::{Facts, OWN_SERVERS, Survey};
-use crate::cli::moving::dump::Dump;
-use crate::cli::moving::{items, text};
+use crate::cli::error::CliError;
+use crate::cli::migration::compare::{AnswerFacts, ClusterAnswers, SERVERS_EXEMPTION};
+use crate::cli::migration::dump::CatalogDump;
+use crate::cli::migration::{array_field, str_field};
 
-pub(super) struct NameQuestion {
+pub(super) struct ComparisonQuestion {
     name: String,
-    kind: RecordType,
+    qtype: RecordType,
     /// The service that it asks for, in lower case; empty for a node.
     service: String,
     is_about_servers: bool,
 }
 
-impl fmt::Display for NameQuestion {
+impl fmt::Display for ComparisonQuestion {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{} {}", self.name, self.kind)
+        write!(out, "{} {}", self.name, self.qtype)
     }
 }
 
 /// A, AAAA and SRV of every service, tag and node that either cluster has, as far as DNS can spell them.
-pub(super) fn questions(dumps: [&Dump; 2], only: Option<&str>, domain: &str) -> Vec<NameQuestion> {
+pub(super) fn build_questions(
+    dumps: [&CatalogDump; 2],
+    service_filter: Option<&str>,
+    domain: &str,
+) -> Vec<ComparisonQuestion> {
     let (mut names, mut servers) = (BTreeMap::new(), BTreeSet::new());
     for (key, node) in dumps.into_iter().flat_map(|dump| &dump.0) {
         let name = format!("{key}.node.{domain}");
         servers.extend(node.is_server.then(|| name.clone()));
         names.insert(name, String::new());
         for instance in node.services.values() {
-            let service = text(instance, "Service").to_lowercase();
-            for tag in items(instance, "Tags").iter().filter_map(Value::as_str) {
+            let service = str_field(instance, "Service").to_lowercase();
+            for tag in array_field(instance, "Tags").iter().filter_map(Value::as_str) {
                 names.insert(
                     format!("{}.{service}.service.{domain}", tag.to_lowercase()),
                     service.clone(),
@@ -50,18 +54,20 @@ pub(super) fn questions(dumps: [&Dump; 2], only: Option<&str>, domain: &str) -> 
             names.insert(format!("{service}.service.{domain}"), service);
         }
     }
-    names.retain(|name, service| is_host_name(name) && only.is_none_or(|only| only == service));
-    let each = names.into_iter().flat_map(|(name, service)| {
+    names.retain(|name, service| {
+        is_host_name(name) && service_filter.is_none_or(|service_filter| service_filter == service)
+    });
+    let questions = names.into_iter().flat_map(|(name, service)| {
         let is_about_servers = service == CONSUL_SERVICE || servers.contains(&name);
-        let kinds = [RecordType::A, RecordType::AAAA, RecordType::SRV];
-        kinds.map(|kind| NameQuestion {
+        let qtypes = [RecordType::A, RecordType::AAAA, RecordType::SRV];
+        qtypes.map(|qtype| ComparisonQuestion {
             name: name.clone(),
-            kind,
+            qtype,
             service: service.clone(),
             is_about_servers,
         })
     });
-    each.collect()
+    questions.collect()
 }
 
 /// RFC 1035 §2.3.4, and the letters that people use in names.
@@ -72,7 +78,7 @@ fn is_host_name(name: &str) -> bool {
 }
 
 /// The DNS of an agent.
-pub(super) struct NameServer {
+pub(super) struct ClusterDns {
     pub(super) address: SocketAddr,
     pub(super) domain: String,
     /// From how many addresses on an answer has only some of them.
@@ -81,15 +87,18 @@ pub(super) struct NameServer {
     stream: Option<TcpStream>,
 }
 
-impl NameServer {
-    pub(super) fn find(client: &AgentClient, stated: Option<&str>) -> Result<Self, Fault> {
-        let address = match stated.filter(|text| !text.is_empty()) {
-            Some(text) => server::resolve(text, server::DNS_PORT)?,
-            None => server::of_agent(client)?,
+impl ClusterDns {
+    pub(super) fn discover(
+        client: &AgentClient,
+        configured: Option<&str>,
+    ) -> Result<Self, CliError> {
+        let address = match configured.filter(|text| !text.is_empty()) {
+            Some(text) => server::resolve_address(text, server::DNS_PORT)?,
+            None => server::agent_dns_address(client)?,
         };
         // A token that may not read the agent gets the defaults.
         let agent: AgentSelf =
-            client.ask_json(&Request::get("", "/v1/agent/self")).unwrap_or_default();
+            client.fetch_json(&ApiRequest::get("", "/v1/agent/self")).unwrap_or_default();
         let domain = agent.debug_config.dns_domain.as_deref().unwrap_or("consul");
         let limit = agent.debug_config.a_record_limit.as_ref().and_then(Number::as_u64);
         let limit = limit.and_then(|limit| usize::try_from(limit).ok()).filter(|limit| 0 < *limit);
@@ -98,85 +107,89 @@ impl NameServer {
     }
 
     /// The SRV records of the service `consul` and their addresses; `None` if the query fails or ACLs hide the service.
-    pub(super) fn servers(&mut self) -> Option<BTreeSet<String>> {
-        let question = NameQuestion {
+    pub(super) fn query_servers(&mut self) -> Option<BTreeSet<String>> {
+        let question = ComparisonQuestion {
             name: format!("{CONSUL_SERVICE}.service.{}", self.domain),
-            kind: RecordType::SRV,
+            qtype: RecordType::SRV,
             service: CONSUL_SERVICE.to_owned(),
             is_about_servers: true,
         };
-        let (message, _) = self.ask(&question).ok()?;
+        let (message, _) = self.send_query(&question).ok()?;
         let records = message.answers.iter().chain(&message.additionals);
-        (!message.answers.is_empty()).then(|| records.map(|record| host(&record.data)).collect())
+        (!message.answers.is_empty())
+            .then(|| records.map(|record| normalize_name(&record.data)).collect())
     }
 
-    pub(super) fn ask_all(
+    pub(super) fn query_all(
         &mut self,
-        questions: &[NameQuestion],
-        survey: &mut Survey,
-        doing: &str,
-    ) -> Result<(), Fault> {
-        let owners = owners(&survey.dump);
+        questions: &[ComparisonQuestion],
+        answers: &mut ClusterAnswers,
+        context: &str,
+    ) -> Result<(), CliError> {
+        let instances = instances_by_endpoint(&answers.dump);
         for question in questions {
             // A server closes a connection after some questions.
-            let asked = self.ask(question).or_else(|_| self.ask(question));
-            let (message, bytes) = asked.map_err(|fault| Fault::Unreachable {
-                doing: format!("{doing} for {question}"),
+            let result = self.send_query(question).or_else(|_| self.send_query(question));
+            let (message, bytes) = result.map_err(|error| CliError::Unreachable {
+                context: format!("{context} for {question}"),
                 address: self.address.to_string(),
-                reason: fault.to_string(),
+                reason: error.to_string(),
                 hint: "`-old-dns` and `-dns-addr` say where the two clusters answer DNS over TCP",
             })?;
             let records_max =
-                if question.kind == RecordType::SRV { RECORDS_MAX } else { self.addresses_max };
-            let is_cut = NEARLY_FULL_BYTES < bytes || records_max <= message.answers.len();
-            let answer = survey.answer(question.to_string());
-            let cut = (is_cut && !question.service.is_empty())
+                if question.qtype == RecordType::SRV { RECORDS_MAX } else { self.addresses_max };
+            let is_truncated = NEARLY_FULL_BYTES < bytes || records_max <= message.answers.len();
+            let answer = answers.facts_mut(question.to_string());
+            let truncation_exemption = (is_truncated && !question.service.is_empty())
                 .then_some("the answer has a random part of the instances");
-            answer.excuse = question.is_about_servers.then_some(OWN_SERVERS).or(cut);
-            read(question, &message, &owners, answer);
+            answer.exemption =
+                question.is_about_servers.then_some(SERVERS_EXEMPTION).or(truncation_exemption);
+            collect_facts(question, &message, &instances, answer);
         }
         Ok(())
     }
 
     /// The answer, and its size in bytes.
-    fn ask(&mut self, question: &NameQuestion) -> io::Result<(Message, usize)> {
-        let query = build_query(&question.name, question.kind.into(), &QueryOptions::default(), 1);
-        let mut stream = self.stream.take().map_or_else(|| dig::connect(self.address), Ok)?;
-        let answer = dig::exchange(&mut stream, &query.map_err(io::Error::other)?)?;
+    fn send_query(&mut self, question: &ComparisonQuestion) -> io::Result<(Message, usize)> {
+        let query = build_query(&question.name, question.qtype.into(), &QueryOptions::default(), 1);
+        let mut stream = self.stream.take().map_or_else(|| dig::connect_tcp(self.address), Ok)?;
+        let answer = dig::exchange_tcp(&mut stream, &query.map_err(io::Error::other)?)?;
         self.stream = Some(stream);
         Ok((Message::from_vec(&answer).map_err(io::Error::other)?, answer.len()))
     }
 }
 
 /// The id and the node of an instance, by `SERVICE ADDRESS:PORT`.
-fn owners(dump: &Dump) -> BTreeMap<String, (String, String)> {
-    let mut owners = BTreeMap::new();
+fn instances_by_endpoint(dump: &CatalogDump) -> BTreeMap<String, (String, String)> {
+    let mut instances = BTreeMap::new();
     for (key, node) in &dump.0 {
         for service in node.services.values() {
-            let address = text(
-                if service.get("Address").is_some() { service } else { &node.machine },
+            let address = str_field(
+                if service.get("Address").is_some() { service } else { &node.attributes },
                 "Address",
             );
-            let address =
-                address.parse::<IpAddr>().map_or_else(|_| host(&address), |ip| ip.to_string());
+            let address = address
+                .parse::<IpAddr>()
+                .map_or_else(|_| normalize_name(&address), |ip| ip.to_string());
             let port = service.get("Port").and_then(Value::as_u64).unwrap_or(0);
-            let place = format!("{} {address}:{port}", text(service, "Service").to_lowercase());
-            owners.insert(place, (text(service, "ID").to_owned(), key.clone()));
+            let endpoint =
+                format!("{} {address}:{port}", str_field(service, "Service").to_lowercase());
+            instances.insert(endpoint, (str_field(service, "ID").to_owned(), key.clone()));
         }
     }
-    owners
+    instances
 }
 
-fn read(
-    question: &NameQuestion,
+fn collect_facts(
+    question: &ComparisonQuestion,
     message: &Message,
-    owners: &BTreeMap<String, (String, String)>,
-    answer: &mut Facts,
+    instances: &BTreeMap<String, (String, String)>,
+    answer: &mut AnswerFacts,
 ) {
     match message.metadata.response_code {
         ResponseCode::NoError => {}
         ResponseCode::NXDomain => {
-            answer.add("NXDOMAIN".to_owned()).excuse =
+            answer.add("NXDOMAIN".to_owned()).exemption =
                 Some("NODATA and NXDOMAIN both say that there is no record");
         }
         other => {
@@ -186,39 +199,42 @@ fn read(
     let addresses =
         message.additionals.iter().filter_map(|it| Some((&it.name, it.data.ip_addr()?)));
     let addresses: BTreeMap<_, _> = addresses.collect();
-    for record in message.answers.iter().filter(|record| host(&record.name) == question.name) {
+    for record in
+        message.answers.iter().filter(|record| normalize_name(&record.name) == question.name)
+    {
         match &record.data {
             RData::SRV(srv) => {
                 // The names that stand for addresses differ between versions; any other name counts as it is.
-                let target = host(&srv.target);
-                let is_ours = target.contains(".node.") || target.contains(".addr.");
+                let target = normalize_name(&srv.target);
+                let is_catalog_name = target.contains(".node.") || target.contains(".addr.");
                 let address = addresses
                     .get(&srv.target)
-                    .filter(|_| is_ours)
+                    .filter(|_| is_catalog_name)
                     .map_or(target, IpAddr::to_string);
-                let place = format!("{address}:{}", srv.port);
-                let owner = owners.get(&format!("{} {place}", question.service));
-                let who = owner.map(|(id, node)| format!("{id} on {node} ")).unwrap_or_default();
-                answer.add(format!("{who}({place}, weight {})", srv.weight)).node =
-                    owner.map(|(_, node)| node.clone());
+                let endpoint = format!("{address}:{}", srv.port);
+                let instance = instances.get(&format!("{} {endpoint}", question.service));
+                let label =
+                    instance.map(|(id, node)| format!("{id} on {node} ")).unwrap_or_default();
+                answer.add(format!("{label}({endpoint}, weight {})", srv.weight)).node =
+                    instance.map(|(_, node)| node.clone());
             }
             // Of several instances with host names, an answer has one at random.
             RData::CNAME(_) if !question.service.is_empty() => {
                 answer.add("a CNAME".to_owned());
             }
             data => {
-                let is_asked = record.record_type() == question.kind
+                let matches_qtype = record.record_type() == question.qtype
                     || (record.record_type() == RecordType::CNAME
-                        && question.kind != RecordType::SRV);
-                answer.add(host(data)).excuse =
-                    (!is_asked).then_some("the record is of another type than was asked for");
+                        && question.qtype != RecordType::SRV);
+                answer.add(normalize_name(data)).exemption =
+                    (!matches_qtype).then_some("the record is of another type than was asked for");
             }
         }
     }
 }
 
 /// A name in lower case and without its last dot.
-fn host(name: &impl ToString) -> String {
+fn normalize_name(name: &impl ToString) -> String {
     name.to_string().trim_end_matches('.').to_lowercase()
 }
 

@@ -6,16 +6,16 @@ use lictor_base::model::imported_node::IMPORTED_META_KEY;
 use lictor_base::model::service::CONSUL_SERVICE;
 use serde_json::{Map, Value};
 
-use crate::cli::moving::{items, text};
+use crate::cli::migration::{array_field, str_field};
 
 /// All nodes of a cluster, by their names in lower case.
 #[derive(Default)]
-pub(super) struct Dump(pub(super) BTreeMap<String, DumpedNode>);
+pub(super) struct CatalogDump(pub(super) BTreeMap<String, DumpedNode>);
 
 #[derive(Clone, Default)]
 pub(super) struct DumpedNode {
     /// `Node`, `ID` and the addresses.
-    pub(super) machine: Value,
+    pub(super) attributes: Value,
     /// Without the mark of a copy.
     pub(super) meta: Map<String, Value>,
     pub(super) is_copy: bool,
@@ -25,19 +25,23 @@ pub(super) struct DumpedNode {
     pub(super) checks: BTreeMap<String, Value>,
 }
 
-impl Dump {
+impl CatalogDump {
     pub(super) const PATH: &str = "/v1/internal/ui/nodes";
 
-    pub(super) fn new(answer: &Value) -> Self {
-        let nodes = answer.as_array().into_iter().flatten();
-        let own = nodes.filter(|node| text(node, "PeerName").is_empty());
-        Self(own.map(|node| (text(node, "Node").to_lowercase(), DumpedNode::new(node))).collect())
+    pub(super) fn new(response: &Value) -> Self {
+        let nodes = response.as_array().into_iter().flatten();
+        let local = nodes.filter(|node| str_field(node, "PeerName").is_empty());
+        Self(
+            local
+                .map(|node| (str_field(node, "Node").to_lowercase(), DumpedNode::new(node)))
+                .collect(),
+        )
     }
 
     /// Takes `/v1/agent/members`. After a restore, Consul's servers lack the service `consul` for up to a minute.
     pub(super) fn mark_servers(&mut self, members: &Value) {
         for member in members.as_array().into_iter().flatten() {
-            if let Some(node) = self.0.get_mut(&text(member, "Name").to_lowercase()) {
+            if let Some(node) = self.0.get_mut(&str_field(member, "Name").to_lowercase()) {
                 node.is_server |= member.pointer("/Tags/role").is_some_and(|role| role == "consul");
             }
         }
@@ -47,16 +51,18 @@ impl Dump {
 impl DumpedNode {
     fn new(node: &Value) -> Self {
         let by_id = |list, id, fields| {
-            items(node, list)
+            array_field(node, list)
                 .iter()
-                .map(|item| (text(item, id).to_lowercase(), pick(item, fields)))
+                .map(|item| (str_field(item, id).to_lowercase(), pick_fields(item, fields)))
                 .collect()
         };
         let mut meta = node.get("Meta").and_then(Value::as_object).cloned().unwrap_or_default();
         Self {
-            machine: pick(node, "Node ID Address TaggedAddresses"),
+            attributes: pick_fields(node, "Node ID Address TaggedAddresses"),
             is_copy: meta.shift_remove(IMPORTED_META_KEY).is_some(),
-            is_server: items(node, "Services").iter().any(|it| text(it, "ID") == CONSUL_SERVICE),
+            is_server: array_field(node, "Services")
+                .iter()
+                .any(|it| str_field(it, "ID") == CONSUL_SERVICE),
             meta,
             services: by_id("Services", "ID", SERVICE_FIELDS),
             checks: by_id(
@@ -68,19 +74,19 @@ impl DumpedNode {
     }
 
     pub(super) fn name(&self) -> &str {
-        text(&self.machine, "Node")
+        str_field(&self.attributes, "Node")
     }
 }
 
 /// The fields of an object that these words name, as far as they say something. Versions differ in whether they show
 /// an empty one.
-pub(super) fn pick(object: &Value, fields: &str) -> Value {
-    let stated = fields.split(' ').filter_map(|name| {
+pub(super) fn pick_fields(object: &Value, fields: &str) -> Value {
+    let present = fields.split(' ').filter_map(|name| {
         let mut value = object.get(name).filter(|value| !is_empty(value))?.clone();
         value.sort_all_objects();
         Some((name, value))
     });
-    stated.collect()
+    present.collect()
 }
 
 fn is_empty(value: &Value) -> bool {

@@ -5,16 +5,17 @@ use expect_test::{Expect, expect};
 use super::*;
 
 fn check(source: &str, target: &str, expected: &Expect) {
-    let [source, target] = [source, target].map(|text| Dump::new(&text.parse().unwrap()));
+    let [source, target] = [source, target].map(|text| CatalogDump::new(&text.parse().unwrap()));
     let members = json!([{ "Name": "Moved", "Status": 1, "Tags": { "id": "7" } }, { "Name": "back", "Status": 3 }]);
-    let CopyPlan { registrations, removals, warnings, .. } = plan(&source, &target, &members);
+    let CopyPlan { registrations, removals, warnings, .. } =
+        plan_copies(&source, &target, &members);
     let written = registrations.iter().map(|body| format!("+ {body}"));
     let removed = removals.iter().map(|body| format!("- {body}"));
     expected.assert_eq(&written.chain(removed).chain(warnings).collect::<Vec<_>>().join("\n"));
 }
 
 #[test]
-fn copy_is_marked_and_has_serf_health_under_another_id() {
+fn copy_is_marked_and_serf_health_is_renamed() {
     let source = r#"[{"Node": "back", "Address": "a", "Services": [{"ID": "consul"}, {"ID": "web"}],
         "Checks": [{"CheckID": "serfHealth", "Status": "critical"}, {"CheckID": "c", "ServiceID": "web"}]}]"#;
     check(
@@ -27,7 +28,7 @@ fn copy_is_marked_and_has_serf_health_under_another_id() {
 }
 
 #[test]
-fn copies_and_machines_that_have_moved_are_not_copied() {
+fn copies_and_migrated_nodes_are_skipped() {
     let source = r#"[{"Node": "moved"}, {"Node": "renamed", "ID": "7"}, {"Node": "c", "Meta": {"lictor-copy": "true"}}]"#;
     check(source, "[]", &expect![""]);
 }
@@ -40,7 +41,7 @@ fn only_copies_are_removed() {
 }
 
 #[test]
-fn restored_node_becomes_a_copy_and_a_namesake_does_not() {
+fn restored_node_is_adopted_but_name_clash_is_not() {
     let source = r#"[{"Node": "restored", "Address": "a"}, {"Node": "namesake", "Address": "b"}]"#;
     let target = r#"[{"Node": "restored", "Address": "a", "Services": [{"ID": "old"}], "Checks": [{"CheckID": "serfHealth"}]},
         {"Node": "namesake", "Address": "c"}]"#;

@@ -4,30 +4,34 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::cli::dev::folder::Folder;
-use crate::cli::dev::secure::Protection;
-use crate::cli::dev::servers::{Role, ServerReport};
-use crate::cli::fault::Fault;
-use crate::cli::table::{row, show_under};
+use crate::cli::dev::cluster_dir::ClusterDir;
+use crate::cli::dev::secure::ClusterSecurity;
+use crate::cli::dev::servers::{AgentRole, ServerReport};
+use crate::cli::error::CliError;
+use crate::cli::table::{render_with_header, row};
 
 /// The servers with their addresses.
-pub(super) fn table(report: &[ServerReport]) -> String {
-    let has_others = report
+pub(super) fn format_table(report: &[ServerReport]) -> String {
+    let has_many_datacenters = report
         .windows(2)
         .any(|pair| matches!(pair, [before, after] if before.datacenter != after.datacenter));
     let rows = report.iter().map(|server| {
         let pid = server.pid.map(|pid| pid.to_string()).unwrap_or_default();
         let (http, dns) = (server.http.to_string(), server.dns.to_string());
         let (name, datacenter) = (server.name.as_str(), server.datacenter.as_str());
-        let place = if has_others { vec![name, datacenter] } else { vec![name] };
-        row(&[&place[..], &[&role(&server.role), &http, &dns, &pid]].concat())
+        let columns = if has_many_datacenters { vec![name, datacenter] } else { vec![name] };
+        row(&[&columns[..], &[&format_role(&server.role), &http, &dns, &pid]].concat())
     });
-    let place: &[_] = if has_others { &["Server", "DC"] } else { &["Server"] };
-    show_under(&[place, &["State", "HTTP", "DNS", "PID"]].concat(), rows)
+    let columns: &[_] = if has_many_datacenters { &["Server", "DC"] } else { &["Server"] };
+    render_with_header(&[columns, &["State", "HTTP", "DNS", "PID"]].concat(), rows)
 }
 
 /// What can be done with a cluster that has just become ready.
-pub(super) fn lines_to_try(report: &[ServerReport], folder: &Folder, dir: Option<&Path>) -> String {
+pub(super) fn format_example_commands(
+    report: &[ServerReport],
+    cluster_dir: &ClusterDir,
+    dir: Option<&Path>,
+) -> String {
     let (Some(first), Some(last)) = (report.first(), report.last()) else { return String::new() };
     let at = |server: &ServerReport| match server.http.to_string().as_str() {
         // Where every command looks by itself.
@@ -45,39 +49,39 @@ pub(super) fn lines_to_try(report: &[ServerReport], folder: &Folder, dir: Option
         lines.push(format!("  lictor dev stop {dir}-kill leader"));
         lines.push(format!("  lictor dev start {dir}").trim_end().to_owned());
     }
-    let (lines, folder_shown) = (lines.join("\n"), folder.path.display());
-    let exports = match (Protection::of(folder), first.http.ip()) {
-        (Some(protection), IpAddr::V4(address)) => {
-            protection.lines_to_export(address, first.http.port())
+    let (lines, dir_display) = (lines.join("\n"), cluster_dir.path.display());
+    let exports = match (ClusterSecurity::load(cluster_dir), first.http.ip()) {
+        (Some(security), IpAddr::V4(address)) => {
+            security.format_env_exports(address, first.http.port())
         }
         _ => String::new(),
     };
-    format!("Data and logs are in {folder_shown}. Try, in another terminal:\n{exports}{lines}")
+    format!("Data and logs are in {dir_display}. Try, in another terminal:\n{exports}{lines}")
 }
 
 /// A line for each server that does something else than before. That one has no leader for a moment, or does not answer
 /// while it starts, is not worth a line. `without` is for how long nobody led.
-pub(super) fn changes(
+pub(super) fn describe_changes(
     before: &[ServerReport],
     after: &[ServerReport],
-    without: Duration,
+    leaderless_for: Duration,
 ) -> Vec<String> {
     let pairs = before.iter().zip(after).filter(|(before, after)| before.role != after.role);
     let lines = pairs.filter_map(|(_, after)| match &after.role {
-        Role::Leader => {
-            let seconds = without.as_secs_f64();
+        AgentRole::Leader => {
+            let seconds = leaderless_for.as_secs_f64();
             Some(format!("{} leads, after {seconds:.1} s without a leader", after.name))
         }
-        Role::Follower => Some(format!("{} follows", after.name)),
-        Role::Client => Some(format!("{} reaches the servers", after.name)),
-        Role::Ended(how) => Some(format!("{} has ended: {how}", after.name)),
-        Role::Leaderless | Role::Silent => None,
+        AgentRole::Follower => Some(format!("{} follows", after.name)),
+        AgentRole::Client => Some(format!("{} reaches the servers", after.name)),
+        AgentRole::Ended(reason) => Some(format!("{} has ended: {reason}", after.name)),
+        AgentRole::Leaderless | AgentRole::Silent => None,
     });
     lines.collect()
 }
 
 /// Why nobody has led for a while.
-pub(super) fn no_leader(report: &[ServerReport]) -> String {
+pub(super) fn describe_no_leader(report: &[ServerReport]) -> String {
     let servers = report.iter().filter(|agent| !agent.is_client);
     let running = servers.clone().filter(|server| server.pid.is_some()).count();
     let all = servers.count();
@@ -89,27 +93,27 @@ pub(super) fn no_leader(report: &[ServerReport]) -> String {
 }
 
 /// Why a cluster does not get ready: a server that has ended, with the last that it said.
-pub(super) fn failed(server: &ServerReport) -> Fault {
+pub(super) fn startup_error(server: &ServerReport) -> CliError {
     let log = fs_err::read(&server.log).unwrap_or_default();
     let log = String::from_utf8_lossy(&log);
     let lines: Vec<&str> = log.lines().collect();
     let last = lines.iter().skip(lines.len().saturating_sub(LOG_LINES)).copied();
     let lines: Vec<&str> = last.collect();
-    Fault::Refused(format!(
+    CliError::Message(format!(
         "{} did not start; its log ends with\n{}",
         server.name,
         lines.join("\n")
     ))
 }
 
-fn role(role: &Role) -> String {
+fn format_role(role: &AgentRole) -> String {
     match role {
-        Role::Leader => "leader".to_owned(),
-        Role::Follower => "follower".to_owned(),
-        Role::Client => "client".to_owned(),
-        Role::Leaderless => "no leader".to_owned(),
-        Role::Silent => "no answer".to_owned(),
-        Role::Ended(how) => format!("ended: {how}"),
+        AgentRole::Leader => "leader".to_owned(),
+        AgentRole::Follower => "follower".to_owned(),
+        AgentRole::Client => "client".to_owned(),
+        AgentRole::Leaderless => "no leader".to_owned(),
+        AgentRole::Silent => "no answer".to_owned(),
+        AgentRole::Ended(reason) => format!("ended: {reason}"),
     }
 }
 
@@ -126,7 +130,7 @@ mod tests {
 
     const GAP: Duration = Duration::from_millis(620);
 
-    fn server(name: &str, role: Role) -> ServerReport {
+    fn server(name: &str, role: AgentRole) -> ServerReport {
         let http = SocketAddr::from(([127, 0, 0, 2], 8500));
         let dns = SocketAddr::from(([127, 0, 0, 2], 8600));
         let (name, log) = (name.to_owned(), "s.log".into());
@@ -135,34 +139,34 @@ mod tests {
     }
 
     #[test]
-    fn only_what_changed_is_said() {
-        let before = [server("s1", Role::Leader), server("s2", Role::Follower)];
-        let killed = Role::Ended("signal: killed".to_owned());
-        let after = [server("s1", killed), server("s2", Role::Leader)];
-        assert_eq!(changes(&before, &before, GAP), Vec::<String>::new());
+    fn only_role_changes_are_reported() {
+        let before = [server("s1", AgentRole::Leader), server("s2", AgentRole::Follower)];
+        let killed = AgentRole::Ended("signal: killed".to_owned());
+        let after = [server("s1", killed), server("s2", AgentRole::Leader)];
+        assert_eq!(describe_changes(&before, &before, GAP), Vec::<String>::new());
         assert_eq!(
-            changes(&before, &after, GAP),
+            describe_changes(&before, &after, GAP),
             ["s1 has ended: signal: killed", "s2 leads, after 0.6 s without a leader"]
         );
-        let after = [server("s1", Role::Silent), server("s2", Role::Leaderless)];
-        assert_eq!(changes(&before, &after, GAP), Vec::<String>::new());
+        let after = [server("s1", AgentRole::Silent), server("s2", AgentRole::Leaderless)];
+        assert_eq!(describe_changes(&before, &after, GAP), Vec::<String>::new());
     }
 
     #[test]
-    fn too_few_servers_are_the_reason_for_no_leader() {
-        let mut report = ["s1", "s2", "s3"].map(|name| server(name, Role::Leaderless));
-        assert_eq!(no_leader(&report), "there is no leader");
+    fn no_leader_message_mentions_lost_quorum() {
+        let mut report = ["s1", "s2", "s3"].map(|name| server(name, AgentRole::Leaderless));
+        assert_eq!(describe_no_leader(&report), "there is no leader");
         report[0].pid = None;
-        assert_eq!(no_leader(&report), "there is no leader");
+        assert_eq!(describe_no_leader(&report), "there is no leader");
         report[1].pid = None;
         let text = "there is no leader: 1 of 3 servers run, and 2 are needed";
-        assert_eq!(no_leader(&report), text);
+        assert_eq!(describe_no_leader(&report), text);
     }
 
     #[test]
-    fn lines_to_try_name_the_addresses_that_commands_would_not_find() {
-        let report = [server("s1", Role::Leader), server("s2", Role::Follower)];
-        let folder = Folder::of(Some(Path::new("/d")));
+    fn example_commands_name_non_default_addresses() {
+        let report = [server("s1", AgentRole::Leader), server("s2", AgentRole::Follower)];
+        let cluster_dir = ClusterDir::new(Some(Path::new("/d")));
         expect![[r#"
             Data and logs are in /d. Try, in another terminal:
               lictor kv put -http-addr=127.0.0.2:8500 greeting hello
@@ -171,6 +175,6 @@ mod tests {
               lictor dev status -dir=/d
               lictor dev stop -dir=/d -kill leader
               lictor dev start -dir=/d"#]]
-        .assert_eq(&lines_to_try(&report, &folder, Some(Path::new("/d"))));
+        .assert_eq(&format_example_commands(&report, &cluster_dir, Some(Path::new("/d"))));
     }
 }

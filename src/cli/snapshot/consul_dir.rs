@@ -15,7 +15,7 @@ use crate::cli::output::Output;
 
 /// `meta.json` in such a folder.
 #[derive(Deserialize)]
-struct FolderMeta {
+struct ConsulSnapshotMeta {
     #[serde(flatten)]
     description: ArchiveMeta,
     /// Of `state.bin`: Go's CRC-64 with the ECMA polynomial, big-endian, in base64.
@@ -25,33 +25,33 @@ struct FolderMeta {
 
 /// Packs the newest snapshot into a file without a name. `path` is that snapshot's folder, or one above it up to the data dir.
 pub(super) fn pack_newest(path: &Path, output: &mut Output) -> io::Result<std::fs::File> {
-    let (folder, FolderMeta { description, crc }) = newest(path)?;
-    let open_state = || fs::File::open(folder.join("state.bin"));
-    if checksum(open_state()?)? != crc {
-        return Err(damaged(&folder, "the CRC of state.bin does not match"));
+    let (dir, ConsulSnapshotMeta { description: meta, crc }) = find_newest(path)?;
+    let open_state = || fs::File::open(dir.join("state.bin"));
+    if crc64_base64(open_state()?)? != crc {
+        return Err(corruption_error(&dir, "the CRC of state.bin does not match"));
     }
-    output.note(&format!(
+    output.print_diagnostic(&format!(
         "note: `{}` has the writes up to index {}; later ones are only in Consul's Raft log, which is not read",
-        folder.display(),
-        description.index
+        dir.display(),
+        meta.index
     ));
     let mut file = tempfile::tempfile()?;
-    archive::write_with_state(open_state, description, Now(0), &mut file)?;
+    archive::write_with_state(open_state, meta, Now(0), &mut file)?;
     file.rewind()?;
     Ok(file)
 }
 
-fn newest(path: &Path) -> io::Result<(PathBuf, FolderMeta)> {
-    let mut below = ["raft/snapshots", "snapshots"].into_iter().map(|name| path.join(name));
-    let parent = below.find(|folder| folder.is_dir()).unwrap_or_else(|| path.to_owned());
-    let folders = fs::read_dir(parent)?.flatten().map(|entry| entry.path());
+fn find_newest(path: &Path) -> io::Result<(PathBuf, ConsulSnapshotMeta)> {
+    let mut candidates = ["raft/snapshots", "snapshots"].into_iter().map(|name| path.join(name));
+    let parent = candidates.find(|dir| dir.is_dir()).unwrap_or_else(|| path.to_owned());
+    let dirs = fs::read_dir(parent)?.flatten().map(|entry| entry.path());
     // Consul renames a folder when all of it is written.
-    let folders = folders.filter(|folder| folder.extension().is_none_or(|end| end != "tmp"));
+    let dirs = dirs.filter(|dir| dir.extension().is_none_or(|end| end != "tmp"));
     let mut found = Vec::new();
-    for folder in folders.chain([path.to_owned()]).filter(|it| it.join("state.bin").is_file()) {
-        let meta = serde_json::from_slice::<FolderMeta>(&fs::read(folder.join("meta.json"))?);
-        let meta = meta.map_err(|fault| damaged(&folder, &format!("meta.json: {fault}")))?;
-        found.push((folder, meta));
+    for dir in dirs.chain([path.to_owned()]).filter(|it| it.join("state.bin").is_file()) {
+        let meta = serde_json::from_slice::<ConsulSnapshotMeta>(&fs::read(dir.join("meta.json"))?);
+        let meta = meta.map_err(|error| corruption_error(&dir, &format!("meta.json: {error}")))?;
+        found.push((dir, meta));
     }
     found.into_iter().max_by_key(|(_, meta)| meta.description.index).ok_or_else(|| {
         let path = path.display();
@@ -61,20 +61,20 @@ fn newest(path: &Path) -> io::Result<(PathBuf, FolderMeta)> {
     })
 }
 
-fn checksum(file: fs::File) -> io::Result<String> {
+fn crc64_base64(file: fs::File) -> io::Result<String> {
     let crc = Crc::<u64>::new(&CRC_64_XZ);
     let (mut digest, mut file) = (crc.digest(), BufReader::new(file));
-    while let piece @ [_, ..] = file.fill_buf()? {
-        digest.update(piece);
-        let count = piece.len();
+    while let chunk @ [_, ..] = file.fill_buf()? {
+        digest.update(chunk);
+        let count = chunk.len();
         file.consume(count);
     }
     Ok(STANDARD.encode(digest.finalize().to_be_bytes()))
 }
 
-fn damaged(folder: &Path, why: &str) -> io::Error {
-    let folder = folder.display();
+fn corruption_error(dir: &Path, reason: &str) -> io::Error {
+    let dir = dir.display();
     io::Error::other(format!(
-        "`{folder}` is damaged ({why}); name an older folder, or that of another server"
+        "`{dir}` is damaged ({reason}); name an older folder, or that of another server"
     ))
 }

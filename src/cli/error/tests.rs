@@ -8,19 +8,19 @@ use expect_test::{Expect, expect};
 use lictor_base::model::config_error::SourceLocation;
 use lictor_config::ConfigLoadError;
 
-use crate::cli::fault::{Fault, report};
+use crate::cli::error::{CliError, print_error};
 use crate::cli::output::Output;
 
 #[test]
-fn a_closed_pipe_is_not_talked_about() {
-    check(&Fault::Output(io::ErrorKind::BrokenPipe.into()), 141, &expect![""]);
+fn broken_pipe_is_silent() {
+    check(&CliError::Output(io::ErrorKind::BrokenPipe.into()), 141, &expect![""]);
 }
 
 #[test]
-fn a_full_disk_is() {
-    let fault = Fault::Output(io::ErrorKind::StorageFull.into());
+fn full_disk_is_reported() {
+    let error = CliError::Output(io::ErrorKind::StorageFull.into());
     check(
-        &fault,
+        &error,
         1,
         &expect![[r"
         cannot write to standard output: no storage space
@@ -29,37 +29,37 @@ fn a_full_disk_is() {
 }
 
 #[test]
-fn nobody_matched_is_two_and_silence() {
-    check(&Fault::Silent(2), 2, &expect![""]);
+fn silent_error_only_sets_exit_code() {
+    check(&CliError::Silent(2), 2, &expect![""]);
 }
 
 #[test]
-fn a_terminal_shows_names_of_files_in_one_line() {
+fn file_names_are_escaped_on_a_terminal() {
     let source = "a\nFORGED \u{1b}[31m.json".into();
-    let place = Some(SourceLocation { source, line: 1, column: 2 });
-    let wrong = lictor_base::model::config_error::ConfigError {
-        location: place,
+    let location = Some(SourceLocation { source, line: 1, column: 2 });
+    let config_error = lictor_base::model::config_error::ConfigError {
+        location,
         message: "wrong".to_owned(),
         hint: None,
     };
-    let stderr = Kept::default();
-    let mut output = Output::of(io::sink(), stderr.clone(), true);
-    report(&Fault::Load(ConfigLoadError { errors: vec![wrong] }), &mut output);
-    report(&answered(500, "x\nFORGED"), &mut output);
+    let stderr = SharedBuffer::default();
+    let mut output = Output::from_writers(io::sink(), stderr.clone(), true);
+    print_error(&CliError::Config(ConfigLoadError { errors: vec![config_error] }), &mut output);
+    print_error(&status_error(500, "x\nFORGED"), &mut output);
     let bytes = stderr.0.lock().expect("nobody panicked").clone();
-    let said = String::from_utf8(bytes).expect("it is text");
+    let stderr_text = String::from_utf8(bytes).expect("it is text");
     expect![[r"
         a\nFORGED \u001b[31m.json:1:2: wrong
         Error listing nodes: Unexpected response code: 500 (x
           FORGED)
     "]]
-    .assert_eq(&said);
+    .assert_eq(&stderr_text);
 }
 
 #[test]
-fn an_answer_without_a_text_has_no_brackets() {
+fn empty_body_prints_no_parentheses() {
     check(
-        &answered(500, ""),
+        &status_error(500, ""),
         1,
         &expect![[r"
         Error listing nodes: Unexpected response code: 500
@@ -68,9 +68,9 @@ fn an_answer_without_a_text_has_no_brackets() {
 }
 
 #[test]
-fn a_refused_token_has_a_hint() {
+fn permission_denied_has_a_hint() {
     check(
-        &answered(403, "Permission denied"),
+        &status_error(403, "Permission denied"),
         1,
         &expect![[r"
         Error listing nodes: Unexpected response code: 403 (Permission denied)
@@ -82,7 +82,7 @@ fn a_refused_token_has_a_hint() {
 #[test]
 fn an_agent_without_servers_has_a_hint() {
     check(
-        &answered(500, "No known Consul servers"),
+        &status_error(500, "No known Consul servers"),
         1,
         &expect![[r"
         Error listing nodes: Unexpected response code: 500 (No known Consul servers)
@@ -92,11 +92,13 @@ fn an_agent_without_servers_has_a_hint() {
 }
 
 #[test]
-fn what_no_agent_says_has_a_hint() {
-    let fault =
-        Fault::Garbled { doing: "Error querying agent".to_owned(), reason: "eh".to_owned() };
+fn invalid_response_has_a_hint() {
+    let error = CliError::InvalidResponse {
+        context: "Error querying agent".to_owned(),
+        reason: "eh".to_owned(),
+    };
     check(
-        &fault,
+        &error,
         1,
         &expect![[r"
         Error querying agent: the answer cannot be understood: eh
@@ -107,30 +109,30 @@ fn what_no_agent_says_has_a_hint() {
 
 #[test]
 fn a_failed_write_reaches_the_caller() {
-    let mut output = Output::of(Closed, io::sink(), false);
-    let fault = output.text("data").expect_err("nobody reads it");
-    assert!(matches!(fault, Fault::Output(_)), "{fault}");
+    let mut output = Output::from_writers(ClosedPipe, io::sink(), false);
+    let error = output.print_text("data").expect_err("nobody reads it");
+    assert!(matches!(error, CliError::Output(_)), "{error}");
 }
 
-fn answered(code: u16, body: &str) -> Fault {
-    Fault::Answered { doing: "Error listing nodes".to_owned(), code, body: body.to_owned() }
+fn status_error(code: u16, body: &str) -> CliError {
+    CliError::HttpStatus { context: "Error listing nodes".to_owned(), code, body: body.to_owned() }
 }
 
 /// Reports a fault and compares what stands on stderr.
-fn check(fault: &Fault, code: u8, said: &Expect) {
-    let stderr = Kept::default();
-    let mut output = Output::of(Closed, stderr.clone(), false);
-    let exit = report(fault, &mut output);
+fn check(error: &CliError, code: u8, stderr_text: &Expect) {
+    let stderr = SharedBuffer::default();
+    let mut output = Output::from_writers(ClosedPipe, stderr.clone(), false);
+    let exit = print_error(error, &mut output);
     assert_eq!(format!("{exit:?}"), format!("{:?}", ExitCode::from(code)));
     let bytes = stderr.0.lock().expect("nobody panicked").clone();
-    said.assert_eq(&String::from_utf8(bytes).expect("it is text"));
+    stderr_text.assert_eq(&String::from_utf8(bytes).expect("it is text"));
 }
 
 /// Keeps what is written.
 #[derive(Clone, Default)]
-struct Kept(Arc<Mutex<Vec<u8>>>);
+struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 
-impl Write for Kept {
+impl Write for SharedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().expect("nobody panicked").extend_from_slice(bytes);
         Ok(bytes.len())
@@ -142,9 +144,9 @@ impl Write for Kept {
 }
 
 /// A pipe whose reader went away.
-struct Closed;
+struct ClosedPipe;
 
-impl Write for Closed {
+impl Write for ClosedPipe {
     fn write(&mut self, _: &[u8]) -> io::Result<usize> {
         Err(io::ErrorKind::BrokenPipe.into())
     }

@@ -2,10 +2,10 @@
 
 /// Why arguments make no command.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(in crate::cli) enum ArgumentFault {
+pub(in crate::cli) enum ArgumentError {
     /// There is no first word, or none that we know.
-    #[error("{}", unknown_text(word.as_deref()))]
-    Command {
+    #[error("{}", unknown_command_message(word.as_deref()))]
+    UnknownCommand {
         /// The word, if there was one.
         word: Option<String>,
         /// The known command that looks most like it.
@@ -14,8 +14,8 @@ pub(in crate::cli) enum ArgumentFault {
         usage: String,
     },
     /// The second word is missing or unknown.
-    #[error("{}", unknown_text(word.as_deref()))]
-    Subcommand {
+    #[error("{}", unknown_command_message(word.as_deref()))]
+    UnknownSubcommand {
         /// The word, if there was one.
         word: Option<String>,
         /// The known command that looks most like it.
@@ -27,10 +27,10 @@ pub(in crate::cli) enum ArgumentFault {
     #[error(
         "Invalid flags before the subcommand: {flag}\nIf these flags are for the subcommand, please put them after the subcommand."
     )]
-    Early { flag: String },
+    FlagBeforeCommand { flag: String },
     /// There is no such flag.
     #[error("flag provided but not defined: -{flag}")]
-    Flag {
+    UnknownFlag {
         flag: String,
         /// The known flag that looks most like it.
         nearest: Option<String>,
@@ -39,55 +39,57 @@ pub(in crate::cli) enum ArgumentFault {
     },
     /// A flag's value is missing.
     #[error("flag needs an argument: -{flag}")]
-    Value {
+    MissingValue {
         flag: String,
         /// How to write the command.
         usage: String,
     },
     /// A switch is neither on nor off.
     #[error("invalid boolean value \"{value}\" for -{flag}: expected true or false")]
-    Switch { flag: String, value: String },
+    InvalidBool { flag: String, value: String },
 }
 
-impl ArgumentFault {
+impl ArgumentError {
     /// The exit code: Consul's scripts know 127 as "no such command".
-    pub(in crate::cli) fn code(&self) -> u8 {
+    pub(in crate::cli) fn exit_code(&self) -> u8 {
         match self {
-            Self::Command { .. } => 127,
-            Self::Subcommand { .. }
-            | Self::Early { .. }
-            | Self::Flag { .. }
-            | Self::Value { .. }
-            | Self::Switch { .. } => 1,
+            Self::UnknownCommand { .. } => 127,
+            Self::UnknownSubcommand { .. }
+            | Self::FlagBeforeCommand { .. }
+            | Self::UnknownFlag { .. }
+            | Self::MissingValue { .. }
+            | Self::InvalidBool { .. } => 1,
         }
     }
 
     /// What was probably meant.
     pub(in crate::cli) fn hint(&self) -> Option<String> {
         match self {
-            Self::Command { nearest, .. } | Self::Subcommand { nearest, .. } => {
+            Self::UnknownCommand { nearest, .. } | Self::UnknownSubcommand { nearest, .. } => {
                 nearest.as_ref().map(|name| format!("did you mean `{name}`?"))
             }
-            Self::Flag { nearest, .. } => {
+            Self::UnknownFlag { nearest, .. } => {
                 nearest.as_ref().map(|name| format!("did you mean `-{name}`?"))
             }
-            Self::Early { .. } | Self::Value { .. } | Self::Switch { .. } => None,
+            Self::FlagBeforeCommand { .. }
+            | Self::MissingValue { .. }
+            | Self::InvalidBool { .. } => None,
         }
     }
 
     /// How to write it.
     pub(in crate::cli) fn usage(&self) -> Option<&str> {
         match self {
-            Self::Command { usage, .. }
-            | Self::Subcommand { usage, .. }
-            | Self::Flag { usage, .. }
-            | Self::Value { usage, .. } => Some(usage),
-            Self::Early { .. } | Self::Switch { .. } => None,
+            Self::UnknownCommand { usage, .. }
+            | Self::UnknownSubcommand { usage, .. }
+            | Self::UnknownFlag { usage, .. }
+            | Self::MissingValue { usage, .. } => Some(usage),
+            Self::FlagBeforeCommand { .. } | Self::InvalidBool { .. } => None,
         }
     }
 }
 
-fn unknown_text(word: Option<&str>) -> String {
+fn unknown_command_message(word: Option<&str>) -> String {
     word.map_or_else(
         || "no command was given".to_owned(),
         |word| format!("unknown command: {word}"),

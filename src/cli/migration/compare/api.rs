@@ -1,0 +1,220 @@
+//! What a cluster's HTTP API says → facts. No fact has a secret or the value of a key in it.
+
+use std::io::BufReader;
+
+use data_encoding::HEXLOWER;
+use lictor_base::model::check::SERF_HEALTH;
+use lictor_base::model::imported_node::{IMPORT_LOCK_KEY, IMPORTED_CHECK_ID};
+use lictor_base::model::service::CONSUL_SERVICE;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use crate::cli::client::{ApiRequest, endpoint};
+use crate::cli::error::CliError;
+use crate::cli::migration::compare::{
+    AnswerFact, ClusterAnswers, ComparedCluster, SERVERS_EXEMPTION,
+};
+use crate::cli::migration::dump::{CatalogDump, pick_fields};
+use crate::cli::migration::{array_field, partial_access_error, str_field};
+
+/// Nodes, instances and the states of checks; only those of one service, if that is named.
+pub(super) fn collect_catalog(
+    dump: &CatalogDump,
+    service_filter: Option<&str>,
+    answers: &mut ClusterAnswers,
+) {
+    for (key, node) in &dump.0 {
+        let fact = |exemption| AnswerFact { node: Some(key.clone()), exemption };
+        if service_filter.is_none() {
+            let mut meta = node.meta.clone();
+            // Agents state these themselves, each version others.
+            meta.retain(|name, _| !name.starts_with("consul-"));
+            meta.sort_keys();
+            let answer = answers.facts_mut(format!("node {key}"));
+            answer.exemption = node.is_server.then_some(SERVERS_EXEMPTION);
+            *answer.add(format!(
+                "{} {}",
+                str_field(&node.attributes, "Address"),
+                Value::Object(meta)
+            )) = fact(None);
+        }
+        for service in node.services.values() {
+            let name = str_field(service, "Service").to_lowercase();
+            if service_filter.is_none_or(|service_filter| service_filter == name) {
+                let (id, fields) = (
+                    str_field(service, "ID"),
+                    pick_fields(service, "Address Port Tags Meta Weights"),
+                );
+                let answer = answers.facts_mut(format!("service {name}"));
+                *answer.add(format!("{id} on {key} {fields}")) =
+                    fact((name == CONSUL_SERVICE).then_some(SERVERS_EXEMPTION));
+            }
+        }
+        for check in node.checks.values() {
+            let service = node.services.get(&str_field(check, "ServiceID").to_lowercase());
+            let service = service.map(|service| str_field(service, "Service").to_lowercase());
+            if service_filter.is_none() || service_filter == service.as_deref() {
+                let id = str_field(check, "CheckID");
+                let exemption = [SERF_HEALTH, IMPORTED_CHECK_ID]
+                    .contains(&id)
+                    .then_some("each cluster sees its own agents");
+                *answers
+                    .facts_mut(format!("check {id} on {key}"))
+                    .add(str_field(check, "Status").to_owned()) = fact(exemption);
+            }
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct HashedKvPair {
+    key: String,
+    flags: u64,
+    #[serde(deserialize_with = "hash_value")]
+    value: String,
+}
+
+fn hash_value<'de, D: Deserializer<'de>>(source: D) -> Result<String, D::Error> {
+    Ok(short_hash(&Option::<String>::deserialize(source)?.unwrap_or_default()))
+}
+
+fn short_hash(text: &str) -> String {
+    HEXLOWER.encode(&Sha256::digest(text)).chars().take(HASH_DIGITS).collect()
+}
+
+/// The answer goes through a file, so that only one value is in memory at a time.
+pub(super) fn collect_kv(
+    cluster: &ComparedCluster,
+    answers: &mut ClusterAnswers,
+) -> Result<(), CliError> {
+    let request = ApiRequest::get(cluster.context, "/v1/kv/").with_param("recurse", None);
+    let file = match cluster.client.download(&request, |_| {}) {
+        Err(CliError::HttpStatus { code: 404, .. }) => return Ok(()),
+        downloaded => downloaded?,
+    };
+    let pairs: Vec<HashedKvPair> =
+        serde_json::from_reader(BufReader::new(file)).map_err(|error| {
+            CliError::InvalidResponse {
+                context: cluster.context.to_owned(),
+                reason: error.to_string(),
+            }
+        })?;
+    for HashedKvPair { key, flags, value } in pairs {
+        let fact = answers
+            .facts_mut(format!("key {key}"))
+            .add(format!("value with hash {value}, flags {flags}"));
+        fact.exemption =
+            (key == IMPORT_LOCK_KEY).then_some("it is the lock of `lictor import -follow`");
+    }
+    Ok(())
+}
+
+/// What each prepared query asks for, and what those with a name find.
+pub(super) fn collect_queries(
+    cluster: &ComparedCluster,
+    answers: &mut ClusterAnswers,
+) -> Result<(), CliError> {
+    for query in cluster.get_json("/v1/query")?.as_array().into_iter().flatten() {
+        let part = |name| query.get(name).unwrap_or(&Value::Null);
+        let (name, is_template) =
+            (str_field(query, "Name"), !str_field(part("Template"), "Type").is_empty());
+        if name.is_empty() && !is_template {
+            continue;
+        }
+        let answer = answers.facts_mut(format!("query {name}"));
+        let criteria = pick_fields(
+            part("Service"),
+            "Service Tags OnlyPassing IgnoreCheckIDs Near NodeMeta ServiceMeta",
+        );
+        answer
+            .add(format!("{criteria} {}", pick_fields(part("Template"), "Regexp RemoveEmptyTags")));
+        if is_template {
+            continue;
+        }
+        let found = cluster.get_json(&format!(
+            "/v1/query/{}/execute",
+            endpoint::percent_encode(str_field(query, "ID"))
+        ))?;
+        for instance in array_field(&found, "Nodes") {
+            let at = |path| instance.pointer(path).and_then(Value::as_str).unwrap_or_default();
+            let node = at("/Node/Node").to_lowercase();
+            let description = format!("{} on {node}", at("/Service/ID"));
+            answer.add(description).node = Some(node);
+        }
+    }
+    Ok(())
+}
+
+/// Tokens and roles with what they grant, and the rules of policies. A cluster without ACLs has none.
+pub(super) fn collect_acls(
+    cluster: &ComparedCluster,
+    answers: &mut ClusterAnswers,
+) -> Result<(), CliError> {
+    let list = |path| match cluster.get_json(path) {
+        Ok(Value::Array(items)) => Ok(items),
+        // Old versions of Consul lack some of these paths.
+        Ok(_) | Err(CliError::HttpStatus { code: 401 | 404, .. }) => Ok(Vec::new()),
+        Err(CliError::HttpStatus { code: 403, .. }) => {
+            Err(partial_access_error(cluster.context, "token"))
+        }
+        Err(error) => Err(error),
+    };
+    for token in list("/v1/acl/tokens")? {
+        let expires_at = OffsetDateTime::parse(str_field(&token, "ExpirationTime"), &Rfc3339);
+        let answer = answers.facts_mut(format!("token {}", str_field(&token, "AccessorID")));
+        answer.exemption = expires_at
+            .is_ok_and(|expires_at| expires_at <= OffsetDateTime::now_utc())
+            .then_some("it has expired");
+        answer.add(format!(
+            "{:?} with {}",
+            str_field(&token, "Description"),
+            describe_grants(&token)
+        ));
+    }
+    for role in list("/v1/acl/roles")? {
+        answers.facts_mut(format!("role {}", str_field(&role, "Name"))).add(describe_grants(&role));
+    }
+    // The built-in policy has the rules of its version.
+    for listed in
+        list("/v1/acl/policies")?.iter().filter(|it| str_field(it, "Name") != "global-management")
+    {
+        let policy = cluster.get_json(&format!(
+            "/v1/acl/policy/{}",
+            endpoint::percent_encode(str_field(listed, "ID"))
+        ))?;
+        let rules = format!(
+            "rules with hash {} {}",
+            short_hash(str_field(&policy, "Rules")),
+            pick_fields(&policy, "Datacenters")
+        );
+        answers.facts_mut(format!("policy {}", str_field(&policy, "Name"))).add(rules);
+    }
+    Ok(())
+}
+
+/// The policies, roles and identities of a token or role.
+fn describe_grants(owner: &Value) -> String {
+    let lists = [
+        ("policy", "Policies", "Name"),
+        ("role", "Roles", "Name"),
+        ("service", "ServiceIdentities", "ServiceName"),
+        ("node", "NodeIdentities", "NodeName"),
+        ("template", "TemplatedPolicies", "TemplateName"),
+    ];
+    let mut all = Vec::new();
+    for (label, list, name) in lists {
+        all.extend(
+            array_field(owner, list)
+                .iter()
+                .map(|item| format!("{label} {}", str_field(item, name))),
+        );
+    }
+    all.sort();
+    if all.is_empty() { "no policy".to_owned() } else { all.join(", ") }
+}
+
+const HASH_DIGITS: usize = 12;

@@ -1,0 +1,225 @@
+//! `lictor compare`: the same questions to two clusters → those whose answers differ.
+//!
+//! An answer is a set of facts, so order, indexes and TTLs make no difference. A fact that may differ by design says why.
+
+mod api;
+
+mod dns;
+
+mod report;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use clap::Args;
+
+use self::dns::ClusterDns;
+use self::report::ComparisonReport;
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::cli::error::CliError;
+use crate::cli::migration::dump::CatalogDump;
+use crate::cli::migration::{
+    NEW_CLUSTER_CONTEXT, OLD_CLUSTER_CONTEXT, check_can_read_all, is_same_cluster,
+    old_cluster_flags, partial_access_error,
+};
+use crate::cli::output::Output;
+use crate::cli::table::OutputFormat;
+
+/// `lictor compare`
+#[derive(Args)]
+pub(in crate::cli) struct Flags {
+    /// HTTP address of an agent of the old cluster
+    #[arg(long, value_name = "URL")]
+    old: String,
+    /// DNS address of the old cluster; by default the one that its agent tells
+    #[arg(long, value_name = "ADDRESS")]
+    old_dns: Option<String>,
+    /// File with the token for the old cluster, if it is not that for the new one
+    #[arg(long, value_name = "FILE")]
+    old_token_file: Option<String>,
+    /// DNS address of the new cluster; by default the one that its agent tells [env: LICTOR_DNS_ADDR]
+    #[arg(long, value_name = "ADDRESS")]
+    dns_addr: Option<String>,
+    /// Compares only this service
+    #[arg(long, value_name = "NAME")]
+    service: Option<String>,
+    /// Also shows what differs by design
+    #[arg(long)]
+    all: bool,
+    /// `pretty` or `json`
+    #[arg(long, value_name = "FORMAT", default_value_t)]
+    format: OutputFormat,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+/// One of the two clusters.
+struct ComparedCluster {
+    client: AgentClient,
+    dns: ClusterDns,
+    /// How its errors begin.
+    context: &'static str,
+}
+
+/// What a cluster answered, by question. One that is missing has an empty answer.
+#[derive(Default)]
+struct ClusterAnswers {
+    dump: CatalogDump,
+    by_question: BTreeMap<String, AnswerFacts>,
+}
+
+/// An answer: its facts by their texts.
+#[derive(Default)]
+struct AnswerFacts {
+    by_text: BTreeMap<String, AnswerFact>,
+    /// Why all of it may differ by design.
+    exemption: Option<&'static str>,
+}
+
+#[derive(Clone, Default)]
+struct AnswerFact {
+    /// The node that it is about, in lower case.
+    node: Option<String>,
+    /// Why the other cluster may lack it by design.
+    exemption: Option<&'static str>,
+}
+
+pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    // During the switch the old cluster has no leader.
+    let old = ClientFlags {
+        stale: true,
+        ..old_cluster_flags(&flags.client, &flags.old, flags.old_token_file.as_ref())
+    };
+    let new_dns = flags.dns_addr.clone().or_else(|| std::env::var("LICTOR_DNS_ADDR").ok());
+    let mut old =
+        ComparedCluster::open(&old, flags.old_dns.as_deref(), OLD_CLUSTER_CONTEXT, output)?;
+    let mut new =
+        ComparedCluster::open(&flags.client, new_dns.as_deref(), NEW_CLUSTER_CONTEXT, output)?;
+    check_clusters_differ(&mut old, &mut new)?;
+    let service = flags.service.as_deref().map(str::to_lowercase);
+    let mut compare = |question_filter: Option<&BTreeSet<String>>| {
+        let (mut before, mut after) =
+            (old.collect_answers(service.as_deref())?, new.collect_answers(service.as_deref())?);
+        let mut questions =
+            dns::build_questions([&before.dump, &after.dump], service.as_deref(), &old.dns.domain);
+        questions.retain(|question| {
+            question_filter
+                .is_none_or(|question_filter| question_filter.contains(&question.to_string()))
+        });
+        old.dns.query_all(&questions, &mut before, old.context)?;
+        new.dns.query_all(&questions, &mut after, new.context)?;
+        Ok::<_, CliError>(ComparisonReport::new(&before, &after, &questions))
+    };
+    let mut report = compare(None)?;
+    if let Some(name) = flags.service.as_ref().filter(|_| report.is_empty()) {
+        return Err(CliError::Message(format!("neither cluster has a service `{name}`")));
+    }
+    if !report.differing_questions().is_empty() {
+        std::thread::sleep(RECHECK_DELAY);
+        report.retain_confirmed(compare(Some(&report.differing_questions()))?);
+    }
+    match flags.format {
+        OutputFormat::Json => output.print_json(&report.to_json(flags.all))?,
+        OutputFormat::Pretty => output.print_lines(&report.to_lines(flags.all))?,
+    }
+    if report.differing_questions().is_empty() { Ok(()) } else { Err(CliError::Silent(2)) }
+}
+
+/// Refuses to compare a cluster with itself, which would report no difference whatever the other cluster contains.
+fn check_clusters_differ(
+    old: &mut ComparedCluster,
+    new: &mut ComparedCluster,
+) -> Result<(), CliError> {
+    if is_same_cluster(&old.client, &new.client) {
+        return Err(CliError::WithHint {
+            message: "both HTTP addresses lead to the same cluster; nothing was compared"
+                .to_owned(),
+            hint:
+                "`-old` names an agent of the old cluster, and `-http-addr` one of the new cluster"
+                    .to_owned(),
+        });
+    }
+    // Equal records alone prove nothing: a Consul that restored lictor's snapshot lists lictor's servers for a while.
+    let has_same_dns = old.dns.address == new.dns.address
+        || (old.fetch_healthy_servers()? != new.fetch_healthy_servers()?
+            && old
+                .dns
+                .query_servers()
+                .is_some_and(|servers| Some(servers) == new.dns.query_servers()));
+    if has_same_dns {
+        return Err(CliError::WithHint {
+            message: format!(
+                "the DNS addresses {} and {} lead to the same cluster; nothing was compared",
+                old.dns.address, new.dns.address
+            ),
+            hint: "`-old-dns` names a DNS server of the old cluster, and `-dns-addr` one of the new cluster"
+                .to_owned(),
+        });
+    }
+    Ok(())
+}
+
+impl ComparedCluster {
+    fn open(
+        flags: &ClientFlags,
+        dns: Option<&str>,
+        context: &'static str,
+        output: &mut Output,
+    ) -> Result<Self, CliError> {
+        let client = AgentClient::open(flags, output)?;
+        client.block_on(check_can_read_all(&client, context, &["node", "service"]))?;
+        Ok(Self { dns: ClusterDns::discover(&client, dns)?, client, context })
+    }
+
+    /// Asks the API about one service, or about everything.
+    fn collect_answers(&self, service: Option<&str>) -> Result<ClusterAnswers, CliError> {
+        let mut dump = CatalogDump::new(&self.get_json(CatalogDump::PATH)?);
+        dump.mark_servers(&self.get_json("/v1/agent/members")?);
+        let mut answers = ClusterAnswers::default();
+        api::collect_catalog(&dump, service, &mut answers);
+        if service.is_none() {
+            self.client.block_on(check_can_read_all(
+                &self.client,
+                self.context,
+                &["key", "query"],
+            ))?;
+            api::collect_acls(self, &mut answers)?;
+            api::collect_kv(self, &mut answers)?;
+            api::collect_queries(self, &mut answers)?;
+        }
+        if self.client.is_filtered() {
+            return Err(partial_access_error(self.context, "node, service, key and query"));
+        }
+        Ok(ClusterAnswers { dump, ..answers })
+    }
+
+    /// The instances of the service `consul` that this cluster's DNS should return.
+    fn fetch_healthy_servers(&self) -> Result<BTreeSet<String>, CliError> {
+        let request =
+            ApiRequest::get(self.context, "/v1/health/service/consul").with_param("passing", None);
+        let instances: Vec<serde_json::Value> = self.client.fetch_json(&request)?;
+        let fields = ["/Node/Node", "/Node/Address", "/Service/Port"];
+        Ok(instances.iter().map(|it| format!("{:?}", fields.map(|at| it.pointer(at)))).collect())
+    }
+
+    fn get_json(&self, path: &str) -> Result<serde_json::Value, CliError> {
+        self.client.fetch_json(&ApiRequest::get(self.context, path))
+    }
+}
+
+impl ClusterAnswers {
+    fn facts_mut(&mut self, question: String) -> &mut AnswerFacts {
+        self.by_question.entry(question).or_default()
+    }
+}
+
+impl AnswerFacts {
+    fn add(&mut self, text: String) -> &mut AnswerFact {
+        self.by_text.entry(text).or_default()
+    }
+}
+
+/// What differs may only be on its way, and is asked again after this time.
+const RECHECK_DELAY: Duration = Duration::from_secs(2);
+
+const SERVERS_EXEMPTION: &str = "each cluster has servers of its own";

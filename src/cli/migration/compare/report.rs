@@ -1,0 +1,186 @@
+//! The answers of two clusters → what differs, for people and for programs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use lictor_base::model::check::{AWAITING_AGENT_PREFIX, SERF_HEALTH};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::cli::migration::compare::dns::ComparisonQuestion;
+use crate::cli::migration::compare::{AnswerFact, AnswerFacts, ClusterAnswers};
+use crate::cli::migration::str_field;
+
+pub(super) struct ComparisonReport {
+    questions: usize,
+    /// By question.
+    differences: BTreeMap<String, AnswerDifference>,
+    /// The cluster whose DNS tells nothing of what its catalog has: one cause for many differences.
+    empty_dns_cluster: Option<&'static str>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct AnswerDifference {
+    question: String,
+    /// How many facts each cluster answered.
+    old: usize,
+    new: usize,
+    missing: Vec<String>,
+    extra: Vec<String>,
+    by_design: bool,
+    reason: Option<String>,
+    #[serde(skip)]
+    is_dns: bool,
+}
+
+impl ComparisonReport {
+    pub(super) fn new(
+        old: &ClusterAnswers,
+        new: &ClusterAnswers,
+        dns_questions: &[ComparisonQuestion],
+    ) -> Self {
+        let dns_questions: BTreeSet<String> =
+            dns_questions.iter().map(ToString::to_string).collect();
+        let questions: BTreeSet<&String> =
+            old.by_question.keys().chain(new.by_question.keys()).collect();
+        let serf_health = SERF_HEALTH.to_lowercase();
+        let agents =
+            new.dump.0.iter().filter_map(|(key, node)| Some((key, node.checks.get(&serf_health)?)));
+        let agent_count = agents.clone().count();
+        let awaited = agents
+            .filter(|(_, check)| str_field(check, "Output").starts_with(AWAITING_AGENT_PREFIX));
+        let awaited: BTreeSet<&String> = awaited.map(|(key, _)| key).collect();
+        let (empty, mut differences) = (AnswerFacts::default(), BTreeMap::new());
+        for &question in &questions {
+            let [before, after] =
+                [old, new].map(|it| it.by_question.get(question).unwrap_or(&empty));
+            let (missing, extra) = (before.difference(after), after.difference(before));
+            let facts = || missing.iter().chain(&extra).map(|(_, fact)| fact);
+            let Some(first) = facts().next() else { continue };
+            let fact_exemption =
+                first.exemption.filter(|_| facts().all(|fact| fact.exemption.is_some()));
+            let exemption = before.exemption.or(after.exemption).or(fact_exemption);
+            let is_awaited =
+                facts().any(|fact| fact.node.as_ref().is_some_and(|it| awaited.contains(it)));
+            let pending_reason = is_awaited.then(|| {
+                format!("Its agent has not come yet ({} of {agent_count} machines)", awaited.len())
+            });
+            let fact_texts = |facts: &[(&String, &AnswerFact)]| {
+                let significant = facts
+                    .iter()
+                    .filter(|(_, fact)| exemption.is_some() || fact.exemption.is_none());
+                significant.map(|(text, _)| (*text).clone()).collect()
+            };
+            let difference = AnswerDifference {
+                question: question.clone(),
+                old: before.count_significant(),
+                new: after.count_significant(),
+                missing: fact_texts(&missing),
+                extra: fact_texts(&extra),
+                by_design: exemption.is_some(),
+                reason: exemption.map(|reason| format!("By design: {reason}")).or(pending_reason),
+                is_dns: dns_questions.contains(question),
+            };
+            differences.insert(question.clone(), difference);
+        }
+        let has_empty_dns = |survey: &ClusterAnswers| {
+            let mut answers =
+                dns_questions.iter().filter_map(|question| survey.by_question.get(question));
+            // A node is in DNS whatever its checks say.
+            dns_questions.iter().any(|it| it.contains(".node."))
+                && answers.all(|answer| answer.count_significant() == 0)
+        };
+        let empty_dns_cluster = match (has_empty_dns(old), has_empty_dns(new)) {
+            (false, false) => None,
+            (true, false) => Some("the old cluster"),
+            (false, true) => Some("the new cluster"),
+            (true, true) => Some("both clusters"),
+        };
+        Self { questions: questions.len(), differences, empty_dns_cluster }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.questions == 0
+    }
+
+    /// The questions whose answers differ other than by design.
+    pub(super) fn differing_questions(&self) -> BTreeSet<String> {
+        self.visible_differences(false).map(|difference| difference.question.clone()).collect()
+    }
+
+    /// Keeps of those only what a second look found too, as it was then.
+    pub(super) fn retain_confirmed(&mut self, mut second: Self) {
+        for question in self.differing_questions() {
+            self.differences.remove(&question);
+            self.differences.extend(second.differences.remove_entry(&question));
+        }
+    }
+
+    pub(super) fn to_lines(&self, show_all: bool) -> Vec<String> {
+        let visible = self
+            .visible_differences(show_all)
+            .filter(|it| show_all || self.empty_dns_cluster.is_none() || !it.is_dns);
+        let mut lines: Vec<String> =
+            visible.map(AnswerDifference::to_line).chain(self.common_cause()).collect();
+        let (questions, different) = (self.questions, self.visible_differences(false).count());
+        let by_design = self.differences.len() - different;
+        let hint = if show_all || by_design == 0 { "" } else { " (-all shows them)" };
+        lines.push(format!(
+            "{questions} questions, {different} different, {by_design} different by design{hint}"
+        ));
+        lines
+    }
+
+    pub(super) fn to_json(&self, show_all: bool) -> Value {
+        let different = self.visible_differences(false).count();
+        json!({
+            "Questions": self.questions,
+            "Different": different,
+            "DifferentByDesign": self.differences.len() - different,
+            "Cause": self.common_cause(),
+            "Differences": self.visible_differences(show_all).collect::<Vec<_>>(),
+        })
+    }
+
+    fn visible_differences(&self, show_all: bool) -> impl Iterator<Item = &AnswerDifference> {
+        self.differences.values().filter(move |difference| show_all || !difference.by_design)
+    }
+
+    fn common_cause(&self) -> Option<String> {
+        self.empty_dns_cluster.map(|cluster| {
+            format!("DNS of {cluster} has no record for any name: does the agent have a `default` token that may read them?")
+        })
+    }
+}
+
+impl AnswerFacts {
+    fn difference(&self, other: &Self) -> Vec<(&String, &AnswerFact)> {
+        self.by_text.iter().filter(|(text, _)| !other.by_text.contains_key(*text)).collect()
+    }
+
+    fn count_significant(&self) -> usize {
+        self.by_text.values().filter(|fact| fact.exemption.is_none()).count()
+    }
+}
+
+impl AnswerDifference {
+    fn to_line(&self) -> String {
+        let list = |label: &str, facts: &[String]| match facts.split_at_checked(FACTS_PRINTED_MAX) {
+            _ if facts.is_empty() => String::new(),
+            Some((first, rest @ [_, ..])) => {
+                format!("; {label}: {} and {} more", first.join(", "), rest.len())
+            }
+            _ => format!("; {label}: {}", facts.join(", ")),
+        };
+        let Self { question, old, new, missing, extra, reason, .. } = self;
+        let reason = reason.as_ref().map(|reason| format!(". {reason}")).unwrap_or_default();
+        format!(
+            "{question}: old {old}, new {new}{}{}{reason}",
+            list("missing", missing),
+            list("extra", extra)
+        )
+    }
+}
+
+/// The JSON has all of them.
+const FACTS_PRINTED_MAX: usize = 3;

@@ -1,0 +1,290 @@
+//! Keeps copies of the old cluster's nodes in the new one.
+//!
+//! Invariants
+//! - Each round compares all that the two clusters have, so whatever one of them lost comes back.
+//! - Only a whole list from a cluster with a leader is believed, and nothing is removed while its index is lower than it
+//!   once was.
+//! - One copier writes at a time: each round begins by taking the lock of [`IMPORT_LOCK_KEY`].
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use lictor_base::model::imported_node::IMPORT_LOCK_KEY;
+use lictor_base::model::session::SessionBehavior;
+use serde_json::Value;
+use time::OffsetDateTime;
+use tokio::time::sleep;
+
+use crate::cli::client::{AgentClient, ApiRequest, decode_json};
+use crate::cli::error::CliError;
+use crate::cli::migration::dump::CatalogDump;
+use crate::cli::migration::import::plan::{CopyPlan, plan_copies};
+use crate::cli::migration::{
+    AUTHORIZE_BATCH_MAX, NEW_CLUSTER_CONTEXT, OLD_CLUSTER_CONTEXT, check_can_read,
+    check_can_read_all,
+};
+use crate::cli::output::Output;
+use crate::cli::session::CliSession;
+use crate::cli::signals::SignalListener;
+
+struct CatalogCopier<'a> {
+    old: &'a AgentClient,
+    new: &'a AgentClient,
+    output: &'a mut Output,
+    /// The index of the last list that was copied; 0 where the next one is not to be waited for.
+    index: u64,
+    /// What was wrong in the last round, and need not be said again.
+    warnings: BTreeSet<String>,
+}
+
+/// Copies until a signal ends it. Once it has begun, no failure of either cluster does.
+pub(super) async fn copy_continuously(
+    old: &AgentClient,
+    new: &AgentClient,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    check_can_read_all(old, OLD_CLUSTER_CONTEXT, &REQUIRED_RESOURCES).await?;
+    check_can_read_all(new, NEW_CLUSTER_CONTEXT, &REQUIRED_RESOURCES).await?;
+    let mut signals = SignalListener::install()?;
+    let mut session = open_session(new).await?;
+    let mut copier = CatalogCopier { old, new, output, index: 0, warnings: BTreeSet::new() };
+    tokio::select! {
+        // A signal does not wait for a round.
+        biased;
+        _ = signals.recv_terminating() => {}
+        never = copier.run(&mut session) => match never {},
+    }
+    // Where this fails, the session expires.
+    let _ = tokio::time::timeout(RELEASE_TIMEOUT, release_lock(new, &session)).await;
+    output.print_text("Stopped. The copies stay until `lictor import -remove`")
+}
+
+/// Removes all copies, unless a copier runs.
+pub(super) async fn remove_copies(new: &AgentClient, output: &mut Output) -> Result<(), CliError> {
+    check_can_read_all(new, NEW_CLUSTER_CONTEXT, &REQUIRED_RESOURCES).await?;
+    let session = open_session(new).await?;
+    let removed = async {
+        acquire_lock(new, &session, 0).await?;
+        let removals = fetch_and_plan(new, &CatalogDump::default()).await?.removals;
+        for body in &removals {
+            put_json(new, DEREGISTER_PATH, body).await?;
+        }
+        new.send(&ApiRequest::delete(NEW_CLUSTER_CONTEXT, lock_key_path()))
+            .await?
+            .into_body(NEW_CLUSTER_CONTEXT)?;
+        output.print_text(&format!("Copied nodes removed: {}", removals.len()))
+    };
+    let removed = removed.await;
+    session.destroy().await;
+    removed
+}
+
+impl<'a> CatalogCopier<'a> {
+    async fn run(&mut self, session: &mut CliSession<'a>) -> Infallible {
+        loop {
+            tokio::select! {
+                // Without its session a copier must not go on writing.
+                biased;
+                () = session.renew_until_expired() => {}
+                never = self.copy_loop(session) => match never {},
+            }
+            *session = loop {
+                if let Ok(next) = open_session(self.new).await {
+                    // The old session may have outlived an outage, and would keep the lock from the new one.
+                    let _ = release_lock(self.new, session).await;
+                    break next;
+                }
+                sleep(RETRY_DELAY).await;
+            };
+        }
+    }
+
+    async fn copy_loop(&mut self, session: &CliSession<'_>) -> Infallible {
+        loop {
+            let (warnings, delay) = match self.sync_once(session).await {
+                Ok(warnings) => (warnings, SYNC_INTERVAL_MIN),
+                Err(error) => {
+                    self.index = 0;
+                    (
+                        vec![format!("{error}; the copies stay, and this is tried again")],
+                        RETRY_DELAY,
+                    )
+                }
+            };
+            for warning in warnings.iter().filter(|warning| !self.warnings.contains(*warning)) {
+                self.output.print_diagnostic(&format!("warning: {warning}"));
+            }
+            self.warnings = warnings.into_iter().collect();
+            sleep(delay).await;
+        }
+    }
+
+    /// Waits for a change or a few seconds, and brings the copies up to date. Returns warnings.
+    async fn sync_once(&mut self, session: &CliSession<'_>) -> Result<Vec<String>, CliError> {
+        let (source, index) = self.read_source().await?;
+        let highest = acquire_lock(self.new, session, index).await?;
+        let CopyPlan { registrations, mut removals, missing, mut warnings } =
+            fetch_and_plan(self.new, &source).await?;
+        if index < highest {
+            removals.clear();
+            warnings.push(format!("the index of the old cluster fell below {highest}: nothing is removed until it is there again"));
+        }
+        // The token may have lost rights since the start, or have a rule against one name.
+        for resources in missing.chunks(AUTHORIZE_BATCH_MAX) {
+            if let Err(error) = check_can_read(self.old, OLD_CLUSTER_CONTEXT, resources).await {
+                removals.clear();
+                warnings.push(format!("{error}; nothing is removed"));
+                break;
+            }
+        }
+        let mut counts = [0, 0];
+        for ((path, bodies), count) in [(REGISTER_PATH, registrations), (DEREGISTER_PATH, removals)]
+            .into_iter()
+            .zip(&mut counts)
+        {
+            for body in bodies {
+                match put_json(self.new, path, &body).await {
+                    Ok(()) => *count += 1,
+                    // One entry that lictor refuses must not hold up the others.
+                    Err(CliError::HttpStatus { body: reason, .. })
+                        if !reason.contains("No cluster leader") =>
+                    {
+                        warnings.push(format!(
+                            "node {}: {reason}",
+                            body.get("Node").unwrap_or(&Value::Null)
+                        ));
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        if std::mem::replace(&mut self.index, index) == 0 || counts != [0, 0] {
+            let ([written, removed], nodes) = (counts, source.0.len());
+            // A closed pipe is no reason to stop copying.
+            let _ = self.output.print_text(&format!(
+                "index {index}, nodes {nodes}: {written} written, {removed} removed"
+            ));
+        }
+        Ok(warnings)
+    }
+
+    async fn read_source(&self) -> Result<(CatalogDump, u64), CliError> {
+        // `consistent` has a majority confirm the leader, and overrides `discovery_max_stale`.
+        let request =
+            ApiRequest::get(OLD_CLUSTER_CONTEXT, CatalogDump::PATH).with_param("consistent", None);
+        let request = request
+            .with_param("index", Some(self.index.to_string()))
+            .with_param("wait", Some(BLOCKING_WAIT.to_owned()));
+        let response = self.old.send(&request).await?;
+        let (index, has_leader) = (response.index, response.has_leader);
+        let source = CatalogDump::new(&decode_json(
+            OLD_CLUSTER_CONTEXT,
+            &response.into_body(OLD_CLUSTER_CONTEXT)?,
+        )?);
+        if !has_leader {
+            return Err(CliError::Message("the old cluster has no leader".to_owned()));
+        }
+        if source.0.is_empty() {
+            return Err(CliError::Message(
+                "the old cluster lists no node, not even its servers".to_owned(),
+            ));
+        }
+        Ok((source, index))
+    }
+}
+
+async fn open_session(new: &AgentClient) -> Result<CliSession<'_>, CliError> {
+    CliSession::create(new, NEW_CLUSTER_CONTEXT, "lictor import", SessionBehavior::Release).await
+}
+
+/// Takes or keeps the lock, and notes the time. Returns the highest index that any copier has seen, which the key holds.
+async fn acquire_lock(
+    new: &AgentClient,
+    session: &CliSession<'_>,
+    index: u64,
+) -> Result<u64, CliError> {
+    let highest = index.max(read_highest_index(new).await?);
+    let now_ms = OffsetDateTime::now_utc().unix_timestamp() * 1_000;
+    let request =
+        ApiRequest::put(NEW_CLUSTER_CONTEXT, lock_key_path(), highest.to_string().into_bytes());
+    let request = request
+        .with_param("acquire", Some(session.id.clone()))
+        .with_param("flags", Some(now_ms.to_string()));
+    if decode_json(NEW_CLUSTER_CONTEXT, &new.send(&request).await?.into_body(NEW_CLUSTER_CONTEXT)?)?
+    {
+        return Ok(highest);
+    }
+    Err(CliError::Message(
+        "another `lictor import -follow` runs, or was killed less than a minute ago".to_owned(),
+    ))
+}
+
+/// Gives the lock back and leaves the key as it is. The end of the session alone would keep others out for a while.
+async fn release_lock(new: &AgentClient, session: &CliSession<'_>) -> Result<(), CliError> {
+    let released = async {
+        let flags =
+            get_json(new, &lock_key_path()).await?.pointer("/0/Flags").map(Value::to_string);
+        let request = ApiRequest::put(
+            NEW_CLUSTER_CONTEXT,
+            lock_key_path(),
+            read_highest_index(new).await?.to_string().into_bytes(),
+        );
+        new.send(
+            &request.with_param("release", Some(session.id.clone())).with_param("flags", flags),
+        )
+        .await
+    };
+    let released = released.await;
+    session.destroy().await;
+    released.map(drop)
+}
+
+async fn read_highest_index(new: &AgentClient) -> Result<u64, CliError> {
+    let value = new
+        .send(&ApiRequest::get(NEW_CLUSTER_CONTEXT, lock_key_path()).with_param("raw", None))
+        .await?
+        .into_optional_body(NEW_CLUSTER_CONTEXT)?;
+    Ok(value.and_then(|value| serde_json::from_slice(&value).ok()).unwrap_or(0))
+}
+
+async fn fetch_and_plan(new: &AgentClient, source: &CatalogDump) -> Result<CopyPlan, CliError> {
+    let target = CatalogDump::new(&get_json(new, CatalogDump::PATH).await?);
+    // After the nodes, so that an agent that has joined meanwhile is known.
+    Ok(plan_copies(source, &target, &get_json(new, "/v1/agent/members").await?))
+}
+
+async fn get_json(new: &AgentClient, path: &str) -> Result<Value, CliError> {
+    decode_json(
+        NEW_CLUSTER_CONTEXT,
+        &new.send(&ApiRequest::get(NEW_CLUSTER_CONTEXT, path))
+            .await?
+            .into_body(NEW_CLUSTER_CONTEXT)?,
+    )
+}
+
+async fn put_json(new: &AgentClient, path: &str, body: &Value) -> Result<(), CliError> {
+    let request = ApiRequest::put(NEW_CLUSTER_CONTEXT, path, body.to_string().into_bytes());
+    new.send(&request).await?.into_body(NEW_CLUSTER_CONTEXT).map(drop)
+}
+
+fn lock_key_path() -> String {
+    format!("/v1/kv/{IMPORT_LOCK_KEY}")
+}
+
+const REGISTER_PATH: &str = "/v1/catalog/register";
+const DEREGISTER_PATH: &str = "/v1/catalog/deregister";
+
+/// What the token has to read in both clusters.
+const REQUIRED_RESOURCES: [&str; 2] = ["node", "service"];
+
+/// The longest time between two rounds.
+const BLOCKING_WAIT: &str = "5s";
+
+/// The shortest one: a busy cluster changes all the time, and each round reads all of it.
+const SYNC_INTERVAL_MIN: Duration = Duration::from_millis(200);
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// How long a copier that is told to stop waits for the new cluster.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);

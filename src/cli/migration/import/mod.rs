@@ -1,0 +1,106 @@
+//! `lictor import`: a running Consul → this cluster, all of it once, or its catalog for as long as the command runs.
+
+mod follow;
+
+mod plan;
+
+use clap::Args;
+
+use crate::cli::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::cli::error::CliError;
+use crate::cli::migration::{
+    NEW_CLUSTER_CONTEXT, OLD_CLUSTER_CONTEXT, is_same_cluster, old_cluster_flags,
+};
+use crate::cli::output::Output;
+use crate::cli::snapshot::{RestoreOptions, upload_snapshot};
+
+/// `lictor import`
+#[derive(Args)]
+pub(in crate::cli) struct Flags {
+    /// HTTP address of an agent of the old cluster
+    #[arg(long, value_name = "URL", required_unless_present = "remove")]
+    from: Option<String>,
+    /// File with the token for the old cluster, if it is not that for the new one
+    #[arg(long, value_name = "FILE")]
+    from_token_file: Option<String>,
+    /// Copies nodes, services and checks until it is stopped, and nothing else
+    #[arg(long, conflicts_with_all = ["remove", "force", "grace", "stale"])]
+    follow: bool,
+    /// Removes the nodes that -follow has copied
+    #[arg(long, conflicts_with_all = ["force", "grace", "stale"])]
+    remove: bool,
+    #[command(flatten)]
+    restore: RestoreOptions,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+pub(in crate::cli) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    let open = if flags.follow { AgentClient::open } else { AgentClient::open_without_timeout };
+    let new = open(&flags.client, output)?;
+    check_is_lictor(&new)?;
+    let Some(from) = flags.from.as_ref().filter(|_| !flags.remove) else {
+        return new.block_on(follow::remove_copies(&new, output));
+    };
+    let old = old_cluster_flags(&flags.client, from, flags.from_token_file.as_ref());
+    check_clusters_differ(&open(&old, output)?, &new)?;
+    // Another client, without connections: the copier drives both on the runtime of `new`.
+    let old = open(&old, output)?;
+    if flags.follow {
+        return new.block_on(follow::copy_continuously(&old, &new, output));
+    }
+    let mut reported_mib = None;
+    let downloaded = old.download(&ApiRequest::get(OLD_CLUSTER_CONTEXT, "/v1/snapshot"), |bytes| {
+        let mib = bytes >> 20;
+        if reported_mib.replace(mib) != Some(mib) {
+            output.show_progress(&format!("Reading the snapshot of the old cluster: {mib} MiB"));
+        }
+    });
+    output.show_progress("");
+    let snapshot = downloaded.map_err(add_snapshot_hint)?;
+    if output.is_stderr_terminal() {
+        output.print_diagnostic("Checking and restoring the snapshot");
+    }
+    upload_snapshot(&new, snapshot, &flags.restore, output)
+}
+
+/// `CONSUL_HTTP_ADDR` and the usual port may well lead to Consul, whose state an import would replace.
+fn check_is_lictor(new: &AgentClient) -> Result<(), CliError> {
+    // Consul does not have this path, and lictor refuses it without a name.
+    if new.block_on(new.send(&ApiRequest::get(NEW_CLUSTER_CONTEXT, "/v1/dns/explain")))?.status
+        != 404
+    {
+        return Ok(());
+    }
+    Err(CliError::WithHint {
+        message: "the agent to import into is no lictor; nothing was changed".to_owned(),
+        hint: ADDRESS_FLAGS_HINT.to_owned(),
+    })
+}
+
+fn check_clusters_differ(old: &AgentClient, new: &AgentClient) -> Result<(), CliError> {
+    if !is_same_cluster(old, new) {
+        return Ok(());
+    }
+    Err(CliError::WithHint {
+        message: "both addresses lead to the same cluster; nothing was changed".to_owned(),
+        hint: ADDRESS_FLAGS_HINT.to_owned(),
+    })
+}
+
+fn add_snapshot_hint(error: CliError) -> CliError {
+    let hint = match &error {
+        CliError::HttpStatus { code: 403, .. } => {
+            "nothing was changed. A snapshot has the secrets of all tokens, so it takes a token with `acl = \"write\"`: name \
+             one with `-token-file` or `-from-token-file`"
+        }
+        CliError::HttpStatus { body, .. } if body.contains("No cluster leader") => {
+            "nothing was changed. With `-stale`, a server without a leader gives what it has"
+        }
+        _ => return error,
+    };
+    CliError::WithHint { message: error.to_string(), hint: hint.to_owned() }
+}
+
+const ADDRESS_FLAGS_HINT: &str =
+    "`-from` names an agent of the old cluster, and `-http-addr` one of the new cluster";
